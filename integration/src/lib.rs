@@ -7,6 +7,7 @@
 
 #![expect(clippy::print_stderr, reason = "the harness prints to the terminal")]
 
+mod arm_compiler;
 pub mod browser;
 mod cache;
 mod client;
@@ -36,6 +37,7 @@ mod sops;
 pub mod vm;
 mod wait;
 
+pub use arm_compiler::arm_compiler;
 pub use client::{Client, Output};
 pub use cluster::Cluster;
 pub use dashboard::Dashboard;

@@ -43,19 +43,21 @@ pub(crate) enum Source {
     Machine,
     /// Only this Debian suite.
     Suite(&'static str),
+    /// Only this Debian suite, for ARM64.
+    Arm(&'static str),
 }
 
 impl Source {
     /// Returns the `apt-get` options. A suite keeps its package lists under `work`, separate from
     /// the machine's.
     fn options(self, work: &Path) -> Result<Vec<String>> {
-        let Self::Suite(suite) = self else { return Ok(Vec::new()) };
+        let (Self::Suite(suite) | Self::Arm(suite)) = self else { return Ok(Vec::new()) };
         let key = "/usr/share/keyrings/debian-archive-keyring.gpg";
         let list = work.join("sources.list");
         fs::write(&list, format!("deb [signed-by={key}] {} {suite} main\n", mirror()))?;
         fs::create_dir_all(work.join("lists/partial"))?;
         let path = |name: &str| work.join(name).display().to_string();
-        let settings = [
+        let mut settings = vec![
             format!("Dir::Etc::sourcelist={}", list.display()),
             "Dir::Etc::sourceparts=/dev/null".to_owned(),
             format!("Dir::State::lists={}", path("lists")),
@@ -64,6 +66,9 @@ impl Source {
             // The lists of a development suite expire after a week, and sooner on a lagging mirror.
             "Acquire::Check-Valid-Until=false".to_owned(),
         ];
+        if matches!(self, Self::Arm(_)) {
+            settings.extend(["APT::Architecture=arm64".into(), "APT::Architectures=arm64".into()]);
+        }
         Ok(settings.into_iter().flat_map(|setting| ["-o".to_owned(), setting]).collect())
     }
 }
@@ -103,7 +108,7 @@ pub(crate) fn download(
             .args(packages);
         command
     };
-    if matches!(source, Source::Suite(_)) {
+    if !matches!(source, Source::Machine) {
         update()?;
     }
     if run(&mut apt(cache, "--download-only")).is_err() {

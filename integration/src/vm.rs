@@ -1,7 +1,8 @@
 //! Separate machines on the switch of a [`Rig`], for tests that need another kernel or systemd.
 //!
 //! - [`Vm::start`]: a kernel and busybox in memory, for network tests. Starts in 5 s.
-//! - [`Guest`]: Debian with systemd and Docker on a persistent disk. Starts in 15 s.
+//! - [`Guest`]: Debian with systemd and Docker on a persistent disk. Starts in 15 s. It can also be
+//!   an ARM64 machine.
 //! - [`SystemContainer`]: the same Debian on the host kernel. Starts in 2 s and runs at full speed.
 //!
 //! The first two are emulated, so they work anywhere but run at about a tenth of native speed.
@@ -9,6 +10,7 @@
 //! machine's directory.
 
 mod archive;
+mod arm;
 mod contents;
 mod debian;
 mod guest;
@@ -103,10 +105,16 @@ impl Vm {
         let (console, socket) = (dir.join("console"), dir.join("shell"));
         let _ = fs::remove_file(&socket);
         let log = fs::File::create(dir.join("qemu"))?;
-        let mut command = in_namespace(*switch, PROGRAM);
+        let (program, machine, processor, terminal) = if kernel.is_arm {
+            // The processor of a Raspberry Pi 4, which is also much faster to emulate than `max`.
+            (arm::PROGRAM, "virt", "cortex-a72", "ttyAMA0")
+        } else {
+            (PROGRAM, "q35", "max", "ttyS0")
+        };
+        let mut command = in_namespace(*switch, program);
         command
             .args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-vga", "none"])
-            .args(["-machine", "q35", "-accel", "tcg,thread=multi", "-cpu", "max"])
+            .args(["-machine", machine, "-accel", "tcg,thread=multi", "-cpu", processor])
             .args(["-smp", &hardware.processors.to_string(), "-m", &hardware.memory.to_string()])
             .arg("-kernel")
             .arg(&kernel.image)
@@ -114,7 +122,7 @@ impl Vm {
             .arg(&initrd)
             .arg("-append")
             .arg(format!(
-                "console=ttyS0 quiet panic=-1 net.ifnames=0 mitigations=off tsc=reliable random.trust_cpu=on {}",
+                "console={terminal} quiet panic=-1 net.ifnames=0 mitigations=off tsc=reliable random.trust_cpu=on {}",
                 hardware.arguments
             ))
             .args(["-netdev", &format!("tap,id=n0,ifname={tap},script=no,downscript=no")])
@@ -131,7 +139,7 @@ impl Vm {
             command.arg("-drive");
             command.arg(format!("file={path},format={format},if=virtio,read-only={access}"));
         }
-        let mut child = command.spawn().with_context(|| format!("cannot run `{PROGRAM}`"))?;
+        let mut child = command.spawn().with_context(|| format!("cannot run `{program}`"))?;
         let reported = || fs::read_to_string(dir.join("qemu")).unwrap_or_default();
         let stream = wait("the machine's serial port", BOOT, || match child.try_wait() {
             Ok(None) => UnixStream::connect(&socket).map_err(|error| error.to_string()),

@@ -32,6 +32,17 @@ pub(crate) const PACKAGES: &[Tool] = &[("dpkg-deb", "dpkg"), ("strip", "binutils
 /// Additional tools for releases.
 pub(crate) const RELEASES: &[Tool] = &[("libdeflate-gzip", "libdeflate-tools")];
 
+/// Tools for building and running programs for ARM64 on x86-64.
+pub(crate) const ARM: &[Tool] = &[
+    ("aarch64-linux-gnu-gcc", "gcc-aarch64-linux-gnu"),
+    ("/usr/aarch64-linux-gnu/lib/libc.a", "libc6-dev-arm64-cross"),
+    ("qemu-aarch64", "qemu-user"),
+];
+
+/// Additional tools for an emulated ARM64 machine.
+pub(crate) const ARM_MACHINE: &[Tool] =
+    &[("qemu-system-aarch64", "qemu-system-arm"), ("depmod", "kmod")];
+
 /// Additional tools for the tests.
 pub(crate) const TESTS: &[Tool] = &[
     ("ip", "iproute2"),

@@ -24,9 +24,10 @@ use crate::{
 
 /// Builds the package. `--out` sets the output directory.
 pub(crate) fn deb(words: &[&str]) -> Result<()> {
-    let [program, version, out] = options::parse(words, ["--program", "--version", "--out"])?;
+    let [program, architecture, version, out] =
+        options::parse(words, ["--program", "--arch", "--version", "--out"])?;
     apt::ensure(&[apt::PACKAGES])?;
-    let program = release_build::program(program)?;
+    let program = release_build::program(program, architecture)?;
     let compression = Compression::for_program(&program)?;
     let folder = match out {
         Some(folder) => PathBuf::from(folder),

@@ -8,7 +8,10 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 
-use crate::run::{cargo, output};
+use crate::{
+    program::TargetArchitecture,
+    run::{cargo, output},
+};
 
 /// A package that is compiled into the binary.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,17 +44,12 @@ fn url(name: &str, version: &str) -> String {
     format!("pkg:cargo/{name}@{}", version.replace('+', "%2B"))
 }
 
-/// Returns `smr` followed by all its dependencies, sorted. Cargo downloads any that are not cached.
-pub(crate) fn smr_packages() -> Result<Vec<Package>> {
-    let triple = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let text = output(cargo().args([
-        "metadata",
-        "--format-version",
-        "1",
-        "--locked",
-        "--filter-platform",
-        &triple,
-    ]))?;
+/// Returns `smr` followed by all its dependencies, sorted, on any of these architectures. Cargo
+/// downloads any that are not cached.
+pub(crate) fn smr_packages(machines: &[&TargetArchitecture]) -> Result<Vec<Package>> {
+    let platforms = machines.iter().flat_map(|machine| ["--filter-platform", machine.triple]);
+    let text =
+        output(cargo().args(["metadata", "--format-version", "1", "--locked"]).args(platforms))?;
     let metadata = serde_json::from_str(&text).context("output of `cargo metadata`")?;
     resolve(&metadata, "smr")
 }

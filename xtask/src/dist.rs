@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::{
     apt,
@@ -14,47 +14,90 @@ use crate::{
     compression::{Compression, gzip},
     deb, dependencies, image, licences, options,
     paths::{root, source_time, target, version},
-    program::{Binary, COMPLETED, NAMES},
+    program::{AMD64, ARM64, Binary, COMPLETED, NAMES, TargetArchitecture},
     release_build,
     run::{say, timed},
+    sbom,
     tree::Tree,
 };
 
 /// Name of the checksum file, in the format of `sha256sum --check`.
 const SUMS: &str = "SHA256SUMS";
 
-/// Writes the binary archive, image, package, SBOM, licences and checksums, replacing the
-/// directory's contents.
+/// Writes the binary archive, image, package and SBOM of each architecture, and the licences and
+/// checksums of all, replacing the directory's contents.
 pub(crate) fn dist(words: &[&str]) -> Result<()> {
-    let [program, out] = options::parse(words, ["--program", "--out"])?;
-    apt::ensure(&[apt::PACKAGES])?;
-    let program = release_build::program(program)?;
-    let compression = Compression::for_program(&program)?;
-    let folder = match out {
-        Some(folder) => PathBuf::from(folder),
-        None => target()?.join("dist"),
+    let [files, architectures, machines, out] =
+        options::parse_repeated(words, ["--program", "--arch", "--machine", "--out"])?;
+    let named = architectures.iter().chain(&machines).flat_map(|list| list.split(','));
+    let named = named.map(TargetArchitecture::named).collect::<Result<Vec<_>>>()?;
+    let folder = match out.as_slice() {
+        [] => target()?.join("dist"),
+        [folder] => PathBuf::from(folder),
+        _ => bail!("`--out` is given twice"),
     };
+    apt::ensure(&[apt::PACKAGES])?;
+    let mut programs =
+        files.iter().map(|file| Binary::read(Path::new(file))).collect::<Result<Vec<_>>>()?;
+    let given: Vec<_> = programs.iter().map(|program| program.machine).collect();
+    for machine in to_build(&named, &given, TargetArchitecture::native()?)? {
+        programs.push(release_build::build(machine)?);
+    }
     let version = version();
-    let output = program.run(NAMES[0], &["--version"])?;
-    ensure!(
-        output.trim().ends_with(&format!(" {version}")),
-        "the program says that it is `{}`, and the release is {version}; SMR_BUILD_VERSION names another",
-        output.trim()
-    );
+    for program in &programs {
+        let output = program.run(NAMES[0], &["--version"])?;
+        ensure!(
+            output.trim().ends_with(&format!(" {version}")),
+            "the program says that it is `{}`, and the release is {version}; SMR_BUILD_VERSION names another",
+            output.trim()
+        );
+    }
+    let machines: Vec<_> = programs.iter().map(|program| program.machine).collect();
+    let third_party = licences::third_party(&dependencies::smr_packages(&machines)?)?;
     clear(&folder)?;
-    let name = format!("smr-{version}-linux-{}", program.machine.oci);
-    let third_party = licences::third_party(&dependencies::smr_packages()?)?;
-    timed(&format!("writing {name}.tar.gz"), || {
-        archive(&program, &name, &third_party, compression, &folder)
-    })?;
-    image::write(&program, compression, &folder.join(format!("{name}-image.tar")))?;
-    deb::write(&program, &version, compression, &folder)?;
+    for program in &programs {
+        let compression = Compression::for_program(program)?;
+        let name = format!("smr-{version}-linux-{}", program.machine.oci);
+        timed(&format!("writing {name}.tar.gz"), || {
+            archive(program, &name, &third_party, compression, &folder)
+        })?;
+        let image = folder.join(format!("{name}-image.tar"));
+        image::write(program, compression, &image, &sbom::release_file(program.machine))?;
+        deb::write(program, &version, compression, &folder)?;
+    }
     fs::copy(root().join("LICENSE"), folder.join("LICENSE")).context("copy `LICENSE`")?;
     fs::write(folder.join(licences::THIRD_PARTY), third_party)?;
     let sums = sums(&folder)?;
     fs::write(folder.join(SUMS), &sums)?;
     say(&format!("{}:\n{}", folder.display(), sums.trim_end()));
     Ok(())
+}
+
+/// Returns the architectures to build: those that are named and have no given binary. Without any
+/// names or binaries, these are all that the `native` machine can build.
+fn to_build<'a>(
+    named: &[&'a TargetArchitecture],
+    given: &[&TargetArchitecture],
+    native: &'a TargetArchitecture,
+) -> Result<Vec<&'a TargetArchitecture>> {
+    for (index, machine) in given.iter().enumerate() {
+        let name = machine.oci;
+        ensure!(!given[..index].contains(machine), "two programs are for {name}");
+        ensure!(
+            named.is_empty() || named.contains(machine),
+            "a program is for {name}, which `--arch` leaves out"
+        );
+    }
+    if named.is_empty() && given.is_empty() {
+        return Ok(if native == AMD64 { vec![AMD64, ARM64] } else { vec![native] });
+    }
+    let mut missing = Vec::new();
+    for machine in named {
+        if !given.contains(machine) && !missing.contains(machine) {
+            missing.push(*machine);
+        }
+    }
+    Ok(missing)
 }
 
 /// Creates the directory, or empties it if it holds an earlier release.
@@ -115,6 +158,25 @@ fn sums(folder: &Path) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_architectures_without_a_given_program_are_built() {
+        assert_eq!(to_build(&[], &[], AMD64).unwrap(), [AMD64, ARM64]);
+        assert_eq!(to_build(&[], &[], ARM64).unwrap(), [ARM64]);
+        assert_eq!(to_build(&[ARM64, ARM64], &[], AMD64).unwrap(), [ARM64]);
+        assert_eq!(to_build(&[AMD64, ARM64], &[AMD64], AMD64).unwrap(), [ARM64]);
+        assert!(to_build(&[], &[AMD64], AMD64).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_program_that_would_be_overwritten_or_left_out_is_refused() {
+        let refused = |named, given| to_build(named, given, AMD64).unwrap_err().to_string();
+        assert_eq!(refused(&[], &[ARM64, AMD64, ARM64]), "two programs are for arm64");
+        assert_eq!(
+            refused(&[ARM64], &[AMD64]),
+            "a program is for amd64, which `--arch` leaves out"
+        );
+    }
 
     #[test]
     fn a_previous_release_is_replaced_and_other_files_are_left_alone() {

@@ -29,34 +29,43 @@ const LIMIT_MB: f64 = 20.0;
 /// The development tag. The image is also tagged with its version.
 const NAME: &str = "smr:dev";
 
-/// Writes the image archive. Without `--out`, also loads it into the local engine.
+/// Writes the image archive. Without `--out`, also loads it into the local engine if that can run it.
 pub(crate) fn image(words: &[&str]) -> Result<()> {
-    let [program, out] = options::parse(words, ["--program", "--out"])?;
-    let program = release_build::program(program)?;
+    let [program, architecture, out] = options::parse(words, ["--program", "--arch", "--out"])?;
+    let program = release_build::program(program, architecture)?;
     let compression = Compression::for_program(&program)?;
+    let is_native = program.machine.is_native();
     let file = match &out {
         Some(file) => PathBuf::from(file),
-        None => target()?.join("image/smr-image.tar"),
+        None if is_native => target()?.join("image/smr-image.tar"),
+        None => target()?.join(format!("image-{}/smr-image.tar", program.machine.oci)),
     };
-    timed(&format!("writing {}", file.display()), || write(&program, compression, &file))?;
-    if out.is_none() { load(&file) } else { Ok(()) }
+    timed(&format!("writing {}", file.display()), || {
+        write(&program, compression, &file, sbom::FILE)
+    })?;
+    if out.is_none() && is_native { load(&file) } else { Ok(()) }
 }
 
-/// Writes an image archive and its SBOM.
-pub(crate) fn write(program: &Binary, compression: Compression, file: &Path) -> Result<()> {
+/// Writes an image archive, and its SBOM next to it under the name `sbom_name`.
+pub(crate) fn write(
+    program: &Binary,
+    compression: Compression,
+    file: &Path,
+    sbom_name: &str,
+) -> Result<()> {
     let folder = match file.parent() {
         Some(folder) if folder != Path::new("") => folder,
         _ => Path::new("."),
     };
     fs::create_dir_all(folder).with_context(|| format!("create `{}`", folder.display()))?;
     let version = version();
-    let packages = dependencies::smr_packages()?;
+    let packages = dependencies::smr_packages(&[program.machine])?;
     let layer = contents::tree(program, &licences::third_party(&packages)?);
     let names = [NAME.to_owned(), format!("smr:{}", config::tag(&version))];
     archive::write(&layer, compression, &names, file, |layer| {
         config::config(program.machine, &version, layer)
     })?;
-    fs::write(folder.join(sbom::FILE), sbom::document(&packages, &version)?)?;
+    fs::write(folder.join(sbom_name), sbom::document(&packages, &version, program.machine)?)?;
     #[expect(clippy::cast_precision_loss, reason = "a size for people")]
     let megabytes = fs::metadata(file)?.len() as f64 / 1e6;
     say(&format!("{}: {megabytes:.1} MB, {}", file.display(), names.join(", ")));

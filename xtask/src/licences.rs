@@ -112,7 +112,10 @@ fn texts_in(folder: &Path, begin: &[&str]) -> Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dependencies;
+    use crate::{
+        dependencies,
+        program::{AMD64, ARM64},
+    };
 
     #[test]
     fn an_or_alternative_counts_and_an_and_term_does_not() {
@@ -125,7 +128,7 @@ mod tests {
 
     #[test]
     fn every_dependency_has_its_licence_text() {
-        let packages = dependencies::smr_packages().unwrap();
+        let packages = dependencies::smr_packages(&[AMD64, ARM64]).unwrap();
         let text = third_party(&packages).unwrap();
         assert!(text.contains("Cloudflare, Inc."), "a text that was added");
         assert!(text.contains("\nring 0."), "a text of the package");

@@ -10,6 +10,7 @@ mod apt;
 mod bench;
 mod checksum;
 mod compression;
+mod cross;
 mod deb;
 mod dependencies;
 mod dist;
@@ -47,17 +48,20 @@ Developer commands; run as `cargo xtask COMMAND`.
   down [--purge]       stop it; --purge removes its data and the examples' containers too
   test [--long]        everything CI runs: fmt, clippy, tidy and tests with real Docker engines; --long runs
                        the tests on real hosts that CI leaves out
+  test --arm [--program FILE]
+                       the ARM64 program and the tests of state, store and wire, in an emulator
   tidy                 crate arrows, purity, file sizes, documented invariants
   released             the program of the last release, which upgrade tests begin with
   generate             write generated files (API document, reference pages, man pages) anew
-  image [--program FILE] [--out FILE]
+  image [--arch ARCH] [--program FILE] [--out FILE]
                        image `smr:dev`, for `docker load` and tools of OCI, with its SBOM; builds the static
                        release program unless one is given; loads it here unless told where to write it
-  deb [--program FILE] [--version V] [--out FOLDER]
+  deb [--arch ARCH] [--program FILE] [--version V] [--out FOLDER]
                        package for Debian
-  dist [--program FILE] [--out FOLDER]
-                       a release: static program, image, package, SBOM, licences, checksums
-  vm-test [NAME]       tests on virtual machines with systemd, the long ones too
+  dist [--arch amd64,arm64] [--program FILE]... [--out FOLDER]
+                       a release: static program, image, package, SBOM, licences, checksums; for both
+                       architectures unless --arch (or --machine) or --program says which
+  vm-test [NAME]       tests on virtual machines with systemd, the long ones and one with ARM64 too
   sim [--seeds N] [--steps M] [--seed S] [--trace]
                        whole clusters on simulated time; docs/dev/simulation.md
   projects [NAME...]   projects of Compose files with Compose on one host and with smr on three (all)
@@ -82,6 +86,7 @@ fn main() -> ExitCode {
         ["down", "--purge"] => down::down(true),
         ["test"] => suite::test(suite::Tier::Regular),
         ["test", "--long"] => suite::test(suite::Tier::Long),
+        ["test", "--arm", rest @ ..] => suite::arm::test(rest),
         ["tidy"] => tidy::tidy(),
         ["released"] => released::ensure(None),
         ["generate"] => generate::generate(),

@@ -7,7 +7,19 @@ pub(crate) fn parse<const N: usize>(
     words: &[&str],
     names: [&str; N],
 ) -> Result<[Option<String>; N]> {
-    let mut values = [const { None }; N];
+    let values = parse_repeated(words, names)?;
+    if let Some((name, _)) = names.iter().zip(&values).find(|(_, values)| values.len() > 1) {
+        bail!("`{name}` is given twice");
+    }
+    Ok(values.map(|mut values| values.pop()))
+}
+
+/// Like [`parse`], for options that may be repeated.
+pub(crate) fn parse_repeated<const N: usize>(
+    words: &[&str],
+    names: [&str; N],
+) -> Result<[Vec<String>; N]> {
+    let mut values = [const { Vec::new() }; N];
     let mut words = words.iter();
     while let Some(word) = words.next() {
         let Some(place) = names.iter().position(|name| name == word) else {
@@ -16,9 +28,7 @@ pub(crate) fn parse<const N: usize>(
         let Some(value) = words.next().filter(|value| !value.is_empty()) else {
             bail!("`{word}` needs a value");
         };
-        if values[place].replace((*value).to_owned()).is_some() {
-            bail!("`{word}` is given twice");
-        }
+        values[place].push((*value).to_owned());
     }
     Ok(values)
 }

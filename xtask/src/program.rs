@@ -1,6 +1,7 @@
 //! The binary to package: its architecture, a stripped copy, and its shared libraries.
 
 use std::{
+    env::consts::ARCH,
     fs,
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
@@ -11,7 +12,7 @@ use anyhow::{Context as _, Result, bail};
 use object::{Architecture, Object as _};
 use tempfile::TempDir;
 
-use crate::run::output;
+use crate::{apt, cross, run::output};
 
 /// The names that the binary responds to. The first is its file name.
 pub(crate) const NAMES: [&str; 3] = ["smr", "smrctl", "smrmgr"];
@@ -41,6 +42,8 @@ pub(crate) struct TargetArchitecture {
     pub(crate) variant: Option<&'static str>,
     /// The Debian architecture name.
     pub(crate) debian: &'static str,
+    /// The Rust target.
+    pub(crate) triple: &'static str,
 }
 
 const fn machine(
@@ -48,19 +51,51 @@ const fn machine(
     oci: &'static str,
     variant: Option<&'static str>,
     debian: &'static str,
+    triple: &'static str,
 ) -> TargetArchitecture {
-    TargetArchitecture { architecture, oci, variant, debian }
+    TargetArchitecture { architecture, oci, variant, debian, triple }
 }
 
 const MACHINES: &[TargetArchitecture] = &[
-    machine(Architecture::X86_64, "amd64", None, "amd64"),
-    machine(Architecture::Aarch64, "arm64", Some("v8"), "arm64"),
-    machine(Architecture::Arm, "arm", Some("v7"), "armhf"),
-    machine(Architecture::I386, "386", None, "i386"),
-    machine(Architecture::Riscv64, "riscv64", None, "riscv64"),
-    machine(Architecture::PowerPc64, "ppc64le", None, "ppc64el"),
-    machine(Architecture::S390x, "s390x", None, "s390x"),
+    machine(Architecture::X86_64, "amd64", None, "amd64", "x86_64-unknown-linux-gnu"),
+    machine(Architecture::Aarch64, "arm64", Some("v8"), "arm64", "aarch64-unknown-linux-gnu"),
+    machine(Architecture::Arm, "arm", Some("v7"), "armhf", "armv7-unknown-linux-gnueabihf"),
+    machine(Architecture::I386, "386", None, "i386", "i686-unknown-linux-gnu"),
+    machine(Architecture::Riscv64, "riscv64", None, "riscv64", "riscv64gc-unknown-linux-gnu"),
+    machine(Architecture::PowerPc64, "ppc64le", None, "ppc64el", "powerpc64le-unknown-linux-gnu"),
+    machine(Architecture::S390x, "s390x", None, "s390x", "s390x-unknown-linux-gnu"),
 ];
+
+/// The architectures of releases.
+pub(crate) const AMD64: &TargetArchitecture = &MACHINES[0];
+pub(crate) const ARM64: &TargetArchitecture = &MACHINES[1];
+
+impl TargetArchitecture {
+    /// Returns the architecture of this machine.
+    pub(crate) fn native() -> Result<&'static Self> {
+        let native = MACHINES.iter().find(|machine| machine.is_native());
+        native.with_context(|| format!("there are no packages for {ARCH}"))
+    }
+
+    /// Returns the architecture with this OCI name, or this name of `uname -m`.
+    pub(crate) fn named(name: &str) -> Result<&'static Self> {
+        match name {
+            "amd64" | "x86_64" => Ok(AMD64),
+            "arm64" | "aarch64" => Ok(ARM64),
+            _ => bail!("no architecture `{name}`; there are `amd64` and `arm64`"),
+        }
+    }
+
+    /// Returns whether it is the architecture of this machine.
+    pub(crate) fn is_native(&self) -> bool {
+        self.triple.starts_with(if ARCH == "x86" { "i686" } else { ARCH })
+    }
+
+    /// Returns whether this machine builds and runs its programs with the tools of [`cross`].
+    pub(crate) fn is_cross(&self) -> bool {
+        self == ARM64 && AMD64.is_native()
+    }
+}
 
 impl Binary {
     /// Copies a binary, stripping it if `strip` supports its architecture.
@@ -72,7 +107,10 @@ impl Binary {
         let libraries = if is_dynamic { libraries(file)? } else { Vec::new() };
         let folder = tempfile::tempdir()?;
         let stripped = folder.path().join("smr");
-        if output(Command::new("strip").arg("-o").arg(&stripped).arg(file)).is_err() {
+        if machine.is_cross() {
+            apt::ensure(&[apt::ARM])?;
+            output(Command::new(cross::STRIP).arg("-o").arg(&stripped).arg(file))?;
+        } else if output(Command::new("strip").arg("-o").arg(&stripped).arg(file)).is_err() {
             fs::copy(file, &stripped)?;
         }
         Ok(Self { file: stripped, machine, libraries, _folder: folder })
@@ -81,9 +119,15 @@ impl Binary {
     /// Runs the binary under one of its names, with root's `HOME` and an otherwise empty
     /// environment, and returns its output.
     pub(crate) fn run(&self, name: &str, arguments: &[&str]) -> Result<String> {
-        let mut command = Command::new(&self.file);
-        command.arg0(name).args(arguments).env_clear().env("HOME", "/root");
-        output(&mut command)
+        let mut command;
+        if self.machine.is_cross() {
+            command = Command::new(cross::EMULATOR);
+            command.args(["-0", name]).arg(&self.file);
+        } else {
+            command = Command::new(&self.file);
+            command.arg0(name);
+        }
+        output(command.args(arguments).env_clear().env("HOME", "/root"))
     }
 
     /// Returns whether the binary is statically linked.

@@ -1,24 +1,24 @@
 //! Builds the release binary, statically linked and optimized for size.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 
 use crate::{
-    apt,
+    apt, cross,
     paths::{self, target},
-    program::Binary,
-    run::{cargo, output, run, say, timed},
+    program::{Binary, TargetArchitecture},
+    run::{cargo, run, say, timed},
 };
 
-/// Size limit of the binary, in MB.
+/// Size limit of the binary for each architecture, in MB.
 const LIMIT_MB: f64 = 45.0;
 
 /// The flag that links the C library statically.
-const STATIC: &str = "-C target-feature=+crt-static";
+pub(crate) const STATIC: &str = "-C target-feature=+crt-static";
 
-/// Returns the linker arguments that reduce the binary's size.
-fn link_arguments() -> Vec<String> {
+/// Returns the linker arguments that reduce the binary's size, followed by `more`.
+fn link_arguments(more: Vec<String>) -> Vec<String> {
     let order = paths::root().join("packaging/sections.ld");
     let arguments = [
         // Packs relative relocations into one bit each instead of 24 bytes.
@@ -29,41 +29,43 @@ fn link_arguments() -> Vec<String> {
         "-T".to_owned(),
         order.display().to_string(),
     ];
-    arguments.into_iter().flat_map(|it| ["-C".to_owned(), format!("link-arg={it}")]).collect()
+    let arguments = arguments.into_iter().chain(more);
+    arguments.flat_map(|it| ["-C".to_owned(), format!("link-arg={it}")]).collect()
 }
 
-/// Returns the given binary, or builds the release binary.
-pub(crate) fn program(given: Option<String>) -> Result<Binary> {
-    match given {
-        Some(file) => Binary::read(Path::new(&file)),
-        None => build(),
+/// Returns the given binary, or builds the release binary for the named architecture, by default
+/// that of this machine.
+pub(crate) fn program(given: Option<String>, architecture: Option<String>) -> Result<Binary> {
+    let wanted = architecture.as_deref().map(TargetArchitecture::named).transpose()?;
+    let Some(file) = given else {
+        return build(wanted.map_or_else(TargetArchitecture::native, Ok)?);
+    };
+    let program = Binary::read(Path::new(&file))?;
+    if let Some(wanted) = wanted.filter(|wanted| *wanted != program.machine) {
+        bail!("`{file}` is for {}, not for {}", program.machine.oci, wanted.oci);
     }
+    Ok(program)
 }
 
-fn build() -> Result<Binary> {
+/// Builds the release binary for an architecture.
+pub(crate) fn build(machine: &TargetArchitecture) -> Result<Binary> {
     apt::ensure(&[apt::PACKAGES])?;
-    let host = output(Command::new("rustc").arg("-vV"))?;
-    let triple = host
-        .lines()
-        .find_map(|line| line.strip_prefix("host: "))
-        .context("`rustc -vV` names no host")?
-        .to_owned();
-    timed("building the static release program (a quarter of an hour the first time)", || {
+    let (mut build, linker) = if machine.is_cross() {
+        (cross::cargo("rustc")?, cross::lld_arguments()?)
+    } else if machine.is_native() {
         let mut build = cargo();
-        build.args([
-            "rustc",
-            "--profile",
-            "packaged",
-            "--package",
-            "smr",
-            "--bin",
-            "smr",
-            "--target",
-            &triple,
-        ]);
-        run(build.env("RUSTFLAGS", STATIC).arg("--").args(link_arguments()))
-    })?;
-    let file = target()?.join(&triple).join("packaged/smr");
+        build.args(["rustc", "--target", machine.triple]).env("RUSTFLAGS", STATIC);
+        (build, Vec::new())
+    } else {
+        bail!("this machine cannot build for {}; give a binary with `--program`", machine.oci);
+    };
+    build.args(["--profile", "packaged", "--package", "smr", "--bin", "smr", "--"]);
+    let what = format!(
+        "building the static release program for {} (a quarter of an hour the first time)",
+        machine.oci
+    );
+    timed(&what, || run(build.args(link_arguments(linker))))?;
+    let file = target()?.join(machine.triple).join("packaged/smr");
     let program = Binary::read(&file)?;
     if !program.is_static() {
         bail!("`{}` is not static: it needs {:?}", file.display(), program.libraries);
@@ -79,7 +81,10 @@ fn build() -> Result<Binary> {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
+    use crate::run::output;
 
     /// Tests do not build a release, so this checks the linker flags on a small program.
     #[test]
@@ -88,7 +93,7 @@ mod tests {
         let file = |name: &str| folder.path().join(name);
         fs::write(file("hello.rs"), "fn main() { println!(\"{:?}\", Some(\"hello\")); }").unwrap();
         let mut rustc = Command::new("rustc");
-        rustc.args(STATIC.split(' ')).args(link_arguments());
+        rustc.args(STATIC.split(' ')).args(link_arguments(Vec::new()));
         output(rustc.arg(file("hello.rs")).arg("-o").arg(file("hello"))).unwrap();
         assert!(Binary::read(&file("hello")).unwrap().is_static());
         assert_eq!(output(&mut Command::new(file("hello"))).unwrap(), "Some(\"hello\")\n");

@@ -1,5 +1,7 @@
 //! `cargo xtask test`: runs all checks, on a fresh clone and in CI.
 
+pub(crate) mod arm;
+
 use std::{
     env, fs,
     io::{BufRead, BufReader, Read},

@@ -8,10 +8,13 @@ use smr_integration::{
 };
 
 use crate::{
-    apt,
+    apt, cross,
     paths::target,
     run::{cargo, run, say, timed},
 };
+
+/// The only test that needs the programs for ARM64.
+const ARM_TEST: &str = "an_arm_machine_joins_gets_only_its_images_and_is_upgraded_with_the_others";
 
 /// Runs the tests sequentially. `words` are passed on as name filters.
 pub(crate) fn vm_test(words: &[&str]) -> Result<()> {
@@ -25,12 +28,21 @@ pub(crate) fn vm_test(words: &[&str]) -> Result<()> {
     }
     let tests = ["--workspace", "--test", "vm_*"];
     timed("building", || {
-        run(cargo().args(["build", "--quiet", "--workspace", "--bin", "smr", "--bin", "xtask"]))?;
+        let programs = ["--bin", "smr", "--bin", "xtask", "--example", "smr-next"];
+        run(cargo().args(["build", "--quiet", "--workspace"]).args(programs))?;
         run(cargo().args(["test", "--quiet", "--no-run"]).args(tests))
     })?;
     let binary = target()?.join("debug/smr");
     let mut command = cargo();
     command.arg("test").args(tests).args(["--", "--include-ignored", "--test-threads", "1"]);
     command.args(words).env("SMR_BIN", binary).env("SMR_LAB", "required");
+    if words.is_empty() || words.iter().any(|word| ARM_TEST.contains(word)) {
+        apt::ensure(&[apt::ARM_MACHINE])?;
+        if std::env::var_os("SMR_BIN_ARM").is_none() {
+            let built = cross::development_build(&["--bin", "smr", "--example", "smr-next"])?;
+            command.env("SMR_BIN_ARM", built.join("smr"));
+            command.env("SMR_BIN_ARM_NEXT", built.join("examples/smr-next"));
+        }
+    }
     timed("tests on virtual machines", || run(&mut command))
 }

@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeSet,
+    ffi::OsString,
     fs,
     hash::{BuildHasher, Hasher, RandomState},
     io::{BufRead, BufReader, Write},
@@ -85,8 +86,10 @@ fn start(mut command: Command, dir: &Path, first: u64, last: u64, writers: u64) 
     command.spawn().unwrap()
 }
 
-fn this_binary() -> std::path::PathBuf {
-    std::env::current_exe().unwrap()
+/// Returns the words that start this binary. One for another architecture needs its emulator.
+fn this_binary() -> Vec<OsString> {
+    let runner = std::env::var_os("SMR_TEST_RUNNER");
+    runner.into_iter().chain([std::env::current_exe().unwrap().into()]).collect()
 }
 
 /// Returns a random number below `below`, uniform enough for choosing kill points.
@@ -101,7 +104,10 @@ async fn every_acknowledged_write_survives_kill_at_any_moment() {
     let mut acknowledged = BTreeSet::new();
     let mut next = 0;
     for kill in 0..kills {
-        let mut child = start(Command::new(this_binary()), dir.path(), next, u64::MAX - 10_000, 4);
+        let words = this_binary();
+        let mut writer = Command::new(&words[0]);
+        writer.args(&words[1..]);
+        let mut child = start(writer, dir.path(), next, u64::MAX - 10_000, 4);
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         // Skip the test harness's own output.
         let mut numbers = lines.map_while(Result::ok).filter_map(|line| line.parse::<u64>().ok());
@@ -206,7 +212,7 @@ fn the_kernel_sees_a_sync_of_the_log_before_every_acknowledgement() {
     let dir = tempfile::tempdir().unwrap();
     let trace = dir.path().join("trace");
     let mut strace = Command::new("strace");
-    strace.args(["-f", "-y", "-e", "trace=fdatasync,write", "-o"]).arg(&trace).arg(this_binary());
+    strace.args(["-f", "-y", "-e", "trace=fdatasync,write", "-o"]).arg(&trace).args(this_binary());
     let mut child = start(strace, &dir.path().join("data"), 1, 200, 1);
     // Drained, so that the writer never waits for the pipe.
     let output = BufReader::new(child.stdout.take().unwrap()).lines().count();

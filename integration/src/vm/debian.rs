@@ -29,7 +29,7 @@ const PACKAGES: &[&str] = &[
 ];
 
 /// Units that only cost time in a test. Without udev, systemd never sees the terminals.
-const MASKED: &[&str] = &[
+pub(super) const MASKED: &[&str] = &[
     "apt-daily-upgrade.timer",
     "apt-daily.timer",
     "console-getty.service",
@@ -45,7 +45,7 @@ const MASKED: &[&str] = &[
 
 /// The unit for the shell that tests use, on a port that only VMs have. It needs no terminal
 /// features.
-const SHELL: &str = "[Unit]
+pub(super) const SHELL: &str = "[Unit]
 DefaultDependencies=no
 ConditionVirtualization=vm
 [Service]
@@ -119,19 +119,24 @@ impl Release {
         for settings in ["etc/dpkg/dpkg.cfg.d/99mmdebstrap", "etc/apt/apt.conf.d/99mmdebstrap"] {
             fs::remove_file(place.join(settings))?;
         }
-        let units = place.join("etc/systemd/system");
-        for unit in MASKED {
-            symlink("/dev/null", units.join(unit))?;
-        }
-        fs::write(units.join("test-shell.service"), SHELL)?;
-        fs::create_dir_all(units.join("sysinit.target.wants"))?;
-        symlink("../test-shell.service", units.join("sysinit.target.wants/test-shell.service"))?;
-        fs::write(place.join("etc/hostname"), "debian\n")?;
-        // Make DNS queries fail immediately instead of timing out on an unreachable resolver.
-        fs::remove_file(place.join("etc/resolv.conf")).ok();
-        fs::write(place.join("etc/resolv.conf"), "nameserver 127.0.0.1\n")?;
-        Ok(())
+        adapt_for_tests(place)
     }
+}
+
+/// Adds the test shell to a root tree, and turns off what only costs time.
+pub(super) fn adapt_for_tests(place: &Path) -> Result<()> {
+    let units = place.join("etc/systemd/system");
+    for unit in MASKED {
+        symlink("/dev/null", units.join(unit))?;
+    }
+    fs::write(units.join("test-shell.service"), SHELL)?;
+    fs::create_dir_all(units.join("sysinit.target.wants"))?;
+    symlink("../test-shell.service", units.join("sysinit.target.wants/test-shell.service"))?;
+    fs::write(place.join("etc/hostname"), "debian\n")?;
+    // Make DNS queries fail immediately instead of timing out on an unreachable resolver.
+    fs::remove_file(place.join("etc/resolv.conf")).ok();
+    fs::write(place.join("etc/resolv.conf"), "nameserver 127.0.0.1\n")?;
+    Ok(())
 }
 
 /// Builds a file system image from a hard-linked copy of the tree, the kernel modules and an
@@ -153,13 +158,18 @@ fn build_disk(tree: &Path, kernel: &Kernel, place: &Path) -> Result<()> {
         let engine = root.join("var/lib/docker");
         let _ = fs::remove_dir_all(&engine);
         run(Command::new("cp").arg("-a").arg(lab.dir().join("data")).arg(&engine))?;
-        run(Command::new("truncate").args(["-s", DISK_SIZE]).arg(place))?;
-        // Disabling metadata checksums saves half a second per emulated boot.
-        let options = ["-q", "-F", "-O", "^metadata_csum", "-E", "lazy_itable_init=0", "-d"];
-        run(Command::new("mkfs.ext4").args(options).arg(&root).arg(place))
+        write_file_system(&root, place)
     })();
     fs::remove_dir_all(&root)?;
     made
+}
+
+/// Writes a disk image with the files of a root tree.
+pub(super) fn write_file_system(root: &Path, place: &Path) -> Result<()> {
+    run(Command::new("truncate").args(["-s", DISK_SIZE]).arg(place))?;
+    // Disabling metadata checksums saves half a second per emulated boot.
+    let options = ["-q", "-F", "-O", "^metadata_csum", "-E", "lazy_itable_init=0", "-d"];
+    run(Command::new("mkfs.ext4").args(options).arg(root).arg(place))
 }
 
 fn run(command: &mut Command) -> Result<()> {

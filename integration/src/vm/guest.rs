@@ -2,14 +2,14 @@
 
 use std::{
     fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
 use anyhow::{Context as _, Result, bail};
 
 use super::{
-    Contents, Hardware, Kernel, PROGRAM, Release, Tap, Vm, address, archive::Archive, folder,
+    Contents, Hardware, Kernel, PROGRAM, Release, Tap, Vm, address, archive::Archive, arm, folder,
     initrd, possible,
 };
 use crate::{Rig, images};
@@ -42,11 +42,32 @@ impl Guest {
     pub fn new(rig: &Rig, number: u32, release: Release) -> Result<Self> {
         let say = |line: &str| eprintln!("{line}");
         let kernel = Kernel::get(&say)?;
+        let base = release.disk(&kernel, &say)?;
+        Self::attach(rig, number, kernel, &base)
+    }
+
+    /// Like [`possible`](Self::possible), for an ARM64 guest.
+    ///
+    /// # Panics
+    /// If it cannot and `SMR_LAB=required` is set.
+    pub fn possible_on_arm() -> bool {
+        possible(&[arm::PROGRAM, "qemu-img", "depmod", "mkfs.ext4"], || {
+            arm::system(&|line| eprintln!("{line}")).map(drop)
+        })
+    }
+
+    /// Like [`new`](Self::new), for an ARM64 machine with Debian 12 whose engine has no images.
+    pub fn new_on_arm(rig: &Rig, number: u32) -> Result<Self> {
+        let (kernel, base) = arm::system(&|line| eprintln!("{line}"))?;
+        Self::attach(rig, number, kernel, &base)
+    }
+
+    fn attach(rig: &Rig, number: u32, kernel: Kernel, base: &Path) -> Result<Self> {
         let dir = folder(rig, number)?;
         let disk = dir.join("disk");
         let output = Command::new("qemu-img")
             .args(["create", "-q", "-f", "qcow2", "-F", "raw", "-b"])
-            .arg(release.disk(&kernel, &say)?)
+            .arg(base)
             .arg(&disk)
             .stdin(Stdio::null())
             .output()

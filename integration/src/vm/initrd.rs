@@ -68,7 +68,7 @@ fn begin(kernel: &Kernel, address: &str, modules: &[&str]) -> Result<(Archive, S
     for folder in ["dev", "proc", "sys", "tmp", "root", "var/run", "etc", "bin", "sbin"] {
         archive.folder(folder);
     }
-    archive.program(Path::new("/bin/busybox"), "bin/busybox")?;
+    archive.program(&kernel.busybox, "bin/busybox")?;
     archive.link("bin/sh", "busybox");
     archive.file("etc/hosts", 0o644, b"127.0.0.1 localhost\n");
     let mut init = String::from(

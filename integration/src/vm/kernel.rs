@@ -21,6 +21,10 @@ pub struct Kernel {
     pub image: PathBuf,
     /// The root directory of the modules.
     pub(super) modules: PathBuf,
+    /// Whether it is for ARM64 instead of x86-64.
+    pub(super) is_arm: bool,
+    /// A static busybox of the same architecture, for the initramfs.
+    pub(super) busybox: PathBuf,
 }
 
 impl Kernel {
@@ -46,14 +50,20 @@ impl Kernel {
         Self::find(&home).context("the package has no kernel")
     }
 
-    fn find(home: &Path) -> Option<Self> {
+    /// Returns the kernel whose package is unpacked in `home`.
+    pub(super) fn find(home: &Path) -> Option<Self> {
         let entries = fs::read_dir(home.join("boot")).ok()?;
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let version =
             names.filter_map(|name| Some(name.strip_prefix("vmlinuz-")?.to_owned())).max()?;
         let modules = home.join("lib/modules").join(&version);
         let image = home.join("boot").join(format!("vmlinuz-{version}"));
-        modules.is_dir().then_some(Self { image, modules })
+        modules.is_dir().then_some(Self {
+            image,
+            modules,
+            is_arm: false,
+            busybox: "/bin/busybox".into(),
+        })
     }
 
     /// Returns the files of these modules and their dependencies in load order. Names without a

@@ -43,7 +43,7 @@ pub(super) fn tree(program: &Binary, version: &str, time: u64) -> Result<Tree> {
     tree.copy_folder(MAN, &root().join("docs/man"))?;
     tree.text(&format!("{DOC}/copyright"), 0o644, read("packaging/debian/copyright")?);
     tree.text(&format!("{DOC}/changelog"), 0o644, control::changelog(version, time)?);
-    let third_party = licences::third_party(&dependencies::smr_packages()?)?;
+    let third_party = licences::third_party(&dependencies::smr_packages(&[program.machine])?)?;
     tree.text(&format!("{DOC}/{}", licences::THIRD_PARTY), 0o644, third_party);
     Ok(tree)
 }
