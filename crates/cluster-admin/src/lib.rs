@@ -19,6 +19,7 @@ mod expiry;
 mod force_new_cluster;
 mod forks;
 mod join;
+mod machine_access;
 mod nodes;
 mod registration;
 mod settings;

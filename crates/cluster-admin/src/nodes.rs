@@ -57,6 +57,7 @@ impl ClusterAdmin<'_> {
         actor: &Actor,
     ) -> Result<NodeView, Error> {
         check_labels(patch)?;
+        patch.machine.as_ref().map_or(Ok(()), crate::machine_access::check)?;
         for _ in 0..MAX_ATTEMPTS {
             self.control.linearizable().await?;
             let revision = self.control.revision();
