@@ -231,23 +231,21 @@ impl<'a> Setup<'a> {
         facts: &Facts,
         ssh_addresses: &[IpAddr],
     ) -> Result<Facts, Error> {
-        let is_member = self.node.is_some() && facts.node.is_some();
-        if !(is_member && self.node.as_ref().is_some_and(is_ready)) {
-            plan.address = self.find_address(cluster, prepare, &plan, facts, ssh_addresses)?;
-        }
         plan.task = Task::Start;
-        if is_member {
+        if facts.node.is_some() && self.node.as_ref().is_some_and(is_ready) {
             return prepare.run(&plan);
         }
+        plan.address = self.find_address(cluster, prepare, &plan, facts, ssh_addresses)?;
+        // A host that has a node gets a token too, because its join may have been interrupted.
         let token = cluster.create_token(&plan.name, self.request.role)?;
         plan.token = Some(token.token.expose().to_owned());
-        prepare.run(&plan).inspect_err(|_| {
-            if cluster.revoke_token(&token.info.id).is_err() {
-                self.connection.note(
-                    "note: the join token could not be revoked; it expires within 15 minutes",
-                );
-            }
-        })
+        let result = prepare.run(&plan);
+        let may_be_unused = result.is_err() || facts.node.is_some();
+        if may_be_unused && cluster.revoke_token(&token.info.id).is_err() {
+            self.connection
+                .note("note: the join token could not be revoked; it expires within 15 minutes");
+        }
+        result
     }
 
     /// Returns the address at which members get an answer; `None` to keep the configured one.
@@ -267,7 +265,7 @@ impl<'a> Setup<'a> {
         );
         let kept = configured.filter(|it| candidates.contains(it));
         let guess = plan.address.or(kept).or(candidates.first().copied());
-        if let Some(address) = configured.filter(|it| address::is_usable(*it)) {
+        if let Some(address) = configured {
             candidates.retain(|it| *it != address);
             candidates.truncate(15);
             candidates.insert(0, address);
@@ -367,5 +365,5 @@ impl<'a> Setup<'a> {
 }
 
 fn configured_address(facts: &Facts) -> Option<IpAddr> {
-    facts.node.as_ref()?.addresses.first().copied()
+    facts.node.as_ref()?.addresses.iter().copied().find(|it| address::is_usable(*it))
 }
