@@ -171,15 +171,15 @@ fn megabytes(bytes: usize) -> usize {
     bytes.div_ceil(1_000_000)
 }
 
-/// Removes the copies that [`send`] made. A failure leaves only a cache behind.
-pub(super) fn remove_copy(connection: &Connection, host: &Host, program: &Program, path: &str) {
-    if path.starts_with(EXECUTABLE_DIR) {
-        let _ =
-            connection.run_as_root(&format!("rm -f {path}; rmdir {EXECUTABLE_DIR}"), SHORT_TIMEOUT);
-    }
+/// Removes the copies that [`send`] made, also in an interrupted run. A failure leaves only a cache.
+pub(super) fn remove_copies(connection: &Connection, host: &Host, program: &Program) {
     let (cache, sum) = (quote(&format!("{}/.cache/smr", host.home)), &program.sha256);
-    let script = format!("rm -f {cache}/{sum}/smrmgr; rmdir {cache}/{sum} {cache}");
-    let _ = connection.run(&script, None, SHORT_TIMEOUT);
+    let script =
+        format!("rm -f {cache}/{sum}/smrmgr; rmdir {cache}/{sum} {cache}; [ -d {EXECUTABLE_DIR} ]");
+    if connection.run(&script, None, SHORT_TIMEOUT).is_ok_and(|output| output.code == 0) {
+        let script = format!("rm -f {EXECUTABLE_DIR}/smrmgr; rmdir {EXECUTABLE_DIR}");
+        let _ = connection.run_as_root(&script, SHORT_TIMEOUT);
+    }
 }
 
 #[cfg(test)]

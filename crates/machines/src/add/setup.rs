@@ -193,7 +193,7 @@ impl<'a> Setup<'a> {
                 self.save_credentials(&machines, &machine, &ssh_addresses)?
             }
         }
-        program::remove_copy(connection, host, &program, &path);
+        program::remove_copies(connection, host, &program);
         self.report(&machine, &facts, has_changed)?;
         Ok(machine)
     }
