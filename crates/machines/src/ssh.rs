@@ -92,7 +92,9 @@ impl Connection {
             connection.close();
             output = connection.execute("true", None, timeout, &mut |_| {})?;
         }
-        if machine.host_key.is_empty() {
+        // With `StrictHostKeyChecking no`, a login succeeds although the known key is outdated.
+        let is_outdated = output.code == 0 && output.stderr.contains(messages::KEY_CHANGED);
+        if machine.host_key.is_empty() && !is_outdated {
             connection.machine.host_key = connection.config.known_key().unwrap_or_default();
         }
         if output.code != 0 || after_marker(&output.stdout).is_none() {

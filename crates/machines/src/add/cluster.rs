@@ -3,6 +3,7 @@
 use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
+    sync::Mutex,
     thread,
     time::{Duration, Instant},
 };
@@ -22,16 +23,25 @@ use crate::ssh::Connection;
 
 const TOKEN_LIFETIME: Duration = Duration::from_mins(15);
 const READY_TIMEOUT: Duration = Duration::from_mins(3);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The cluster that machines are added to.
 pub(super) struct Cluster {
     pub(super) context: Context,
+    /// Locked while a member may be restarting.
+    pub(super) has_restart_failed: Mutex<bool>,
+    pub(super) id: String,
     download_dir: PathBuf,
 }
 
-pub(super) fn is_ready(node: &NodeView) -> bool {
+fn is_ready(node: &NodeView) -> bool {
     node.status.engine_ready && node.health.as_ref().is_some_and(|it| it.state == Health::Ready)
+}
+
+/// Returns whether the leader hears from a node, even if its engine is down.
+pub(super) fn is_connected(node: &NodeView) -> bool {
+    node.health.as_ref().is_some_and(|it| it.state == Health::Ready || it.is_down_by_engine())
 }
 
 /// Returns the IP addresses under which the members know each other.
@@ -53,11 +63,14 @@ impl Cluster {
             return Ok(None);
         }
         let context = settings.context()?.with_api(settings.client()?.url())?;
-        Ok(Some(Self::new(settings, context)))
+        Self::new(settings, context).map(Some)
     }
 
-    pub(super) fn new(settings: &Settings, context: Context) -> Self {
-        Self { context, download_dir: settings.home.join(".smrctl") }
+    pub(super) fn new(settings: &Settings, context: Context) -> Result<Self, Error> {
+        let client = Client::new(&context, Options::default())?;
+        let id = block_on(async { Ok(client.cluster().await?.id) })?;
+        let download_dir = settings.home.join(".smrctl");
+        Ok(Self { context, has_restart_failed: Mutex::new(false), id, download_dir })
     }
 
     /// A client's connections belong to the runtime of one call, so each call gets its own.
@@ -65,12 +78,21 @@ impl Cluster {
         Ok(Client::new(&self.context, Options::default())?)
     }
 
-    pub(super) fn id(&self) -> Result<String, Error> {
-        block_on(async { Ok(self.client()?.cluster().await?.id) })
+    pub(super) fn nodes(&self) -> Result<Vec<NodeView>, Error> {
+        // Another host of the same command may be restarting its node.
+        let deadline = Instant::now() + RESTART_TIMEOUT;
+        loop {
+            match block_on(async { Ok(self.client()?.nodes().await?.items) }) {
+                Err(Error::Client(err)) if err.is_transient() && Instant::now() < deadline => {
+                    thread::sleep(POLL_INTERVAL);
+                }
+                result => return result,
+            }
+        }
     }
 
-    pub(super) fn nodes(&self) -> Result<Vec<NodeView>, Error> {
-        block_on(async { Ok(self.client()?.nodes().await?.items) })
+    pub(super) fn node(&self, name: &str) -> Result<Option<NodeView>, Error> {
+        Ok(self.nodes()?.into_iter().find(|node| node.status.name == name))
     }
 
     /// Fails unless the context may create tokens, which is better known before a host is changed.
@@ -92,7 +114,7 @@ impl Cluster {
 
     /// Downloads a node's binary. The result is empty if the node is too old to offer it.
     pub(super) fn download_program(&self, name: &str) -> Result<Vec<Program>, Error> {
-        let node = self.nodes()?.into_iter().find(|node| node.status.name == name);
+        let node = self.node(name)?;
         let api = node.and_then(|node| node.member).map(|it| it.api).filter(|api| !api.is_empty());
         let context =
             self.context.clone().with_api(api.as_deref().unwrap_or(self.context.api_url()))?;
@@ -194,7 +216,7 @@ impl Cluster {
         }
     }
 
-    fn wait_until_ready(&self, name: &str) -> Result<Vec<NodeView>, Error> {
+    pub(super) fn wait_until_ready(&self, name: &str) -> Result<Vec<NodeView>, Error> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
             let lines = match self.nodes() {

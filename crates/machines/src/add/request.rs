@@ -71,19 +71,28 @@ pub(crate) fn machine(name: &str, ssh: &MachineSshOptions) -> Result<Machine, Er
         ),
         None => None,
     };
-    // The options are saved, and used again from other directories.
-    let mut ssh_options = ssh.options.clone();
-    for index in 1..ssh_options.len() {
-        let path = Path::new(&ssh_options[index]);
-        if ["-F", "-i"].contains(&ssh_options[index - 1].as_str())
-            && path.exists()
-            && let Ok(path) = std::path::absolute(path)
-        {
-            ssh_options[index] = path.display().to_string();
-        }
-    }
+    let ssh_options = saved_options(&ssh.options)?;
     let (name, driver) = (name.to_owned(), SSH_DRIVER.to_owned());
     Ok(Machine { name, driver, destination, port, key_file, ssh_options, ..Machine::default() })
+}
+
+/// Returns options that also work from other directories, and for `scp`, to which `-p` and `-l`
+/// mean something else.
+fn saved_options(options: &[String]) -> Result<Vec<String>, Error> {
+    let mut saved = options.to_vec();
+    for (index, option) in options.iter().enumerate() {
+        if option.starts_with("-p") || option.starts_with("-l") {
+            let message = format!("`{}` cannot be saved as an SSH option", printable(option));
+            return Err(Error::usage(message, "use `--port PORT` or `--user USER`"));
+        }
+        if (option == "-F" || option == "-i")
+            && let Some(path) = options.get(index + 1).map(Path::new).filter(|it| it.exists())
+            && let Ok(path) = std::path::absolute(path)
+        {
+            saved[index + 1] = path.display().to_string();
+        }
+    }
+    Ok(saved)
 }
 
 /// Splits `HOST:PORT` or `[IPV6]:PORT`, which `ssh` itself does not accept.
@@ -174,6 +183,15 @@ mod tests {
             let machine = typed(host);
             assert_eq!((machine.destination.as_str(), machine.port), (destination, port));
         }
+    }
+
+    #[test]
+    fn saved_options_work_elsewhere_and_for_scp() {
+        let saved =
+            |text: &str| saved_options(&text.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        assert!(Path::new(&saved("-4 -F .").unwrap()[2]).is_absolute());
+        assert_eq!(saved("-F none").unwrap(), ["-F", "none"]);
+        assert!(saved("-p 2222").is_err() && saved("-lkim").is_err());
     }
 
     #[test]

@@ -1,15 +1,19 @@
 //! The steps for one host. Each first looks whether it is done, so no journal is needed to resume.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::{
+    net::{IpAddr, SocketAddr, ToSocketAddrs as _},
+    sync::PoisonError,
+};
 
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_model::NodeRole;
+use smr_pki::Context;
 use smr_prepare::protocol::{Facts, Plan, Task};
 use smr_wire::NodeView;
 
 use super::{
     address,
-    cluster::{self, Cluster, is_ready, member_addresses},
+    cluster::{self, Cluster, is_connected, member_addresses},
     look::{Host, look},
     program::{self, Programs, Source},
     remote::{Prepare, issue_context},
@@ -53,6 +57,8 @@ pub(super) struct Setup<'a> {
     source: Source,
     /// The cluster's node with the machine's name.
     node: Option<NodeView>,
+    /// Whether the local record has another destination for this host.
+    has_moved: bool,
 }
 
 impl<'a> Setup<'a> {
@@ -64,8 +70,7 @@ impl<'a> Setup<'a> {
         programs: &'a Programs,
     ) -> Result<Self, Error> {
         let name = &request.machine.name;
-        let nodes = target.cluster().map(Cluster::nodes).transpose()?.unwrap_or_default();
-        let node = nodes.into_iter().find(|node| node.status.name == *name);
+        let node = target.cluster().map(|cluster| cluster.node(name)).transpose()?.flatten();
         let local = Machines::open(settings).load(name)?;
         let in_cluster = node.as_ref().and_then(Machine::from_node);
         let machine = request::merge(&request.machine, local.as_ref().or(in_cluster.as_ref()))?;
@@ -80,7 +85,8 @@ impl<'a> Setup<'a> {
         }
         let source =
             programs.source(&host.arch, request.setup.program.as_deref(), target.cluster())?;
-        Ok(Self { settings, request, target, programs, connection, host, source, node })
+        let has_moved = local.is_some_and(|local| local.destination != machine.destination);
+        Ok(Self { settings, request, target, programs, connection, host, source, node, has_moved })
     }
 
     /// Returns what [`Setup::run`] would do.
@@ -144,7 +150,7 @@ impl<'a> Setup<'a> {
         let program = program.ok_or_else(|| program::no_program(&host.arch))?;
         let path = program::send(connection, host, &program)?;
         let mut prepare = Prepare::new(connection, &path);
-        let mut plan = self.plan()?;
+        let mut plan = self.plan();
         let facts = prepare.run(&plan)?;
 
         // `machine rm` uninstalls what a record points to, so there is none before the host has
@@ -162,13 +168,23 @@ impl<'a> Setup<'a> {
         if facts.node.is_none() {
             plan.other_addresses = ssh_addresses.clone();
         }
+        let mut has_changed = false;
         let facts = match cluster {
-            Some(cluster) => self.join(cluster, &mut prepare, plan, &facts, &ssh_addresses)?,
+            Some(cluster) => {
+                let node = cluster.node(&machine.name)?;
+                let facts = if facts.node.is_some() && node.as_ref().is_some_and(is_connected) {
+                    self.reconfigure(cluster, &mut prepare, plan)?
+                } else {
+                    self.join(cluster, &mut prepare, plan, &facts, &ssh_addresses)?
+                };
+                has_changed = cluster.finish(self.settings, connection)?;
+                facts
+            }
             None => {
                 // The address that the user typed is the best guess, if the host itself has it.
                 let typed = ssh_addresses.iter().find(|it| facts.addresses.contains(it)).copied();
                 let is_kept = configured_address(&facts)
-                    .is_some_and(|it| facts.addresses.contains(&it) || typed.is_none());
+                    .is_some_and(|it| facts.addresses.contains(&it) || !self.has_moved);
                 let address = plan.address.or(typed.filter(|_| !is_kept));
                 prepare.run(&Plan { task: Task::Start, address, ..plan })?
             }
@@ -176,9 +192,9 @@ impl<'a> Setup<'a> {
         machine.address = configured_address(&facts).or(machine.address);
         machines.save(&machine)?;
 
-        let mut has_changed = prepare.has_changed;
+        has_changed |= prepare.has_changed;
         match self.target {
-            Target::Cluster(cluster) => has_changed |= cluster.finish(self.settings, connection)?,
+            Target::Cluster(_) | Target::PlannedCluster(_) => {}
             Target::NewCluster => {
                 let context = self.reachable_context(&facts, &ssh_addresses)?;
                 self.settings.contexts.save(&context)?;
@@ -186,11 +202,19 @@ impl<'a> Setup<'a> {
                 connection.note(&format!("the active context is now `{}`", context.name()));
                 machine.context = Some(context.name().to_owned());
                 machines.save(&machine)?;
-                Cluster::new(self.settings, context).finish(self.settings, connection)?;
+                Cluster::new(self.settings, context)?.finish(self.settings, connection)?;
                 has_changed = true;
             }
-            Target::Standalone | Target::PlannedCluster(_) => {
-                self.save_credentials(&machines, &machine, &ssh_addresses)?
+            Target::Standalone => {
+                // Other drivers know better how this client reaches their machines.
+                let address = ssh_addresses.first().copied().or(machine.address);
+                // The node need not be reachable from here, because `machine ssh` works without.
+                if let Some(address) = address.filter(|_| machine.driver == SSH_DRIVER)
+                    && let Err(err) = cluster::connect(&self.credentials(address)?)
+                {
+                    connection
+                        .note(&format!("warning: {err}; `smrctl machine env` needs that port"));
+                }
             }
         }
         program::remove_copies(connection, host, &program);
@@ -198,22 +222,24 @@ impl<'a> Setup<'a> {
         Ok(machine)
     }
 
-    fn plan(&self) -> Result<Plan, Error> {
+    fn plan(&self) -> Plan {
         let Request { machine, role, labels, setup } = self.request;
-        Ok(Plan {
+        let is_standalone = matches!(self.target, Target::Standalone);
+        Plan {
             name: machine.name.clone(),
-            cluster: self.target.cluster().map(Cluster::id).transpose()?.unwrap_or_default(),
+            cluster: self.target.cluster().map(|cluster| cluster.id.clone()).unwrap_or_default(),
             worker: *role == NodeRole::Worker,
             labels: labels.clone(),
             user: self.host.user.clone(),
             // The group amounts to root without a password, which this user may not have had.
-            docker_group: !self.host.is_root && (setup.fix || !self.connection.has_sudo_password()),
-            docker_context: matches!(self.target, Target::Standalone),
+            docker_group: !self.host.is_root
+                && (is_standalone && setup.fix || !self.connection.has_sudo_password()),
+            docker_context: is_standalone,
             fix: setup.fix,
             docker_repository: setup.docker_repository.clone(),
             address: setup.address,
             ..Plan::default()
-        })
+        }
     }
 
     /// Resolves the name that `ssh` connects to. Behind a jump host, it may not resolve here.
@@ -221,6 +247,29 @@ impl<'a> Setup<'a> {
         let resolved = (self.connection.host_name(), 0).to_socket_addrs().into_iter().flatten();
         let resolved: Vec<IpAddr> = resolved.map(|it| it.ip()).take(4).collect();
         address::candidates(&resolved, &[], &[])
+    }
+
+    /// Applies the plan to a working member. A changed setting restarts it, so members take turns,
+    /// and a setting that breaks one is not tried on the next.
+    fn reconfigure(
+        &self,
+        cluster: &Cluster,
+        prepare: &mut Prepare<'_>,
+        plan: Plan,
+    ) -> Result<Facts, Error> {
+        let mut has_failed =
+            cluster.has_restart_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        if *has_failed {
+            let message =
+                format!("`{}` was not reconfigured, because another member failed", plan.name);
+            return Err(Error::machine(message, ""));
+        }
+        *has_failed = true;
+        let plan = Plan { task: Task::Start, ..plan };
+        let facts = prepare.run(&plan)?;
+        cluster.wait_until_ready(&plan.name)?;
+        *has_failed = false;
+        Ok(facts)
     }
 
     fn join(
@@ -232,9 +281,6 @@ impl<'a> Setup<'a> {
         ssh_addresses: &[IpAddr],
     ) -> Result<Facts, Error> {
         plan.task = Task::Start;
-        if facts.node.is_some() && self.node.as_ref().is_some_and(is_ready) {
-            return prepare.run(&plan);
-        }
         plan.address = self.find_address(cluster, prepare, &plan, facts, ssh_addresses)?;
         // A host that has a node gets a token too, because its join may have been interrupted.
         let token = cluster.create_token(&plan.name, self.request.role)?;
@@ -263,8 +309,8 @@ impl<'a> Setup<'a> {
             &facts.addresses,
             &member_addresses(&cluster.nodes()?),
         );
-        let kept = configured.filter(|it| candidates.contains(it));
-        let guess = plan.address.or(kept).or(candidates.first().copied());
+        // A configured address is replaced only by one that answered, or by `--address`.
+        let guess = plan.address.or(configured).or(candidates.first().copied());
         if let Some(address) = configured {
             candidates.retain(|it| *it != address);
             candidates.truncate(15);
@@ -290,24 +336,18 @@ impl<'a> Setup<'a> {
         Ok(Some(address))
     }
 
-    /// Returns a new context with the first address at which the node accepts this client.
-    fn reachable_context(
-        &self,
-        facts: &Facts,
-        ssh_addresses: &[IpAddr],
-    ) -> Result<smr_pki::Context, Error> {
+    /// Returns a context with the first address at which the node accepts this client.
+    fn reachable_context(&self, facts: &Facts, ssh_addresses: &[IpAddr]) -> Result<Context, Error> {
         let configured =
             facts.node.as_ref().map(|node| node.addresses.as_slice()).unwrap_or_default();
         let addresses = address::candidates(ssh_addresses, configured, &[]);
-        let (mut context, mut lines) = (None, Vec::new());
-        for api in addresses.into_iter().map(|address| SocketAddr::new(address, API_PORT)) {
-            let issued = context.map_or_else(|| issue_context(&self.connection, api), Ok)?;
-            let issued = issued.with_api(&api.to_string())?;
-            match cluster::connect(&issued) {
-                Ok(()) => return Ok(issued),
+        let mut lines = Vec::new();
+        for address in addresses {
+            let context = self.credentials(address)?;
+            match cluster::connect(&context) {
+                Ok(()) => return Ok(context),
                 Err(err) => lines.push(err.to_string()),
             }
-            context = Some(issued);
         }
         let message = format!(
             "the node `{}` is running, but this client cannot reach it",
@@ -320,25 +360,25 @@ impl<'a> Setup<'a> {
         })
     }
 
-    /// Stores a client certificate for `machine env`, unless the stored one is still good. The node
-    /// need not be reachable from here, because `machine ssh` works without.
-    fn save_credentials(
-        &self,
-        machines: &Machines,
-        machine: &Machine,
-        ssh_addresses: &[IpAddr],
-    ) -> Result<(), Error> {
-        // Other drivers know better how this client reaches their machines.
-        let address = ssh_addresses.first().copied().or(machine.address);
-        let Some(address) = address.filter(|_| machine.driver == SSH_DRIVER) else { return Ok(()) };
-        if machines.credentials(&machine.name)?.is_some_and(|it| cluster::connect(&it).is_ok()) {
-            return Ok(());
-        }
-        let context = issue_context(&self.connection, SocketAddr::new(address, API_PORT))?;
-        if let Err(err) = cluster::connect(&context) {
-            self.connection.note(&format!("warning: {err}; `smrctl machine env` needs that port"));
-        }
-        machines.save_credentials(&machine.name, &context)
+    /// Returns this client's certificate for the node at `address`. Each one that is issued stays
+    /// valid, so the stored one is replaced only if the node refuses it.
+    fn credentials(&self, address: IpAddr) -> Result<Context, Error> {
+        use smr_client::Error::{Timeout, Unreachable};
+        let (machines, name) = (Machines::open(self.settings), &self.request.machine.name);
+        let api = SocketAddr::new(address, API_PORT);
+        let stored = machines.credentials(name)?.map(|it| it.with_api(&api.to_string()));
+        let is_good = |context: &Context| {
+            matches!(
+                cluster::connect(context),
+                Ok(()) | Err(Error::Client(Unreachable { .. } | Timeout { .. }))
+            )
+        };
+        let context = match stored.transpose()?.filter(is_good) {
+            Some(context) => context,
+            None => issue_context(&self.connection, api)?,
+        };
+        machines.save_credentials(name, &context)?;
+        Ok(context)
     }
 
     fn report(&self, machine: &Machine, facts: &Facts, has_changed: bool) -> Result<(), Error> {
@@ -356,6 +396,12 @@ impl<'a> Setup<'a> {
             self.connection.note(&format!(
                 "note: `{}` needs sudo for `docker`, unless it is in the group `docker`; `--fix` adds it",
                 self.host.user
+            ));
+        }
+        let role = self.node.as_ref().and_then(|node| Some(node.member.as_ref()?.role));
+        if self.request.role == NodeRole::Worker && role == Some(NodeRole::Voter) {
+            self.connection.note(&format!(
+                "note: a member keeps its role; `smrctl node demote {name}` changes it"
             ));
         }
         let address = machine.address.map(|address| format!(" at {address}")).unwrap_or_default();

@@ -10,6 +10,8 @@ use super::{
 };
 use crate::record::Machine;
 
+pub(super) const KEY_CHANGED: &str = "HOST IDENTIFICATION HAS CHANGED";
+
 /// Creates an error that shows the last lines of `output`.
 pub(crate) fn with_output(message: String, output: &str, hint: &str) -> Error {
     let lines: Vec<&str> = output.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
@@ -36,7 +38,7 @@ pub(super) fn login_failed(
         };
         return with_output(format!("`{destination}` does not run commands"), &text, &hint);
     }
-    if text.contains("HOST IDENTIFICATION HAS CHANGED") {
+    if text.contains(KEY_CHANGED) {
         let offered = text.split_whitespace().find(|word| word.starts_with("SHA256:"));
         let offered = offered.unwrap_or("unknown").trim_end_matches('.');
         let expected = fingerprint(known_key).unwrap_or_else(|| "unknown".to_owned());
@@ -129,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_changed_host_key_shows_both_fingerprints() {
-        let stderr = "@ WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED! @\nsent by the remote host is\nSHA256:new.\r\n";
+        let stderr =
+            "@ WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED! @\nremote host is\nSHA256:new.\r\n";
         assert_eq!(
             report("", 255, stderr),
             "error: the host key of `root@h` has changed\n  \
