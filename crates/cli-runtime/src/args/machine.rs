@@ -103,7 +103,8 @@ pub struct MachineSetupArgs {
     /// Repository with `docker-ce`, for distributions that have no Docker package
     #[arg(long, value_name = "URL")]
     pub docker_repository: Option<String>,
-    /// Also change host settings that the checks report, such as the kernel command line
+    /// Also enable memory limits on a Raspberry Pi, and add a user whose sudo needs a password to
+    /// the group `docker`, which amounts to root without one
     #[arg(long)]
     pub fix: bool,
     #[command(flatten)]

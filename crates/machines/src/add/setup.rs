@@ -232,8 +232,7 @@ impl<'a> Setup<'a> {
             labels: labels.clone(),
             user: self.host.user.clone(),
             // The group amounts to root without a password, which this user may not have had.
-            docker_group: !self.host.is_root
-                && (is_standalone && setup.fix || !self.connection.has_sudo_password()),
+            docker_group: !self.host.is_root && (setup.fix || !self.connection.has_sudo_password()),
             docker_context: is_standalone,
             fix: setup.fix,
             docker_repository: setup.docker_repository.clone(),
