@@ -39,11 +39,9 @@ pub(crate) fn drain(
     for node in leaving {
         let (id, name) = (node.status.id.to_string(), printable(&node.status.name));
         settings.printer.note(format_args!("{name}: draining"));
-        let (_, moved) = api.call(async |client| {
+        api.call(async |client| {
             smr_ctl::nodes::drain(settings, &client, &id, true, Some(timeout)).await
         })?;
-        let moved = moved.map(|moved| moved.to_string()).unwrap_or_default();
-        settings.printer.note(format_args!("{name}: drained{moved}"));
     }
     Ok(true)
 }
@@ -56,6 +54,11 @@ pub(crate) fn resume(api: &Api, id: u64, timeout: Duration) -> Result<Availabili
         node = patch(api, id, &change, timeout)?;
     }
     Ok(node.availability)
+}
+
+/// Returns whether [`drain`] has drained a node, and nothing has ended that yet.
+pub(crate) fn awaits_resume(node: &NodeView) -> bool {
+    node.availability == Availability::Drain && node.effective_labels.contains_key(RESUME_LABEL)
 }
 
 /// Changes a node, and retries during an election.
@@ -79,9 +82,7 @@ fn to(availability: Availability) -> NodePatch {
 
 fn drain_patch(node: &NodeView) -> NodePatch {
     let mut change = to(Availability::Drain);
-    let is_repeated = node.availability == Availability::Drain
-        && node.effective_labels.contains_key(RESUME_LABEL);
-    if !is_repeated {
+    if !awaits_resume(node) {
         change.labels.insert(RESUME_LABEL.to_owned(), node.availability.as_str().to_owned());
     }
     change

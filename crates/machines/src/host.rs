@@ -206,6 +206,17 @@ pub(crate) fn resolve(settings: &Settings, name: &str) -> Result<Machine, Error>
     Ok(machine)
 }
 
+/// Gives machines that only the cluster knows a local record, before the cluster stops answering.
+pub(crate) fn keep_records(settings: &Settings, hosts: &[Host]) -> Result<(), Error> {
+    let machines = Machines::open(settings);
+    for host in hosts {
+        if machines.load(host.name())?.is_none() {
+            machines.save(host.machine())?;
+        }
+    }
+    Ok(())
+}
+
 /// Groups running nodes by cluster, and surveys each cluster.
 pub(crate) fn group(nodes: Vec<(&Host, (Api, ClusterStatus))>) -> Result<Vec<Group<'_>>, Error> {
     let mut groups: Vec<Group<'_>> = Vec::new();

@@ -119,6 +119,9 @@ pub(crate) fn run(settings: &Settings, args: &MachineLsArgs) -> Outcome {
         output != Output::Name || filters.iter().any(|it| matches!(it.0, "state" | "swarm"));
     let mut rows = collect(settings, needs_state, args.timeout.0)?;
     rows.retain(|row| row.matches(&filters));
+    if output == Output::Name {
+        keep_machines(settings, &mut rows);
+    }
     let current = std::env::var("DOCKER_HOST").unwrap_or_default();
     for row in rows.iter_mut().filter(|_| !current.is_empty()) {
         let is_engine =
@@ -146,15 +149,19 @@ pub(crate) fn run(settings: &Settings, args: &MachineLsArgs) -> Outcome {
 
 /// Returns the names of the machines that can be logged in to.
 pub(crate) fn names(settings: &Settings) -> Result<Vec<String>, Error> {
-    let rows = collect(settings, false, Duration::ZERO)?.into_iter();
-    let (machines, others): (Vec<_>, Vec<_>) = rows.partition(|row| row.driver != "none");
-    for row in others {
+    let mut rows = collect(settings, false, Duration::ZERO)?;
+    keep_machines(settings, &mut rows);
+    Ok(rows.into_iter().map(|row| row.name).collect())
+}
+
+/// Drops the nodes that no `machine` command can act on.
+fn keep_machines(settings: &Settings, rows: &mut Vec<Row>) {
+    for row in rows.extract_if(.., |row| row.driver == "none") {
         let name = printable(&row.name);
         settings
             .printer
             .note(format_args!("note: skipping `{name}`, which has no SSH destination"));
     }
-    Ok(machines.into_iter().map(|row| row.name).collect())
 }
 
 /// Asks all machines and the cluster at the same time, and returns the rows by name.

@@ -12,7 +12,7 @@ use smr_model::{Availability, Health};
 
 use crate::{
     drain::{drain, resume},
-    host::{Group, Host, explain, group, poll, resolve_all, stop_nodes},
+    host::{Group, Host, explain, group, keep_records, poll, resolve_all, stop_nodes},
     node_api::is_node_of,
     qemu,
     quorum::Stop,
@@ -91,6 +91,7 @@ pub(crate) fn stop(settings: &Settings, args: &MachineStopArgs) -> Outcome {
             return Err(loses_quorum(group));
         }
     }
+    keep_records(settings, &hosts)?;
     let mut drained = Vec::new();
     for group in &groups {
         if prepare_stop(settings, group, args)? {

@@ -112,7 +112,12 @@ pub(crate) fn create(settings: &Settings, args: &MachineCreateArgs) -> Outcome {
     // The default route leads to a network that the other machines are not on.
     let setup =
         smr_cli_runtime::args::MachineSetupArgs { address: machine.address, ..args.setup.clone() };
-    add::provision(settings, machine, &setup).map(|_| DONE)
+    add::provision(settings, machine, &setup)?;
+    settings.printer.note(format_args!(
+        "note: only virtual machines reach that address; `smrctl machine ssh {name} -NL 8080:localhost:80` forwards a \
+         port to this computer"
+    ));
+    Ok(DONE)
 }
 
 /// Creates the files and the record of a new machine.

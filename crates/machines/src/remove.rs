@@ -15,7 +15,7 @@ use smr_cli_runtime::{
 use self::leave::Departure;
 use crate::{
     env::close_engine,
-    host::{Host, explain, group, resolve_all},
+    host::{Host, explain, group, keep_records, resolve_all},
     qemu,
     record::{Machine, Machines},
     ssh::{SHORT_TIMEOUT, printable, with_output},
@@ -71,15 +71,16 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
     for (host, _) in found.iter().filter(|it| it.1 == Installation::Service) {
         match host.wait_for_node(timeout.min(SHORT_TIMEOUT * 3)) {
             Ok(node) => nodes.push((*host, node)),
-            Err(_) if args.force => {}
+            Err(_) if may_skip_checks(host.machine(), args) => {}
             Err(err) => return Err(unchecked(&err, host.machine())),
         }
     }
     let running: Vec<&str> = nodes.iter().map(|it| it.0.name()).collect();
     let mut departures: Vec<_> = group(nodes)?.into_iter().map(Departure::new).collect();
     for machine in machines.iter().filter(|it| !running.contains(&it.name.as_str())) {
-        let is_reachable = hosts.iter().any(|host| host.name() == machine.name);
-        if !leave::add_absent(settings, &mut departures, machine) && !is_reachable {
+        let has_no_node =
+            found.iter().any(|it| it.0.name() == machine.name && it.1 != Installation::Service);
+        if !leave::add_absent(settings, &mut departures, machine) && !has_no_node {
             printer.note(format_args!(
                 "note: no cluster that answers has `{0}`; if one still lists it, run `smrctl node rm {0}` there",
                 machine.name
@@ -100,6 +101,13 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
     for departure in &departures {
         departure.check(args)?;
     }
+    // `rm --force $(smrctl machine ls -q)` is a habit for disposable machines, but the list also has
+    // the cluster of the current context.
+    let mut ending = departures.iter().flat_map(Departure::ending_hosts);
+    if args.force && !args.yes && ending.any(|host| host.machine().context.is_some()) {
+        prompt::confirm(printer, &question(&machines, args.volumes))?;
+    }
+    keep_records(settings, &hosts)?;
     for departure in &departures {
         departure.run(settings, args)?;
     }
@@ -110,7 +118,7 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
         }
     }
     for departure in &departures {
-        departure.remove_contexts(settings)?;
+        departure.remove_contexts(settings, &hosts)?;
     }
     for machine in &machines {
         let name = &machine.name;
@@ -130,13 +138,18 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
 
 fn question(machines: &[Machine], deletes_volumes: bool) -> String {
     let names: Vec<&str> = machines.iter().map(|machine| machine.name.as_str()).collect();
+    let disks = if machines.iter().any(qemu::is_virtual) {
+        "Virtual machines are deleted with their disks. "
+    } else {
+        ""
+    };
+    let volumes = if deletes_volumes {
+        "Volumes are deleted, with their data."
+    } else {
+        "No volume is deleted."
+    };
     format!(
-        "A cluster that loses all its nodes is deleted, with its definitions and secrets. {}\nRemove {}?",
-        if deletes_volumes {
-            "Volumes are deleted, with their data."
-        } else {
-            "No volume is deleted."
-        },
+        "A cluster that loses all its nodes is deleted, with its definitions and secrets.\n{disks}{volumes}\nRemove {}?",
         names.join(", ")
     )
 }
@@ -160,7 +173,7 @@ fn log_in(
     }
     let mut hosts = Vec::new();
     for (machine, booted) in machines.iter().zip(booted) {
-        let may_skip = args.force && (args.volumes || !qemu::is_virtual(machine));
+        let may_skip = may_skip_checks(machine, args);
         let open = if may_skip { Host::open } else { Host::open_when_booted };
         match booted.and_then(|()| open(settings, machine, &args.machines)) {
             Ok(host) => hosts.push(host),
@@ -169,6 +182,11 @@ fn log_in(
         }
     }
     Ok(hosts)
+}
+
+/// A host keeps its data when it is removed, but a virtual machine takes its disk along.
+fn may_skip_checks(machine: &Machine, args: &MachineRmArgs) -> bool {
+    args.force && (args.volumes || !qemu::is_virtual(machine))
 }
 
 fn unchecked(err: &Error, machine: &Machine) -> Error {

@@ -16,7 +16,7 @@ use smr_wire::ReplicaQuery;
 
 use crate::{
     add::run_plan,
-    drain::{drain, resume},
+    drain::{awaits_resume, drain, resume},
     host::{Host, explain, poll, resolve_all},
     list,
     node_api::Api,
@@ -88,10 +88,13 @@ fn maintain(
         drop(reboot(settings, host, &args.machines)?);
         return start();
     }
-    if task.is_some_and(|task| is_up_to_date(&host, task, timeout)) {
+    let (api, status) = host.wait_for_node(timeout.min(SHORT_TIMEOUT))?;
+    // An interrupted run may have installed everything and still left the node drained.
+    let is_unfinished =
+        api.nodes()?.iter().any(|it| it.status.id == status.node && awaits_resume(it));
+    if !is_unfinished && task.is_some_and(|task| is_up_to_date(&host, task, timeout)) {
         return settings.printer.line(format_args!("{name} is up to date"));
     }
-    let (api, _) = host.wait_for_node(timeout.min(SHORT_TIMEOUT))?;
     let credentials = host.credentials()?;
     let survey = api.survey()?;
     let id = survey.status.node;
@@ -128,10 +131,11 @@ fn maintain(
     settings.printer.line(format_args!("{name} {result}"))
 }
 
-/// Returns whether apt has nothing to install, which spares the replicas a drain. With other package
-/// managers, only the upgrade itself tells.
+/// Returns whether apt has nothing to install and the installed engine runs, which spares the
+/// replicas a drain. With other package managers, only the upgrade itself tells.
 fn is_up_to_date(host: &Host, task: Task, timeout: Duration) -> bool {
-    let script = "apt-get -qq --error-on=any update && apt-get -s dist-upgrade && \
+    let script = "apt-get -qq --error-on=any update && apt-get -s --with-new-pkgs upgrade && \
+        ! readlink /proc/$(systemctl show --value -p MainPID docker)/exe | grep -q deleted && \
         if [ -e /run/reboot-required ]; then echo Reboot; fi";
     let output = host.connection.run_as_root(script, timeout);
     output.is_ok_and(|output| output.code == 0 && !has_work(&output.stdout, task))

@@ -69,6 +69,11 @@ impl<'a> Departure<'a> {
         Ok(volumes.filter(|it| it.origin == "bind").map(|it| it.source + "\n").collect())
     }
 
+    /// Returns the hosts if the cluster ends with them.
+    pub(super) fn ending_hosts(&self) -> &[&'a Host] {
+        if self.0.survey.removal(&self.0.ids) == Removal::Everything { &self.0.hosts } else { &[] }
+    }
+
     /// Refuses a removal that would harm the nodes that remain.
     pub(super) fn check(&self, args: &MachineRmArgs) -> Result<(), Error> {
         let Group { survey, ids, .. } = &self.0;
@@ -141,6 +146,10 @@ impl<'a> Departure<'a> {
                 other.call(async |client| client.remove_node(&id.to_string(), true).await)?;
             let name = printable(&removed.node.status.name);
             settings.printer.note(format_args!("{name}: left the cluster"));
+            // A node writes this marker when it learns of its removal, which a stopped one cannot.
+            if let Some(host) = hosts.get(at) {
+                let _ = host.as_root("mark the node as removed", "touch /var/lib/smr/removed");
+            }
             let url = removed.node.member.map(|member| member.api).unwrap_or_default();
             self.repoint_contexts(settings, &url, hosts.get(at).copied(), remaining)?;
             if let Some(kept) = &removed.kept {
@@ -204,9 +213,12 @@ impl<'a> Departure<'a> {
     }
 
     /// Removes the contexts of a cluster that no longer exists. `machine add` would try to join it.
-    pub(super) fn remove_contexts(&self, settings: &Settings) -> Result<(), Error> {
-        let Group { api, survey, hosts, .. } = &self.0;
-        if hosts.len() < survey.status.members.len() {
+    /// `hosts` are those that were reached and now have no node.
+    pub(super) fn remove_contexts(&self, settings: &Settings, hosts: &[Host]) -> Result<(), Error> {
+        let Group { api, survey, ids, .. } = &self.0;
+        let is_gone =
+            |it: &Member| ids.contains(&it.id) && hosts.iter().any(|host| host.name() == it.name);
+        if !survey.members().all(is_gone) {
             return Ok(());
         }
         // A cluster that was restored from a backup of this one has the same CA, at other addresses.
