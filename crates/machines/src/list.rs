@@ -173,7 +173,9 @@ fn collect(settings: &Settings, needs_state: bool, timeout: Duration) -> Result<
     let mut rows = BTreeMap::new();
     for machine in &machines {
         let errors = format!("no answer within {} s", timeout.as_secs());
-        rows.insert(machine.name.clone(), Row::of_machine(machine, "Timeout", errors));
+        let (state, errors) =
+            if was_powered_off(machine) { ("Stopped", String::new()) } else { ("Timeout", errors) };
+        rows.insert(machine.name.clone(), Row::of_machine(machine, state, errors));
         let (settings, machine, sender) = (Arc::clone(&shared), machine.clone(), sender.clone());
         // A thread that is late ends with the process.
         if needs_state {

@@ -211,6 +211,15 @@ fn uninstall(settings: &Settings, host: &Host, volumes: bool, force: bool) -> Re
     for line in host.connection.check("uninstall smr", output)?.lines().take(20) {
         settings.printer.note(format_args!("{}: {}", host.name(), printable(line)));
     }
+    // `smrmgr` knows only volumes with smr's labels. Others may be older than the node, so they stay.
+    let left = host.as_root("list the volumes", VOLUMES).unwrap_or_default();
+    if !left.trim().is_empty() {
+        let left = printable(&left.split_whitespace().collect::<Vec<_>>().join(" "));
+        let name = host.name();
+        settings.printer.note(format_args!(
+            "{name}: volumes on the host, which `docker volume rm` deletes: {left}"
+        ));
+    }
     Ok(())
 }
 

@@ -113,8 +113,7 @@ impl<'a> Departure<'a> {
                 Err(with_output(
                     "replicas would lose their data; nothing was removed".to_owned(),
                     &lines,
-                    "copy it to another node and run `smrctl volume place`; `--force` leaves it on the host, and \
-                     `--volumes` deletes it",
+                    "copy it to another node and run `smrctl volume place`, or use `--force` to leave it on the host",
                 ))
             }
         }
