@@ -4,6 +4,7 @@
 //! - [`Guest`]: Debian with systemd and Docker on a persistent disk. Starts in 15 s. It can also be
 //!   an ARM64 machine.
 //! - [`SystemContainer`]: the same Debian on the host kernel. Starts in 2 s and runs at full speed.
+//! - [`server`]: such a container with sshd and without Docker, like a newly rented server.
 //!
 //! The first two are emulated, so they work anywhere but run at about a tenth of native speed.
 //! Commands go to a shell on a virtio port. The serial console is written to `console` in the
@@ -16,6 +17,7 @@ mod debian;
 mod guest;
 mod initrd;
 mod kernel;
+pub mod server;
 mod shell;
 mod system_container;
 

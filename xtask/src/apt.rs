@@ -74,6 +74,7 @@ pub(crate) const TESTS: &[Tool] = &[
     ("qemu-system-x86_64", "qemu-system-x86"),
     ("busybox", "busybox-static"),
     ("mmdebstrap", "mmdebstrap"),
+    ("dpkg-scanpackages", "dpkg-dev"),
     ("systemd-nspawn", "systemd-container"),
     ("qemu-img", "qemu-utils"),
     ("lintian", "lintian"),

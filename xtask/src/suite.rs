@@ -284,6 +284,9 @@ fn prepare() -> Result<()> {
             say(&format!("warning: no Debian {} for tests: {error:#}", release.suite()));
         }
     }
+    if let Err(error) = smr_integration::vm::server::tree(&say) {
+        say(&format!("warning: no server without Docker for tests: {error:#}"));
+    }
     Ok(())
 }
 

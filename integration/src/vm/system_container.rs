@@ -52,21 +52,41 @@ impl SystemContainer {
     /// Starts a container with these files on the rig, and waits until systemd has started all
     /// enabled units. `number` must not be that of an existing host.
     pub fn start(rig: &Rig, number: u32, release: Release, contents: &Contents) -> Result<Self> {
+        let machine =
+            Self::start_from(rig, number, &release.tree(&|line| eprintln!("{line}"))?, contents)?;
+        images::install(&machine.engine(), "busybox", &|line| eprintln!("{line}"))?;
+        Ok(machine)
+    }
+
+    /// Like [`start`](Self::start), for any root tree, and without an image.
+    pub(super) fn start_from(
+        rig: &Rig,
+        number: u32,
+        tree: &Path,
+        contents: &Contents,
+    ) -> Result<Self> {
         let dir = folder(rig, number)?;
         let name = format!("vm{number}");
         let groups = control_groups(&format!("smr-lab-{}-{name}", std::process::id()))?;
         let mut machine = Self { number, dir, groups, child: None, init: 0 };
-        let root = machine.mount(&release.tree(&|line| eprintln!("{line}"))?)?;
+        let root = machine.mount(tree)?;
         contents.write_to(&root)?;
         fs::write(root.join("etc/hostname"), format!("{name}\n"))?;
         let settings = root.join("etc/systemd/system/docker.service.d");
         fs::create_dir_all(&settings)?;
         fs::write(settings.join("groups.conf"), GROUPS)?;
         machine.boot(rig)?;
-        let engine =
-            Docker::new(Path::new(&format!("/proc/{}/root/run/docker.sock", machine.init)));
-        images::install(&engine, "busybox", &|line| eprintln!("{line}"))?;
         Ok(machine)
+    }
+
+    /// Returns a client for its Docker engine.
+    pub fn engine(&self) -> Docker {
+        Docker::new(Path::new(&format!("/proc/{}/root/run/docker.sock", self.init)))
+    }
+
+    /// Returns the host PID of its init process, which holds its namespaces.
+    pub fn namespace(&self) -> u32 {
+        self.init
     }
 
     /// Kills all its processes and boots it again with the same files.
@@ -83,7 +103,8 @@ impl SystemContainer {
         for folder in [&layers, &root, &self.dir.join("docker")] {
             fs::create_dir_all(folder)?;
         }
-        run(Command::new("mount").args(["-t", "tmpfs", "smr-lab"]).arg(&layers))?;
+        // The default size is half the memory, which on a small host looks like a full disk.
+        run(Command::new("mount").args(["-t", "tmpfs", "-o", "size=8g", "smr-lab"]).arg(&layers))?;
         let [upper, work] = ["upper", "work"].map(|name| layers.join(name));
         fs::create_dir(&upper)?;
         fs::create_dir(&work)?;
@@ -185,8 +206,10 @@ impl Drop for SystemContainer {
     fn drop(&mut self) {
         // Docker containers are in cgroups outside the machine's, so stop them explicitly.
         if self.init != 0 {
-            let _ = self
-                .run("systemctl stop smr; docker rm -f $(docker ps -aq); systemctl stop docker");
+            let _ = self.run(
+                "export DOCKER_HOST=unix:///run/docker.sock
+                systemctl stop smr; docker rm -f $(docker ps -aq); systemctl stop docker",
+            );
         }
         self.end();
         for group in &self.groups {
