@@ -67,7 +67,9 @@ impl SystemContainer {
     ) -> Result<Self> {
         let dir = folder(rig, number)?;
         let name = format!("vm{number}");
-        let groups = control_groups(&format!("smr-lab-{}-{name}", std::process::id()))?;
+        // Tests in one process have a rig each, and may use the same numbers.
+        let rig_name = rig.dir().file_name().context("a rig has a directory")?.display();
+        let groups = control_groups(&format!("smr-lab-{rig_name}-{name}"))?;
         let mut machine = Self { number, dir, groups, child: None, init: 0 };
         let root = machine.mount(tree)?;
         contents.write_to(&root)?;
