@@ -14,7 +14,7 @@ use crate::{
     Result,
     checks::{self, Docker, DockerStep, System},
     command, job,
-    packages::{ENGINE_PACKAGES, Family},
+    packages::{ENGINE_PACKAGES, Family, is_installed},
     protocol::{Code, Failure, Plan},
     report::Report,
     system,
@@ -99,8 +99,9 @@ fn install(plan: &Plan, family: Family, report: &mut Report) -> Result {
     let has_daemon = || command::find("dockerd").is_some();
     if family == Family::Debian {
         repair_dpkg(report)?;
-        // Someone else's Docker may be what was unfinished; it must not be replaced by ours.
-        if has_daemon() && !is_dpkg_unfinished() {
+        // An engine from another source must not be replaced. Ours may still lack its other packages.
+        let status = command::run(&["dpkg", "--status", "docker.io"]);
+        if has_daemon() && !status.is_ok_and(|it| is_installed(&it)) {
             return Ok(());
         }
         // One broken source fails the update, although the others may have Docker.
@@ -182,7 +183,7 @@ pub(crate) fn upgrade(
     job::finish_earlier(report)?;
     let [program, flag] = family.query();
     let mut installed = ENGINE_PACKAGES.to_vec();
-    installed.retain(|name| command::run(&[program, flag, name]).is_ok());
+    installed.retain(|name| command::run(&[program, flag, name]).is_ok_and(|it| is_installed(&it)));
     let script = family.upgrade((!is_system).then_some(&installed))?;
     if family == Family::Debian {
         repair_dpkg(report)?;

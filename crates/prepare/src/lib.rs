@@ -85,8 +85,9 @@ pub fn run(plan: &Plan, installer: &dyn Installer, output: &mut dyn FnMut(Line))
             check_clock(clock, report)?;
             node.check_token(plan)?;
             facts.needs_reboot = system::check_memory_limits(plan.fix, report)?;
-            docker::ensure(plan, &system, node.config.docker.socket(), report)?;
+            // First, because the advice for an old Docker uses it.
             node.install_program(installer, report)?;
+            docker::ensure(plan, &system, node.config.docker.socket(), report)?;
             user::add_to_group(plan, report)?;
             if plan.task == Task::Start {
                 node.start(plan, installer, report)?;
@@ -133,11 +134,13 @@ fn lock(report: &mut Report) -> Result<File> {
 fn wait_for_cloud_init(report: &mut Report) {
     let exists = |name: &str| Path::new("/run/cloud-init").join(name).exists();
     let cgroup = system::read("/proc/self/cgroup");
-    if !exists("status.json") || checks::is_run_by_cloud_init(&cgroup) {
+    let skipped = run_file("cloud-init-skipped");
+    if !exists("status.json") || skipped.exists() || checks::is_run_by_cloud_init(&cgroup) {
         return;
     }
     if !report.wait("waiting for cloud-init", CLOUD_INIT_TIMEOUT, &mut || exists("result.json")) {
         report.note("cloud-init has not finished after 10 minutes; continuing without it");
+        let _ = fs::write(skipped, "");
     }
 }
 

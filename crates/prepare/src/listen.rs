@@ -34,13 +34,15 @@ const NONCE_FILE: &str = "nonce";
 const LOCK_FILE: &str = "listener";
 /// Exists while the node is stopped for the listener's sake.
 const RESUME_FILE: &str = "resume";
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Starts the listener. Returns false if a ready node has the ports.
+/// Starts the listener. Returns false if a node that its cluster reaches has the ports.
 pub(crate) fn start(nonce: &str, node: &Node, report: &mut Report) -> Result<bool> {
     stop()?;
     if is_started() {
-        if node.is_ready_in_cluster() {
+        // Stopping a voter can cost the quorum, so one that has just started gets some time.
+        if report.wait("waiting for the node", CONTACT_TIMEOUT, &mut || node.is_in_contact()) {
             return Ok(false);
         }
         report.change("stopping the node to check its address; containers keep running");

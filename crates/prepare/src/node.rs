@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use smr_cli_runtime::{error::Error, outcome::block_on};
 use smr_client::{Client, Options};
 use smr_config::{Config, DEFAULT_PATH, Host};
-use smr_model::Health;
+use smr_model::{Health, NodeHealth};
 use smr_pki::{Context, ContextStore, JoinToken};
 
 use crate::{
@@ -131,8 +131,8 @@ impl Node {
         ContextStore::open(&self.config.contexts.dir).get(&self.record.as_ref()?.name).ok()
     }
 
-    /// Asks the node whether the cluster can place replicas on it. The error says why not.
-    fn readiness(&self) -> std::result::Result<(), String> {
+    /// Asks the node for its health in the cluster. The error says why there is none.
+    fn health(&self) -> std::result::Result<NodeHealth, String> {
         let (Some(record), Some(context)) = (&self.record, self.context()) else {
             return Err("it has not started".to_owned());
         };
@@ -141,15 +141,19 @@ impl Node {
             let response = tokio::time::timeout(REQUEST_TIMEOUT, client.node(&record.name)).await;
             Ok(response.map_err(|_| Error::NoLeader)??)
         });
-        match view.map_err(|err| describe(&err))?.health {
-            Some(health) if health.state == Health::Ready => Ok(()),
-            Some(health) => Err(health.message),
-            None => Err("the leader has not heard from it".to_owned()),
-        }
+        let health = view.map_err(|err| describe(&err))?.health;
+        health.ok_or_else(|| "the leader has not heard from it".to_owned())
     }
 
-    pub(crate) fn is_ready_in_cluster(&self) -> bool {
-        self.readiness().is_ok()
+    /// Succeeds if the cluster can place replicas on the node. The error says why not.
+    fn readiness(&self) -> std::result::Result<(), String> {
+        let health = self.health()?;
+        if health.state == Health::Ready { Ok(()) } else { Err(health.message) }
+    }
+
+    /// Returns whether the leader hears from the node, even if its engine is down.
+    pub(crate) fn is_in_contact(&self) -> bool {
+        self.health().is_ok_and(|it| it.state == Health::Ready || it.is_down_by_engine())
     }
 
     /// Refuses an invalid token, and that of another cluster than the node's.
@@ -185,6 +189,8 @@ impl Node {
     ) -> Result {
         // An interrupted join has a record, but no context yet.
         let token = plan.token.as_ref().filter(|_| self.context().is_none());
+        // The user may have put the token there, and needs it for the next attempt.
+        let is_copy = token.is_some_and(|token| *token != system::read(TOKEN_FILE));
         let result = self.configure_and_start(plan, token, installer, report);
         if result.is_err() && token.is_some() && !has_node() {
             // The service would retry a useless token forever, also after a reboot. It goes first,
@@ -199,7 +205,7 @@ impl Node {
         if result.is_err() && token.is_none() && self.record.is_some() {
             listen::resume_node();
         }
-        if result.is_ok() || token.is_some() {
+        if result.is_ok() || is_copy {
             let _ = fs::remove_file(TOKEN_FILE);
         }
         result
@@ -260,7 +266,7 @@ impl Node {
             command::run(&["systemctl", "start", "--no-block", UNIT])?;
             let _ = fs::remove_file(restart);
             listen::cancel_resume();
-        } else if self.is_ready_in_cluster() {
+        } else if self.readiness().is_ok() {
             return Ok(());
         }
         wait_until_ready(report)

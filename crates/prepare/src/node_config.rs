@@ -19,8 +19,8 @@ pub(crate) fn other_cluster(record: &Record) -> Failure {
         Code::OtherCluster,
         format!("this host is node `{}` of another cluster (`{}`)", record.name, record.cluster),
         format!(
-            "remove it from that cluster with `smrctl node rm {}`, then run `sudo smrmgr uninstall --force` on \
-             the host; that removes its containers and keeps their volumes",
+            "`sudo smrmgr uninstall --force` on the host removes the node and its containers, and keeps their \
+             volumes; if that cluster has other nodes, also run `smrctl node rm {}` on one of them",
             record.name
         ),
     )
@@ -203,8 +203,8 @@ mod tests {
             Failure::new(
                 Code::OtherCluster,
                 "this host is node `n1` of another cluster (`c1`)",
-                "remove it from that cluster with `smrctl node rm n1`, then run `sudo smrmgr uninstall --force` \
-                 on the host; that removes its containers and keeps their volumes"
+                "`sudo smrmgr uninstall --force` on the host removes the node and its containers, and keeps their \
+                 volumes; if that cluster has other nodes, also run `smrctl node rm n1` on one of them"
             )
         );
         assert_eq!(check("n2", "c1").unwrap_err().code, Code::OtherName);

@@ -25,6 +25,12 @@ const APT: &str = "apt-get --yes --quiet -o DPkg::Lock::Timeout=600 -o Dpkg::Use
                    -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold";
 const ZYPPER: &str = "zypper --non-interactive";
 
+/// Reads the output of a successful [`Family::query`]. dpkg also knows removed packages.
+pub(crate) fn is_installed(output: &str) -> bool {
+    let status = output.lines().find(|line| line.starts_with("Status: "));
+    status.is_none_or(|it| !it.ends_with(" config-files") && !it.ends_with(" not-installed"))
+}
+
 /// A family of distributions that get Docker in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
@@ -192,6 +198,13 @@ mod tests {
         );
         assert!(Family::Fedora.upgrade(Some(&[])).is_err());
         assert!(Family::Arch.upgrade(Some(&["docker"])).is_err());
+    }
+
+    #[test]
+    fn a_removed_package_is_not_upgraded() {
+        assert!(is_installed("Package: runc\nStatus: hold ok installed\n"));
+        assert!(is_installed("docker-25.0.8-1.x86_64"));
+        assert!(!is_installed("Package: docker-ce\nStatus: deinstall ok config-files\n"));
     }
 
     #[test]

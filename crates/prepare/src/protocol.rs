@@ -23,7 +23,7 @@ pub enum Task {
     #[default]
     Prepare,
     /// Starts a background listener that answers probes with [`Plan::nonce`], and returns at once.
-    /// A node that runs but is not ready is stopped meanwhile; a ready one is left alone, and
+    /// A node that its cluster cannot reach is stopped meanwhile; any other is left alone, and
     /// [`Facts::is_listening`] is then false.
     Listen,
     /// Does what is left of `Prepare`, writes `smr.toml`, starts the service and waits until the
