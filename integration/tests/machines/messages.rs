@@ -192,8 +192,8 @@ fn a_host_that_cannot_join_is_explained_and_joins_after_the_fix() {
     assert_error(
         laptop.run(add),
         "error: on `root@10.77.0.2`: this host is node `b` of another cluster (`*`)\n\
-         hint: remove it from that cluster with `smrctl node rm b`, then run `sudo smrmgr uninstall --force` on the \
-         host; that removes its containers and keeps their volumes",
+         hint: `sudo smrmgr uninstall --force` on the host removes the node and its containers, and keeps their \
+         volumes; if that cluster has other nodes, also run `smrctl node rm b` on one of them",
     );
     second.sh("smrmgr uninstall --force").unwrap();
     laptop.ok(add);
