@@ -173,7 +173,7 @@ impl<'a> Setup<'a> {
             Some(cluster) => {
                 let node = cluster.node(&machine.name)?;
                 let facts = if facts.node.is_some() && node.as_ref().is_some_and(is_connected) {
-                    self.reconfigure(cluster, &mut prepare, plan)?
+                    reconfigure(cluster, &mut prepare, plan)?
                 } else {
                     self.join(cluster, &mut prepare, plan, &facts, &ssh_addresses)?
                 };
@@ -246,29 +246,6 @@ impl<'a> Setup<'a> {
         let resolved = (self.connection.host_name(), 0).to_socket_addrs().into_iter().flatten();
         let resolved: Vec<IpAddr> = resolved.map(|it| it.ip()).take(4).collect();
         address::candidates(&resolved, &[], &[])
-    }
-
-    /// Applies the plan to a working member. A changed setting restarts it, so members take turns,
-    /// and a setting that breaks one is not tried on the next.
-    fn reconfigure(
-        &self,
-        cluster: &Cluster,
-        prepare: &mut Prepare<'_>,
-        plan: Plan,
-    ) -> Result<Facts, Error> {
-        let mut has_failed =
-            cluster.has_restart_failed.lock().unwrap_or_else(PoisonError::into_inner);
-        if *has_failed {
-            let message =
-                format!("`{}` was not reconfigured, because another member failed", plan.name);
-            return Err(Error::machine(message, ""));
-        }
-        *has_failed = true;
-        let plan = Plan { task: Task::Start, ..plan };
-        let facts = prepare.run(&plan)?;
-        cluster.wait_until_ready(&plan.name)?;
-        *has_failed = false;
-        Ok(facts)
     }
 
     fn join(
@@ -407,6 +384,23 @@ impl<'a> Setup<'a> {
         let unchanged = if has_changed { "" } else { "; nothing changed" };
         self.settings.printer.line(format_args!("{name} is ready{address}{unchanged}"))
     }
+}
+
+/// Applies the plan to a working member. A changed setting restarts it, so members take turns,
+/// and a setting that breaks one is not tried on the next.
+fn reconfigure(cluster: &Cluster, prepare: &mut Prepare<'_>, plan: Plan) -> Result<Facts, Error> {
+    let mut has_failed = cluster.has_restart_failed.lock().unwrap_or_else(PoisonError::into_inner);
+    if *has_failed {
+        let message =
+            format!("`{}` was not reconfigured, because another member failed", plan.name);
+        return Err(Error::machine(message, ""));
+    }
+    *has_failed = true;
+    let plan = Plan { task: Task::Start, ..plan };
+    let facts = prepare.run(&plan)?;
+    cluster.wait_until_ready(&plan.name)?;
+    *has_failed = false;
+    Ok(facts)
 }
 
 fn configured_address(facts: &Facts) -> Option<IpAddr> {
