@@ -34,6 +34,8 @@ use crate::{
 
 /// The key in the record's driver data.
 const GUEST: &str = "guest";
+/// Selects emulation. Inside another virtual machine, KVM may accept a guest and never run it.
+const NO_KVM: &str = "SMR_NO_KVM";
 /// Where distributions install the UEFI firmware for ARM.
 const ARM_FIRMWARE: [&str; 4] = [
     "/usr/share/qemu-efi-aarch64/QEMU_EFI.fd",
@@ -258,12 +260,11 @@ pub(crate) fn power_on(settings: &Settings, machine: &mut Machine) -> Result<(),
         run(Command::new(format!("qemu-system-{arch}")).args(arguments), SHORT_TIMEOUT)
     };
     settings.printer.note(format_args!("{name}: powering on"));
-    // Inside another virtual machine, the device may open and still not work.
-    if File::options().read(true).write(true).open("/dev/kvm").is_err() || start(true).is_err() {
+    let is_allowed = std::env::var_os(NO_KVM).is_none_or(|value| value.is_empty());
+    let opens = is_allowed && File::options().read(true).write(true).open("/dev/kvm").is_ok();
+    if !opens || start(true).is_err() {
         start(false)?;
-        settings
-            .printer
-            .note("note: KVM is not available, so the machine is about ten times slower");
+        settings.printer.note("note: without KVM, the machine is about ten times slower");
     }
     Ok(())
 }
@@ -282,7 +283,11 @@ pub(crate) fn wait_for_ssh(
         Ok(Connection::open(settings, &batch).map(drop))
     };
     poll(timeout, attempt).map_err(|err| {
-        let hint = format!("see `{}`; the image must have cloud-init and sshd", log.display());
+        let hint = format!(
+            "see `{}`; the image must have cloud-init and sshd. If KVM does not work here, stop the machine with \
+             `--force`, set {NO_KVM}=1 and try again",
+            log.display()
+        );
         explain(&err, format!("`{}` did not boot", machine.name), &hint)
     })
 }
