@@ -43,7 +43,7 @@ const KERNEL: &str = "linux-image-cloud-arm64";
 
 /// Returns the cached kernel and disk image, building them if necessary.
 pub(super) fn system(progress: &dyn Fn(&str)) -> Result<(Kernel, PathBuf)> {
-    let recipe = format!("1 {PACKAGES:?} {KERNEL} {:?} {}", debian::MASKED, debian::SHELL);
+    let recipe = format!("2 {PACKAGES:?} {KERNEL} {:?} {}", debian::MASKED, debian::SHELL);
     let what = "the disk of a virtual machine with Debian for ARM64";
     let home = cached_build("arm64", &recipe, what, progress, build)?;
     let kernel = Kernel::find(&home).context("the package has no kernel")?;
@@ -90,7 +90,12 @@ fn configure(root: &Path) -> Result<()> {
     }
     fs::remove_dir(root.join("var/run"))?;
     symlink("/run", root.join("var/run"))?;
-    let wanted = root.join("etc/systemd/system/multi-user.target.wants");
+    let units = root.join("etc/systemd/system");
+    let wanted = units.join("multi-user.target.wants");
     fs::create_dir_all(&wanted)?;
+    // Without udev, systemd would wait 90 s for the serial port.
+    for unit in ["serial-getty@ttyAMA0.service", "getty-static.service"] {
+        symlink("/dev/null", units.join(unit))?;
+    }
     Ok(symlink("/lib/systemd/system/docker.service", wanted.join("docker.service"))?)
 }
