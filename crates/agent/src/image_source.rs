@@ -1,5 +1,6 @@
 //! Fetches images from registries, or from other nodes if no registry provides them.
 
+mod architecture;
 mod choice;
 mod offers;
 
@@ -15,7 +16,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use smr_control::{Control, PushedImage};
+use smr_control::{Control, PushedImage, platform_arch, written_platforms};
 use smr_engine::{Archive, ContainerEngine, Error, Progress, PullFailure, PullProgress};
 use smr_model::{
     ImageOffer, ImageQuery, ImageRequest, RegistryAuth, ReplicaKey, annotations, copy_name,
@@ -23,8 +24,11 @@ use smr_model::{
 };
 use smr_reconcile::{ActionError, ActionErrorKind};
 
-use self::choice::{Choice, choose};
 pub use self::offers::image_offers;
+use self::{
+    architecture::{Abilities, emulated_architectures, fill_in},
+    choice::{Choice, choose},
+};
 use crate::convert::{error_chain, problem};
 
 /// The repository for copies of images that were requested by id.
@@ -57,6 +61,16 @@ pub(crate) struct NeededImage<'a> {
     pub(crate) auth: Option<RegistryAuth>,
     /// Whether pulling from a registry is allowed.
     pub(crate) from_registry: bool,
+}
+
+/// The result of asking other nodes for an image.
+enum CopyOutcome {
+    /// This node has the image now.
+    Copied,
+    /// No node has it.
+    Missing,
+    /// They have it only for other architectures, as this message says.
+    WrongPlatform(String),
 }
 
 /// The image fetcher of a node.
@@ -115,16 +129,24 @@ impl ImageSource {
                 Err(error) => pull_error = Some(problem(&error)),
             }
         }
+        let mut wrong_platform = None;
         let why = match self.copy(needed, tagged.as_ref(), progress).await {
-            Ok(true) => return Ok(()),
-            Ok(false) => String::new(),
+            Ok(CopyOutcome::Copied) => return Ok(()),
+            Ok(CopyOutcome::Missing) => String::new(),
+            Ok(CopyOutcome::WrongPlatform(message)) => {
+                format!("; {}", wrong_platform.insert(message))
+            }
             Err(why) => format!("; copying it from another node failed: {why}"),
         };
         let Some(mut pull_error) = pull_error else {
             if from_registry && self.pull(needed, progress).await.is_ok() {
                 return Ok(());
             }
-            return Err(missing_image_error(image, pushed, &why));
+            let Some(message) = wrong_platform else {
+                return Err(missing_image_error(image, pushed, &why));
+            };
+            let (kind, code) = (ActionErrorKind::ImageMissing, "WrongPlatform".to_owned());
+            return Err(ActionError { kind, code, message });
         };
         pull_error.message.push_str(&why);
         Err(pull_error)
@@ -143,45 +165,79 @@ impl ImageSource {
         self.engine.pull(needed.image, auth.as_ref(), progress).await
     }
 
-    /// Copies an image from another node. Returns `false` if no node has it.
+    /// Copies an image that this node can run from another node.
     async fn copy(
         &self,
         needed: &NeededImage<'_>,
         pushed: Option<&PushedImage>,
         progress: Progress<'_>,
-    ) -> Result<bool, String> {
-        let Some(peers) = &self.others else { return Ok(false) };
+    ) -> Result<CopyOutcome, String> {
+        let Some(peers) = &self.others else { return Ok(CopyOutcome::Missing) };
         let _turn = self.copy_lock.lock().await;
         let image = &*with_repository(needed.image);
         if local_name(&*self.engine, image).await.map_err(|error| error_chain(&error))?.is_some() {
-            return Ok(true);
+            return Ok(CopyOutcome::Copied);
         }
         let ReplicaKey { group, name, .. } = needed.replica;
         let query =
             ImageQuery { image: image.to_owned(), group: group.clone(), name: name.clone() };
-        let found = peers.find(&query).await;
-        let pushed = pushed.map(PushedImage::pinned_digest);
-        let Some(Choice { holders, warning }) = choose(image, &found, pushed) else {
-            return Ok(false);
-        };
-        let mut failures = Vec::new();
-        for (holder, offer) in holders {
-            let copied = async {
-                let id = self.copy_from(peers.as_ref(), &holder, &offer, progress).await?;
-                self.tag(&id, image, &offer, pushed).await.map_err(|error| error_chain(&error))
-            };
-            match copied.await {
-                Ok(()) => {
-                    tracing::info!(replica = %needed.replica, image, node = %holder.name,
-                        "image `{image}` was copied from node `{}`", holder.name);
-                    let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
-                    warnings.extend(warning.map(|warning| (needed.replica.clone(), warning)));
-                    return Ok(true);
-                }
-                Err(why) => failures.push(format!("node `{}`: {why}", holder.name)),
-            }
+        let mut found = peers.find(&query).await;
+        if let Some(pushed) = pushed {
+            fill_in(&mut found, &pushed.digest, &pushed.arch);
         }
-        Err(failures.join("; "))
+        let pushed = pushed.map(PushedImage::pinned_digest);
+        let failed = |error: Error| error_chain(&error);
+        let machine = self.engine.info().await.map_err(failed)?.arch;
+        let object = self.control.object(&needed.replica.object()).await.ok().flatten();
+        let written = object.as_ref().map_or(&[][..], |it| written_platforms(&it.definition));
+        let emulated =
+            emulated_architectures(&self.control.node_architectures().unwrap_or_default());
+        let abilities = Abilities { machine: &machine, emulated: &emulated, written };
+        'choose: while let Some(Choice { holders, warning }) =
+            choose(image, &abilities.usable(&found), pushed)
+        {
+            let mut failures = Vec::new();
+            for (holder, offer) in holders {
+                // An older node names no architecture, so it shows only in the copy. A foreign copy
+                // gets no tag, and yields its architecture.
+                let copied = async {
+                    let id = self.copy_from(peers.as_ref(), &holder, &offer, progress).await?;
+                    if offer.arch.is_empty()
+                        && let Some(copy) = self.engine.image_content(&id).await.map_err(failed)?
+                        && !abilities.can_run(&copy.arch)
+                    {
+                        return Ok(Some(copy.arch));
+                    }
+                    self.tag(&id, image, &offer, pushed).await.map_err(failed)?;
+                    Ok::<_, String>(None)
+                };
+                match copied.await {
+                    Ok(None) => {
+                        tracing::info!(replica = %needed.replica, image, node = %holder.name,
+                            "image `{image}` was copied from node `{}`", holder.name);
+                        let mut warnings =
+                            self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+                        warnings.extend(warning.map(|warning| (needed.replica.clone(), warning)));
+                        return Ok(CopyOutcome::Copied);
+                    }
+                    Ok(Some(arch)) => {
+                        fill_in(&mut found, &offer.digest, &arch);
+                        continue 'choose;
+                    }
+                    Err(why) => failures.push(format!("node `{}`: {why}", holder.name)),
+                }
+            }
+            return Err(failures.join("; "));
+        }
+        let Some(foreign) = architecture::all(&found).next() else {
+            return Ok(CopyOutcome::Missing);
+        };
+        Ok(CopyOutcome::WrongPlatform(format!(
+            "image `{}` on other nodes is for {:.16}, and this node is {}",
+            needed.image,
+            foreign.arch.replace(char::is_control, ""),
+            platform_arch(&machine)
+        )))
     }
 
     async fn copy_from(

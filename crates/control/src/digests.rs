@@ -7,6 +7,17 @@ use smr_model::{Definition, Spec};
 /// Digests by image reference.
 pub(crate) type Digests = BTreeMap<String, String>;
 
+/// Platforms, such as `linux/amd64`, by image reference.
+pub(crate) type Platforms = BTreeMap<String, Vec<String>>;
+
+/// What pushes and registries say about the images of a definition.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Resolved {
+    pub(crate) digests: Digests,
+    /// Has no entry for an image whose platforms are unknown.
+    pub(crate) platforms: Platforms,
+}
+
 /// Returns the image references of a definition.
 pub(crate) fn images(definition: &Definition) -> Vec<String> {
     let Spec::Containers(spec, init) = &definition.spec else { return Vec::new() };

@@ -24,8 +24,9 @@ use smr_wire::{
 };
 
 use crate::{
-    Actor, Assignments, Control, DecryptedObject, Error, control::now, documents::Documents,
-    keyspace, origin::ApplyOptions, propose::HomePolicy, replicas::natural_order,
+    Actor, Assignments, Control, DecryptedObject, Error, GenerationInputs, control::now,
+    documents::Documents, keyspace, origin::ApplyOptions, propose::HomePolicy,
+    pushed_images::resolve_pushed, replicas::natural_order,
 };
 
 /// Finished replicas as (replica, node, generation).
@@ -121,6 +122,7 @@ impl Control {
                     done: assignment.node.is_some_and(|node| {
                         done.contains(&(replica.clone(), node, assignment.generation))
                     }),
+                    ..Replica::default()
                 });
             }
             let from = ReplicaKey::new(&key.group, &key.name, 0);
@@ -150,7 +152,7 @@ impl Control {
                 });
             }
             let home = if object.home == 0 { first } else { object.home };
-            workloads.extend(workload(&object.definition, home, replicas));
+            workloads.extend(workload(&object.definition, &object.inputs, home, replicas));
         }
         let names = self.node_names()?;
         let cluster = Cluster { now, nodes, workloads };
@@ -285,10 +287,17 @@ impl Control {
         }
         // A plan does not start volume searches: use each node's last reported list.
         view.members.iter_mut().for_each(|member| member.is_up = false);
+        let pushed = self.pushed_images()?;
         for (definition, result) in definitions.iter().zip(&results) {
             // The modes of its ports depend on the stored object.
             let normalized = self.load_stored(definition, None)?.wanted;
-            self.replace_workload(&mut view, &normalized, result);
+            // A plan asks no registry, so it knows the platforms of stored and pushed images only.
+            let stored = view.objects.get(&result.key).map(|it| &it.inputs);
+            let mut resolved = resolve_pushed(&normalized, &pushed);
+            self.allow_emulation(&normalized, stored, &mut resolved)?;
+            let mut inputs = stored.cloned().unwrap_or_default();
+            inputs.learn(&resolved);
+            self.replace_workload(&mut view, &normalized, &inputs, result);
         }
         let results: BTreeMap<&ObjectKey, &ApplyResult> =
             results.iter().map(|result| (&result.key, result)).collect();
@@ -339,6 +348,7 @@ impl Control {
         &self,
         view: &mut ClusterView,
         definition: &Definition,
+        inputs: &GenerationInputs,
         result: &ApplyResult,
     ) {
         let key = &result.key;
@@ -355,7 +365,12 @@ impl Control {
                 home = before.home;
             }
         }
+        let before = view.objects.get(key).map(|it| it.inputs.generation_images(&it.definition));
+        let is_global = containers(definition).is_some_and(ContainersSpec::is_global);
+        let needs_image = !is_global
+            && before.is_some_and(|it| it.differs_from(&inputs.generation_images(definition)));
         for replica in &mut replicas {
+            replica.needs_image = needs_image;
             replica.changed = true;
             replica.old_request = None;
         }
@@ -386,7 +401,7 @@ impl Control {
                 ..Replica::default()
             });
         }
-        view.cluster.workloads.extend(workload(definition, home, replicas));
+        view.cluster.workloads.extend(workload(definition, inputs, home, replicas));
     }
 
     /// Returns the definition of a replica that the rollout has not reached yet, or `None` if the
@@ -462,11 +477,16 @@ fn standalone_member(status: &NodeStatus) -> Member {
     }
 }
 
-fn workload(definition: &Definition, home: u64, replicas: Vec<Replica>) -> Option<Workload> {
+fn workload(
+    definition: &Definition,
+    inputs: &GenerationInputs,
+    home: u64,
+    replicas: Vec<Replica>,
+) -> Option<Workload> {
     let spec = containers(definition)?;
     let meta = &definition.meta;
     let workload = Workload::new(&meta.group, &meta.name, &meta.labels, home, spec);
-    Some(workload.with_replicas(replicas))
+    Some(workload.with_replicas(replicas).with_image_platforms(inputs.common_platforms(definition)))
 }
 
 fn containers(definition: &Definition) -> Option<&ContainersSpec> {

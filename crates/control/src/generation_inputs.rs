@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use smr_model::{Definition, is_scale_only};
 
 use crate::{
-    digests::{self, Digests},
+    digests::{self, Resolved},
     lookup_impact::LookupImpact,
 };
 
@@ -38,6 +38,10 @@ pub struct GenerationInputs {
     /// Resolved image digests by reference.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
+    /// The platforms that the images are built for, by reference. They affect only placement, so
+    /// they never change [`GenerationInputs::turn`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub platforms: BTreeMap<String, Vec<String>>,
     /// Looked-up objects that changed with this generation, each with the version that earlier
     /// generations keep using.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -65,7 +69,7 @@ impl GenerationInputs {
         generation: u64,
         definitions: (&Definition, &Definition),
         impact: Option<&LookupImpact>,
-        resolved: Option<&Digests>,
+        resolved: Option<&Resolved>,
     ) -> Self {
         let (before, after) = definitions;
         let keeps_pins = before == after || is_scale_only(before, after);
@@ -77,44 +81,53 @@ impl GenerationInputs {
             pins.retain(|key, _| !until.contains_key(key));
             pins.extend(impact.pins.clone());
         }
-        let images = self.images_of(after, resolved);
+        let Self { images, platforms, .. } = self.with_images_of(after, resolved, keeps_pins);
         let inputs_changed = pins != self.pins
             || images != self.images
             || impact.is_some_and(|impact| impact.needs_generation);
         let turn = if inputs_changed { generation } else { self.turn };
-        Self { turn, restart: self.restart, images, until, pins }
+        Self { turn, restart: self.restart, images, platforms, until, pins }
     }
 
-    /// Returns the digests of a definition's images, preferring `resolved` over the previously known
-    /// ones.
-    fn images_of(&self, definition: &Definition, resolved: Option<&Digests>) -> Digests {
-        let mut images = self.images.clone();
-        images.extend(resolved.cloned().unwrap_or_default());
+    /// Returns these inputs with the digests and platforms of a definition's images, preferring
+    /// `resolved` over the previously known ones.
+    fn with_images_of(
+        &self,
+        definition: &Definition,
+        resolved: Option<&Resolved>,
+        is_same: bool,
+    ) -> Self {
+        let mut inputs = self.clone();
+        // Without a digest, the tag may mean another image by now. Unless the definition `is_same`,
+        // what is not resolved again is forgotten.
+        inputs.platforms.retain(|image, _| is_same || self.images.contains_key(image));
+        inputs.learn(resolved.unwrap_or(&Resolved::default()));
         let used = digests::images(definition);
-        images.retain(|image, _| used.contains(image));
-        images
+        inputs.images.retain(|image, _| used.contains(image));
+        inputs.platforms.retain(|image, _| used.contains(image));
+        inputs
     }
 
     /// Returns these inputs updated in place with the versions that earlier generations keep and with
-    /// resolved digests, or `None` if nothing changes.
+    /// resolved digests and platforms, or `None` if nothing changes.
     pub(crate) fn updated_in_place(
         &self,
         impact: Option<&LookupImpact>,
-        resolved: Option<&Digests>,
+        resolved: Option<&Resolved>,
     ) -> Option<Self> {
         let mut inputs = self.clone();
         for (key, version) in impact.iter().flat_map(|impact| &impact.old_versions) {
             inputs.until.entry(key.clone()).or_insert(*version);
         }
-        inputs.images.extend(resolved.cloned().unwrap_or_default());
+        inputs.learn(resolved.unwrap_or(&Resolved::default()));
         (inputs != *self).then_some(inputs)
     }
 
     /// Returns the inputs of a generation that restarts all replicas with the currently stored
     /// lookups.
     pub(crate) fn restarted(&self, generation: u64) -> Self {
-        let images = self.images.clone();
-        Self { turn: generation, restart: generation, images, ..Self::default() }
+        let (images, platforms) = (self.images.clone(), self.platforms.clone());
+        Self { turn: generation, restart: generation, images, platforms, ..Self::default() }
     }
 
     /// Returns the inputs of a generation that rolls back to the one with the inputs `target`. `versions` are
@@ -128,8 +141,7 @@ impl GenerationInputs {
         let is_unchanged =
             self.restart == target.restart && self.pins == versions && self.images == target.images;
         let turn = if is_unchanged { self.turn } else { generation };
-        let images = target.images.clone();
-        Self { turn, restart: target.restart, images, until: Versions::new(), pins: versions }
+        Self { turn, until: Versions::new(), pins: versions, ..target.clone() }
     }
 }
 

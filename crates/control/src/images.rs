@@ -4,27 +4,41 @@
 //! The registry is queried when a user applies a definition with `pullPolicy: Always`, and when a
 //! restart asks for new images. The digest then stays fixed even if the tag moves. Images pushed to
 //! the cluster resolve without a registry, on every apply and restart.
+//!
+//! The same answers name the image's platforms. In a cluster of several architectures, placement
+//! needs them for every image, so the registry is also asked about images that are not pinned.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use smr_model::{
-    DEFAULT_PREFIX, Definition, ObjectKey, Owner, RegistryAuth, ReplicaKey, Spec, is_scale_only,
-    spec::PullPolicy,
+    DEFAULT_PREFIX, Definition, Kind, ObjectKey, Owner, RegistryAuth, ReplicaKey, Spec,
+    is_scale_only, spec::PullPolicy,
 };
 use smr_reconcile::{NodeFacts, render};
+use smr_scheduler::runs_natively;
 use smr_wire::{FieldChange, Warning};
+use tokio::sync::Semaphore;
 
 use crate::{
     Control, Error,
     control::now,
-    digests::Digests,
-    pushed_images::{is_from_docker, pushed_digests_of},
+    digests::{Digests, Resolved, images},
+    platforms::written_platforms,
+    pushed_images::{is_from_docker, resolve_pushed},
     registries::Registries,
 };
 
 /// Timeout for registry queries.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a query that only asks for platforms, which an apply can do without.
+const PLATFORMS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of such queries that one request has in progress.
+const MAX_PLATFORM_QUERIES: usize = 8;
 
 /// When registries are queried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +49,17 @@ pub(crate) enum ResolvePolicy {
     IfChanged,
     /// An explicit request for new images: for every pull policy except `Never`.
     Forced,
+}
+
+/// A question to a registry about one image of an object.
+struct Query {
+    key: ObjectKey,
+    image: String,
+    /// The reference to ask for.
+    reference: String,
+    auth: Option<RegistryAuth>,
+    /// Whether the generation pins the digest. Otherwise only the platforms are wanted.
+    pins: bool,
 }
 
 /// Returns digest changes in the form of field changes.
@@ -56,13 +81,14 @@ impl Control {
         let _ = self.inner.registries.set(registries);
     }
 
-    /// Resolves the image digests of `definitions`. Failed lookups become warnings.
+    /// Resolves the image digests and platforms of `definitions`. Failed lookups of digests become
+    /// warnings.
     pub(crate) async fn resolve_digests(
         &self,
         definitions: &[Definition],
         owner: Option<&Owner>,
         ask: ResolvePolicy,
-    ) -> Result<(BTreeMap<ObjectKey, Digests>, Vec<Warning>), Error> {
+    ) -> Result<(BTreeMap<ObjectKey, Resolved>, Vec<Warning>), Error> {
         let registries = self.inner.registries.get();
         let pushed = self.pushed_images()?;
         let should_query = |policy: PullPolicy| match ask {
@@ -70,26 +96,37 @@ impl Control {
             ResolvePolicy::Forced => policy != PullPolicy::Never,
             ResolvePolicy::OnApply | ResolvePolicy::IfChanged => policy == PullPolicy::Always,
         };
+        let may_need_platforms = |it: &Definition| {
+            it.kind() == Kind::Containers && !is_from_docker(it) && written_platforms(it).is_empty()
+        };
+        let mut machines = BTreeSet::new();
+        if registries.is_some() && definitions.iter().any(may_need_platforms) {
+            machines = self.node_architectures()?;
+        }
+        let needs_platforms = |it: &Definition| machines.len() > 1 && may_need_platforms(it);
+        let is_for_all = |platforms: &Vec<String>| {
+            machines.iter().all(|machine| platforms.iter().any(|it| runs_natively(machine, it)))
+        };
         let is_candidate = |definition: &&Definition| match &definition.spec {
             Spec::Containers(spec, init) => {
                 let init = init.as_ref().is_some_and(|init| should_query(init.pull_policy));
-                let has_pushed = || !pushed_digests_of(definition, &pushed).is_empty();
+                let has_pushed = || !resolve_pushed(definition, &pushed).digests.is_empty();
                 definition.prefix == DEFAULT_PREFIX
-                    && (should_query(spec.pull_policy) || init || has_pushed())
+                    && (should_query(spec.pull_policy)
+                        || init
+                        || has_pushed()
+                        || needs_platforms(definition))
             }
             _ => false,
         };
         // A Docker client pulls before it creates a container, so the registry is not asked again.
         let (from_docker, others): (Vec<_>, Vec<_>) =
             definitions.iter().partition(|it| is_from_docker(it) && ask != ResolvePolicy::Forced);
-        let mut found = BTreeMap::<ObjectKey, Digests>::new();
+        let mut found = BTreeMap::<ObjectKey, Resolved>::new();
         for definition in
             from_docker.into_iter().filter(|it| matches!(it.spec, Spec::Containers(..)))
         {
-            let digests = self.new_docker_digests(definition).await?;
-            if !digests.is_empty() {
-                found.insert(definition.key(), digests);
-            }
+            found.insert(definition.key(), self.new_docker_digests(definition).await?);
         }
         let mut candidates = others.into_iter().filter(is_candidate).peekable();
         if candidates.peek().is_none() {
@@ -98,10 +135,11 @@ impl Control {
         let objects = self.objects().await?.objects;
         let stored = objects.iter().map(|object| (object.key(), object.definition.clone()));
         let stored: BTreeMap<ObjectKey, Definition> = stored.collect();
+        let inputs: BTreeMap<_, _> = objects.iter().map(|it| (it.key(), &it.inputs)).collect();
         let mut known = stored.clone();
         known.extend(definitions.iter().map(|it| (it.key(), it.clone())));
         let node = NodeFacts { name: self.node_name().to_owned(), is_origin: false };
-        let mut queries = BTreeMap::new();
+        let mut queries = Vec::<Query>::new();
         for definition in candidates {
             let mut definition = definition.clone();
             definition.meta.owner = owner.cloned();
@@ -114,10 +152,7 @@ impl Control {
             if ask == ResolvePolicy::IfChanged && !is_new {
                 continue;
             }
-            let pushed_digests = pushed_digests_of(&definition, &pushed);
-            if !pushed_digests.is_empty() {
-                found.insert(key.clone(), pushed_digests.clone());
-            }
+            let resolved = found.entry(key.clone()).or_insert(resolve_pushed(&definition, &pushed));
             let replica = ReplicaKey::new(&key.group, &key.name, 1);
             // A definition that cannot be rendered yet is not pulled either, so skip it.
             let (Ok(rendered), _) = render(&replica, &definition, &known, &node, now()) else {
@@ -127,35 +162,99 @@ impl Control {
                 rendered.init.map(|init| (init.image, rendered.init_auth, rendered.init_pull));
             let main = (rendered.main.image, rendered.auth, rendered.pull);
             for (image, auth, policy) in std::iter::once(main).chain(init) {
-                let is_unresolved = !image.contains('@') && !pushed_digests.contains_key(&image);
-                if should_query(policy) && is_unresolved {
-                    queries.insert((key.clone(), image), auth);
+                let is_asked = queries.last().is_some_and(|it| it.key == key && it.image == image);
+                if is_asked || resolved.digests.contains_key(&image) {
+                    continue;
+                }
+                let inputs = inputs.get(&key);
+                let previous = inputs.and_then(|it| it.platforms.get(&image));
+                // Registries limit requests, so ask again only if the tag may have gained a node.
+                let is_known = !is_new && previous.is_some_and(is_for_all);
+                let pins = should_query(policy) && !image.contains('@');
+                // The platforms of an image whose name is a template could change with any lookup.
+                let wants_platforms = needs_platforms(&definition)
+                    && policy != PullPolicy::Never
+                    && !is_known
+                    && images(&definition).contains(&image);
+                let reference = match inputs.and_then(|it| it.images.get(&image)) {
+                    Some(digest) if !pins => format!("{image}@{digest}"),
+                    _ => image.clone(),
+                };
+                if wants_platforms
+                    && !pins
+                    && let Some(previous) = previous
+                {
+                    // These stay if the registry does not answer.
+                    resolved.set_platforms(&image, previous.clone());
+                }
+                if pins || wants_platforms {
+                    queries.push(Query { key: key.clone(), image, reference, auth, pins });
                 }
             }
         }
-        let Some(registries) = registries else { return Ok((found, Vec::new())) };
-        let ask = |((key, image), auth): ((ObjectKey, String), Option<RegistryAuth>)| async move {
-            let auth = match auth {
-                Some(auth) => Some(auth),
-                None => self.registry_auth(&image).await,
+        let warnings = self.ask_registries(queries, &mut found).await;
+        for (key, resolved) in &mut found {
+            if let Some(definition) = known.get(key) {
+                self.allow_emulation(definition, inputs.get(key).copied(), resolved)?;
+            }
+        }
+        Ok((found, warnings))
+    }
+
+    /// Sends the queries, equal ones only once, and adds the answers to `found`.
+    async fn ask_registries(
+        &self,
+        queries: Vec<Query>,
+        found: &mut BTreeMap<ObjectKey, Resolved>,
+    ) -> Vec<Warning> {
+        let Some(registries) = self.inner.registries.get() else { return Vec::new() };
+        let mut groups = Vec::<Vec<Query>>::new();
+        for query in queries {
+            let is_equal = |it: &Query| {
+                it.reference == query.reference && it.auth == query.auth && it.pins == query.pins
             };
-            let response =
-                tokio::time::timeout(REGISTRY_TIMEOUT, registries.digest(image.clone(), auth));
-            let timed_out = || Err(format!("timed out after {} s", REGISTRY_TIMEOUT.as_secs()));
-            (key, image, response.await.unwrap_or_else(|_| timed_out()))
+            match groups.iter_mut().find(|group| is_equal(&group[0])) {
+                Some(group) => group.push(query),
+                None => groups.push(vec![query]),
+            }
+        }
+        let permits = &Semaphore::new(MAX_PLATFORM_QUERIES);
+        let ask = |group: Vec<Query>| async move {
+            let query = &group[0];
+            let auth = match query.auth.clone() {
+                Some(auth) => Some(auth),
+                None => self.registry_auth(&query.image).await,
+            };
+            let limit = if query.pins { REGISTRY_TIMEOUT } else { PLATFORMS_TIMEOUT };
+            let response = tokio::time::timeout(limit, async {
+                let _permit = if query.pins { None } else { permits.acquire().await.ok() };
+                registries.digest(query.reference.clone(), auth).await
+            });
+            let timed_out = || Err(format!("timed out after {} s", limit.as_secs()));
+            let response = response.await.unwrap_or_else(|_| timed_out());
+            group.into_iter().zip(std::iter::repeat(response))
         };
         let mut warnings = Vec::new();
-        for (key, image, response) in join_all(queries.into_iter().map(ask)).await {
+        let responses = join_all(groups.into_iter().map(ask)).await;
+        for (Query { key, image, pins, .. }, response) in responses.into_iter().flatten() {
             match response {
-                Ok(digest) => drop(found.entry(key).or_default().insert(image, digest)),
-                Err(why) => {
+                Ok((digest, platforms)) => {
+                    let resolved = found.entry(key).or_default();
+                    resolved.set_platforms(&image, platforms);
+                    resolved.digests.extend(pins.then_some((image, digest)));
+                }
+                Err(why) if pins => {
                     let message = format!(
                         "{key}: failed to resolve `{image}` in its registry, so no newer image is rolled out: {why}"
                     );
                     warnings.push(Warning { message });
                 }
+                // Many images are in no registry.
+                Err(why) => {
+                    tracing::debug!(%key, image, why, "failed to look up the image's platforms")
+                }
             }
         }
-        Ok((found, warnings))
+        warnings
     }
 }

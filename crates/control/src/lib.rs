@@ -60,6 +60,7 @@ mod objects;
 mod origin;
 mod owners;
 mod placement;
+mod platforms;
 mod projects;
 mod propose;
 mod pushed_images;
@@ -98,6 +99,7 @@ pub use network::{
 };
 pub use origin::ApplyOptions;
 pub use placement::{Assignments, Written, decode_assignment};
+pub use platforms::written_platforms;
 pub use pushed_images::PushedImage;
 pub use record::{DecryptedObject, Disclosure};
 pub use reflector::{Change, Reflector, read};
@@ -112,4 +114,5 @@ pub use runtime::{
 pub use selector::Selector;
 pub use smr_model::keyspace;
 pub use smr_placement::{AssignmentBatch, GroupName};
+pub use smr_scheduler::{platform_arch, runs_natively};
 pub use volumes::{ClaimError, decode_location};

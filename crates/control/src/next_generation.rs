@@ -12,7 +12,7 @@ use crate::{
     ingress::Replacement,
     keyspace,
     propose::{HomePolicy, MAX_ATTEMPTS},
-    pushed_images::pushed_digests_of,
+    pushed_images::resolve_pushed,
     runs::is_kept,
 };
 
@@ -44,7 +44,9 @@ impl Control {
             let mut inputs = stored.inputs.restarted(generation);
             // Another image would need another container.
             if !is_kept(stored) {
-                inputs.images.extend(pushed_digests_of(&stored.definition, &pushed));
+                let mut resolved = resolve_pushed(&stored.definition, &pushed);
+                self.allow_emulation(&stored.definition, Some(&stored.inputs), &mut resolved)?;
+                inputs.learn(&resolved);
             }
             Ok(DecryptedObject { generation, inputs, ..stored.clone() })
         };

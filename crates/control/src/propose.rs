@@ -17,7 +17,7 @@ use crate::{
     Actor, Control, DecryptedObject, Error,
     control::now,
     diff,
-    digests::{self, Digests},
+    digests::{self, Resolved},
     images,
     ingress::Replacement,
     keyspace,
@@ -64,8 +64,8 @@ struct Request<'a> {
     home: HomePolicy<'a>,
     actor: &'a Actor,
     names: BTreeMap<(Kind, String), ObjectKey>,
-    /// Resolved image digests.
-    digests: &'a BTreeMap<ObjectKey, Digests>,
+    /// Resolved image digests and platforms.
+    digests: &'a BTreeMap<ObjectKey, Resolved>,
     /// Looked-up objects that this request changes.
     changed: BTreeMap<ObjectKey, LookupChange>,
     /// Objects that look them up.
@@ -115,7 +115,7 @@ impl Control {
         dry_run: bool,
         home: HomePolicy<'_>,
         actor: &Actor,
-        digests: BTreeMap<ObjectKey, Digests>,
+        digests: BTreeMap<ObjectKey, Resolved>,
     ) -> Result<Proposed, Error> {
         let mut definitions = definitions;
         for definition in &mut definitions {
@@ -368,7 +368,7 @@ impl Control {
             self.check_overlay_network(wanted)?;
             request.conflicts.check(wanted, None)?;
             let mut object = self.new_object(wanted, result.generation, request.actor);
-            object.inputs.images = resolved.cloned().unwrap_or_default();
+            object.inputs.learn(resolved.unwrap_or(&Resolved::default()));
             let event = self.event("applied", key, "applied", request.actor);
             let step = self.build_step(index, &object, None, Some(event), request)?;
             return Ok((result, Some(step)));
@@ -382,7 +382,7 @@ impl Control {
         }
         let is_equal = stored.definition == *wanted;
         result.generation = stored.generation;
-        let new_images = resolved.map(|resolved| images::changes(&stored.inputs.images, resolved));
+        let new_images = resolved.map(|it| images::changes(&stored.inputs.images, &it.digests));
         let new_images = new_images.unwrap_or_default();
         let is_requested = index < request.asked;
         let origin = if is_requested { self.origin(it, request)? } else { None };
@@ -395,7 +395,8 @@ impl Control {
                 return Ok((result, None));
             };
             // Update only the generation inputs, without a new generation: either only replicas on previous
-            // generations use the changed lookup, or all replicas already run the resolved image.
+            // generations use the changed lookup, all replicas already run the resolved image, or only its
+            // platforms are new.
             let object = DecryptedObject { inputs, ..stored.clone() };
             let step = self.build_step(index, &object, kv.as_ref(), None, request)?;
             return Ok((result, Some(step)));

@@ -17,7 +17,7 @@ use crate::{
     Actor, Control, Error, ReplicaView,
     cluster::encode,
     control::now,
-    digests::{Digests, images},
+    digests::{Resolved, images},
     keyspace,
 };
 
@@ -36,6 +36,9 @@ pub struct PushedImage {
     /// Its digest in the registry if it was pulled, otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub registry_digest: String,
+    /// Its architecture, such as `amd64`. Empty if it was pulled, or pushed to an older node.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub arch: String,
     /// Time of the push.
     pub time: Timestamp,
     /// Name of the node that it was pushed to.
@@ -49,6 +52,12 @@ impl PushedImage {
     /// pull the image for its own platform.
     pub fn pinned_digest(&self) -> &str {
         if self.registry_digest.is_empty() { &self.digest } else { &self.registry_digest }
+    }
+
+    /// Resolves `image` to this one.
+    fn resolve(&self, image: String, resolved: &mut Resolved) {
+        resolved.set_platforms(&image, vec![format!("linux/{}", self.arch)]);
+        resolved.digests.insert(image, self.pinned_digest().to_owned());
     }
 }
 
@@ -68,18 +77,19 @@ fn pulled_key(image: &str) -> String {
 /// Pushed images by fully qualified name.
 pub(crate) type PushedImages = BTreeMap<String, PushedImage>;
 
-/// Returns the digests of those images of a definition that were pushed to the cluster. The
+/// Resolves those images of a definition that were pushed to the cluster. The
 /// container of a Docker client has none, because it keeps the image that it was created from.
-pub(crate) fn pushed_digests_of(definition: &Definition, pushed: &PushedImages) -> Digests {
+pub(crate) fn resolve_pushed(definition: &Definition, pushed: &PushedImages) -> Resolved {
+    let mut resolved = Resolved::default();
     if is_from_docker(definition) {
-        return Digests::new();
+        return resolved;
     }
-    let found = images(definition).into_iter().filter(|image| !image.contains('@'));
-    let found = found.filter_map(|image| {
-        let digest = pushed.get(&full_image_name(&image))?.digest.clone();
-        Some((image, digest))
-    });
-    found.collect()
+    for image in images(definition).into_iter().filter(|image| !image.contains('@')) {
+        if let Some(found) = pushed.get(&full_image_name(&image)) {
+            found.resolve(image, &mut resolved);
+        }
+    }
+    resolved
 }
 
 impl Control {
@@ -104,21 +114,22 @@ impl Control {
         Ok(images)
     }
 
-    /// Returns the digests for the images that a Docker client's container does not have yet.
+    /// Resolves the images that a Docker client's container does not have yet.
     pub(crate) async fn new_docker_digests(
         &self,
         definition: &Definition,
-    ) -> Result<Digests, Error> {
+    ) -> Result<Resolved, Error> {
         let stored = self.object(&definition.key()).await?;
         let known = stored.map(|stored| images(&stored.definition)).unwrap_or_default();
-        let mut digests = Digests::new();
+        let mut resolved = Resolved::default();
         for image in images(definition) {
             let is_new_tag = !image.contains('@') && !known.contains(&image);
             if is_new_tag && let Some(tagged) = self.tagged_image(&image)? {
-                digests.insert(image, tagged.pinned_digest().to_owned());
+                tagged.resolve(image, &mut resolved);
             }
         }
-        Ok(digests)
+        self.allow_emulation(definition, None, &mut resolved)?;
+        Ok(resolved)
     }
 
     /// Returns all pushed images by fully qualified name.
@@ -139,12 +150,14 @@ impl Control {
         &self,
         image: &str,
         digest: &str,
+        arch: &str,
         actor: &Actor,
     ) -> Result<PushedImage, Error> {
         let pushed = PushedImage {
             image: image.to_owned(),
             digest: digest.to_owned(),
             registry_digest: String::new(),
+            arch: arch.to_owned(),
             time: now(),
             node: self.node_name().to_owned(),
             by: actor.name.clone(),
@@ -169,7 +182,7 @@ impl Control {
         let all = [(full_image_name(&pushed.image), pushed.clone())].into();
         let mut outdated = Vec::new();
         for object in self.objects().await?.objects {
-            let wanted = pushed_digests_of(&object.definition, &all);
+            let wanted = resolve_pushed(&object.definition, &all).digests;
             if wanted.iter().all(|(image, digest)| object.inputs.images.get(image) == Some(digest))
             {
                 continue;

@@ -231,7 +231,7 @@ impl ContainerEngine for DockerEngine {
         &self,
         reference: &str,
         auth: Option<&RegistryAuth>,
-    ) -> Result<String, Error> {
+    ) -> Result<(String, Vec<String>), Error> {
         self.resolve_digest(reference, auth).await
     }
 

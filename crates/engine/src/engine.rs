@@ -80,12 +80,13 @@ pub trait ContainerEngine: ImageStore {
         progress: Progress<'_>,
     ) -> Result<(), Error>;
 
-    /// Returns an image's current digest in its registry, without pulling it.
+    /// Returns an image's current digest in its registry and the platforms that the registry lists
+    /// for it, such as `linux/amd64`, without pulling it.
     async fn registry_digest(
         &self,
         reference: &str,
         _auth: Option<&RegistryAuth>,
-    ) -> Result<String, Error> {
+    ) -> Result<(String, Vec<String>), Error> {
         Err(Error::NotFound { what: format!("registry of `{reference}`"), source: None })
     }
 

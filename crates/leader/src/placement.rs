@@ -219,6 +219,7 @@ fn decode(control: Control) -> Decode {
 
 fn applied(object: DecryptedObject) -> AppliedObject {
     AppliedObject {
+        images: object.inputs.generation_images(&object.definition),
         definition: object.definition,
         uid: object.uid,
         generation: object.generation,

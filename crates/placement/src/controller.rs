@@ -433,6 +433,8 @@ impl Controller {
         let is_idle = |observed: Option<&ObservedStatus>| observed.is_some_and(|it| it.is_idle);
         let done_changed = finished(before.as_ref()) != finished(new.as_ref())
             || is_idle(before.as_ref()) != is_idle(new.as_ref());
+        let is_wrong = |it: Option<&ObservedStatus>| it.is_some_and(|it| it.is_wrong_platform);
+        let platform_changed = is_wrong(before.as_ref()) != is_wrong(new.as_ref());
         if let Some(new) = new {
             statuses.insert(node, new);
         }
@@ -440,7 +442,11 @@ impl Controller {
             object.statuses.remove(&replica.index);
         }
         let is_pinned = object.current().is_some_and(|current| current.is_pinned);
-        if done_changed || ports_changed || (is_pinned && had_container != has_container) {
+        if done_changed
+            || ports_changed
+            || platform_changed
+            || (is_pinned && had_container != has_container)
+        {
             self.mark(name, Scope::Placement);
         } else if object.is_rolling && changed {
             self.mark(name, Scope::Rollout);

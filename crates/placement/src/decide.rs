@@ -212,6 +212,12 @@ impl Controller {
         let first = self.nodes.first_member();
         let Some(object) = self.objects.get(name) else { return };
         let Some(current) = object.current() else { return };
+        let platforms = object.image_platforms(new);
+        let own_platforms = |generation| {
+            Some(object.image_platforms(generation))
+                .filter(|it| *it != platforms)
+                .map(<[_]>::to_vec)
+        };
         let mut replicas = Vec::with_capacity(object.assignments.len());
         for (index, (assignment, _)) in &object.assignments {
             if assignment.uid != current.uid {
@@ -244,6 +250,8 @@ impl Controller {
                 blocked_reason,
                 creates_volumes,
                 done: assignment.node.is_some_and(|it| object.is_done(*index, it, generation)),
+                image_platforms: own_platforms(generation),
+                needs_image: object.needs_image(*index, assignment, generation),
             });
         }
         // Replicas without an assignment are new, but may have existing data.
@@ -269,6 +277,7 @@ impl Controller {
             if data_on.is_some() || blocked_reason.is_some() || !creates_volumes.is_empty() {
                 replicas.push(Replica {
                     index,
+                    image_platforms: own_platforms(generation),
                     data_on,
                     blocked_reason,
                     creates_volumes,
@@ -284,6 +293,7 @@ impl Controller {
         }
         if let Some(workload) = current.workload(first) {
             let blocked = self.port_conflicts.nodes(name);
+            let workload = workload.with_image_platforms(platforms.to_vec());
             self.scheduler.set_workload(workload.with_replicas(replicas).with_blocked(blocked));
         }
         if found.searches.is_empty() {

@@ -13,7 +13,7 @@ use smr_scheduler::{Request, Workload};
 use smr_state::Revision;
 
 use crate::{
-    Nodes,
+    GenerationImages, Nodes,
     rollout::{RolloutReplicaStatus, is_equivalent_generation},
 };
 
@@ -32,6 +32,8 @@ pub struct AppliedObject {
     pub home: u64,
     /// The last generation at which an input other than the definition changed.
     pub inputs_generation: u64,
+    /// Its images.
+    pub images: GenerationImages,
 }
 
 /// Default timeout of a readiness check.
@@ -85,6 +87,7 @@ pub(crate) struct CurrentGeneration {
     pub(crate) definition: Definition,
     /// The last generation at which an input other than the definition changed.
     pub(crate) inputs_generation: u64,
+    pub(crate) images: GenerationImages,
     pub(crate) uid: String,
     pub(crate) generation: u64,
     pub(crate) revision: Revision,
@@ -94,7 +97,7 @@ pub(crate) struct CurrentGeneration {
     /// How long its readiness checks may take.
     pub(crate) readiness_timeout: Duration,
     /// Highest index; `None` if indexes are node ids.
-    replicas: Option<u32>,
+    pub(crate) replicas: Option<u32>,
     /// Whether replicas are pinned to the node that has their data.
     pub(crate) is_pinned: bool,
     /// Whether it has named volumes, which are searched for before their first use.
@@ -106,6 +109,7 @@ pub(crate) struct CurrentGeneration {
 pub(crate) struct PreviousGeneration {
     pub(crate) definition: Definition,
     pub(crate) request: Request,
+    pub(crate) images: GenerationImages,
     /// Whether it has the same inputs as the current generation, and differs only in the replica
     /// count or by an in-place change.
     pub(crate) is_equivalent: bool,
@@ -123,6 +127,8 @@ pub(crate) struct ObservedStatus {
     pub(crate) has_container: bool,
     /// Whether its container has run, or has failed to start, and now waits for a user.
     pub(crate) is_idle: bool,
+    /// Whether its node cannot run its image.
+    pub(crate) is_wrong_platform: bool,
     is_at_rest: bool,
     is_kept: bool,
     /// The error, if the engine has refused the container or its image.
@@ -259,6 +265,7 @@ impl PreviousGeneration {
             request,
             is_equivalent,
             has_equal_definition: is_equal,
+            images: previous.images,
             definition: previous.definition,
         })
     }
@@ -282,6 +289,7 @@ impl CurrentGeneration {
             revision: object.revision,
             home: object.home,
             inputs_generation: object.inputs_generation,
+            images: object.images,
             definition: object.definition,
         })
     }
@@ -358,6 +366,7 @@ impl ObservedStatus {
             entered: status.since,
             has_container,
             is_idle,
+            is_wrong_platform: status.reason.as_ref().is_some_and(|it| it.code == "WrongPlatform"),
             is_at_rest: status.is_at_rest(),
             is_kept: status.run.is_some(),
             refusal: refusal.map(|reason| reason.message.clone()),

@@ -1,6 +1,11 @@
 //! Images on nodes: offered to other nodes, fetched from them, pushed by users.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -8,7 +13,7 @@ use futures_util::{
     StreamExt as _, TryStreamExt as _, future::join_all, stream, stream::BoxStream,
 };
 use smr_agent::{ImageHolder, OtherNodesImages, image_offers};
-use smr_control::{Actor, Control, Images, PushedImage};
+use smr_control::{Actor, Control, Images, PushedImage, platform_arch, runs_natively};
 use smr_engine::{Archive, ContainerEngine};
 use smr_model::{ImageOffer, ImageQuery, ImageRequest, copied_digest, full_image_name};
 use smr_peer::{ImageStream, PeerError, Peers, Refusal, ServiceError};
@@ -169,12 +174,19 @@ impl Images for NodeImages {
             Some(_) => push.layers.len(),
             None => self.engine.layers_present(&push.layers).await.map_err(unavailable)?,
         };
-        let info = self.engine.info().await.map_err(unavailable)?;
+        let mut machines = self.control.node_architectures()?;
+        machines.insert(self.engine.info().await.map_err(unavailable)?.arch);
+        let previous = self.control.pushed_image(&push.image)?.map(|it| it.arch);
         Ok(ImagePushPlan {
             node: self.control.node_name().to_owned(),
             present: existing.is_some(),
             layers: u32::try_from(layers).unwrap_or(0),
-            warning: arch_warning(&push.image, &push.arch, &info.arch),
+            warning: arch_warning(
+                &push.image,
+                &push.arch,
+                &previous.unwrap_or_default(),
+                &machines,
+            ),
         })
     }
 
@@ -207,7 +219,9 @@ impl Images for NodeImages {
             }
         };
         self.engine.tag_image(&id, &query.image).await.map_err(unavailable)?;
-        let pushed = self.control.record_pushed_image(&query.image, &id, actor).await?;
+        let arch =
+            self.engine.image_content(&id).await.map_err(unavailable)?.unwrap_or_default().arch;
+        let pushed = self.control.record_pushed_image(&query.image, &id, &arch, actor).await?;
         tracing::info!(image = %query.image, digest = %id, by = %actor.name, "an image was pushed");
         let outdated = self.control.outdated_by(&pushed).await?;
         Ok(ImagePushed {
@@ -238,20 +252,28 @@ fn check_name(image: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns a warning if an image's architecture does not match the node's. `machine` is the
-/// kernel's name for it.
-fn arch_warning(image: &str, arch: &str, machine: &str) -> Option<String> {
-    let own = match machine {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        "i686" | "i386" => "386",
-        machine if machine.starts_with("arm") => "arm",
-        machine => machine,
-    };
-    (!arch.is_empty() && arch != own).then(|| {
+/// Returns a warning if no node has an image's architecture, or if the image replaces one of the
+/// architecture `previous` that other nodes need. `machines` are the architectures of the nodes.
+fn arch_warning(
+    image: &str,
+    arch: &str,
+    previous: &str,
+    machines: &BTreeSet<String>,
+) -> Option<String> {
+    let (able, unable): (Vec<&str>, Vec<&str>) =
+        machines.iter().map(String::as_str).partition(|machine| runs_natively(machine, arch));
+    if able.is_empty() {
+        return Some(format!(
+            "`{image}` is built for {arch}, which no node is; rebuild it with `docker build --platform linux/{}`, \
+             or set `placement.platforms` to nodes that emulate {arch}",
+            platform_arch(unable.first()?)
+        ));
+    }
+    let is_needed = !previous.is_empty() && unable.iter().any(|it| runs_natively(it, previous));
+    is_needed.then(|| {
         format!(
-            "`{image}` is built for {arch}, but the node is {own}, so it may not run; rebuild it with `docker build \
-             --platform linux/{own}`"
+            "`{image}` was for {previous} and will be for {arch} only; use one tag per architecture, or a registry \
+             for a multi-platform image"
         )
     })
 }
@@ -319,10 +341,16 @@ mod tests {
 
     #[test]
     fn pushing_an_image_for_another_architecture_is_reported() {
-        assert_eq!(arch_warning("web:dev", "amd64", "x86_64"), None);
-        assert_eq!(arch_warning("web:dev", "", "x86_64"), None);
-        let reported = arch_warning("web:dev", "arm64", "x86_64").unwrap();
-        assert!(reported.contains("--platform linux/amd64"), "{reported}");
+        let warning = |arch, previous, machines: &str| {
+            let machines = machines.split(' ').map(str::to_owned).collect();
+            arch_warning("web:dev", arch, previous, &machines).unwrap_or_default()
+        };
+        assert_eq!(warning("amd64", "arm64", "x86_64"), "");
+        assert_eq!(warning("", "", "x86_64"), "");
+        assert_eq!(warning("arm64", "", "aarch64 x86_64"), "");
+        assert_eq!(warning("arm64", "arm64", "aarch64 x86_64"), "");
+        assert!(warning("arm64", "", "x86_64").contains("--platform linux/amd64"));
+        assert!(warning("arm64", "amd64", "aarch64 x86_64").contains("will be for arm64 only"));
     }
 
     #[test]

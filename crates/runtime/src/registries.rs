@@ -15,7 +15,7 @@ impl Registries for EngineRegistries {
         &self,
         image: String,
         auth: Option<RegistryAuth>,
-    ) -> BoxFuture<'static, Result<String, String>> {
+    ) -> BoxFuture<'static, Result<(String, Vec<String>), String>> {
         let engine = Arc::clone(&self.0);
         Box::pin(async move {
             let digest = engine.registry_digest(&image, auth.as_ref()).await;

@@ -32,6 +32,7 @@ mod workload;
 pub use chunks::{chunk_of, chunks};
 pub use decision::{Change, Decision, Move, Placement};
 pub use explanation::{Explanation, NodeVerdict, Refused};
+pub use matcher::{platform_arch, runs_natively};
 pub use node::Node;
 pub use rules::{HostPort, Request, runs_where_applied};
 pub use scheduler::Scheduler;

@@ -206,13 +206,24 @@ pub(crate) fn runs_on(node: &Node, platform: &str) -> bool {
     is_match(os, platform_os(&node.os)) && is_match(platform_arch(arch), platform_arch(&node.arch))
 }
 
+/// Returns whether a node whose engine reports the architecture `machine` (`x86_64`) runs an image
+/// for `platform` (`linux/amd64`, `amd64`) without emulation. What is unknown is assumed to run.
+pub fn runs_natively(machine: &str, platform: &str) -> bool {
+    let wanted = platform_arch(platform.split('/').nth(1).unwrap_or(platform));
+    match (platform_arch(machine), wanted) {
+        // 64-bit processors also run the programs of their 32-bit predecessors.
+        ("", _) | (_, "") | ("amd64", "386") | ("arm64", "arm") => true,
+        (own, wanted) => own == wanted,
+    }
+}
+
 /// Maps the engine's OS name to the name used in image platforms.
 pub(crate) fn platform_os(os: &str) -> &'static str {
     if os.to_ascii_lowercase().contains("windows") { "windows" } else { "linux" }
 }
 
 /// Maps an architecture to the name used in image platforms.
-pub(crate) fn platform_arch(arch: &str) -> &str {
+pub fn platform_arch(arch: &str) -> &str {
     match arch {
         "x86_64" | "x86-64" => "amd64",
         "aarch64" | "armv8" => "arm64",

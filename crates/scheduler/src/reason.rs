@@ -25,6 +25,8 @@ pub(crate) enum Refusal {
     /// The constraint at this index fails.
     Constraint(u16),
     Platform,
+    /// The image is built for other platforms.
+    ImagePlatform,
     /// The replica's data is on this other node.
     DataElsewhere(u64),
     /// The affinity at this index fails.
@@ -51,7 +53,7 @@ impl Refusal {
             Self::Drained | Self::Paused => "availability",
             Self::NotAllowed => "spread",
             Self::Constraint(_) => "constraint",
-            Self::Platform => "platform",
+            Self::Platform | Self::ImagePlatform => "platform",
             Self::DataElsewhere(_) => "volume",
             Self::Affinity(_) | Self::AntiAffinity => "affinity",
             Self::MaxPerNode => "maxPerNode",
@@ -81,6 +83,7 @@ impl Refusal {
 /// The context needed to format rejections.
 pub(crate) struct RefusalFormatter<'a> {
     pub(crate) rules: &'a Rules,
+    pub(crate) image_platforms: &'a [String],
     /// Display name of the node that the object was applied at.
     pub(crate) origin: String,
     pub(crate) cpu_millis: u64,
@@ -156,6 +159,10 @@ impl RefusalFormatter<'_> {
             Refusal::Platform => {
                 format!("{is} not {}", truncate(&self.rules.platforms.join(" or ")))
             }
+            Refusal::ImagePlatform => format!(
+                "cannot run its image, which is for {} (`placement.platforms` overrides this)",
+                truncate(&self.image_platforms.join(", "))
+            ),
             Refusal::DataElsewhere(node) => {
                 format!("{} not have its data (on node {node})", does_or_do(singular))
             }

@@ -2,6 +2,7 @@
 
 mod evaluator;
 mod explain;
+mod image_platforms;
 mod load_index;
 mod nodes;
 mod rebalance;

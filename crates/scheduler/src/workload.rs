@@ -24,6 +24,9 @@ pub struct Workload {
     pub blocked: BTreeSet<u64>,
     /// Its replicas that already have an assignment, in any order. Missing ones are treated as new.
     pub replicas: Vec<Replica>,
+    /// The platforms that its image is built for; any when empty. Set by
+    /// [`with_image_platforms`](Self::with_image_platforms).
+    pub(crate) image_platforms: Vec<String>,
     pub(crate) rules: Arc<Rules>,
 }
 
@@ -54,6 +57,11 @@ pub struct Replica {
     /// Whether it has run to completion. It is not run again if its node is lost, drained or
     /// removed, or for rebalancing.
     pub done: bool,
+    /// The platforms of its image, if a rollout gives it another image than new replicas.
+    pub image_platforms: Option<Vec<String>>,
+    /// Whether its node has yet to run its image: the rollout is giving it another one, or the node
+    /// has refused it. Only then do the image's platforms move an assigned replica.
+    pub needs_image: bool,
 }
 
 impl Workload {
@@ -79,6 +87,7 @@ impl Workload {
             home,
             blocked: BTreeSet::new(),
             replicas: Vec::new(),
+            image_platforms: Vec::new(),
             rules: Arc::new(Rules::from_spec(spec)),
         }
     }
@@ -86,6 +95,14 @@ impl Workload {
     /// Sets the existing replicas.
     pub fn with_replicas(mut self, replicas: Vec<Replica>) -> Self {
         self.replicas = replicas;
+        self
+    }
+
+    /// Sets the platforms that the image is built for, such as `linux/amd64`. They filter like
+    /// `placement.platforms`, which overrides them, but never take a replica from its container or
+    /// its data.
+    pub fn with_image_platforms(mut self, platforms: Vec<String>) -> Self {
+        self.image_platforms = platforms;
         self
     }
 

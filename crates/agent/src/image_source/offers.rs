@@ -17,7 +17,7 @@ pub async fn image_offers(
     if !query.image.is_empty() {
         for offer in &mut offers {
             let content = engine.image_content(&offer.id).await?.unwrap_or_default();
-            (offer.layers, offer.size) = (content.layers, content.size);
+            (offer.layers, offer.size, offer.arch) = (content.layers, content.size, content.arch);
         }
     }
     Ok(offers)

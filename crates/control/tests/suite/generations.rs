@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::support::{containers, control, kim};
+use crate::support::{containers, control, kim, node_status};
 use futures_util::future::BoxFuture;
 use smr_control::{Control, GenerationInputs, Registries, Report, keyspace};
 use smr_model::{Definition, Kind, ObjectKey, RegistryAuth, Spec};
@@ -166,7 +166,7 @@ async fn a_secret_can_have_more_consumers_than_fit_in_a_transaction() {
     assert_eq!(own(&it, "w7", 2).await.as_deref(), Some("two"));
 }
 
-/// A fake registry that resolves every tag to the configured digest, or fails if there is none.
+/// A fake registry that resolves every tag to the configured digest for ARM, or fails if there is none.
 struct Registry(Mutex<Option<&'static str>>);
 
 impl Registries for Registry {
@@ -174,9 +174,10 @@ impl Registries for Registry {
         &self,
         _image: String,
         auth: Option<RegistryAuth>,
-    ) -> BoxFuture<'static, Result<String, String>> {
+    ) -> BoxFuture<'static, Result<(String, Vec<String>), String>> {
         let digest = self.0.lock().unwrap().filter(|_| auth.is_some());
-        Box::pin(async move { digest.map(str::to_owned).ok_or_else(|| "refused".to_owned()) })
+        let found = digest.map(|it| (it.to_owned(), vec!["linux/arm64".to_owned()]));
+        Box::pin(async move { found.ok_or_else(|| "refused".to_owned()) })
     }
 }
 
@@ -246,7 +247,7 @@ async fn a_pushed_tag_takes_effect_with_the_next_apply_or_restart() {
     apply(&it, &web).await;
     assert_eq!(image().await, None);
     let push = async |name: &str, digest: &str| {
-        it.record_pushed_image(name, digest, &kim()).await.unwrap()
+        it.record_pushed_image(name, digest, "", &kim()).await.unwrap()
     };
     let pushed = push("docker.io/library/web:1", "sha256:a").await;
     let key = object(Kind::Containers, "web");
@@ -276,4 +277,64 @@ async fn credentials_of_a_registry_are_found_by_the_image() {
     assert_eq!((found.username.as_str(), found.password.as_str()), ("ci", "s3cret"));
     assert!(it.registry_auth("r.io/team/app:1").await.is_none());
     assert!(it.registry_auth("app:1").await.is_none());
+}
+
+async fn add_node(it: &Control, id: u64, arch: &str) {
+    let status =
+        smr_model::NodeStatus { arch: arch.to_owned(), engine_ready: true, ..node_status(id) };
+    it.put_node(&status).await.unwrap();
+}
+
+async fn platforms(it: &Control, name: &str) -> String {
+    mark(it, name).await.platforms.into_values().flatten().collect()
+}
+
+#[tokio::test]
+async fn a_mixed_cluster_learns_platforms_without_a_generation_or_a_digest() {
+    let it = control().await;
+    let registry = Arc::new(Registry(Mutex::new(Some("sha256:1"))));
+    it.set_registries(registry.clone());
+    add_node(&it, 1, "x86_64").await;
+    apply(&it, &pulled("IfNotPresent")).await;
+    assert_eq!(mark(&it, "web").await, GenerationInputs::default(), "no registry is asked");
+    add_node(&it, 2, "aarch64").await;
+    *registry.0.lock().unwrap() = None;
+    assert!(apply(&it, &pulled("IfNotPresent")).await.warnings.is_empty());
+    *registry.0.lock().unwrap() = Some("sha256:1");
+    let result = apply(&it, &pulled("IfNotPresent")).await.results.remove(0);
+    assert_eq!((result.action, result.generation), (ApplyAction::Unchanged, 1));
+    let inputs = mark(&it, "web").await;
+    assert_eq!((inputs.turn, inputs.images.len()), (0, 0));
+    assert_eq!(platforms(&it, "web").await, "linux/arm64");
+    let explained = it.explain_placement("g", "web").await.unwrap();
+    assert!(explained.replicas.iter().all(|it| it.node_id == Some(2)), "{explained:?}");
+    assert!(explained.nodes[1].refusals[0].message.contains("is for linux/arm64"), "{explained:?}");
+    // A registry that is down changes nothing, but an image that is built locally is another one.
+    *registry.0.lock().unwrap() = None;
+    apply(&it, &pulled("IfNotPresent, envs: [A=b]")).await;
+    assert_eq!(platforms(&it, "web").await, "linux/arm64");
+    apply(&it, &pulled("Never")).await;
+    assert_eq!(platforms(&it, "web").await, "");
+}
+
+#[tokio::test]
+async fn platforms_follow_the_pushed_image_through_restarts_and_rollbacks() {
+    let it = control().await;
+    add_node(&it, 1, "x86_64").await;
+    let push = async |digest: &str, arch: &str| {
+        it.record_pushed_image("web:1", digest, arch, &kim()).await.unwrap();
+    };
+    apply(&it, &containers("g", "old")).await;
+    push("sha256:a", "arm64").await;
+    apply(&it, &containers("g", "old")).await;
+    assert_eq!(platforms(&it, "old").await, "", "it may have been running by emulation");
+    apply(&it, &containers("g", "web")).await;
+    assert_eq!(platforms(&it, "web").await, "linux/arm64");
+    for (digest, arch, expected) in [("sha256:b", "amd64", "linux/amd64"), ("sha256:c", "", "")] {
+        push(digest, arch).await;
+        it.restart("g", "web", &kim()).await.unwrap();
+        assert_eq!(platforms(&it, "web").await, expected);
+    }
+    it.change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
+    assert_eq!(platforms(&it, "web").await, "linux/amd64");
 }

@@ -120,7 +120,15 @@ impl Call {
         id: &str,
         registry_digest: &str,
     ) -> Result<(), Failure> {
+        // A registry's digest may cover more architectures than the one that was pulled.
+        let mut arch = String::new();
+        if registry_digest.is_empty()
+            && let Ok(found) = self.inspect_on(node, tag).await
+        {
+            arch.push_str(found.json["Architecture"].as_str().unwrap_or_default());
+        }
         let image = PushedImage {
+            arch,
             image: tag.to_owned(),
             digest: id.to_owned(),
             registry_digest: registry_digest.to_owned(),

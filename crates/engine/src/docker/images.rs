@@ -73,7 +73,7 @@ impl DockerEngine {
         &self,
         reference: &str,
         auth: Option<&RegistryAuth>,
-    ) -> Result<String, Error> {
+    ) -> Result<(String, Vec<String>), Error> {
         let context =
             OperationContext::engine(&format!("query the registry for image `{reference}`"));
         if !is_image_reference(reference) {
@@ -88,7 +88,11 @@ impl DockerEngine {
                 async move { api.docker.inspect_registry_image(reference, credentials).await }
             })
             .await?;
-        found.descriptor.digest.ok_or_else(|| context.other("the registry returned no digest"))
+        let digest = found.descriptor.digest;
+        let digest = digest.ok_or_else(|| context.other("the registry returned no digest"))?;
+        let platforms = found.platforms.into_iter();
+        let platforms = platforms.filter_map(|it| Some(format!("{}/{}", it.os?, it.architecture?)));
+        Ok((digest, platforms.collect()))
     }
 
     pub(super) async fn pull_image(

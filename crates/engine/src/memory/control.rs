@@ -22,6 +22,11 @@ impl MemoryEngine {
         self.world().images.insert(reference.to_owned());
     }
 
+    /// Sets the architecture that the image with this id has, now or once it is loaded.
+    pub fn set_image_architecture(&self, id: &str, arch: &str) {
+        self.world().image_architectures.insert(id.to_owned(), arch.to_owned());
+    }
+
     /// Sets the volumes that an image declares.
     pub fn declare_volumes(&self, reference: &str, mount_points: &[&str]) {
         let mount_points = mount_points.iter().map(|it| (*it).to_owned()).collect();

@@ -25,7 +25,8 @@ impl ImageStore for MemoryEngine {
         } else {
             return Ok(None);
         };
-        Ok(Some(ImageContent { layers: vec![id.clone()], id, ..ImageContent::default() }))
+        let arch = world.image_architectures.get(&id).cloned().unwrap_or_default();
+        Ok(Some(ImageContent { layers: vec![id.clone()], id, arch, size: 0 }))
     }
 
     async fn layers_present(&self, layers: &[String]) -> Result<usize, Error> {

@@ -47,6 +47,8 @@ pub(super) struct World {
     pub(super) images: BTreeSet<String>,
     /// Ids of images that were loaded or tagged, by reference.
     pub(super) image_ids: BTreeMap<String, String>,
+    /// Architectures of images, by id.
+    pub(super) image_architectures: BTreeMap<String, String>,
     /// Mount points of declared volumes, by image.
     pub(super) image_volumes: BTreeMap<String, Vec<String>>,
     pub(super) registry: BTreeMap<String, Result<(), PullFailure>>,
@@ -88,6 +90,7 @@ impl World {
             rootless: false,
             images: BTreeSet::new(),
             image_ids: BTreeMap::new(),
+            image_architectures: BTreeMap::new(),
             image_volumes: BTreeMap::new(),
             registry: BTreeMap::new(),
             programs: HashMap::new(),

@@ -11,7 +11,7 @@ use smr_model::{
 use smr_state::{KeyRange, KeyValue, Op};
 
 use super::*;
-use crate::AppliedObject;
+use crate::{AppliedObject, GenerationImages};
 
 /// A keyspace with nodes, and the controller that follows it.
 struct Cluster {
@@ -39,9 +39,10 @@ impl Cluster {
                 "id": id, "name": format!("n{id}"), "peer": "", "epoch": 1, "joined": now,
             }))
             .unwrap();
+            let arch = if id == 1 { "aarch64" } else { "x86_64" };
             let status: NodeStatus = serde_json::from_value(serde_json::json!({
                 "id": id, "name": format!("n{id}"), "addresses": [], "version": "1", "engine": "",
-                "engineReady": true, "os": "", "arch": "", "kernel": "", "labels": {},
+                "engineReady": true, "os": "", "arch": arch, "kernel": "", "labels": {},
                 "cpus": 4, "memory": 8_u64 << 30, "listsVolumes": true, "startedAt": now,
             }))
             .unwrap();
@@ -151,7 +152,16 @@ fn web(index: u32) -> ReplicaKey {
 
 fn applied(generation: u64, definition: Definition, revision: u64) -> AppliedObject {
     let uid = "web".to_owned();
-    AppliedObject { definition, uid, generation, revision, home: 1, inputs_generation: 0 }
+    // The generations 11 and 12 share an image, whose platform only 12 knows; 13 has another one.
+    let (digest, platforms) = match generation {
+        12 => ("a", vec!["linux/amd64".to_owned()]),
+        13 => ("b", vec!["linux/arm64".to_owned()]),
+        _ => ("a", Vec::new()),
+    };
+    let references = vec![("x:1".to_owned(), Some(digest.to_owned()))];
+    let images = GenerationImages { references, platforms };
+    let inputs_generation = u64::from(generation == 13);
+    AppliedObject { definition, uid, generation, revision, home: 1, inputs_generation, images }
 }
 
 /// Returns the record of a named volume that a replica has written to.
@@ -338,4 +348,49 @@ fn a_replica_that_lost_the_claim_follows_the_volume_although_it_has_a_container(
     cluster.put(keyspace::location(&web(1)), &record("common", 2));
     cluster.settle();
     assert!(cluster.assignment(&web(1)).unused_volumes.is_empty());
+}
+
+#[test]
+fn a_learned_platform_moves_a_replica_only_once_its_node_refuses_the_image() {
+    let mut cluster = Cluster::new(2);
+    cluster.define("web", 11, "  replicas: 1\n");
+    cluster.settle();
+    cluster.report(1, 1, 11, ReplicaState::Running);
+    cluster.define("web", 12, "  replicas: 2\n");
+    cluster.settle();
+    assert_eq!([cluster.place(1), cluster.place(2)], [(Some(1), 12), (Some(2), 12)]);
+    let mut status = ReplicaStatus::new(web(1), "n1", 1, cluster.now);
+    (status.generation, status.state) = (12, ReplicaState::DaemonFailure);
+    status.reason = Some(Reason::new("WrongPlatform", ""));
+    cluster.put(keyspace::status(&web(1), 1), &status);
+    cluster.settle();
+    assert_eq!(cluster.place(1), (Some(2), 12));
+}
+
+#[test]
+fn each_replica_of_a_rollout_is_placed_by_the_image_that_it_gets() {
+    let mut cluster = Cluster::new(3);
+    cluster.define("web", 12, SPREAD);
+    cluster.settle();
+    assert_eq!([cluster.place(1), cluster.place(2)], [(Some(2), 12), (Some(3), 12)]);
+    cluster.report(1, 2, 12, ReplicaState::Running);
+    cluster.report(2, 3, 12, ReplicaState::Running);
+    cluster.define("web", 13, SPREAD);
+    cluster.settle();
+    assert_eq!([cluster.place(1), cluster.place(2)], [(Some(1), 13), (Some(3), 12)]);
+    cluster.set(3, Availability::Drain);
+    cluster.settle();
+    assert_eq!(cluster.place(2), (Some(2), 12));
+}
+
+#[test]
+fn an_image_for_another_platform_removes_no_global_replica() {
+    let global = "  placement: {strategy: global}\n";
+    let mut cluster = Cluster::new(2);
+    cluster.define("web", 12, global);
+    cluster.settle();
+    cluster.report(2, 2, 12, ReplicaState::Running);
+    cluster.define("web", 13, global);
+    cluster.settle();
+    assert_eq!(cluster.place(2), (Some(2), 13));
 }

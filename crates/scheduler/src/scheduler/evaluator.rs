@@ -222,7 +222,10 @@ impl NodeEvaluator {
                 view.targets = [entry.workload.home].into();
             }
             Mode::Specific(agents) => view.targets = agents.as_slice().into(),
-            Mode::Uniform => view.targets = cache.eligible(nodes, rules, &view.statics),
+            Mode::Uniform => {
+                view.targets =
+                    entry.image_targets(nodes, cache.eligible(nodes, rules, &view.statics));
+            }
             Mode::Ranked(_) => {}
         }
         view
@@ -346,7 +349,7 @@ impl NodeEvaluator {
         let load = &nodes.loads[at];
         let rules = &*entry.workload.rules;
         let request = entry.request(item);
-        if !self.allowed(entry, item, node, load) {
+        if !self.allowed(nodes, entry, item, node) {
             refuse(Refusal::NotAllowed)?;
         }
         if !load.accepts
@@ -356,6 +359,9 @@ impl NodeEvaluator {
         }
         if let Some(refusal) = self.statics[at].refused {
             refuse(refusal)?;
+        }
+        if !entry.image_allows(nodes, item, node, staying) {
+            refuse(Refusal::ImagePlatform)?;
         }
         if let Some(data) = item.data_on.filter(|data| *data != load.id) {
             refuse(Refusal::DataElsewhere(data))?;
@@ -391,12 +397,13 @@ impl NodeEvaluator {
     }
 
     /// Returns whether the placement mode allows the replica on this node.
-    fn allowed(&self, entry: &WorkloadEntry, item: &ReplicaEntry, node: u32, load: &Load) -> bool {
+    fn allowed(&self, nodes: &Nodes, entry: &WorkloadEntry, item: &ReplicaEntry, at: u32) -> bool {
+        let home = || entry.home_for_image(nodes, item, self.home);
         match &entry.workload.rules.mode {
             // The data location, which has its own filter, overrides the home node.
-            Mode::Home => item.data_on.is_some() || self.home.is_none_or(|home| home == node),
-            Mode::Specific(agents) => agents.binary_search(&load.id).is_ok(),
-            Mode::Ranked(Strategy::Global) => load.id == u64::from(item.index),
+            Mode::Home => item.data_on.is_some() || home().is_none_or(|home| home == at),
+            Mode::Specific(agents) => agents.binary_search(&nodes.id(at)).is_ok(),
+            Mode::Ranked(Strategy::Global) => nodes.id(at) == u64::from(item.index),
             Mode::Uniform | Mode::Ranked(_) => true,
         }
     }
@@ -446,7 +453,7 @@ impl NodeEvaluator {
         if let Some(data_node) = item.data_on {
             return nodes.find(data_node).filter(fits);
         }
-        if let Some(home) = self.home {
+        if let Some(home) = entry.home_for_image(nodes, item, self.home) {
             return Some(home).filter(fits);
         }
         if let Some(node) = self.replaced.map(|it| it.node).filter(fits) {

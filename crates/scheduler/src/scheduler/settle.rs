@@ -163,7 +163,8 @@ impl Scheduler {
                             .is_some_and(|info| info.availability != Availability::Drain);
                     item.node == Some(node) && may_stay && (fixed || view.suits(node))
                 });
-                stays || (self.nodes.loads[node as usize].accepts && view.suits(node))
+                (stays || (self.nodes.loads[node as usize].accepts && view.suits(node)))
+                    && entry.image_allows_global(&self.nodes, existing, node)
             });
             wanted.map(|node| self.nodes.id(node) as u32).collect()
         } else {
@@ -280,10 +281,12 @@ impl Scheduler {
         let mut view = NodeEvaluator::new(&self.nodes, &self.workloads, at, entry, &mut self.cache);
         let mut items = positions.iter().map(|position| &entry.items[*position as usize]);
         let first = items.next();
-        let identical = first
-            .into_iter()
-            .chain(items)
-            .all(|item| item.held.is_none() && item.data_on.is_none() && item.makes.is_empty());
+        let identical = first.into_iter().chain(items).all(|item| {
+            item.held.is_none()
+                && item.data_on.is_none()
+                && item.makes.is_empty()
+                && item.image_platforms.is_none()
+        });
         let mut ranking = first
             .filter(|_| identical && positions.len() > 2)
             .and_then(|item| Ranking::new(&view, &self.nodes, entry, item));
@@ -306,7 +309,8 @@ impl Scheduler {
             let rules = &entry.workload.rules;
             let item = self.pin_to_creator(item);
             let (item, data_on) = (&*item, item.data_on);
-            let cacheable = item.held.is_none() && !rules.is_global();
+            let cacheable =
+                item.held.is_none() && item.image_platforms.is_none() && !rules.is_global();
             if let Some((_, text)) =
                 last_refusal.as_ref().filter(|(data, _)| cacheable && *data == data_on)
             {
@@ -497,6 +501,7 @@ pub(super) fn words<'a>(
     let request = item.map_or(&entry.workload.rules.request, |item| entry.request(item));
     RefusalFormatter {
         rules: &entry.workload.rules,
+        image_platforms: entry.image_platforms(item),
         origin: match nodes.find(entry.workload.home) {
             Some(node) => name(nodes, node),
             None => format!("node {}", entry.workload.home),
@@ -573,6 +578,7 @@ fn verdict(
     } else if rules.reschedule == Reschedule::Always
         || item.misplaced
         || (entry.workload.blocked.contains(&id) && !never_moves)
+        || (!entry.image_allows(nodes, item, node, true) && !never_moves)
     {
         Verdict::Improve
     } else {

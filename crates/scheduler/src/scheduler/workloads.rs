@@ -35,6 +35,8 @@ pub(super) struct ReplicaEntry {
     pub(super) hold: Option<Reason>,
     pub(super) makes: Vec<String>,
     pub(super) done: bool,
+    pub(super) image_platforms: Option<Vec<String>>,
+    pub(super) needs_image: bool,
     /// The last decision.
     pub(super) decision: Option<Decision>,
 }
@@ -62,6 +64,8 @@ impl ReplicaEntry {
             blocked_reason: hold,
             creates_volumes: makes,
             done,
+            image_platforms,
+            needs_image,
         } = replica;
         let item = Self {
             index,
@@ -73,6 +77,8 @@ impl ReplicaEntry {
             hold,
             makes,
             done,
+            image_platforms,
+            needs_image,
             decision: None,
         };
         (item, node)

@@ -1,0 +1,165 @@
+//! The platforms that images are built for, which placement uses as a filter.
+//!
+//! They are stored beside a generation's digests, but are no input of its containers: learning them
+//! starts no generation. An older member ignores them, and drops them when it rewrites the object;
+//! placement then works as it did without them.
+
+use std::collections::BTreeSet;
+
+use smr_model::{Definition, Spec};
+use smr_placement::GenerationImages;
+use smr_scheduler::runs_natively;
+use smr_state::{KeyValue, RangeQuery};
+
+use crate::{
+    Control, Error, GenerationInputs,
+    digests::{Resolved, images},
+    keyspace,
+    pushed_images::is_from_docker,
+};
+
+/// Maximum number of platforms of an image. A longer list counts as unknown.
+const MAX_PLATFORMS: usize = 32;
+/// Maximum length of an architecture's name.
+const MAX_ARCH_BYTES: usize = 16;
+
+impl Resolved {
+    /// Records the platforms that a registry or an engine names for an image. Entries for other
+    /// systems, such as the `unknown/unknown` of attestations, are dropped.
+    pub(crate) fn set_platforms(&mut self, image: &str, mut platforms: Vec<String>) {
+        let is_name = |arch: &str| {
+            (1..=MAX_ARCH_BYTES).contains(&arch.len())
+                && arch.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
+        };
+        platforms.retain(|it| it.strip_prefix("linux/").is_some_and(is_name));
+        platforms.sort_unstable();
+        platforms.dedup();
+        if (1..=MAX_PLATFORMS).contains(&platforms.len()) {
+            self.platforms.insert(image.to_owned(), platforms);
+        }
+    }
+}
+
+impl GenerationInputs {
+    /// Stores resolved digests and platforms.
+    pub(crate) fn learn(&mut self, resolved: &Resolved) {
+        // The platforms of the previous digest say nothing about a new one.
+        let is_kept = |image: &String| {
+            resolved.digests.get(image).is_none_or(|it| self.images.get(image) == Some(it))
+        };
+        self.platforms.retain(|image, _| is_kept(image));
+        self.platforms.extend(resolved.platforms.clone());
+        self.images.extend(resolved.digests.clone());
+    }
+
+    /// Returns the platforms that all images of a definition are built for. It is empty if they are
+    /// unknown or have none in common.
+    pub fn common_platforms(&self, definition: &Definition) -> Vec<String> {
+        let images = images(definition);
+        let mut lists = images.iter().filter_map(|image| self.platforms.get(image));
+        let mut common = lists.next().cloned().unwrap_or_default();
+        for list in lists {
+            common.retain(|platform| list.contains(platform));
+        }
+        common
+    }
+
+    /// Returns what placement needs to know about the images of a definition.
+    pub fn generation_images(&self, definition: &Definition) -> GenerationImages {
+        let with_digest = |image| {
+            let digest = self.images.get(&image).cloned();
+            (image, digest)
+        };
+        let references = images(definition).into_iter().map(with_digest).collect();
+        GenerationImages { references, platforms: self.common_platforms(definition) }
+    }
+}
+
+/// Returns a definition's `placement.platforms`.
+pub fn written_platforms(definition: &Definition) -> &[String] {
+    match &definition.spec {
+        Spec::Containers(spec, _) => spec.placement.as_ref().map_or(&[], |it| &it.platforms),
+        _ => &[],
+    }
+}
+
+impl Control {
+    /// Returns the architectures that the nodes' engines report, such as `x86_64`.
+    pub fn node_architectures(&self) -> Result<BTreeSet<String>, Error> {
+        #[derive(serde::Deserialize)]
+        struct Brief {
+            arch: String,
+        }
+        let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
+        let arch = |kv: &KeyValue| serde_json::from_slice(&kv.value).ok().map(|it: Brief| it.arch);
+        Ok(nodes.kvs.iter().filter_map(arch).filter(|it| !it.is_empty()).collect())
+    }
+
+    /// Drops platforms that no node has where the object may rely on emulation:
+    /// - for an image that was stored without platforms, so that its replicas still find a node
+    ///   after a failure;
+    /// - for the container of a Docker client, which a single engine would also try to run;
+    /// - for a `global` object, which would otherwise have no replica to report the problem.
+    pub(crate) fn allow_emulation(
+        &self,
+        definition: &Definition,
+        stored: Option<&GenerationInputs>,
+        resolved: &mut Resolved,
+    ) -> Result<(), Error> {
+        let is_global = matches!(&definition.spec, Spec::Containers(spec, _) if spec.is_global());
+        let may_be_emulated = |image: &String| {
+            is_global
+                || is_from_docker(definition)
+                || stored.is_some_and(|it| !it.platforms.contains_key(image))
+        };
+        if resolved.platforms.keys().any(may_be_emulated) {
+            let machines = self.node_architectures()?;
+            let has_node = |it: &String| machines.iter().any(|machine| runs_natively(machine, it));
+            resolved
+                .platforms
+                .retain(|image, list| !may_be_emulated(image) || list.iter().any(has_node));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use smr_model::{SourceName, parse};
+
+    use super::*;
+
+    fn resolved(image: &str, digest: &str, platforms: &str) -> Resolved {
+        let mut resolved = Resolved::default();
+        resolved.digests.insert(image.to_owned(), digest.to_owned());
+        resolved.set_platforms(image, platforms.split(' ').map(str::to_owned).collect());
+        resolved
+    }
+
+    #[test]
+    fn only_plausible_linux_platforms_are_stored_and_only_for_their_digest() {
+        let mut inputs = GenerationInputs::default();
+        let listed =
+            "linux/arm unknown/unknown windows/amd64 linux/ linux/\x1b[2J linux/386 linux/arm";
+        inputs.learn(&resolved("i:1", "a", listed));
+        let stored = r#"{"images":{"i:1":"a"},"platforms":{"i:1":["linux/386","linux/arm"]}}"#;
+        assert_eq!(serde_json::to_string(&inputs).unwrap(), stored);
+        inputs.learn(&resolved("i:1", "a", ""));
+        assert_eq!(serde_json::to_string(&inputs).unwrap(), stored);
+        inputs.learn(&resolved("i:1", "b", ""));
+        assert_eq!(serde_json::to_string(&inputs).unwrap(), r#"{"images":{"i:1":"b"}}"#);
+    }
+
+    #[test]
+    fn a_replica_needs_a_platform_that_its_init_container_has_too() {
+        let text = "kind: containers\nmeta: {group: g, name: n}\nspec: {image: i, tag: '1'}\n\
+                    initContainer: {image: j, tag: '1'}\n";
+        let definition = parse(text, &SourceName::new("test")).documents.remove(0).definition;
+        let mut inputs = GenerationInputs::default();
+        inputs.learn(&resolved("i:1", "a", "linux/amd64 linux/arm64"));
+        inputs.learn(&resolved("unused:1", "a", "linux/s390x"));
+        assert_eq!(inputs.common_platforms(&definition), ["linux/amd64", "linux/arm64"]);
+        inputs.learn(&resolved("j:1", "b", "linux/arm64 linux/s390x"));
+        assert_eq!(inputs.common_platforms(&definition), ["linux/arm64"]);
+    }
+}

@@ -1,0 +1,51 @@
+//! The images of an object's generations, which decide the platforms of its replicas.
+
+use smr_model::Assignment;
+
+use crate::object::Object;
+
+/// The images of one generation.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct GenerationImages {
+    /// The reference of each image, with its digest if the generation pins one.
+    pub references: Vec<(String, Option<String>)>,
+    /// The platforms that all of them are built for; empty if unknown.
+    pub platforms: Vec<String>,
+}
+
+impl GenerationImages {
+    /// Returns whether these are certain to be other images. A container that is pinned later may
+    /// already run the pinned image, and is then kept.
+    pub fn differs_from(&self, other: &Self) -> bool {
+        self.references.len() != other.references.len()
+            || self.references.iter().zip(&other.references).any(|(one, other)| {
+                one.0 != other.0 || (one.1.is_some() && other.1.is_some() && one.1 != other.1)
+            })
+    }
+}
+
+impl Object {
+    /// Returns the images of a generation, or the current ones if that generation is not kept.
+    fn images(&self, generation: u64) -> Option<&GenerationImages> {
+        let previous = self.previous.get(&generation).and_then(Option::as_ref);
+        previous.map(|it| &it.images).or(self.current().map(|it| &it.images))
+    }
+
+    /// Returns the platforms of a generation's images; any when empty.
+    pub(crate) fn image_platforms(&self, generation: u64) -> &[String] {
+        self.images(generation).map_or(&[], |it| &it.platforms)
+    }
+
+    /// Returns whether a replica that gets `generation` has yet to run its image on its node.
+    pub(crate) fn needs_image(&self, index: u32, assignment: &Assignment, generation: u64) -> bool {
+        let status = assignment.node.and_then(|node| self.statuses.get(&index)?.get(&node));
+        let is_refused = status.is_some_and(|it| it.is_wrong_platform);
+        // A `global` replica cannot move. Removing it instead would let an image for the wrong
+        // platform take down every replica without failing the rollout.
+        if self.current().is_some_and(|it| it.replicas.is_none()) {
+            return is_refused && status.is_some_and(|it| !it.has_container);
+        }
+        let images = self.images(assignment.generation).zip(self.images(generation));
+        is_refused || images.is_some_and(|(before, after)| before.differs_from(after))
+    }
+}
