@@ -25,7 +25,10 @@ pub const PASSWORD: &str = "open sesame";
 const RECIPE: &str = include_str!("server.sh");
 
 /// The options with which cloud images prefix root's key.
-const CLOUD_REFUSAL: &str = r#"command="echo 'Please login as the user \"admin\" rather than the user \"root\".';echo;exit 142""#;
+const CLOUD_REFUSAL: &str = concat!(
+    r#"command="echo 'Please login as the user \"admin\" rather than the user \"root\".';"#,
+    r#"echo;exit 142""#
+);
 
 /// Takes the locks of APT and dpkg, which are `fcntl` locks, and holds them until it is stopped.
 const LOCK_HOLDER: &str = r#"use Fcntl;

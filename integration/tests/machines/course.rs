@@ -62,6 +62,11 @@ fn the_swarm_tutorial_works_for_root_and_both_kinds_of_sudo() {
     let engine = "docker --context default info -f '{{.Swarm.LocalNodeState}}'";
     assert_eq!(hosts[0].sh(engine).unwrap(), "inactive\n");
 
+    // The machines that joined have another CA now. `ls` fetches new certificates, but asks for no password.
+    let listed = laptop.ok("smrctl machine ls");
+    assert!(listed.contains("run `smrctl machine env node3`"), "{listed}");
+    laptop.ok(&format!("smrctl machine env node3 {PASSWORD}"));
+
     let env = "eval $(smrctl machine env node1)";
     laptop.until(&format!("{env}; {LIST}"), &running("node1"));
     laptop.write("docker-compose.yml", STACK);
@@ -73,9 +78,8 @@ fn the_swarm_tutorial_works_for_root_and_both_kinds_of_sudo() {
     let pages = "for n in 1 2 3; do curl -sS --max-time 5 http://10.77.0.$n:4000; done";
     laptop.until(pages, "hello\nhello\nhello");
 
-    // The machines that joined have another CA than when they were created.
     laptop.until(&format!("eval $(smrctl machine env node2); {replicas}"), "5/5");
-    laptop.until(&format!("eval $(smrctl machine env node3 {PASSWORD}); {replicas}"), "5/5");
+    laptop.until(&format!("eval $(smrctl machine env node3); {replicas}"), "5/5");
     let name = "eval $(smrctl machine env node2 --engine); docker info -f '{{.Name}}'";
     laptop.until(name, "vm2");
     laptop

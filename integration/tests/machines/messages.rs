@@ -177,7 +177,11 @@ fn a_host_that_cannot_join_is_explained_and_joins_after_the_fix() {
     assert!(code == 1 && printed.ends_with(hint), "{printed}");
     laptop.rig.heal().unwrap();
 
-    second.sh("iptables -A INPUT -p tcp --dport 9212 -j REJECT").unwrap();
+    // Like Oracle's images, the host rejects whatever no rule accepts.
+    let firewall = "for rule in '-i lo' '-m conntrack --ctstate ESTABLISHED' '-p tcp --dport 22' \
+            '-p tcp --dport 1443' '-p udp --dport 51820'; do iptables -A INPUT $rule -j ACCEPT; done
+        iptables -A INPUT -j REJECT";
+    second.sh(firewall).unwrap();
     assert_error(
         laptop.run(add),
         "error: the cluster cannot reach `b`, so it has not joined\n  \
