@@ -10,9 +10,7 @@ use smr_model::{
     Definition, Event, Kind, ObjectKey, REGISTRIES_GROUP, ReplicaKey, ReplicaState, ReplicaStatus,
     keyspace,
 };
-use smr_reconcile::{
-    ActionErrorKind, ActionKind, Outcome, Plan, RemoteStatus, needs_relist, plan, record_outcome,
-};
+use smr_reconcile::{ActionErrorKind, ActionKind, Outcome, Plan, RemoteStatus, needs_relist, plan};
 use smr_state::{EventKind, KeyValue};
 
 use crate::{
@@ -314,7 +312,7 @@ impl<R: Records> Controller<R> {
             }
             _ => {}
         }
-        record_outcome(now, &mut entry.replica, kind, outcome);
+        entry.record_outcome(now, kind, outcome);
         self.dirty.insert(key.clone());
     }
 

@@ -215,7 +215,10 @@ impl<R: Records> Controller<R> {
                 return;
             }
             ContainerChange::OutOfMemory => observed.oom_killed = true,
-            ContainerChange::Removed => *entry.replica.container_mut(part) = None,
+            ContainerChange::Removed => {
+                *entry.replica.container_mut(part) = None;
+                entry.addresses.remove(id);
+            }
             ContainerChange::Health(health) => observed.details.health = health,
             ContainerChange::Paused => observed.state = EngineState::Paused,
             ContainerChange::Unpaused => observed.state = EngineState::Running,

@@ -7,7 +7,9 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{EngineState, ObjectKey, Reason, ReplicaStatus};
-use smr_reconcile::{Action, RenderedTarget, Replica};
+use smr_reconcile::{
+    Action, ActionKind, ContainerSlot, Outcome, RenderedTarget, Replica, record_outcome,
+};
 
 use crate::{ListedContainer, secrets::SecretRewrite};
 
@@ -105,6 +107,20 @@ impl ReplicaEntry {
         {
             main.state = observed.state;
             main.started_at = observed.started_at;
+        }
+    }
+
+    /// Records the outcome of an action. The exit event of a container that the action removed may
+    /// arrive later and then matches no slot, so its addresses are released here.
+    pub(crate) fn record_outcome(&mut self, now: Timestamp, kind: ActionKind, outcome: Outcome) {
+        let container_ids = |replica: &Replica| {
+            ContainerSlot::ALL.map(|slot| replica.container(slot).map(|it| it.id.clone()))
+        };
+        let before = container_ids(&self.replica);
+        record_outcome(now, &mut self.replica, kind, outcome);
+        let after = container_ids(&self.replica);
+        for id in before.iter().filter(|id| !after.contains(id)).flatten() {
+            self.addresses.remove(id);
         }
     }
 

@@ -65,16 +65,7 @@ fn clusters_without_faults_reach_the_desired_state() {
 #[test]
 fn clusters_with_kept_containers_keep_their_invariants() {
     let options = |seed| Options { seed, steps: 300, kept: true, ..Options::default() };
-    (200..212).filter(|seed| *seed != MISROUTING_SEED).map(options).map(run).for_each(holds);
-}
-
-/// A seed that finds an open bug.
-const MISROUTING_SEED: u64 = 208;
-
-#[test]
-#[ignore = "open bug: a partitioned node's route reaches another object, which got a removed replica's address"]
-fn a_partitioned_node_routes_no_client_to_another_object() {
-    holds(run(Options { seed: MISROUTING_SEED, steps: 300, kept: true, ..Options::default() }));
+    (200..212).map(options).map(run).for_each(holds);
 }
 
 #[test]
