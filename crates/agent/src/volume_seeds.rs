@@ -107,8 +107,8 @@ impl VolumeSeeds {
             };
             if seed.is_synced {
                 let volume = Volume { engine, name: &mount.source, image: &spec.image };
-                let before_write = |unfinished| {
-                    record.insert(seed.target.clone(), last.with_unfinished(unfinished));
+                let before_write = |files: &[ContainerFile]| {
+                    record.insert(seed.target.clone(), last.with_unfinished(files));
                     write(&path, &record)
                 };
                 warnings.extend(volume.update(seed, &last, before_write).await?);
@@ -141,12 +141,12 @@ struct Volume<'a> {
 
 impl Volume<'_> {
     /// Updates the files that changed since `last`. A file left half-written by a crash would later
-    /// look like an application change, so `before_write` first receives the paths to record them.
+    /// look like an application change, so `before_write` first receives the files to record them.
     async fn update(
         &self,
         seed: &FileDirectory,
         last: &SeededFiles,
-        before_write: impl FnOnce(BTreeSet<String>),
+        before_write: impl FnOnce(&[ContainerFile]),
     ) -> Result<Option<String>, Error> {
         let paths = last.changed_paths(seed);
         if paths.is_empty() {
@@ -162,8 +162,8 @@ impl Volume<'_> {
                 "failed to delete volume files that are no longer in the definitions");
         }
         if !write.is_empty() {
-            before_write(write.iter().map(|file| file.path.clone()).collect());
             let files: Vec<ContainerFile> = write.into_iter().cloned().collect();
+            before_write(&files);
             self.engine.put_volume_files(self.name, self.image, &files).await?;
             tracing::info!(
                 volume = self.name,

@@ -18,6 +18,10 @@ pub(super) struct SeededFiles {
     /// Files whose write had started and which may be truncated.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unfinished: BTreeSet<String>,
+    /// The digests that those writes would have left, by path. Without them, a write that finished
+    /// just before a crash looks like an application change once the seed changes again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    written: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// A file's digest and permissions.
@@ -51,19 +55,32 @@ pub(super) struct Changes<'a> {
 impl SeededFiles {
     pub(super) fn new(volume: &str, seed: &FileDirectory) -> Self {
         let files = seed.files.iter().map(|file| (file.path.clone(), File::new(file))).collect();
-        Self { volume: volume.to_owned(), files, unfinished: BTreeSet::new() }
+        Self { volume: volume.to_owned(), files, ..Self::default() }
     }
 
     /// Returns a copy that marks these files as being written.
-    pub(super) fn with_unfinished(&self, unfinished: BTreeSet<String>) -> Self {
-        Self { unfinished, ..self.clone() }
+    pub(super) fn with_unfinished(&self, files: &[ContainerFile]) -> Self {
+        let mut marked = self.clone();
+        for file in files {
+            marked.unfinished.insert(file.path.clone());
+            marked.written.entry(file.path.clone()).or_default().insert(digest(&file.bytes()));
+        }
+        marked
+    }
+
+    /// Returns whether a sync wrote this content to the path.
+    fn has_written(&self, path: &str, bytes: &[u8]) -> bool {
+        let digest = digest(bytes);
+        self.files.get(path).is_some_and(|file| file.digest == digest)
+            || self.written.get(path).is_some_and(|digests| digests.contains(&digest))
     }
 
     /// Returns the sorted paths that need checking: those whose seed changed or whose write was
     /// interrupted.
     pub(super) fn changed_paths(&self, seed: &FileDirectory) -> Vec<String> {
         let current = Self::new(&self.volume, seed).files;
-        let paths: BTreeSet<&String> = self.files.keys().chain(current.keys()).collect();
+        let paths: BTreeSet<&String> =
+            self.files.keys().chain(current.keys()).chain(&self.unfinished).collect();
         let is_changed = |path: &&String| {
             self.files.get(*path) != current.get(*path) || self.unfinished.contains(*path)
         };
@@ -90,8 +107,7 @@ impl SeededFiles {
             match (found.get(path), wanted) {
                 (None, Some(file)) if last.is_none() || was_interrupted => changes.write.push(file),
                 (Some(VolumeFile::Text(bytes)), _)
-                    if last.is_some_and(|last| last.digest == digest(bytes))
-                        || is_partial(bytes) =>
+                    if self.has_written(path, bytes) || is_partial(bytes) =>
                 {
                     match wanted {
                         Some(file) => changes.write.push(file),
@@ -202,6 +218,20 @@ mod tests {
         assert_eq!(kept, ["c"]);
         // The change was reverted in the meantime.
         assert_eq!(last.changed_paths(&first), ["a", "b", "c"]);
+    }
+
+    #[test]
+    fn files_written_just_before_a_crash_follow_the_next_seed() {
+        let second = seed(&[("page", "two"), ("added", "two"), ("edited", "two")]);
+        let third = seed(&[("page", "three"), ("edited", "three")]);
+        let last = SeededFiles::new("data", &seed(&[("page", "one"), ("edited", "one")]))
+            .with_unfinished(&second.files);
+        let volume = [("added", "two"), ("edited", "theirs"), ("page", "two")];
+        let expected = (owned(&[("edited", "theirs"), ("page", "three")]), vec!["edited".into()]);
+        assert_eq!(after(&last, &third, &volume), expected);
+        // The next sync was interrupted too, before it wrote anything.
+        let last = last.with_unfinished(&third.files[..1]);
+        assert_eq!(after(&last, &third, &volume), expected);
     }
 
     #[test]
