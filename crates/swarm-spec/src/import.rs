@@ -266,7 +266,12 @@ impl Imported {
             let slots = data_location::nodes_by_slot(swarm, id);
             notes.extend(data_location::keep_with_data(containers, &volumes, &slots)?);
         }
-        drop_plain_request(&mut definition);
+        // The definition lacks mount options and the original names of secrets, which later
+        // `docker service update` calls need.
+        let container = &spec["TaskTemplate"]["ContainerSpec"];
+        if ["Mounts", "Secrets", "Configs"].iter().all(|it| items(&container[it]).is_empty()) {
+            drop_plain_request(&mut definition);
+        }
         for object in &objects {
             self.append("volumes.yaml", object);
         }

@@ -41,7 +41,8 @@ fn imported_spec(swarm: &Swarm) -> ContainersSpec {
     let imported = convert(swarm);
     assert_eq!(imported.errors, [""; 0]);
     let text = &imported.files["service-app_db.yaml"];
-    assert!(!text.contains(DOCKER_REQUEST), "{text}");
+    let mounts = &swarm.services[0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"];
+    assert_eq!(text.contains(DOCKER_REQUEST), !items(mounts).is_empty(), "{text}");
     let mut parsed = parse(text, &SourceName::new("imported.yaml"));
     assert_eq!(parsed.errors().count(), 0, "{:?}", parsed.issues);
     let Spec::Containers(spec, _) = parsed.documents.remove(0).definition.spec else {
