@@ -226,7 +226,8 @@ impl World {
     fn address(&self, network: &str, number: u64) -> Option<IpAddr> {
         let base = match self.networks.get(network)?.subnets.first() {
             Some(subnet) => subnet.split('/').next()?.parse::<Ipv4Addr>().ok()?,
-            None => Ipv4Addr::new(172, 17, 0, 0),
+            // Probes connect to these addresses, and a test must not leave the machine.
+            None => Ipv4Addr::new(127, 17, 0, 0),
         };
         Some(IpAddr::V4(Ipv4Addr::from(u32::from(base) + 1 + (number % 250) as u32)))
     }
