@@ -85,12 +85,12 @@ fn the_swarm_tutorial_works_for_root_and_both_kinds_of_sudo() {
     laptop
         .until(&format!("{env}; eval $(smrctl machine env -u); env | grep -c ^DOCKER_ || :"), "0");
 
-    laptop.ok("smrctl machine scp docker-compose.yml node2:~");
+    laptop.ok("smrctl machine scp docker-compose.yml node1:~");
     laptop.ok(
-        "smrctl machine scp node2:docker-compose.yml copy.yml; cmp copy.yml docker-compose.yml",
+        "smrctl machine scp node1:docker-compose.yml copy.yml; cmp copy.yml docker-compose.yml",
     );
     laptop.ok(
-        r#"smrctl machine ssh node2 "docker stack deploy -c docker-compose.yml getstartedlab""#,
+        r#"smrctl machine ssh node1 "docker stack deploy -c docker-compose.yml getstartedlab""#,
     );
     assert_eq!(laptop.run("smrctl machine ssh node1 'exit 7'").0, 7);
 
