@@ -149,7 +149,8 @@ fn question(machines: &[Machine], deletes_volumes: bool) -> String {
         "No volume is deleted."
     };
     format!(
-        "A cluster that loses all its nodes is deleted, with its definitions and secrets.\n{disks}{volumes}\nRemove {}?",
+        "A cluster that loses all its nodes is deleted, with its definitions and secrets.\n\
+         {disks}{volumes}\nRemove {}?",
         names.join(", ")
     )
 }
