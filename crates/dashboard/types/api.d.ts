@@ -358,6 +358,12 @@ declare namespace Api {
     nodes?: Array<string>;
   }
   type Kind = "containers" | "configuration" | "resource" | "secret" | "network" | "volume" | "custom" | "gitops" | "certkey" | "httpauth";
+  interface MachineAccess {
+    destination?: string;
+    driver?: string;
+    hostKey?: string;
+    port?: number | null;
+  }
   interface Made {
     message?: string;
     object: ObjectKey;
@@ -508,6 +514,7 @@ declare namespace Api {
   interface NodePatch {
     availability?: Availability | null;
     labels?: Record<string, string>;
+    machine?: MachineAccess | null;
     removeLabels?: Array<string>;
     role?: NodeRole | null;
     stop?: boolean;
@@ -536,6 +543,7 @@ declare namespace Api {
     lag?: number | null;
     leader?: boolean;
     listsVolumes?: boolean;
+    machine?: MachineAccess | null;
     member?: Member | null;
     memory?: number;
     name: string;
@@ -595,6 +603,7 @@ declare namespace Api {
     lag?: number | null;
     leader?: boolean;
     listsVolumes?: boolean;
+    machine?: MachineAccess | null;
     member?: Member | null;
     memory?: number;
     name: string;
@@ -706,6 +715,22 @@ declare namespace Api {
     protocol?: string;
   }
   type RaftRole = "voter" | "learner";
+  type ReachOutcome = "answered" | "other" | "refused" | "unreachable" | "silent";
+  interface ReachRequest {
+    addresses?: Array<string>;
+    node?: string | null;
+    nonce?: string;
+  }
+  interface ReachResponse {
+    node?: string;
+    results?: Array<ReachResult>;
+  }
+  interface ReachResult {
+    address: string;
+    outcome: ReachOutcome;
+    port: number;
+    udp: boolean;
+  }
   interface Reason {
     code: string;
     message: string;
