@@ -43,8 +43,6 @@ fn options_reach_the_engine(client: &Client, rig: &Rig) {
     for (pointer, expected) in [
         ("State/Status", json!("created")),
         ("Config/Hostname", json!(id[..12])),
-        ("Config/Env/0", json!("A=((.node))")),
-        ("Config/Env/1", json!("B=******")),
         ("Config/Labels/name", json!("mine")),
         ("Config/Labels/managed", json!("smr")),
         ("Config/Healthcheck/Test", json!(["CMD", "/bin/sh", "-c", "true"])),
@@ -59,6 +57,12 @@ fn options_reach_the_engine(client: &Client, rig: &Rig) {
     ] {
         assert_eq!(on_engine[0].pointer(&format!("/{pointer}")), Some(&expected), "{pointer}");
     }
+    // The client sends variables in a random order.
+    let variables = on_engine[0]["Config"]["Env"].as_array().unwrap();
+    for expected in ["A=((.node))", "B=******"] {
+        assert!(variables.contains(&json!(expected)), "{variables:?}");
+    }
+    assert!(!variables.contains(&json!("constraint:node==n2")), "{variables:?}");
     assert_eq!(docker(client, "ps -aq -f label=managed=me -f label=name=mine").unwrap(), id[..12]);
 }
 
