@@ -114,7 +114,7 @@ fn maintain(
             drain(settings, &api, &survey, &[id], timeout)?;
         }
         let (host, result) = change(settings, host, task, &args.machines)?;
-        // The credentials from before spare the user a second prompt for the sudo password.
+        // Reuse the credentials, so that the user is not asked for the sudo password again.
         let (api, _) = poll(timeout, &mut || Ok(host.connect(&credentials)))?;
         if survey.has_quorum {
             resume(&api, id, timeout)?;

@@ -113,7 +113,7 @@ fn machines_are_added_from_a_file_and_a_second_run_changes_nothing() {
         smrctl context import $context >/dev/null 2>&1";
     laptop.until(&format!("{other}\nsmrctl machine ssh b 'whoami; hostname'"), "admin\nvm2");
 
-    // Life goes on: a reboot, an upgrade, and a removal.
+    // Reboot, upgrade and remove the added machines.
     let restart = format!("smrctl machine restart c {PASSWORD}");
     std::thread::scope(|scope| {
         let restarted = scope.spawn(|| laptop.ok(&restart));

@@ -1,5 +1,5 @@
 //! The user's computer. It is a container too, because `ssh` ignores `HOME` and would otherwise use
-//! the keys and known hosts of whoever runs the tests.
+//! the keys and known hosts of the user who runs the tests.
 
 use std::{
     io::{BufRead as _, BufReader, Read as _},
