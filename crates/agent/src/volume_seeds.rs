@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 
-use smr_engine::{ContainerEngine, Error};
+use smr_engine::ContainerEngine;
 use smr_model::{ContainerFile, EngineSpec, FileDirectory, Mount, MountKind, ReplicaKey};
 use tokio::sync::Mutex;
 
@@ -25,6 +25,9 @@ use crate::{convert::error_chain, replica_files::ReplicaFiles};
 
 /// Maximum number of skipped files named in a warning.
 const MAX_LISTED_FILES: usize = 3;
+
+/// An error of the engine or of a record file.
+type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The seed records of a node's replicas. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -59,7 +62,7 @@ impl VolumeSeeds {
         let Some(path) = self.files.path(replica).filter(|_| !spec.seeds.is_empty()) else {
             return;
         };
-        let record = read(&path).await;
+        let record = read(&path).await.unwrap_or_default();
         let mut known = BTreeSet::new();
         for mount in &spec.mounts {
             let was_seeded = record.get(&mount.target).is_some_and(|it| it.volume == mount.source);
@@ -69,7 +72,7 @@ impl VolumeSeeds {
         }
         let is_known = |mount: &Mount| known.contains(&mount.target);
         if let Err(error) = self.sync(engine, replica, spec, is_known).await {
-            tracing::warn!(%replica, error = %error_chain(&error), "failed to update files in the replica's volumes");
+            tracing::warn!(%replica, error = %error_chain(&*error), "failed to update files in the replica's volumes");
         }
         // The engine would refill an empty read-only volume every time. A volume that was seeded
         // before and is empty now was emptied by others, so leave it.
@@ -91,7 +94,7 @@ impl VolumeSeeds {
             return Ok(Vec::new());
         };
         let _turn = self.sync_lock.lock().await;
-        let stored = read(&path).await;
+        let stored = read(&path).await?;
         let mut record = stored.clone();
         let mut warnings = Vec::new();
         for seed in &spec.seeds {
@@ -186,10 +189,14 @@ impl Volume<'_> {
     }
 }
 
-/// Reads a record. A missing or unreadable one counts as empty.
-async fn read(path: &Path) -> Record {
-    let bytes = tokio::fs::read(path).await.unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
+/// Reads a record. A missing or corrupt one counts as empty. A failed read must not, because the
+/// next write would then replace a valid record.
+async fn read(path: &Path) -> io::Result<Record> {
+    match tokio::fs::read(path).await {
+        Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_default()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Record::new()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Writes a record atomically.

@@ -11,7 +11,7 @@ use smr_reconcile::{
     Action, ActionKind, ContainerSlot, Outcome, RenderedTarget, Replica, record_outcome,
 };
 
-use crate::{ListedContainer, secrets::SecretRewrite};
+use crate::{ListedContainer, secrets::SecretRewrite, seeds::SeedSync};
 
 /// Addresses by network name.
 pub(crate) type Addresses = BTreeMap<String, String>;
@@ -41,8 +41,7 @@ pub(crate) struct ReplicaEntry {
     pub(crate) stopping: BTreeSet<String>,
     /// The status message for a running container that was disconnected from a network.
     pub(crate) disconnected: Option<String>,
-    /// The target for which the files that seed its volumes were last synced.
-    pub(crate) last_seeded_target: Option<Arc<RenderedTarget>>,
+    pub(crate) seed_sync: SeedSync,
     pub(crate) secret_rewrite: SecretRewrite,
 }
 
@@ -70,7 +69,7 @@ impl ReplicaEntry {
             images: BTreeMap::new(),
             stopping: BTreeSet::new(),
             disconnected: None,
-            last_seeded_target: None,
+            seed_sync: SeedSync::default(),
             secret_rewrite: SecretRewrite::default(),
         }
     }

@@ -7,8 +7,20 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use smr_model::{EngineState, ReplicaKey};
+use smr_reconcile::RenderedTarget;
 
 use crate::{Command, Controller, Records, controller::event};
+
+/// The progress of syncing a replica's seeds.
+#[derive(Default)]
+pub(crate) struct SeedSync {
+    /// The rendering of the last sync, unless it failed.
+    last: Option<Arc<RenderedTarget>>,
+    /// Only one sync runs at a time, so that older files cannot overwrite newer ones.
+    is_running: bool,
+    /// A newer rendering is waiting for the running sync to finish.
+    is_outdated: bool,
+}
 
 impl<R: Records> Controller<R> {
     /// Queues a sync of the replica's seeds, unless they were already synced for the current
@@ -22,8 +34,8 @@ impl<R: Records> Controller<R> {
         let is_running = entry.replica.main.as_ref().is_some_and(|main| {
             main.state == EngineState::Running && main.spec_hash == target.main_hash
         });
-        let is_done =
-            entry.last_seeded_target.as_ref().is_some_and(|seeded| Arc::ptr_eq(seeded, target));
+        let sync = &mut entry.seed_sync;
+        let is_done = sync.last.as_ref().is_some_and(|seeded| Arc::ptr_eq(seeded, target));
         if target.rendered.main.seeds.is_empty()
             || !is_running
             || is_done
@@ -31,7 +43,11 @@ impl<R: Records> Controller<R> {
         {
             return;
         }
-        entry.last_seeded_target = Some(Arc::clone(target));
+        if sync.is_running {
+            sync.is_outdated = true;
+            return;
+        }
+        *sync = SeedSync { last: Some(Arc::clone(target)), is_running: true, is_outdated: false };
         let spec = Box::new(target.rendered.main.clone());
         self.commands.push(Command::SyncSeeds { key: key.clone(), spec });
     }
@@ -46,8 +62,12 @@ impl<R: Records> Controller<R> {
         warnings: Option<Vec<String>>,
     ) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
+        entry.seed_sync.is_running = false;
+        if std::mem::take(&mut entry.seed_sync.is_outdated) {
+            self.dirty.insert(key.clone());
+        }
         match warnings {
-            None => entry.last_seeded_target = None,
+            None => entry.seed_sync.last = None,
             Some(warnings) if warnings.is_empty() => {}
             Some(warnings) => {
                 let events = warnings.iter().map(|text| event(key, now, "warning", text)).collect();

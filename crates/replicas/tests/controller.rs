@@ -11,7 +11,8 @@ use smr_model::{
     keyspace, parse,
 };
 use smr_reconcile::{
-    ActionError, ActionErrorKind, ActionKind, ContainerSlot, ObservedContainer, Outcome, Role,
+    Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, ObservedContainer, Outcome,
+    Role,
 };
 use smr_replicas::{Command, Controller, ListedContainer, ObjectView, Records};
 use smr_state::{Event, EventKind, KeyValue};
@@ -144,6 +145,9 @@ impl Node {
                     format!("{}{}", it.state, why.unwrap_or_default())
                 });
                 Some(status.unwrap_or_else(|| "gone".to_owned()))
+            }
+            Command::SyncSeeds { spec, .. } => {
+                Some(format!("sync {}", spec.seeds[0].files[0].content))
             }
             Command::Settled(revision) => Some(format!("settled {revision}")),
             _ => None,
@@ -279,6 +283,32 @@ fn a_change_is_settled_when_the_action_it_has_cancelled_has_ended() {
     let says = node.says();
     assert_eq!(says.last().map(String::as_str), Some("settled 11"), "{says:?}");
     assert!(says.contains(&"create container `g-web-1`".to_owned()), "{says:?}");
+}
+
+/// Concurrent syncs could finish out of order and leave older files in the volume.
+#[test]
+fn a_seed_sync_waits_for_the_previous_one() {
+    let seeded = |content: &str| {
+        let volume = "{type: volume, name: site, mountPoint: /site, seed: pages, syncSeed: true}";
+        let web = definition("1").replace("image: i", &format!("image: i, volumes: [{volume}]"));
+        let meta = "kind: resource\nmeta: {group: g, name: pages}";
+        format!("{web}---\n{meta}\nspec: {{data: {{index: {content}}}}}\n")
+    };
+    let syncs = |node: &mut Node| {
+        node.says().into_iter().filter(|it| it.starts_with("sync ")).collect::<Vec<_>>()
+    };
+    let mut node = Node::ready(&seeded("one"));
+    node.controller.reconcile(node.now, &Plain);
+    let hash = node.controller.take_commands().into_iter().find_map(|command| match command {
+        Command::Run { action: Action::Create { hash, .. }, .. } => Some(hash),
+        _ => None,
+    });
+    node.ended(CREATE, Outcome::Created(container(&hash.unwrap(), EngineState::Running)));
+    assert_eq!(syncs(&mut node), ["sync one"]);
+    node.changed(11, &seeded("two"), 1);
+    assert_eq!(syncs(&mut node), [""; 0]);
+    node.controller.seeds_synced(node.now, &web(), Some(Vec::new()));
+    assert_eq!(syncs(&mut node), ["sync two"]);
 }
 
 /// A list that raced with the creation of a container does not prove that the container is absent.

@@ -192,7 +192,7 @@ impl ControlLoop {
         tokio::spawn(async move {
             let synced = seeds.sync(engine.as_ref(), &key, &spec, |_| true).await;
             let kept = synced.inspect_err(|error| {
-                tracing::warn!(replica = %key, error = %error_chain(error),
+                tracing::warn!(replica = %key, error = %error_chain(&**error),
                     "{key}: failed to update files in its volumes");
             });
             let _ = messages.send(Message::SeedsSynced { key, kept: kept.ok() });
