@@ -41,9 +41,8 @@ fn web(name: &str, replicas: u32, more: &str) -> String {
     )
 }
 
-fn arm_binary(variable: &str) -> PathBuf {
-    let path = env::var_os(variable);
-    path.unwrap_or_else(|| panic!("no `{variable}`: run `cargo xtask vm-test`")).into()
+fn arm_binary() -> PathBuf {
+    env::var_os("SMR_BIN_ARM").expect("no `SMR_BIN_ARM`: run `cargo xtask vm-test`").into()
 }
 
 fn sha256(file: &Path) -> String {
@@ -80,7 +79,7 @@ fn join(rig: &Rig, cluster: &Cluster<'_>, guest: &Guest) -> Vm {
         rig[1].address()
     );
     let mut contents = enabled(rig.dir(), &settings);
-    contents.programs[0].0 = arm_binary("SMR_BIN_ARM");
+    contents.programs[0].0 = arm_binary();
     let token = cluster[1].ok(&["token", "create", "--quiet"]).unwrap();
     contents.files.push(("etc/smr/token".to_owned(), token));
     let mut machine = guest.boot(&contents).unwrap();
@@ -156,7 +155,8 @@ fn upgrade(rig: &Rig, cluster: &Cluster<'_>, machine: &mut Vm) {
     assert!(refused.code == 1 && refused.stderr.contains("no binary for aarch64"), "{refused:?}");
     assert_eq!(installed(machine), old);
 
-    fs::copy(arm_binary("SMR_BIN_ARM_NEXT"), &arm).unwrap();
+    // Upgrades tell binaries apart by their digests, so trailing bytes save a second cross build.
+    fs::write(&arm, [fs::read(arm_binary()).unwrap(), b"next".to_vec()].concat()).unwrap();
     let new = [&amd, &amd, &arm].map(|file| sha256(file));
     assert!(new.iter().all(|sum| !old.contains(sum)), "the next binaries are the current ones");
     cluster[1].ok(&command).unwrap();
@@ -178,7 +178,7 @@ fn refuse_foreign_copy(rig: &Rig, cluster: &Cluster<'_>, machine: &mut Vm) {
     assert_only_arm_images(machine);
 }
 
-/// `xtask/src/vm_test.rs` knows this name, and builds the ARM binaries only if the test is to run.
+/// `xtask/src/vm_test.rs` knows this name, and builds the ARM binary only if the test is to run.
 #[test]
 #[ignore = "minutes of emulation: cargo xtask vm-test"]
 fn an_arm_machine_joins_gets_only_its_images_and_is_upgraded_with_the_others() {

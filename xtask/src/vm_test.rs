@@ -8,12 +8,14 @@ use smr_integration::{
 };
 
 use crate::{
-    apt, cross,
+    apt,
     paths::target,
+    program::ARM64,
+    release_build,
     run::{cargo, run, say, timed},
 };
 
-/// The only test that needs the programs for ARM64.
+/// The only test that needs the binary for ARM64.
 const ARM_TEST: &str = "an_arm_machine_joins_gets_only_its_images_and_is_upgraded_with_the_others";
 
 /// Runs the tests sequentially. `words` are passed on as name filters.
@@ -39,9 +41,8 @@ pub(crate) fn vm_test(words: &[&str]) -> Result<()> {
     if words.is_empty() || words.iter().any(|word| ARM_TEST.contains(word)) {
         apt::ensure(&[apt::ARM_MACHINE])?;
         if std::env::var_os("SMR_BIN_ARM").is_none() {
-            let built = cross::development_build(&["--bin", "smr", "--example", "smr-next"])?;
-            command.env("SMR_BIN_ARM", built.join("smr"));
-            command.env("SMR_BIN_ARM_NEXT", built.join("examples/smr-next"));
+            // The release binary is faster to emulate and to upload, and `dist` reuses its build.
+            command.env("SMR_BIN_ARM", release_build::build(&ARM64)?.file);
         }
     }
     timed("tests on virtual machines", || run(&mut command))
