@@ -63,8 +63,8 @@ impl DockerApi {
         is_versioned || route::has_first_segment(first) || unsupported::has_first_segment(first)
     }
 
-    /// Answers a request from an authenticated caller. Its streams end when `ended` resolves, with
-    /// that reason.
+    /// Handles a request from an authenticated caller. When `ended` resolves, the request's streams
+    /// are terminated with the reason that it yields.
     pub async fn handle(
         &self,
         actor: Actor,
@@ -127,7 +127,7 @@ impl DockerApi {
             name: percent_decode_str(name).decode_utf8_lossy().into_owned(),
             query: Query::parse(parts.uri.query().unwrap_or_default()),
             upgrade: parts.extensions.remove::<OnUpgrade>(),
-            // A stream that kept this handle would keep its connection open.
+            // Only swarm routes need this handle. In a stream, it would keep the socket open.
             connection: parts.extensions.remove().filter(|_| route.path.starts_with("/swarm/")),
             method: parts.method,
             headers: parts.headers,

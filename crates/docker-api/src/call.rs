@@ -22,7 +22,7 @@ const JSON_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Call {
     pub(crate) api: DockerApi,
     pub(crate) actor: Actor,
-    /// The version in the path, which decides the format of the response.
+    /// The API version in the path, which determines the response format.
     pub(crate) version: ApiVersion,
     pub(crate) method: Method,
     /// The decoded name in the path; empty if the route has none.
@@ -31,9 +31,10 @@ pub(crate) struct Call {
     pub(crate) headers: HeaderMap,
     /// The client's connection, if it asked for an upgrade.
     pub(crate) upgrade: Option<OnUpgrade>,
-    /// The client's connection, if it is one to the Unix socket.
+    /// The client's connection, for `/swarm/` requests on the Unix socket.
     pub(crate) connection: Option<Connection>,
-    /// Resolves when the caller loses access or the node stops. Response bodies end by themselves.
+    /// Resolves when the caller loses access or the node stops. Handlers need not watch it for
+    /// response bodies, which are terminated automatically.
     pub(crate) ended: Ended,
 }
 

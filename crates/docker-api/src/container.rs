@@ -21,12 +21,12 @@ use crate::{DockerApi, reply::Failure};
 /// A replica, with the identity that Docker clients see.
 #[derive(Debug, Clone)]
 pub(crate) struct Container {
-    /// The cluster's id if `docker run` created it, otherwise the engine's.
+    /// The cluster-wide id for a `docker run` container, otherwise the engine's id.
     pub(crate) id: String,
     /// The name, without a leading slash.
     pub(crate) name: String,
     pub(crate) status: ReplicaStatus,
-    /// The object, not masked.
+    /// The object, with its secret values unmasked.
     pub(crate) object: Arc<DecryptedObject>,
 }
 
@@ -76,7 +76,8 @@ impl Container {
         ContainerState::new(&self.status)
     }
 
-    /// Returns when it was created. Other replicas get a new container for every start.
+    /// Returns the creation time. Unless it comes from `docker run`, a replica gets a new container
+    /// on every start, so its start time is used.
     pub(crate) fn created(&self) -> Timestamp {
         match self.status.started_at {
             _ if self.is_standalone() => self.object.created,
@@ -84,13 +85,14 @@ impl Container {
         }
     }
 
-    /// Returns the labels as the user wrote them. The engine's may contain rendered secrets.
+    /// Returns the user-defined labels. The engine's labels may contain rendered secrets.
     pub(crate) fn labels(&self) -> BTreeMap<String, String> {
         let request = RequestSummary::new(&self.object.definition).with_labels(self.task_labels());
         request.labels(&self.object.definition, self.spec())
     }
 
-    /// Returns the labels if it is a task of a Swarm client's service, with those that Swarm adds.
+    /// For a task of a service that a Swarm client created, returns its labels, including the
+    /// `com.docker.swarm.*` labels that Swarm adds.
     pub(crate) fn task_labels(&self) -> Option<BTreeMap<String, String>> {
         let definition = Some(&self.object.definition).filter(|it| identity::is_from_client(it))?;
         let mut labels = RequestSummary::default().labels(definition, self.spec());
@@ -160,8 +162,8 @@ impl DockerApi {
         Ok(views.into_iter().filter_map(|view| Container::new(view, Arc::clone(&object))).collect())
     }
 
-    /// Waits until the container's status passes `test`, and returns the container as it is then,
-    /// or after the timeout.
+    /// Waits until the container passes `test` or the timeout expires, and returns its latest
+    /// state.
     pub(crate) async fn await_status(
         &self,
         mut container: Container,
@@ -195,7 +197,7 @@ impl DockerApi {
         self.find_local_container(reference).await
     }
 
-    /// Like [`find_container`](Self::find_container), from the local copy as it is.
+    /// Like [`find_container`](Self::find_container), but reads the local copy without catching up.
     pub(crate) async fn find_local_container(&self, reference: &str) -> Result<Container, Failure> {
         if is_full_id(reference)
             && let Some(container) = self.standalone_container(reference).await?
@@ -224,8 +226,8 @@ impl DockerApi {
         select(named, reference)
     }
 
-    /// Returns the container of `docker run` with this full id, from the local copy. Reads no other
-    /// replica.
+    /// Returns the `docker run` container with this full id from the local copy, without reading
+    /// other replicas.
     pub(crate) async fn standalone_container(
         &self,
         id: &str,
@@ -236,7 +238,7 @@ impl DockerApi {
     }
 }
 
-/// Returns whether the reference can be the name of one of the object's containers, or its short id.
+/// Returns whether `reference` may be the name or short id of one of the object's containers.
 fn may_be_named(object: &DecryptedObject, reference: &str) -> bool {
     let Spec::Containers(spec, _) = &object.definition.spec else { return false };
     let (meta, name) = (&object.definition.meta, reference.rsplit('/').next().unwrap_or_default());

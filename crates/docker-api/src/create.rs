@@ -1,8 +1,8 @@
 //! `docker create`: schedules a container.
 //!
 //! The object is stored first, and removed again if no node fits or the engine refuses it. Only the
-//! leader's scheduler can decide between concurrent requests for the same free capacity, and a dry
-//! run before it would cost time in proportion to the size of the cluster.
+//! leader's scheduler can arbitrate between concurrent requests for the same free capacity, and a
+//! preceding dry run would take time proportional to the size of the cluster.
 
 mod lookups;
 mod outcome;
@@ -25,18 +25,18 @@ use crate::{
 
 pub(crate) const ROUTES: &[Route] = &[route!(POST "/containers/create", Operator, create)];
 
-/// How many generated names are tried.
+/// The maximum number of generated names to try.
 const MAX_NAME_ATTEMPTS: usize = 6;
 
-/// The error for a container that fits no node. Scripts for classic Swarm look for its first words.
+/// The error for a container that fits no node. Scripts for classic Swarm match its prefix.
 fn no_resources(reason: &str) -> Failure {
     Failure::internal(format!("no resources available to schedule container: {reason}"))
 }
 
 async fn create(call: Call, body: RelayBody) -> Reply {
     let request = ContainerRequest::parse(&read_json(body).await?, call.query.text("platform"))?;
-    // A handler is dropped when its client disconnects. The task still ends with a whole container or
-    // with none.
+    // The handler is dropped if its client disconnects. Spawn a task so that the creation is still
+    // either completed or rolled back.
     let task = tokio::spawn(async move { call.create_container(request).await });
     let (id, warnings) = task.await.map_err(|error| Failure::internal(error.to_string()))??;
     Ok(json(StatusCode::CREATED, &json!({ "Id": id, "Warnings": warnings })))
@@ -56,7 +56,7 @@ impl Call {
         request.set_image(&image.reference, &image.config, &image.nodes)?;
         request.spec.registry_auth = self.pull_credentials(&request.image).unwrap_or_default();
         let client_node = self.resolve_references(&mut request, name).await?;
-        // Refuse what can be refused before volumes are created for it.
+        // Validate the request first, so that no volumes are created for an invalid one.
         if !request.volumes.is_empty() {
             request.to_definition(&id, &generated_name(&id, 0), client_node)?;
             if let Some(name) = name
@@ -106,8 +106,8 @@ impl Call {
         }
     }
 
-    /// Removes what a failed request has stored. Whether a write that timed out took effect is not
-    /// known, so this is tried after any failure.
+    /// Removes the objects that a failed request has stored. This runs after any failure, because a
+    /// write that timed out may still have taken effect.
     async fn discard(&self, id: &str, volumes: Vec<ObjectKey>) {
         for key in std::iter::once(container_key(id)).chain(volumes) {
             match self.control().delete(&key, None, &self.actor).await {
@@ -120,7 +120,7 @@ impl Call {
         }
     }
 
-    /// Returns Docker's error for a name that `holder` has.
+    /// Returns Docker's error for a name that is already used by `holder`.
     pub(crate) async fn name_conflict(&self, name: &str, holder: &ObjectKey) -> Failure {
         let object = self.control().object(holder).await.ok().flatten();
         let id = object.as_ref().and_then(|it| docker_id(&it.definition));
@@ -131,8 +131,8 @@ impl Call {
         ))
     }
 
-    /// Returns the error after which the client pulls the image, and directs that pull to the node that
-    /// would get the container.
+    /// Returns the 404 that makes the client pull the image, and directs that pull to the node
+    /// where the container would be scheduled.
     async fn missing_image(
         &self,
         mut request: ContainerRequest,

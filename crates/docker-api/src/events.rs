@@ -34,9 +34,10 @@ use crate::{
 
 pub(crate) const ROUTES: &[Route] = &[route!(GET "/events", Viewer, events)];
 
-/// How long the response waits for the engines. One that responds later repeats what was missed.
+/// How long to wait for the engines before responding. An engine that connects later replays the
+/// missed events.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The number of events that wait for a slow client.
+/// The number of events that are buffered for a slow client.
 const QUEUE: usize = 256;
 
 /// The state of one request.
@@ -49,7 +50,7 @@ struct Subscription {
     start: Timestamp,
     translator: Translator,
     objects: broadcast::Receiver<Event>,
-    /// The nodes that are followed, and the tasks that do it.
+    /// The nodes whose events are streamed. Each has a task in `tasks`.
     nodes: BTreeSet<u64>,
     tasks: JoinSet<()>,
     from_engines: mpsc::Sender<(u64, Event)>,
@@ -95,8 +96,9 @@ async fn events(call: Call, _: RelayBody) -> Reply {
 }
 
 impl Subscription {
-    /// Follows the engines that are up, and adds their past events. Clients act once they have the
-    /// response's headers, and must see the events that follow.
+    /// Subscribes to the engines that are up, and adds their past events to `past`. This precedes
+    /// the response: clients act as soon as they have its headers, and must see the resulting
+    /// events.
     async fn connect(&mut self, past: &mut Vec<Event>) -> Result<(), Failure> {
         let health = self.call.control().node_health()?;
         let mut nodes = self.members();
@@ -142,11 +144,11 @@ impl Subscription {
             tokio::select! {
                 biased;
                 () = &mut end => break,
-                // A client that has fallen too far behind must start over.
+                // End the stream if the client has lagged so far that events were dropped.
                 event = self.objects.recv() => self.send(&event.ok()?).await?,
                 Some((node, event)) = engines.recv() => {
                     self.translator.await_object(node, &event).await;
-                    // The creation of a container precedes its start.
+                    // Send pending object events first, so that `create` precedes `start`.
                     while let Ok(event) = self.objects.try_recv() {
                         self.send(&event).await?;
                     }
@@ -173,14 +175,15 @@ impl Subscription {
         EngineEvents::new(self.call.clone(), node, self.since.unwrap_or(self.start))
     }
 
-    /// Follows an engine, unless it is followed already.
+    /// Starts streaming an engine's events, unless they are already being streamed.
     fn follow(&mut self, engine: EngineEvents) {
         if self.nodes.insert(engine.node) {
             self.tasks.spawn(engine.follow(self.from_engines.clone()));
         }
     }
 
-    /// Sends an event if it is wanted. Returns `None` if the client has gone.
+    /// Sends an event if it matches the time range and the filters. Returns `None` if the client
+    /// has disconnected.
     async fn send(&mut self, event: &Event) -> Option<()> {
         let is_in_range = self.since.is_none_or(|since| event.time >= since)
             && self.until.is_none_or(|until| event.time <= until);

@@ -1,7 +1,7 @@
 //! `docker exec`.
 //!
-//! Requests after the first carry only the exec id, and may reach any node. So the id is the
-//! engine's, followed by the id of the node in hex, and nothing is stored.
+//! Requests after the first carry only the exec id, and may reach any node. The id therefore
+//! consists of the engine's exec id followed by the node id in hex, so no state has to be stored.
 
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -25,17 +25,17 @@ pub(crate) const ROUTES: &[Route] = &[
     route!(GET "/exec/{}/json", Operator, inspect),
 ];
 
-/// A command in a container of the cluster.
+/// An exec instance in one of the cluster's containers.
 struct Exec {
     node: u64,
     /// `/exec/<id>` on the engine.
     path: String,
     container: Container,
-    /// The engine's description.
+    /// The engine's inspect response.
     details: Value,
 }
 
-/// Returns the id that clients know a command by.
+/// Returns the exec id that clients see.
 pub(crate) fn exec_id(engine_id: &str, node: u64) -> String {
     format!("{engine_id}{node:04x}")
 }
@@ -84,8 +84,8 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
     Ok(reply::json(StatusCode::OK, &details))
 }
 
-/// Finds the command in the path. An engine also has commands of containers that are not the
-/// cluster's, and those do not exist here.
+/// Finds the exec instance in the request path. Instances in containers that do not belong to the
+/// cluster are reported as not found.
 async fn find(call: &Call) -> Result<Exec, Failure> {
     let unknown = || Failure::not_found(format!("No such exec instance: {}", call.name));
     let (id, node) = parse_exec_id(&call.name).ok_or_else(unknown)?;

@@ -16,17 +16,17 @@ use tokio::{
 
 use crate::stream_end::Ended;
 
-/// docker-py loses output that arrives together with the head of the response.
+/// docker-py loses output that arrives together with the response headers.
 const FIRST_OUTPUT_DELAY: Duration = Duration::from_millis(2);
-/// How often a silent connection is checked. The end of the input does not tell whether the client
-/// has gone or only closed its side.
+/// How often an idle connection is probed. EOF on the input does not show whether the client has
+/// disconnected or only half-closed the connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the client has to take the last bytes and to close the connection.
+/// How long the client has to read the remaining output and close the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most input that is read at once.
+/// The size of the input buffer.
 const READ_BYTES: usize = 32 << 10;
 
-/// Waits for the upgrade, then copies bytes until the output ends or the client has gone.
+/// Waits for the upgrade, then copies bytes until the output ends or the client disconnects.
 pub(crate) async fn serve(
     client: OnUpgrade,
     input: mpsc::Sender<Bytes>,
@@ -49,7 +49,7 @@ async fn copy(
         let mut writing = std::pin::pin!(write_output(output, &mut writer));
         tokio::select! {
             biased;
-            // Leave time for the frame that tells the reason, but take no more input.
+            // Allow time to write the final error frame, but read no more input.
             _ = ended => drop(timeout(CLOSE_TIMEOUT / 4, &mut writing).await),
             _ = &mut writing => {}
             never = read_input(&mut reader, input) => match never {},
@@ -63,14 +63,15 @@ async fn copy(
     let _ = timeout(CLOSE_TIMEOUT, close).await;
 }
 
-/// Passes on the client's input and its end. Never returns, because the output continues.
+/// Forwards the client's input, including EOF. Never returns, because output may continue after
+/// EOF.
 async fn read_input(
     reader: &mut (impl AsyncRead + Unpin),
     input: mpsc::Sender<Bytes>,
 ) -> Infallible {
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     while reader.read_buf(&mut buffer).await.is_ok_and(|length| length > 0) {
-        // Input that the process no longer takes is discarded.
+        // Discard the input if the process no longer reads it.
         let _ = input.send(buffer.split().freeze()).await;
         if buffer.capacity() < READ_BYTES / 4 {
             buffer.reserve(READ_BYTES);

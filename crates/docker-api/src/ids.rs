@@ -1,4 +1,4 @@
-//! Ids in Docker's format, 64 hex digits, and in Swarm's.
+//! Generates ids in Docker's format (64 hex digits) and in Swarm's format.
 
 use ring::{digest, rand};
 
@@ -10,7 +10,7 @@ pub(crate) fn random_id() -> Result<String, Failure> {
     Ok(hex::encode(bytes.map_err(|_| Failure::internal("failed to generate an id"))?.expose()))
 }
 
-/// Returns an id for something that stores none. It is the same on every node.
+/// Derives an id from `key`, for a resource without a stored id. All nodes derive the same id.
 pub(crate) fn derived_id(key: &str) -> String {
     hex::encode(digest::digest(&digest::SHA256, key.as_bytes()))
 }

@@ -1,8 +1,8 @@
 //! Images of all nodes.
 //!
-//! Reads ask every engine and merge the answers. A change runs on one engine and then records the
-//! tags that it made in the keyspace, before the client sees its end. New containers are pinned to
-//! the recorded image, and their nodes fetch it.
+//! Reads query every engine and merge the results. A write runs on one engine, and its new tags are
+//! recorded in the keyspace before the response ends. New containers are pinned to the recorded
+//! image, and their nodes fetch it.
 
 mod build;
 mod find;
@@ -68,7 +68,7 @@ async fn history(call: Call, _: RelayBody) -> Reply {
 }
 
 impl Call {
-    /// Returns the catalog, and the image that the path names.
+    /// Returns the catalog and the image that the request path refers to.
     async fn named_image(&self) -> Result<(Catalog, Image), Failure> {
         check_reference(&self.name)?;
         let catalog = self.catalog(!is_tag(&self.name)).await?;

@@ -33,14 +33,15 @@ pub(crate) const ROUTES: &[Route] = &[
 
 /// How long to wait for an engine before answering from the keyspace.
 pub(crate) const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same if the engine has to measure files.
+/// How long to wait for an engine that has to compute disk usage.
 pub(crate) const SIZE_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long to wait for the status that reports an exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of entries in [`ImageConfigs`].
 const MAX_IMAGE_CONFIGS: usize = 256;
 
-/// The `Config` of images by id. It never changes, and every `docker logs` and `docker exec` needs it.
+/// Caches the `Config` of images by id. A config is immutable, and every `docker logs` and
+/// `docker exec` needs it.
 #[derive(Default)]
 pub(crate) struct ImageConfigs(Mutex<BTreeMap<String, Arc<Value>>>);
 
@@ -48,7 +49,7 @@ pub(crate) struct ImageConfigs(Mutex<BTreeMap<String, Arc<Value>>>);
 pub(crate) struct Surroundings {
     pub(crate) nodes: BTreeMap<u64, NodeSummary>,
     networks: Vec<Network>,
-    /// The ids that tags are recorded with.
+    /// The image ids in the cluster's tag records.
     image_ids: BTreeSet<String>,
     is_masked: bool,
 }
@@ -127,7 +128,8 @@ async fn list(call: Call, _: RelayBody) -> Reply {
     Ok(json(StatusCode::OK, &rows))
 }
 
-/// Resolves the containers that the filter `before` or `since`, or the older parameter, names.
+/// Resolves the containers given in the `before` or `since` filter, or in the legacy query
+/// parameter of the same name.
 async fn positions(call: &Call, filter: &ListFilter, key: &str) -> Result<Vec<Position>, Failure> {
     let mut references = filter.values(key).to_vec();
     references.extend(call.query.all(key).filter(|it| !it.is_empty()).map(str::to_owned));
@@ -159,7 +161,7 @@ pub(crate) fn add_sizes(rows: &mut [Value], views: &[ContainerView<'_>], measure
     }
 }
 
-/// Returns the items of a JSON list; none for any other value.
+/// Returns the items of a JSON array, or an empty vector for any other value.
 pub(crate) fn into_items(list: Value) -> Vec<Value> {
     if let Value::Array(items) = list { items } else { Vec::new() }
 }

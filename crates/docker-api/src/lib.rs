@@ -1,4 +1,4 @@
-//! Docker's API for the whole cluster, so that the unmodified `docker` command can run it.
+//! Docker's API for the whole cluster, so that the unmodified `docker` command can manage it.
 //!
 //! Start reading at [`DockerApi::handle`] and the route tables that it searches. Lists are answered
 //! from the keyspace, changes are written as objects, and streams are relayed byte for byte to the
@@ -6,8 +6,8 @@
 //!
 //! Not here: conversions between Docker's JSON and objects (`smr-docker-spec`).
 //!
-//! Invariants: only containers of the cluster are visible; every route names the role it needs;
-//! viewers see no variable values.
+//! Invariants: only the cluster's containers are visible; every route declares its required role;
+//! viewers never see the values of environment variables.
 
 mod api;
 mod call;

@@ -1,7 +1,7 @@
 //! Starts, stops, changes and removes containers.
 //!
-//! Requests are written to the keyspace and carried out by the container's node. Each answer waits
-//! until the status shows the result, so that the client's next call sees it.
+//! Requests are written to the keyspace and carried out by the container's node. Each response is
+//! delayed until the status shows the result, so that the client's next call sees it.
 
 mod changes;
 mod follower;
@@ -45,7 +45,7 @@ pub(crate) const ROUTES: &[Route] = &[
 const ACTION_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a status may lag behind the engine.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The grace period of a definition that sets none.
+/// The stop grace period if the definition does not set one.
 const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
 async fn start(call: Call, _: RelayBody) -> Reply {
@@ -86,7 +86,7 @@ async fn restart(call: Call, _: RelayBody) -> Reply {
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
-/// Returns whether a replica that gets a new container for each start has started it.
+/// Returns whether the container has started, for a replica that is recreated on each start.
 fn has_come_up(status: &ReplicaStatus) -> bool {
     let is_starting = status.engine_state.is_none_or(|it| it == EngineState::Created);
     !is_starting && !matches!(status.state, ReplicaState::Stopped | ReplicaState::Kill)
@@ -116,7 +116,7 @@ async fn kill(call: Call, _: RelayBody) -> Reply {
     }
     let mut follower = call.follow(&container)?;
     if spec.keep_container && spec.restart != RestartPolicy::Never && ends_container(signal, spec) {
-        // The node must know before the exit, or it would restart the container.
+        // Disable restarts before sending the signal, or the node would restart the container.
         call.control().request_run(&before.key, &RunRequest::NoRestart, &call.actor).await?;
         let knows = |it: &ReplicaStatus| it.run.iter().any(|run| run.is_last);
         let status = follower.until(REPORT_TIMEOUT, &knows).await;
@@ -130,7 +130,7 @@ async fn kill(call: Call, _: RelayBody) -> Reply {
             Some(run) => !run.is_active(),
             None => it.container_id != before.container_id || it.exit_code.is_some(),
         };
-        // The container is dead, whether or not its status follows in time.
+        // The kill has succeeded even if the status is not updated in time.
         let _ = follower.until(REPORT_TIMEOUT, &has_exited).await;
     }
     Ok(empty(StatusCode::NO_CONTENT))
@@ -165,14 +165,15 @@ impl Call {
         Follower::new(self.control().clone(), container.status.key.clone())
     }
 
-    /// Returns whether a kept container has a start request that its status does not show yet.
+    /// Returns whether a `keep_container` replica has a start request that its status does not show
+    /// yet.
     fn is_starting(&self, container: &Container) -> Result<bool, Failure> {
         let (spec, status) = (container.spec(), &container.status);
         let (state, _) = self.control().run_state(&status.key)?;
         Ok(spec.keep_container && state.has_pending_start(spec.manual_start, status.run.as_ref()))
     }
 
-    /// Posts an action to the container's engine. Errors name the container as the client knows it.
+    /// Posts an action to the container's engine. Errors use the container id that the client sees.
     async fn tell_engine(&self, container: &Container, action: &str) -> Result<(), Failure> {
         let (node, id) = container.location()?;
         let target = format!("/containers/{id}/{action}");
@@ -209,7 +210,7 @@ impl Call {
         grace: Duration,
     ) -> Reply {
         let (key, mut follower) = (&container.status.key, self.follow(container)?);
-        // The request would stay, and surprise the user when the node returns.
+        // Fail now. A stored request would start the container unexpectedly when the node returns.
         if let Some(loss) = follower.loss() {
             return Err(loss.failure("start", container));
         }
@@ -267,7 +268,8 @@ impl Call {
     }
 }
 
-/// Refuses a change that only the replica's own definition may make.
+/// Refuses to change a replica that was not created by `docker run`. Such a replica can only be
+/// changed through its definition.
 fn check_standalone(container: &Container, verb: &str, command: &str) -> Result<(), Failure> {
     if container.is_standalone() {
         return Ok(());

@@ -44,8 +44,8 @@ pub(crate) const ROUTES: &[Route] = &[
 pub(crate) struct Network {
     pub(crate) id: String,
     pub(crate) name: String,
-    /// How a definition refers to it. Its name is the network's name on the engines and in a
-    /// replica's addresses. `host` and `none` are values of `network_mode` instead.
+    /// How a definition refers to the network. `reference.name` is the name used on the engines and
+    /// in a replica's addresses. `host` and `none` are values of `network_mode` instead.
     pub(crate) reference: NetworkRef,
     pub(crate) details: NetworkDetails,
     /// `None` for a predefined network.
@@ -70,7 +70,7 @@ impl Network {
         self.object.as_ref().is_some_and(|object| docker_id(&object.definition).is_some())
     }
 
-    /// Returns Docker's description, with the subnet of this node first.
+    /// Returns the network in Docker's JSON format, with the subnet of `node` first.
     fn to_json(&self, overlay: &NetworkState, node: u64) -> Value {
         let mut subnets = Vec::new();
         if self.details.spans_nodes {
@@ -125,8 +125,8 @@ impl DockerApi {
         Ok(predefined.chain(others).collect())
     }
 
-    /// Returns Swarm's `ingress` network, once `docker swarm init` has run. Published ports need no network
-    /// here, so nothing can join it.
+    /// Returns Swarm's `ingress` network once `docker swarm init` has run. It is only a placeholder
+    /// that nothing can join, because published ports need no network here.
     fn ingress_network(&self, networks: &[Network]) -> Result<Option<Network>, Failure> {
         let is_initialized = self.control.record::<Value>(keyspace::SWARM)?.is_some();
         if !is_initialized || networks.iter().any(|it| it.name == INGRESS) {
@@ -158,8 +158,8 @@ impl DockerApi {
         }
     }
 
-    /// Finds a network by id, name or a unique prefix of its id. `default` and `cluster` are other
-    /// names of `bridge`.
+    /// Finds a network by id, name or a unique prefix of its id. `default` and `cluster` are
+    /// aliases of `bridge`.
     pub(crate) async fn find_network(&self, reference: &str) -> Result<Network, Failure> {
         self.catch_up().await;
         let mut networks = self.networks().await?;
@@ -269,8 +269,8 @@ async fn create(call: Call, body: RelayBody) -> Reply {
     }
 }
 
-/// Refuses a network that could get no subnet. A network leases one on each node that runs its
-/// containers, so those that have none yet count as one.
+/// Refuses a new network if no subnet is left for it. A network leases a subnet on each node that
+/// runs its containers. Networks without a lease are counted as needing one subnet each.
 fn check_capacity(overlay: &NetworkState, networks: &[Network]) -> Result<(), Failure> {
     let Some(config) = &overlay.config else { return Ok(()) };
     let leased: BTreeSet<&str> = overlay.leases.values().filter_map(|it| it.network()).collect();

@@ -31,7 +31,7 @@ impl DockerApi {
         let (mut health, leader) = (control.node_health()?, control.store().leader());
         let mut nodes = Vec::new();
         for id in control.members()?.into_iter().map(|member| member.id) {
-            // Read each record together with its revision, which an update is compared with.
+            // Read each record with its revision, which an update's `version` is checked against.
             let Some((member, joined)) = control.record(&keyspace::member(id))? else { continue };
             let settings = control.record::<NodeSettings>(&keyspace::node_settings(id))?;
             let (settings, changed) = settings.unwrap_or_default();
@@ -54,7 +54,7 @@ impl DockerApi {
         found.ok_or_else(|| Failure::not_found(format!("node {reference} not found")))
     }
 
-    /// Returns the `TLSInfo` of the swarm, which is also that of each node.
+    /// Returns the swarm's `TLSInfo`, which is the same for every node.
     pub(crate) fn tls_info(&self) -> Result<Value, Failure> {
         let trusted = self.control.admin().trusted_authorities()?;
         Ok(tls_info(&trusted.map(|it| it.to_pem()).unwrap_or_default()))

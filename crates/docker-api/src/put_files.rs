@@ -1,8 +1,8 @@
 //! `docker cp` into a container.
 //!
-//! Files that are put between `create` and the first `start` are the container's configuration. If
-//! its node is lost, it must not start elsewhere without them: either they are kept and put again,
-//! or the container no longer moves.
+//! Files that are copied between `create` and the first `start` are part of the container's
+//! configuration. If its node is lost, the container must not start elsewhere without them. So
+//! either the archive is stored and copied again after a move, or rescheduling is disabled.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -38,7 +38,7 @@ pub(crate) async fn put_files(call: Call, body: RelayBody) -> Reply {
 
     let mounts: Vec<&str> =
         status.container.mounts.iter().map(|it| it.destination.as_str()).collect();
-    // Putting files into a mount again would overwrite what has been written there since.
+    // Copying files into a mount again would overwrite any later changes to them.
     let may_keep = !may_write_to(&mounts, call.query.text("path"), &bytes);
     let archive = KeptArchive { query: call.query.to_string(), bytes };
     if !(may_keep && call.control().keep_files(&container.object, &archive).await?) {
@@ -48,8 +48,8 @@ pub(crate) async fn put_files(call: Call, body: RelayBody) -> Reply {
     Ok(response)
 }
 
-/// Returns whether unpacking the archive in `directory` may write to one of the mounts. Of a
-/// compressed archive, that is not known.
+/// Returns whether unpacking the archive in `directory` may write to one of the mounts. A
+/// compressed archive is not inspected, and is assumed to write to them.
 fn may_write_to(mounts: &[&str], directory: &str, archive: &[u8]) -> bool {
     let is_mounted = |entry: std::io::Result<tar::Entry<'_, &[u8]>>| {
         let Ok(name) = entry.and_then(|entry| Ok(entry.path()?.into_owned())) else { return true };

@@ -21,32 +21,32 @@ use crate::{
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// The maximum size of the body of a request that upgrades its connection.
 const MAX_UPGRADE_BODY_BYTES: usize = 64 << 10;
-/// The time that a client has to send that body.
+/// The time that a client has to send the body of an upgrade request.
 const UPGRADE_BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The format of a relayed response, which decides how the client learns that it ended early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// Frames of stdout and stderr. The last frame tells the reason.
+    /// Frames of stdout and stderr. A final error frame reports the reason.
     Multiplexed,
     /// Anything else. The connection is closed.
     Opaque,
 }
 
-/// Wraps the two directions of a relayed call, to read them or to hold them up.
+/// Wraps the two directions of a relayed call, to inspect or delay their data.
 pub(crate) struct Observer<'a> {
     pub(crate) input: &'a (dyn Fn(RelayBody) -> RelayBody + Sync),
     pub(crate) output: &'a (dyn Fn(RelayBody) -> RelayBody + Sync),
 }
 
 impl Call {
-    /// Passes this call to the engine of `node` at `path`, which has no version and no query, and
-    /// returns the engine's response. An upgraded connection is joined with the client's.
+    /// Forwards this call to the engine of `node` at `path`, which has no version and no query, and
+    /// returns the engine's response. After an upgrade, bytes are tunneled in both directions.
     pub(crate) async fn relay(&self, node: u64, path: &str, body: RelayBody) -> Reply {
         self.relay_as(Format::Opaque, node, path, body).await
     }
 
-    /// Works like [`relay`](Self::relay), for a successful response of this format.
+    /// Like [`relay`](Self::relay), but specifies the format of a successful response.
     pub(crate) async fn relay_as(
         &self,
         format: Format,
@@ -58,7 +58,8 @@ impl Call {
         self.relay_observed(&observer, format, node, path, body).await
     }
 
-    /// Works like [`relay_as`](Self::relay_as). The observer also sees an upgraded connection.
+    /// Like [`relay_as`](Self::relay_as), but passes both directions through `observer`, even after
+    /// an upgrade.
     pub(crate) async fn relay_observed(
         &self,
         observer: &Observer<'_>,
@@ -103,7 +104,7 @@ impl Call {
         Ok(Response::from_parts(parts, body))
     }
 
-    /// Makes a multiplexed stream that ends early finish with a frame that tells the reason.
+    /// Appends an error frame with the reason if a multiplexed stream ends early.
     fn with_error_frame(&self, body: RelayBody) -> RelayBody {
         let frames = whole_frames(body.into_data_stream().boxed());
         let frames = until_ended(body_from(frames), self.ended.clone());
@@ -117,8 +118,8 @@ impl Call {
         body_from(frames.boxed())
     }
 
-    /// Calls the engine of `node` and parses its response; an empty one is `null`. An error of the
-    /// engine keeps its status and message.
+    /// Calls the engine of `node` and parses its response. An empty response is `null`. An engine
+    /// error keeps its status and message.
     pub(crate) async fn engine_json(
         &self,
         node: u64,

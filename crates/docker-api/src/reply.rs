@@ -42,7 +42,7 @@ impl Failure {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 
-    /// The error for an update whose `version` is not the current one. Clients retry on these words.
+    /// The error for an update with a stale `version`. Clients match this message to retry.
     pub(crate) fn out_of_sequence() -> Self {
         Self::internal("rpc error: code = Unknown desc = update out of sequence")
     }

@@ -18,14 +18,15 @@ use smr_control::{RelayBody, RelayError};
 
 use crate::stream_end::{Ended, is_long, until_ended};
 
-/// The maximum time to spend on discarding.
+/// The maximum time to spend draining an unread body.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A body that can still be read after its handler has dropped it.
 #[derive(Clone)]
 pub(crate) struct RequestBody {
     body: Arc<Mutex<RelayBody>>,
-    /// With `Expect`, the client sends nothing until it is asked to, and it expects early errors.
+    /// With `Expect`, the client waits for `100 Continue` before it sends the body, and can handle
+    /// an early error response.
     has_expect: bool,
 }
 
@@ -42,7 +43,7 @@ impl RequestBody {
         self.clone().boxed_unsync()
     }
 
-    /// Reads what the handler has left.
+    /// Drains the part of the body that the handler did not read.
     pub(crate) async fn discard(mut self) {
         if !self.has_expect {
             let rest = async { while let Some(Ok(_)) = self.frame().await {} };

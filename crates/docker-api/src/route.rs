@@ -25,7 +25,7 @@ const TABLES: &[&[Route]] = &[
     crate::volumes::ROUTES,
 ];
 
-/// The least role that may call a route.
+/// The minimum role required to call a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     /// Reads state and logs.

@@ -17,7 +17,7 @@ use crate::{
     swarm_objects::SwarmObject,
 };
 
-/// Declares a route whose handler serves both kinds.
+/// Declares a route whose handler serves both secrets and configs.
 macro_rules! route_of {
     ($kind:ident, $method:ident $path:literal, $access:ident, $handler:path) => {
         Route {
@@ -29,7 +29,8 @@ macro_rules! route_of {
     };
 }
 
-/// Viewers get the content of configs, as they get `resource` objects from the control API.
+/// Viewers may read the content of configs, just as they may read `resource` objects through the
+/// control API.
 pub(crate) const ROUTES: &[Route] = &[
     route_of!(Secret, GET "/secrets", Viewer, list),
     route_of!(Secret, GET "/secrets/{}", Viewer, inspect),
@@ -51,8 +52,8 @@ fn describe(found: &SwarmObject) -> Value {
     })
 }
 
-/// Finds a secret or config that a client created. Others may have several keys, and a file that
-/// would undo the change.
+/// Finds a secret or config that a Docker client created. Other objects are refused: they may have
+/// several keys, and reapplying their definition file would undo the change.
 async fn find_changeable(kind: Kind, call: &Call, command: &str) -> Result<SwarmObject, Failure> {
     let found = call.api.find_swarm_object(kind, noun(kind), &call.name).await?;
     if identity::is_from_client(&found.object.definition) {

@@ -31,8 +31,9 @@ pub(crate) const ROUTES: &[Route] = &[
     route!(DELETE "/services/{}", Operator, changes::remove),
 ];
 
-/// The annotation of the first change after an automatic rollback: `GENERATION:RESTORED`. Its predecessor in
-/// the history is the failed definition, which a later rollback must not return to.
+/// Annotates the first change after an automatic rollback, as `GENERATION:RESTORED`. The generation
+/// before that change is the failed definition, so a later rollback must return to the restored
+/// generation instead.
 const REPLACES: &str = "io.smr.swarm.replaces";
 
 /// The generations of a service that clients see.
@@ -40,7 +41,7 @@ struct Generations {
     rollout: Option<Rollout>,
     /// The generation that an automatic rollback has returned to.
     restored: Option<DecryptedObject>,
-    /// The last generation with another definition. An automatic rollback leaves none.
+    /// The most recent generation with a different definition. `None` after an automatic rollback.
     previous: Option<DecryptedObject>,
     /// Whether the stored generation needed no rollout.
     is_scaled: bool,

@@ -21,7 +21,8 @@ use crate::{Connection, DockerApi};
 /// How long an idle connection stays open. Go clients reuse one for 30 seconds, and a request fails
 /// if the server closes it at that moment.
 pub const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
-/// The maximum number of connections; further ones wait. `docker stats` opens one per container.
+/// The maximum number of open connections. Additional clients wait. `docker stats` opens one
+/// connection per container.
 const MAX_CONNECTIONS: usize = 4096;
 /// The retry delay when file descriptors are exhausted; there is no event for their release.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

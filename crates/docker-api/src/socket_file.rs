@@ -31,11 +31,11 @@ impl SocketFile {
         let directory = directory.unwrap_or(Path::new("."));
         if !directory.exists() {
             DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
-            // The umask may keep the group out.
+            // The umask may have removed the group's access.
             fs::set_permissions(directory, Permissions::from_mode(0o755))?;
         }
-        // Two nodes that start at once must not take each other's socket for a stale one.
-        // Any user could lock the directory, so the lock is a private file.
+        // Lock so that two nodes starting concurrently do not mistake each other's socket for a
+        // stale one. Use a private lock file, because any user could lock the directory.
         let mut lock = fs::File::options();
         let lock =
             lock.create(true).append(true).mode(0o600).open(path.with_added_extension("lock"))?;
@@ -47,7 +47,8 @@ impl SocketFile {
         let socket = unix_socket()?;
         socket.bind(&address)?;
         let file = Self { path: path.to_owned(), inode: fs::symlink_metadata(path)?.ino() };
-        // Until `listen`, every connection is refused, whatever the umask has allowed.
+        // Connections are refused until `listen`, so it is safe to set the permissions after
+        // `bind`.
         let is_shared = group.is_some_and(|gid| {
             let changed = chown(path, None, Some(gid));
             changed
@@ -61,12 +62,12 @@ impl SocketFile {
         Ok((file, UnixListener::from_std(socket.into())?))
     }
 
-    /// Returns the id of a group, given as a name or a number. An empty `name` means the group that
-    /// may use the engine's socket, because a node in a container has other names than its host.
+    /// Returns the id of a group, given as a name or a number. An empty `name` selects the group of
+    /// the engine's socket by id, because group names in a container differ from the host's.
     pub fn group_id(name: &str, engine_socket: &Path) -> io::Result<Option<u32>> {
         if name.is_empty() {
             let socket = fs::metadata(engine_socket).ok();
-            // The users of a rootless engine are not root on the node, and must not become it.
+            // Users of a rootless engine are not root on the node, and must not gain root access.
             return Ok(socket
                 .filter(|it| it.uid() == 0 && it.mode() & 0o020 != 0)
                 .map(|it| it.gid()));
@@ -94,8 +95,8 @@ fn unix_socket() -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Returns whether the path is a socket that nothing listens on. A full backlog or missing rights
-/// give other errors.
+/// Returns whether the path is a socket that nothing listens on. Only a refused connection shows
+/// this; a full backlog or missing permissions cause other errors.
 fn is_stale(path: &Path, address: &SockAddr) -> io::Result<bool> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|it| it.file_type().is_socket());
     let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;

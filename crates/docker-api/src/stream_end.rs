@@ -26,12 +26,13 @@ pub(crate) fn body_from(chunks: RelayChunks) -> RelayBody {
     StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync()
 }
 
-/// Returns whether a body may take long. Short ones are finished even when the node stops.
+/// Returns whether a body is large or of unknown length. Other bodies are sent in full even when
+/// the node stops.
 pub(crate) fn is_long(body: &RelayBody) -> bool {
     body.size_hint().exact().is_none_or(|bytes| bytes > 16 << 20)
 }
 
-/// Returns the same body, which fails with the reason once `ended` resolves.
+/// Wraps a body so that it fails with the reason once `ended` resolves.
 pub(crate) fn until_ended(body: RelayBody, ended: Ended) -> RelayBody {
     UntilEnded { body, ended: Some(ended) }.boxed_unsync()
 }

@@ -32,13 +32,13 @@ pub(crate) const ROUTES: &[Route] = &[
     route!(PUT "/containers/{}/archive", Operator, put_files),
 ];
 
-/// The first version whose content type tells whether a stream is multiplexed.
+/// The first API version in which the content type indicates whether a stream is multiplexed.
 const TYPED_STREAMS: ApiVersion = ApiVersion(42);
 /// The maximum size of an engine's error response, or of one line of a JSON stream.
 const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 
 async fn logs(mut call: Call, body: RelayBody) -> Reply {
-    // With the log option `env`, the details are values of variables.
+    // With the log option `env`, details contain environment variables. Hide them from viewers.
     if !call.actor.role.may_change() {
         call.query = call.query.with("details", "0");
     }
@@ -82,7 +82,7 @@ async fn stats(call: Call, body: RelayBody) -> Reply {
     Ok(response.map(|body| body_from(samples(body).boxed())))
 }
 
-/// Replaces the engine's id and name in a sample.
+/// Replaces the engine's container id and name in a stats sample with the cluster's.
 fn with_identity(line: Bytes, id: &str, name: &str) -> Bytes {
     let Ok(Value::Object(mut sample)) = serde_json::from_slice(&line) else { return line };
     sample.insert("id".into(), id.into());
@@ -134,7 +134,8 @@ pub(crate) async fn relay_to(
     check_status(response, container).await
 }
 
-/// Converts an engine's error response, which names the container by the engine's id.
+/// Converts an engine's error response to a failure, and replaces the engine's container id with
+/// the id that clients see.
 pub(crate) async fn check_status(response: Response<RelayBody>, container: &Container) -> Reply {
     let status = response.status();
     if status < StatusCode::BAD_REQUEST {

@@ -51,7 +51,7 @@ pub struct SwarmHost {
     pub settings: Settings,
     /// The lifetime of a new CA.
     pub authority_lifetime: Duration,
-    /// Where `init`, `join` and `leave` are carried out.
+    /// Sends `init`, `join` and `leave` requests to the node, which carries them out.
     pub requests: mpsc::Sender<MembershipRequest>,
 }
 
@@ -76,7 +76,7 @@ impl DockerApi {
         })
     }
 
-    /// Returns `Swarm` of `docker info`, or `None` if the swarm is inactive.
+    /// Returns the `Swarm` field of `docker info`, or `None` if the swarm is inactive.
     pub(crate) fn swarm_info(&self) -> Result<Option<Value>, Failure> {
         let members = self.control.members()?;
         let own = members.iter().find(|it| it.id == self.control.node_id());
@@ -84,7 +84,8 @@ impl DockerApi {
         Ok(self.swarm()?.zip(own).map(info))
     }
 
-    /// Returns the most tasks to list for one slot. Swarm keeps all for a negative limit.
+    /// Returns the maximum number of tasks to list per slot. As in Swarm, a negative limit means
+    /// unlimited.
     pub(crate) fn task_history_limit(&self) -> Result<usize, Failure> {
         let limit = self.control.admin().swarm()?.0.task_history;
         Ok(limit.and_then(|it| usize::try_from(it).ok()).map_or(usize::MAX, |it| it.max(1)))
@@ -167,7 +168,7 @@ async fn update(call: Call, body: RelayBody) -> Reply {
     Ok(empty(StatusCode::OK))
 }
 
-/// Creates the next CA, unless the rotation could not finish by itself.
+/// Starts a CA rotation. Fails if the rotation could not finish without manual steps.
 async fn begin_rotation(call: &Call, now: Timestamp) -> Result<(), Failure> {
     let admin = call.control().admin();
     if let Some(node) = call.api.swarm_nodes()?.iter().find(|it| it.state() != "ready") {
@@ -189,7 +190,7 @@ async fn begin_rotation(call: &Call, now: Timestamp) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Nodes are never locked, which an empty key tells the client.
+/// Returns an empty key, which tells the client that autolock is off.
 async fn unlock_key(call: Call, _: RelayBody) -> Reply {
     call.api.active_swarm().await?;
     Ok(json(StatusCode::OK, &serde_json::json!({ "UnlockKey": "" })))

@@ -14,12 +14,13 @@ use crate::{DockerApi, reply::Failure};
 pub(crate) struct SwarmObject {
     pub(crate) id: String,
     pub(crate) name: String,
-    /// The object, not masked.
+    /// The object, with its secret values unmasked.
     pub(crate) object: Arc<DecryptedObject>,
 }
 
 impl DockerApi {
-    /// Returns the objects of a kind from the local copy. Containers of `docker run` are not services.
+    /// Returns the objects of a kind from the local copy. Omits `docker run` containers, which are
+    /// not services.
     pub(crate) async fn swarm_objects(&self, kind: Kind) -> Result<Vec<SwarmObject>, Failure> {
         let objects = self.control.objects().await?.objects.into_iter().filter(|object| {
             let it = &object.definition;

@@ -68,8 +68,8 @@ async fn ping(call: Call, _: RelayBody) -> Reply {
 }
 
 async fn version(call: Call, _: RelayBody) -> Reply {
-    // Connecting to an engine begins with this request. If the node's engine socket leads here,
-    // asking it would never end.
+    // A node sends this request when it connects to its engine. If the engine socket points back at
+    // this API, forwarding the request would recurse forever.
     let (node, mut reported) = (call.control().node_id(), Value::Null);
     if call.api.node_summaries()?.get(&node).is_some_and(|it| it.status.engine_ready) {
         reported = call.ask_engine(node, "/version", ENGINE_TIMEOUT).await;
@@ -126,7 +126,7 @@ async fn disk_usage(call: Call, _: RelayBody) -> Reply {
     });
     let mut cache = collect("BuildCache");
     if !call.actor.role.may_change() {
-        // A description is a command of the build, and options may be the login of a file server.
+        // A cache description contains a build command, and volume options may contain credentials.
         for item in cache.iter_mut().chain(&mut volumes).filter_map(Value::as_object_mut) {
             item.retain(|key, _| key != "Description" && key != "Options");
         }

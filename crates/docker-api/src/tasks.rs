@@ -134,8 +134,9 @@ async fn find_task(api: &DockerApi, reference: &str) -> Result<(SwarmObject, Str
             } else if task.id.starts_with(reference) {
                 found.push((service.service.clone(), task.id));
             } else if task.next_id(&object.uid) == reference {
-                // At the end of a start-first update, the status does not show the container that
-                // is stopping. Its successor has the lower number until it is removed.
+                // At the end of a start-first update, the status omits the container that is
+                // stopping. Until that container is removed, its successor has a lower task number,
+                // and therefore a different id.
                 renumbered.push((service.service.clone(), task.id));
             }
         }

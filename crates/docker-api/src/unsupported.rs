@@ -4,7 +4,7 @@ use http::StatusCode;
 
 use crate::reply::Failure;
 
-/// The first segment of a path, what it is about, and the alternative.
+/// For each unsupported feature: its first path segment, its name in errors, and the alternative.
 const FEATURES: &[(&str, &str, &str)] =
     &[("plugins", "plugins", "manage them on each node with `docker --context default plugin`")];
 

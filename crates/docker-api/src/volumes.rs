@@ -1,7 +1,7 @@
 //! `docker volume`.
 //!
-//! A volume is an object without data until a container uses it. From then on it is on that
-//! container's node, and the scheduler sends every other container that mounts it there.
+//! A volume is an object without data until a container uses it. From then on, its data is on that
+//! container's node, and every other container that mounts it is scheduled on the same node.
 
 mod removal;
 
@@ -56,8 +56,8 @@ impl DockerApi {
 }
 
 impl Call {
-    /// Creates a volume unless it exists, in which case its settings stay. Returns its name, which
-    /// is generated if `name` is empty. A container of the group `docker` mounts it by that name.
+    /// Creates a volume, or leaves an existing one unchanged. Returns its name, which is generated
+    /// if `name` is empty. Containers in the group `docker` mount it by that name.
     pub(crate) async fn ensure_volume(
         &self,
         name: &str,

@@ -1,4 +1,4 @@
-//! Finds the networks, containers, images and volumes that a `create` request names.
+//! Finds the networks, containers, images and volumes that a `create` request refers to.
 
 use http::StatusCode;
 use smr_docker_spec::{
@@ -20,7 +20,8 @@ fn optional<T>(found: Result<T, Failure>) -> Result<Option<T>, Failure> {
 }
 
 impl Call {
-    /// Completes the request, and returns the node whose host paths it means. Changes nothing.
+    /// Resolves the request's references, and returns the node that its host paths refer to. Does
+    /// not change the cluster's state.
     pub(super) async fn resolve_references(
         &self,
         request: &mut ContainerRequest,
@@ -88,8 +89,9 @@ impl Call {
         Ok(())
     }
 
-    /// Returns the node that a volume is about to be on. The scheduler follows only data that was
-    /// written, and Compose creates all containers that share a volume before it starts any.
+    /// Returns the node where a volume without data will be created. The scheduler only tracks
+    /// volumes that have data, but Compose creates all containers that share a volume before it
+    /// starts any of them.
     fn future_node(&self, volume: &Volume) -> Result<Option<u64>, Failure> {
         let is_unwritten =
             volume.nodes.is_empty() && is_on_one_node(&volume.driver, &volume.options);

@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout_at};
 use super::no_resources;
 use crate::{DockerApi, reply::Failure};
 
-/// How long a creation may take, except for fetching the image. It covers an election and the move from
-/// a node that has just failed.
+/// How long creating a container may take, excluding the image pull. This allows for a leader
+/// election and for rescheduling from a node that has just failed.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long a node may take to fetch the image.
 const PULL_TIMEOUT: Duration = Duration::from_hours(1);
@@ -40,7 +40,7 @@ fn outcome(view: &ReplicaView) -> Option<Result<Vec<String>, Failure>> {
         "Conflict" => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    // That hint is for the authors of YAML files.
+    // Remove the hint, which only applies to YAML definitions.
     let message = reason.message.replace("; change the definition", "");
     Some(Err(Failure::new(code, format!("{message} (on {})", status.node))))
 }

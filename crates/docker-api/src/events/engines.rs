@@ -18,14 +18,14 @@ use crate::{call::Call, streams::json_lines};
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The time that an engine has to send its past events.
 const PAST_TIMEOUT: Duration = Duration::from_secs(3);
-/// Engines include the event at `since`, so the next request starts this much later.
+/// `since` is inclusive, so the next request starts this long after the last event.
 const TICK: SignedDuration = SignedDuration::from_nanos(1);
 
-/// A position in the events of one engine.
+/// A cursor into one engine's event stream.
 pub(super) struct EngineEvents {
     call: Call,
     pub(super) node: u64,
-    /// The time from which events are still missing. An engine keeps its last 256.
+    /// The time to resume from. An engine keeps only its last 256 events.
     next: Timestamp,
     lines: Option<RelayChunks>,
 }
@@ -43,12 +43,13 @@ impl EngineEvents {
         Some(json_lines(response.ok().filter(|it| it.status().is_success())?.into_body()))
     }
 
-    /// Subscribes to new events without naming a time, because the engine's clock may differ.
+    /// Subscribes to new events without `since`, because the engine's clock may be skewed.
     pub(super) async fn connect_now(&mut self, limit: Duration) {
         self.lines = timeout(limit, self.open(Query::default())).await.ok().flatten();
     }
 
-    /// Returns the events up to `until`. If the engine does not respond, they follow when it does.
+    /// Returns the events up to `until`. If the engine does not respond, returns none, and `follow`
+    /// delivers them later.
     pub(super) async fn past(&mut self, since: Option<Timestamp>, until: Timestamp) -> Vec<Event> {
         let since = format_time(since.unwrap_or_default().min(until));
         let query = Query::default().with("since", since).with("until", format_time(until));

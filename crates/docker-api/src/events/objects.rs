@@ -1,8 +1,9 @@
-//! The events that come from changes of objects.
+//! Events that are derived from object changes.
 //!
-//! A container that moves is created and destroyed on engines, but for clients it remains the same.
-//! So `create`, `rename` and `destroy` of a container of `docker run` are those of its object. The
-//! same goes for networks and volumes, which exist on several engines or on none yet.
+//! A container that moves is destroyed on one engine and created on another, but clients see a
+//! single container. The `create`, `rename` and `destroy` events of a `docker run` container
+//! therefore come from its object. The same applies to networks and volumes, which may exist on
+//! several engines or on none yet.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -23,17 +24,17 @@ use crate::networks::Network;
 
 /// The number of past events, and of removed objects, that are kept.
 const HISTORY: usize = 1024;
-/// How long `destroy` waits for the container's node.
+/// How long a `destroy` event is delayed until the node has removed the container.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What events tell about the containers of one object.
+/// The data that events report about the containers of one object.
 #[derive(Default)]
 pub(super) struct Subject {
     /// The id, if `docker run` created it.
     pub(super) id: Option<String>,
     /// The name; empty if it is generated.
     pub(super) name: String,
-    /// The labels as the user wrote them, and `image`. The engine's may contain rendered secrets.
+    /// The user-defined labels, and `image`. The engine's labels may contain rendered secrets.
     pub(super) attributes: BTreeMap<String, String>,
     /// The commands of its probes.
     pub(super) probes: Vec<Vec<String>>,
@@ -59,7 +60,7 @@ impl Subject {
         })
     }
 
-    /// Returns an event of a container of `docker run`.
+    /// Builds an event for a `docker run` container. Returns `None` for other containers.
     fn event(&self, action: &str) -> Option<Event> {
         let mut event = event("container", action, self.id.clone()?, self.attributes.clone());
         event.attributes.insert("name".to_owned(), self.name.clone());
@@ -77,7 +78,7 @@ fn event(kind: &str, action: &str, id: String, attributes: BTreeMap<String, Stri
     }
 }
 
-/// The record of this node since its start. Dropping it stops the recording.
+/// The object events that this node has seen since it started. Dropping it stops the recording.
 pub(crate) struct ObjectEvents {
     record: Arc<Record>,
     _task: AbortOnDropHandle<()>,
@@ -154,7 +155,8 @@ impl Record {
         }
     }
 
-    /// Records a change. Returns the `destroy` event of a container, for when it is due.
+    /// Records a change. For a removed container, returns a future that yields its `destroy` event
+    /// once that event should be published.
     fn apply(
         &self,
         control: &Control,

@@ -1,4 +1,4 @@
-//! Turns the events of engines into those of the cluster, and drops all that are not about its
+//! Translates engine events into cluster events, and drops any that do not concern the cluster's
 //! containers.
 
 use std::{
@@ -14,24 +14,25 @@ use crate::{DockerApi, call::Call, exec::exec_id, reply::Failure};
 
 /// The attributes of an engine's container event that are not labels.
 const DETAILS: [&str; 5] = ["exitCode", "signal", "execDuration", "height", "width"];
-/// How long an event waits for its object, which another node may have seen first.
+/// How long an event waits for its object to be replicated to this node.
 const OBJECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The number of running probes that are remembered.
+/// The maximum number of running probes to track.
 const MAX_PROBES: usize = 1024;
 
-/// The translation for one client.
+/// Translates events for one client.
 pub(super) struct Translator {
     api: DockerApi,
     cluster: String,
-    /// The cluster's ids by the engines'. Events of networks and volumes have no labels.
+    /// Maps engine container ids to cluster ids. Network and volume events have no labels that
+    /// identify the container.
     ids: HashMap<String, String>,
     execs: Execs,
 }
 
-/// Selects and masks the events of commands.
+/// Filters and masks exec events.
 struct Execs {
     may_see_commands: bool,
-    /// The ids of running probes. `exec_die` does not name its command.
+    /// The exec ids of running probes, because `exec_die` does not include the command.
     probes: VecDeque<String>,
 }
 
@@ -58,7 +59,7 @@ impl Translator {
         }
     }
 
-    /// Returns the event as clients see it, or `None` if they do not.
+    /// Returns the event as clients see it, or `None` if it is hidden from them.
     pub(super) async fn translate(&mut self, node: u64, event: Event) -> Option<Event> {
         let mut event = match (event.kind.as_str(), event.verb()) {
             ("container", _) => self.container_event(node, event)?,
@@ -110,7 +111,7 @@ impl Translator {
         Some(Event { id, attributes, ..event })
     }
 
-    /// Translates an event in which a container takes or releases a network or volume.
+    /// Translates a network `connect` or `disconnect`, or a volume `mount` or `unmount`.
     async fn attachment_event(&mut self, mut event: Event) -> Option<Event> {
         let engine_id = event.attributes.remove("container")?;
         let container = if let Some(id) = self.ids.get(&engine_id) {

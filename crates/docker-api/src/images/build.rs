@@ -1,8 +1,9 @@
 //! `docker build`, with the classic builder or BuildKit.
 //!
-//! A build runs on the engine of the node that was asked, because its several connections must meet
-//! on one engine. They are relayed unchanged, but held up at two points: before the engine reads a
-//! `FROM` whose image another node has, and before the client reads the result.
+//! A build uses several connections that must reach the same engine, so it runs on the node that
+//! received the request. The connections are relayed unchanged, but paused at two points: before
+//! the engine reads a `FROM` whose image is on another node, and before the client reads the
+//! result.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -25,7 +26,7 @@ pub(super) async fn build(call: Call, body: RelayBody) -> Reply {
     let node = call.control().node_id();
     call.refresh_moved_tags().await;
     let response = call.relay(node, "/build", with_base_images(&call, body)).await?;
-    // With `--output`, the engine's tags are those of an earlier build.
+    // With `--output`, no image is stored, so any matching tags belong to an earlier build.
     let is_stored = ["", "null", "[]"].contains(&call.query.text("outputs"));
     let tags: Vec<String> =
         call.query.all("t").filter(|it| is_stored && !it.is_empty()).map(str::to_owned).collect();
@@ -85,7 +86,7 @@ pub(super) async fn grpc(call: Call, body: RelayBody) -> Reply {
     .await
 }
 
-/// Returns the same upload, which pauses at each `FROM` until this node has that image.
+/// Wraps the upload so that it pauses at each `FROM` until this node has that image.
 fn with_base_images(call: &Call, upload: RelayBody) -> RelayBody {
     let state = (upload.into_data_stream(), BaseImages::default(), None, call.clone());
     let chunks = stream::unfold(state, |(mut chunks, mut images, mut catalog, call)| async move {
@@ -104,11 +105,12 @@ fn with_base_images(call: &Call, upload: RelayBody) -> RelayBody {
 }
 
 impl Call {
-    /// Brings a tag to this node if the cluster has it. After a failure the engine tries the registry.
+    /// Copies a tagged image to this node if another node has it. If that fails, the engine falls
+    /// back to the registry.
     async fn fetch_for_build(&self, catalog: &Catalog, tag: &str) {
         let Some(image) = catalog.tagged(tag) else { return };
         let node = self.control().node_id();
-        // Without a record, each node keeps its own image under a tag.
+        // If the tag is not recorded cluster-wide, keep this node's own image for it.
         let is_recorded = self.control().tagged_image(tag).is_ok_and(|record| record.is_some());
         let has_own = !is_recorded && self.inspect_on(node, tag).await.is_ok();
         if !has_own && let Err(error) = self.provide(catalog, image, Some(tag), node).await {
@@ -120,8 +122,9 @@ impl Call {
         }
     }
 
-    /// Updates the tags of this engine that were moved on another node. A build would use the earlier
-    /// image, and its `FROM` is not always seen: BuildKit does not upload an unchanged Dockerfile again.
+    /// Updates this engine's tags that were reassigned on another node, so that a build does not
+    /// use a stale image. Watching for `FROM` is not enough, because BuildKit does not upload an
+    /// unchanged Dockerfile again.
     async fn refresh_moved_tags(&self) {
         let refresh = async {
             self.api.catch_up().await;

@@ -13,17 +13,18 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{call::Call, reply::Failure};
 
-/// How long a node that hangs, but is not yet known to be down, may delay an answer.
+/// How long to wait for a node that is unresponsive but not yet known to be down.
 const NODE_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a lookup that has its result waits to learn which other nodes have the image.
+/// Once a lookup has its result, how long it waits for other nodes to report the image too.
 const GRACE: Duration = Duration::from_millis(3);
 
 /// An image that at least one node has.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterImage {
-    /// What a definition calls it: the requested name, or the full id if that was an id.
+    /// The reference to use in a definition: the requested name, or the full id if the image was
+    /// requested by id.
     pub(crate) reference: String,
-    /// Nodes that have it. Those that answer slowly may be missing.
+    /// The nodes that have the image. Slow nodes may be missing.
     pub(crate) nodes: Vec<u64>,
     /// The image's `Config`.
     pub(crate) config: Value,
@@ -37,7 +38,7 @@ impl Call {
     ) -> Result<Option<ClusterImage>, Failure> {
         check_reference(reference)?;
         let mut name = reference.to_owned();
-        // Listing all images is slow, so first try what a single inspection per node can answer.
+        // Listing all images is slow, so first try a single inspect request per node.
         if is_tag(reference) {
             self.api.catch_up().await;
             let recorded = self.control().tagged_image(reference)?.map(|record| record.digest);
@@ -62,8 +63,8 @@ impl Call {
         Ok(Some(ClusterImage { reference: name, nodes, config }))
     }
 
-    /// Returns all nodes that have an image. Unlike [`find_image`](Self::find_image), it waits for slow
-    /// ones.
+    /// Returns all nodes that have an image. Unlike [`find_image`](Self::find_image), it waits for
+    /// slow nodes.
     pub(crate) async fn nodes_with_image(&self, reference: &str) -> Result<Vec<u64>, Failure> {
         let catalog = self.catalog(false).await?;
         Ok(catalog.find(reference)?.into_iter().flat_map(|image| &image.nodes).copied().collect())
@@ -138,7 +139,7 @@ impl Call {
         Ok(Catalog::new(found, &records.collect()))
     }
 
-    /// Returns `json` or `history` of an image from the first engine that answers.
+    /// Fetches an image's `json` or `history` endpoint from the first engine that responds.
     pub(super) async fn ask_holder(
         &self,
         catalog: &Catalog,

@@ -1,4 +1,4 @@
-//! What connects a pull with the `create` requests before and after it.
+//! Correlates a pull with the `create` requests before and after it.
 //!
 //! `docker run` sends `create`, pulls after a 404, and sends `create` again. Only the pull has
 //! credentials, and only `create` knows which node needs the image.
@@ -15,7 +15,7 @@ use crate::call::Call;
 
 /// How long credentials and nodes are remembered.
 const LIFETIME: Duration = Duration::from_mins(10);
-/// The maximum number of entries of each kind. The oldest makes room for a new one.
+/// The maximum number of entries per map. When a map is full, its oldest entry is evicted.
 const MAX_ENTRIES: usize = 512;
 
 /// Recent pulls by caller and image. They are kept only in this node's memory.

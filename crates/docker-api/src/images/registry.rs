@@ -19,7 +19,7 @@ use crate::{
 };
 
 const AUTH_HEADER: &str = "x-registry-auth";
-/// Clients wait for the lookup of a digest, and continue without it if it fails.
+/// The timeout of a digest lookup. Clients block on the lookup, but continue if it fails.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum size of an engine's error response.
 const MAX_ERROR_BYTES: usize = 64 << 10;
@@ -54,8 +54,8 @@ pub(super) async fn pull_or_import(mut call: Call, body: RelayBody) -> Reply {
     }))
 }
 
-/// Pushes from a node that has the image. All tags of a repository are pushed one by one, because
-/// they may be on different nodes, and because an engine would include internal tags.
+/// Pushes from a node that has the image. A repository's tags are pushed one by one, because they
+/// may be on different nodes, and because an engine would also push internal tags.
 pub(super) async fn push(call: Call, _: RelayBody) -> Reply {
     let reference = join_tag(&call.name, call.query.text("tag"));
     check_reference(&reference)?;
@@ -132,7 +132,7 @@ impl Call {
         let mut headers = self.headers.clone();
         headers.remove(header::CONTENT_LENGTH);
         headers.remove(header::TRANSFER_ENCODING);
-        // Older engines fail without this header. It is `{}` in base64.
+        // Older engines fail without this header. The value is `{}` in base64.
         headers.entry(AUTH_HEADER).or_insert(HeaderValue::from_static("e30="));
         successful(self.send(node, Method::POST, &target, headers, RelayBody::default()).await?)
             .await

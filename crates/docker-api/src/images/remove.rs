@@ -21,7 +21,7 @@ use crate::{
 pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
     let (name, force) = (&call.name, call.query.flag("force"));
     check_reference(name)?;
-    // What is in use, and what a tag means, must not come from an outdated copy.
+    // Image usage and tag records must not be read from a stale copy.
     call.control().linearizable().await?;
     if is_tag(name) && !force {
         call.check_tag_is_unused(name).await?;
@@ -53,7 +53,8 @@ pub(super) async fn prune(call: Call, _: RelayBody) -> Reply {
         user: String::new(),
         is_running: false,
     }));
-    // `smrctl rollout undo` needs the previous images, and no registry has those that were pushed.
+    // Keep previous images for `smrctl rollout undo`. An image that was pushed directly to the
+    // cluster cannot be pulled from a registry again.
     for object in call.control().objects().await?.objects {
         if !matches!(object.definition.spec, Spec::Containers(..))
             || docker_id(&object.definition).is_some()
@@ -95,8 +96,8 @@ fn report(removal: &Removal) -> Vec<Value> {
 }
 
 impl Call {
-    /// Refuses to remove a tag that a YAML object names, even if its image has another tag. The
-    /// object would resolve the tag in a registry next time.
+    /// Refuses to remove a tag that a YAML object refers to, even if the image has another tag.
+    /// Otherwise, the object would resolve the tag in a registry next time.
     async fn check_tag_is_unused(&self, tag: &str) -> Result<(), Failure> {
         let tag = familiar_name(tag);
         for object in self.control().objects().await?.objects {
@@ -114,7 +115,7 @@ impl Call {
         Ok(())
     }
 
-    /// Returns the images that the cluster's containers run, and those that its objects would start.
+    /// Returns the images that the cluster's containers run or that its objects would start.
     async fn image_uses(&self) -> Result<Vec<ImageUse>, Failure> {
         let (mut uses, mut created) = (Vec::new(), HashSet::new());
         for container in self.api.containers().await? {
@@ -131,7 +132,7 @@ impl Call {
         for object in self.control().objects().await?.objects {
             let Spec::Containers(spec, init) = &object.definition.spec else { continue };
             let user = match docker_id(&object.definition) {
-                // Its tag may have moved since.
+                // Already counted by image id. The tag may point to another image by now.
                 Some(_) if created.contains(&object.key()) => continue,
                 Some(id) => format!("container {}", short_id(id)),
                 None => format!("`{}`", object.key()),
@@ -149,7 +150,8 @@ impl Call {
         Ok(uses)
     }
 
-    /// Changes the engines and then forgets the tags. If an engine refuses, its image keeps them.
+    /// Removes the image or its tags on the engines, then deletes the tag records. If an engine
+    /// refuses, the records are kept.
     async fn carry_out(&self, removal: &Removal, force: bool) -> Result<(), Failure> {
         let results = join_all(removal.engines.iter().map(|engine| async move {
             self.remove_on(engine, force).await.map_err(|Failure { status, message }| {

@@ -1,4 +1,4 @@
-//! Makes tags, and records them for the whole cluster.
+//! Creates tags, and records them for the whole cluster.
 
 use std::future::Future;
 
@@ -90,7 +90,8 @@ impl Call {
         Ok(EngineImage::new(node, found))
     }
 
-    /// Makes each tag mean, on all nodes, the image that it now is on `node`.
+    /// Records each tag cluster-wide as pointing to the image that it currently refers to on
+    /// `node`.
     pub(super) async fn record_tags(
         &self,
         node: u64,

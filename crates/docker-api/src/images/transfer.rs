@@ -17,7 +17,7 @@ use crate::{
     reply::{Failure, Reply},
 };
 
-/// An archive comes from one engine, so images that it lacks are copied there first.
+/// Exports images from a single engine, after copying any missing ones to it.
 pub(super) async fn save(call: Call, _: RelayBody) -> Reply {
     let names = call.query.all("names").chain([call.name.as_str()]).filter(|it| !it.is_empty());
     let names: Vec<&str> = names.collect();
@@ -59,7 +59,7 @@ pub(super) async fn load(call: Call, body: RelayBody) -> Reply {
     }))
 }
 
-/// Returns the tag that a reference names, or all tags of a repository, with their images.
+/// Returns the tag in `reference`, or all tags if it is a bare repository, with their images.
 pub(super) fn tags_named<'c>(catalog: &'c Catalog, reference: &str) -> Vec<(String, &'c Image)> {
     let (name, has_tag) = (familiar_name(reference), repository(reference) != reference);
     let tags =
@@ -72,7 +72,7 @@ pub(super) fn tags_named<'c>(catalog: &'c Catalog, reference: &str) -> Vec<(Stri
 }
 
 impl Call {
-    /// Returns the node that has most of these images, preferring this one.
+    /// Returns the node that has the most of these images, preferring the local node in a tie.
     pub(super) fn best_node(&self, catalog: &Catalog, images: &[&Image]) -> u64 {
         let own = self.control().node_id();
         let nodes = images.iter().flat_map(|image| catalog.holders(image)).map(|it| it.node);

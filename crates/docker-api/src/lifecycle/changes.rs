@@ -1,4 +1,4 @@
-//! Changes of an existing container. They edit its definition, which its node applies in place.
+//! Changes to an existing container. Each edits the definition, which the node applies in place.
 
 use http::StatusCode;
 use serde_json::json;
@@ -13,7 +13,7 @@ use crate::{
     reply::{Failure, Reply, empty, json},
 };
 
-/// The maximum number of attempts of a change that conflicts with concurrent ones.
+/// The maximum number of attempts when a change conflicts with concurrent writes.
 const MAX_ATTEMPTS: usize = 16;
 
 type Change<'a> = &'a (dyn Fn(&mut ContainersSpec) -> Result<(), Failure> + Sync);
@@ -52,9 +52,9 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
 }
 
 impl Call {
-    /// Changes the definition of a container of `docker run`, and waits until its node has applied
-    /// that. `change` runs again after a concurrent change. If the engine refuses, the change is
-    /// rolled back; if the node is down, it is applied when the node returns.
+    /// Changes the definition of a `docker run` container, and waits until its node has applied it.
+    /// `change` is called again after a write conflict. If the engine refuses, the change is rolled
+    /// back; if the node is down, the change is applied when the node returns.
     pub(crate) async fn change_definition(
         &self,
         container: &Container,
@@ -74,8 +74,8 @@ impl Call {
         Err(Failure::internal(format!("Cannot update container {}: {error}", container.id)))
     }
 
-    /// Stores a change and waits for its result. If the engine refused it, returns the previous spec,
-    /// the new one and the error.
+    /// Stores a change and waits for the result. If the engine refuses the change, returns the
+    /// previous spec, the new spec and the error.
     async fn apply_change(
         &self,
         container: &Container,

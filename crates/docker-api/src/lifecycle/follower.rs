@@ -1,7 +1,8 @@
 //! Follows the status of a replica on its node.
 //!
-//! With `--rm`, the status that has the exit code is deleted moments after it was written. So every
-//! status is taken from the watch, instead of reading the current one after each change.
+//! With `--rm`, the status that contains the exit code is deleted moments after it is written.
+//! Reading the current status after each change could miss it, so statuses are taken from the watch
+//! events.
 
 use std::time::Duration;
 
@@ -12,14 +13,14 @@ use smr_store::{KeyRange, RangeQuery};
 
 use crate::{container::Container, reply::Failure};
 
-/// Why a status will not come.
+/// Why a wait ended before the expected status arrived.
 #[derive(Debug)]
 pub(super) enum Interruption {
     /// The replica was removed.
     Removed,
-    /// Its node is down or no longer runs it, as the text says.
+    /// The replica's node is down or no longer runs it. Holds the explanation.
     Lost(String),
-    /// The time is up. Holds the reason in the last status.
+    /// The wait timed out. Holds the reason from the last status.
     TimedOut(Option<Reason>),
 }
 
@@ -86,11 +87,11 @@ impl Follower {
         Ok(())
     }
 
-    /// Takes a stored status, which is empty if there is none.
+    /// Updates the status from its stored value. An empty `value` means that there is no status.
     fn set(&mut self, value: &[u8]) {
         self.is_deleted = value.is_empty() && self.status.is_some();
         let Ok(mut status) = serde_json::from_slice::<ReplicaStatus>(value) else { return };
-        // The exit code must survive a last status that has no runs.
+        // Keep the previous `run`, and with it the exit code, if the new status has none.
         status.run = status.run.or_else(|| self.status.take()?.run);
         self.status = Some(status);
     }
@@ -101,14 +102,14 @@ impl Follower {
             || matches!(self.control.store().get(&keyspace::removed(node)), Ok(Some(_)))
     }
 
-    /// Returns why the node will not report on the replica any more, if that is so.
+    /// If the node will no longer report on the replica, returns the reason.
     pub(super) fn loss(&self) -> Option<Interruption> {
         let node = self.node?;
         let name = self.status.as_ref().map_or_else(|| node.to_string(), |it| it.node.clone());
         if self.is_unreachable(node) {
             return Some(Interruption::Lost(format!("its node {name} is down")));
         }
-        // After a move away from a live node, that node first reports the exit.
+        // If the replica moves off a live node, wait until that node has reported the exit.
         let has_left =
             self.status.as_ref().is_none_or(|it| it.run.iter().any(|run| run.is_left_behind));
         let has_moved = has_left && self.assignment().is_some_and(|it| it.node != self.node);
@@ -145,7 +146,8 @@ impl Follower {
         }
     }
 
-    /// Waits until no reachable node has a status of the replica, and so no container of it.
+    /// Waits until no reachable node has a status for the replica, which means that its containers
+    /// have been removed.
     pub(super) async fn until_gone(&mut self) -> Result<(), Failure> {
         loop {
             let found = self

@@ -17,8 +17,8 @@ use crate::{
 /// The exit code of a container that was removed while it ran.
 const KILLED: i64 = 137;
 
-/// Sends the headers at once, because the client starts the container only after them. The node
-/// counts exits, so one that happens before the next status is not missed.
+/// Sends the headers immediately, because the client waits for them before it starts the container.
+/// The status counts exits, so an exit between two status updates is not missed.
 pub(super) async fn wait(call: Call, body: RelayBody) -> Reply {
     let condition = call.query.text("condition").to_owned();
     if !matches!(condition.as_str(), "" | "not-running" | "next-exit" | "removed") {

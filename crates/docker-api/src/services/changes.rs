@@ -16,8 +16,8 @@ use crate::{
     reply::{Failure, Reply, empty, json},
 };
 
-/// Held from the check of a service's name and ports until it is stored, so that concurrent requests to
-/// this node do not get the same port.
+/// Held from checking a service's name and ports until the service is stored, so that concurrent
+/// requests to this node cannot claim the same port.
 static CLAIMS: Mutex<()> = Mutex::const_new(());
 
 pub(super) async fn create(call: Call, body: RelayBody) -> Reply {
@@ -112,7 +112,8 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
         other => return Err(Failure::invalid(format!("unrecognized rollback option {other}"))),
     };
     let (key, rollout) = (stored.key(), generations.rollout.as_ref());
-    // The leader takes a definition like one that it has rolled back for the same update.
+    // The leader would treat a definition that is equivalent to the rolled-back one as the same
+    // failed update. Mark it as a retry so that it is rolled out again.
     if let Some(rollout) = rollout
         .filter(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack))
         && let Some(failed) = control.object_at(&key, rollout.to).await?
@@ -130,7 +131,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
         Err(Error::Contended { .. }) => return Err(Failure::out_of_sequence()),
         Err(error) => return Err(error.into()),
     }
-    // As in Swarm, an update without changes continues one that failures have paused.
+    // As in Swarm, an update without changes resumes a rollout that was paused by failures.
     if is_unchanged
         && rollout.is_some_and(|it| it.state == RolloutState::Paused && !it.failed.is_empty())
     {
@@ -164,7 +165,8 @@ impl Call {
         Some(credentials)
     }
 
-    /// Stores the settings of a service's volumes. As in Docker, those of an existing volume stay.
+    /// Stores the settings of a service's volumes. As in Docker, existing volumes keep their
+    /// settings.
     async fn create_service_volumes(
         &self,
         spec: &Value,

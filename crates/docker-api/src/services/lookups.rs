@@ -19,7 +19,7 @@ pub(super) struct Lookups {
     /// Secrets and configs.
     data: Vec<SwarmObject>,
     nodes: Vec<String>,
-    /// The services other than the one that is converted.
+    /// All services except the one being converted.
     pub(super) services: Vec<SwarmObject>,
     /// An image with its `Config`.
     image: (String, Value),
@@ -42,7 +42,8 @@ impl Lookups {
         Ok(all)
     }
 
-    /// Asks the nodes for the image of a normalized spec, if its conversion needs that.
+    /// Fetches the image's `Config` from the nodes if the normalized spec inherits the image's
+    /// health check command.
     pub(super) async fn add_image(&mut self, call: &Call, spec: &Value) -> Result<(), Failure> {
         let name = spec["TaskTemplate"]["ContainerSpec"]["Image"].as_str().unwrap_or_default();
         if service::inherits_health_command(spec)
@@ -73,7 +74,7 @@ impl Names for Lookups {
         let (Spec::Secret(spec) | Spec::Resource(spec)) = &object.definition.spec else {
             return None;
         };
-        // An object from a definition file names its keys freely.
+        // An object from a definition file may have arbitrary key names.
         let key = match spec.data.keys().chain(spec.binary_data.keys()).collect::<Vec<_>>()[..] {
             [only] => only.as_str(),
             ref keys => keys.iter().find(|key| **key == DATA_KEY)?.as_str(),

@@ -1,5 +1,5 @@
-//! `docker swarm init`, `join` and `leave`. Requests are checked here and carried out by the node,
-//! which restarts all its components for them.
+//! `docker swarm init`, `join` and `leave`. Requests are validated here and carried out by the
+//! node, which may have to restart all its components to apply them.
 
 use std::{io::Write as _, os::unix::net::UnixStream, sync::Arc};
 
@@ -26,9 +26,9 @@ use crate::{
 /// A change of the node's membership.
 #[derive(Debug)]
 pub enum MembershipChange {
-    /// Open the node to others, and store this record.
+    /// Let other nodes join this node, and store this record.
     Init(NodeOptions, SwarmRecord),
-    /// Join the cluster with these control APIs.
+    /// Join the cluster through these control API endpoints.
     Join(NodeOptions, Box<JoinToken>, Vec<String>),
     /// Leave the cluster.
     Leave {
@@ -48,7 +48,7 @@ pub struct MembershipRequest {
     pub client: Connection,
 }
 
-/// A second handle of a client's connection to the socket.
+/// A duplicate handle to a client's connection on the Unix socket.
 ///
 /// The outcome of a membership change is known only after the server that received the request has
 /// stopped. The server therefore abandons the connection, and the node writes the response.
@@ -131,7 +131,7 @@ async fn check_harmless_leave(call: &Call) -> Result<(), Failure> {
     }
     for container in call.api.containers().await?.iter().filter(|it| it.status.node_id == id) {
         let name = &container.name;
-        // In Swarm such a container stays with its host. Here it belongs to the cluster.
+        // In Swarm, a standalone container stays with its host. Here it belongs to the cluster.
         if container.is_standalone() {
             return Err(unavailable(format!(
                 "container `{name}` is on this node, and what it wrote outside of volumes would be lost; remove it \
@@ -161,7 +161,7 @@ fn check_inactive(call: &Call) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Passes the request and its connection to the node. Returns only if that is not possible.
+/// Passes the request and its connection to the node. Returns only on failure.
 async fn pass_on(call: Call, change: MembershipChange) -> Reply {
     let Some(client) = call.connection else {
         return Err(Failure::new(

@@ -1,7 +1,8 @@
 //! `docker service logs`: merges the log streams of a service's containers on all nodes.
 //!
-//! Each container has a reader, and all readers write whole lines to one short channel, so a slow
-//! client holds up the engines instead of filling memory. A reader that fails ends only its part.
+//! Each container has a reader, and all readers write whole lines to one small bounded channel, so
+//! a slow client applies backpressure to the engines instead of filling memory. If a reader fails,
+//! the others continue.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,11 +43,11 @@ use crate::{
 
 /// How many containers are read at a time without `follow`.
 const MAX_READERS: usize = 32;
-/// The most containers that one request follows.
+/// The maximum number of containers that one request follows.
 const MAX_FOLLOWED: usize = 1000;
-/// How many chunks wait for the client.
+/// The number of chunks that are buffered for the client.
 const QUEUED_CHUNKS: usize = 16;
-/// The least time between two reads of the service's replicas.
+/// The minimum interval between two reads of the service's replicas.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an engine has to begin its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -119,14 +120,14 @@ struct Source {
     node: u64,
     node_name: String,
     is_terminal: bool,
-    /// The ids in front of its lines. The task's id can change during a start-first update.
+    /// The ids that prefix each line. The task id can change during a start-first update.
     details: watch::Sender<String>,
     task_number: u32,
-    /// Its last start. A container that starts again has a new stream.
+    /// The container's last start time. A restarted container needs a new stream.
     started: Option<Timestamp>,
-    /// The lines of a container that appears later are all new, so `tail` does not apply.
+    /// Whether `tail` applies. False for a container that appears later, whose lines are all new.
     uses_tail: bool,
-    /// The time of the last line that the client has.
+    /// The timestamp of the last line sent to the client.
     read_until: Option<Timestamp>,
     is_due: bool,
     is_reading: bool,
@@ -138,7 +139,7 @@ type ReaderEnd = (String, Option<Timestamp>, Result<(), Failure>);
 struct Merger {
     call: Call,
     service: SwarmObject,
-    /// The only task to read, if the request names one.
+    /// The only task to read, if the request is for a single task.
     task: Option<String>,
     follows: bool,
     output: LogFormat,
@@ -146,7 +147,7 @@ struct Merger {
     /// By container id.
     sources: BTreeMap<String, Source>,
     readers: JoinSet<ReaderEnd>,
-    /// Why parts are missing.
+    /// The reasons why the output is incomplete.
     problems: BTreeSet<String>,
 }
 
@@ -188,7 +189,7 @@ impl Merger {
         }
     }
 
-    /// Reads the service again. Returns whether it can still get containers to read.
+    /// Reloads the service. Returns whether more containers may still appear.
     async fn refresh(&mut self) -> bool {
         let Ok(object) = self.call.control().object(&self.service.object.key()).await else {
             return true;
@@ -204,7 +205,7 @@ impl Merger {
         }
     }
 
-    /// Updates the sources. Returns whether more can follow.
+    /// Updates the sources. Returns whether more containers may still appear.
     fn add_sources(&mut self, tasks: &ServiceTasks, is_first: bool) -> bool {
         let (mut present, mut expects_more) = (BTreeSet::new(), self.task.is_none());
         let health = self.call.control().node_health().unwrap_or_default();
@@ -236,7 +237,8 @@ impl Merger {
                     is_due: true,
                     is_reading: false,
                 });
-            // While its predecessor stops, a task has that one's number. The higher one is final.
+            // A task temporarily has its predecessor's number while the predecessor stops. The
+            // higher number is the final one.
             if task.number > source.task_number {
                 source.task_number = task.number;
                 source.details.send_replace(details);
@@ -246,7 +248,7 @@ impl Merger {
                 != status.started_at
                 && is_kept;
         }
-        // A container that another one replaces leaves the status before its stream ends.
+        // Keep active readers: a replaced container leaves the status before its stream ends.
         self.sources.retain(|id, source| source.is_reading || present.contains(id.as_str()));
         expects_more
     }
@@ -258,9 +260,10 @@ impl Merger {
             (source.is_due, source.is_reading) = (false, true);
             let input = LogFormat {
                 is_terminal: source.is_terminal,
-                // The time tells where to resume. A terminal has it also in the middle of long lines.
+                // Timestamps are needed to resume a broken stream. Avoid them with a TTY, where the
+                // engine also inserts them in the middle of long lines.
                 has_timestamps: self.output.has_timestamps || (self.follows && !source.is_terminal),
-                // With the log option `env`, the engine's details are values of variables.
+                // With the log option `env`, the engine's details contain environment variables.
                 has_details: self.output.has_details
                     && !source.is_terminal
                     && self.call.actor.role.may_change(),
@@ -302,7 +305,7 @@ impl Merger {
     }
 }
 
-/// Returns whether the node or its engine may be back later.
+/// Returns whether the failure may be a temporary outage of the node or its engine.
 fn is_transient(failure: &Failure) -> bool {
     failure.status.as_u16() >= StatusCode::BAD_GATEWAY.as_u16()
 }

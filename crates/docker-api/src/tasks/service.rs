@@ -1,5 +1,5 @@
-//! Reads what the tasks of one service are derived from. Progress bars ask five times a second, so
-//! no record of another service is decoded.
+//! Reads the records from which one service's tasks are derived. The client's progress bars poll
+//! five times a second, so the records of other services are not decoded.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -28,7 +28,7 @@ pub(super) struct ServiceTasks {
     statuses: Vec<(ReplicaStatus, Placement)>,
     /// The revision of each status, by replica index and node.
     revisions: BTreeMap<(u32, u64), u64>,
-    /// The earlier generations that tasks refer to, as far as the history has them.
+    /// The generations that tasks refer to, if they are still in the history.
     generations: BTreeMap<u64, Arc<DecryptedObject>>,
     /// The generations whose containers need no update.
     up_to_date: BTreeSet<u64>,
@@ -105,7 +105,8 @@ impl ServiceTasks {
             nodes.insert(view.status.key.index, view.status.node_id);
             self.statuses.push((view.status, placement));
         }
-        // A view has only the status on the assigned node. A lost node keeps its own until it returns.
+        // A view contains only the status from the assigned node. A lost node's status remains in
+        // the keyspace until that node returns.
         let prefix = replica_prefix(keyspace::STATUSES, &self.service);
         for kv in control.scan(RangeQuery::prefix(prefix))?.kvs {
             let Some((key, node)) = keyspace::parse_status(&kv.key) else { continue };
@@ -119,7 +120,7 @@ impl ServiceTasks {
         Ok(())
     }
 
-    /// Returns all tasks. In Swarm, those that `maxConcurrent` holds back do not exist yet.
+    /// Returns all tasks. As in Swarm, tasks that are queued by `maxConcurrent` are not listed.
     pub(super) fn tasks(&self) -> impl Iterator<Item = Task<'_>> + Send {
         let object = &self.service.object;
         let has_queue =
@@ -156,7 +157,7 @@ pub(super) struct TaskWriter<'a> {
     call: &'a Call,
     /// All networks, and the prefix length of the overlay's subnets.
     networks: Option<(Vec<Network>, u8)>,
-    /// The `TaskTemplate` and the networks of each generation, by its number and its service.
+    /// The `TaskTemplate` and the networks, keyed by generation and service id.
     templates: BTreeMap<(u64, String), (String, Vec<TaskNetwork>)>,
 }
 

@@ -1,8 +1,8 @@
 //! `docker volume rm` and `prune`.
 //!
 //! Nodes remove a deleted object's volume in the background. That is not enough here: a volume that
-//! is created again before its node has noticed would have the old data. So the data is removed
-//! before the answer, and nothing is removed while a node that has it cannot be reached.
+//! is recreated before its node notices the deletion would still have the old data. So the data is
+//! removed before the response, and nothing is removed while a node with the data is unreachable.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::{
 
 /// How long a node has to say whether the volume can be removed.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The first version in which a prune takes only anonymous volumes.
+/// The first API version in which a prune removes only anonymous volumes by default.
 const PRUNES_ANONYMOUS_ONLY: ApiVersion = ApiVersion(42);
 
 pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
@@ -65,7 +65,7 @@ impl Call {
             )));
         }
         let (members, health) = (self.api.member_names()?, self.control().node_health()?);
-        // The data of a removed node is out of reach for good.
+        // Skip nodes that were removed from the cluster. Their data is permanently unreachable.
         let nodes: Vec<_> = members.iter().filter(|(id, _)| volume.nodes.contains(id)).collect();
         for (id, node) in &nodes {
             let is_down = health.get(id).is_some_and(|it| it.state == smr_model::Health::Down);
