@@ -1,7 +1,7 @@
 //! `machine add` and `machine create --driver ssh`: from a bare host to a ready node.
 //!
-//! `setup.rs` has the steps for one host. This file decides what the hosts become part of, and
-//! runs several at once.
+//! `setup.rs` has the steps for one host. This file decides whether the hosts join a cluster or
+//! start one, and sets up several hosts in parallel.
 
 mod address;
 mod cluster;
@@ -71,7 +71,8 @@ pub(crate) fn run(settings: &Settings, args: &MachineAddArgs) -> Outcome {
     let mut rest = &requests[..];
     let mut cluster = Cluster::current(settings)?;
     if cluster.is_none() {
-        // If the first host fails, the others wait: it may already have begun the cluster.
+        // Stop if the first host fails. It may already have started the cluster, so continuing with
+        // the next host could start a second one.
         check_first(settings, &requests[0])?;
         add(&requests[0], Target::NewCluster)?;
         rest = &rest[1..];
@@ -100,7 +101,7 @@ pub(crate) fn run(settings: &Settings, args: &MachineAddArgs) -> Outcome {
     ))
 }
 
-/// Checks that a machine can begin a cluster.
+/// Checks that a machine can be the first node of a new cluster.
 fn check_first(settings: &Settings, request: &Request) -> Result<(), Error> {
     let name = &request.machine.name;
     if request.role == NodeRole::Worker {
@@ -135,7 +136,8 @@ fn add_many(
         settings.printer.error_bytes(format!("{name}: {}", err.report()).as_bytes());
         failed.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_owned());
     };
-    // `ssh` and `sudo` may ask questions, so the logins come first, one at a time.
+    // `ssh` and `sudo` may prompt the user, so log in to the hosts one at a time before the
+    // parallel setup begins.
     let mut setups = Vec::new();
     for request in requests {
         let begun = Setup::begin(settings, request, target, programs).and_then(|setup| {

@@ -1,4 +1,4 @@
-//! Drains nodes before their machines stop, and undoes that afterwards.
+//! Drains nodes before their machines stop, and restores their availability afterwards.
 
 use std::time::Duration;
 
@@ -8,12 +8,13 @@ use smr_wire::{NodePatch, NodeView};
 
 use crate::{host::poll, node_api::Api, quorum::Survey, ssh::printable};
 
-/// The label that holds a node's previous availability. It is written together with the drain, so
-/// any client can undo that after an interruption, and none undoes an administrator's own drain.
+/// The label that holds a node's previous availability. It is set in the same request as the drain,
+/// so any client can undo the drain after an interruption. A drain that an administrator started is
+/// recognizable too, and is not undone.
 const RESUME_LABEL: &str = "io.smr.machine.resume";
 
-/// Drains nodes and stops the replicas that cannot move. Does nothing if no other node can take
-/// replicas, because they would only stop earlier than they have to.
+/// Drains nodes and stops the replicas that cannot move. Returns `false` without draining if no
+/// other node can take replicas, because a drain would only stop them earlier than necessary.
 pub(crate) fn drain(
     settings: &Settings,
     api: &Api,
@@ -31,7 +32,7 @@ pub(crate) fn drain(
     if !others.iter().any(can_take_over) {
         return Ok(false);
     }
-    // All are marked first, so that no replica moves to a node that is next.
+    // Mark all nodes first, so that no replica moves to a node that is about to be drained.
     for node in &leaving {
         patch(api, node.status.id, &drain_patch(node), timeout)?;
     }
@@ -46,7 +47,7 @@ pub(crate) fn drain(
     Ok(true)
 }
 
-/// Gives a node the availability that it had before [`drain`]. Returns the one that it has now.
+/// Restores the availability that a node had before [`drain`]. Returns the resulting availability.
 pub(crate) fn resume(api: &Api, id: u64, timeout: Duration) -> Result<Availability, Error> {
     let read = &mut || Ok(api.call(async |client| client.node(&id.to_string()).await));
     let mut node = poll(timeout, read)?;
@@ -56,12 +57,12 @@ pub(crate) fn resume(api: &Api, id: u64, timeout: Duration) -> Result<Availabili
     Ok(node.availability)
 }
 
-/// Returns whether [`drain`] has drained a node, and nothing has ended that yet.
+/// Returns whether a node was drained by [`drain`] and has not been resumed yet.
 pub(crate) fn awaits_resume(node: &NodeView) -> bool {
     node.availability == Availability::Drain && node.effective_labels.contains_key(RESUME_LABEL)
 }
 
-/// Changes a node, and retries during an election.
+/// Patches a node. Retries transient errors, such as those during a leader election.
 pub(crate) fn patch(
     api: &Api,
     id: u64,
@@ -92,10 +93,11 @@ fn resume_patches(node: &NodeView) -> Vec<NodePatch> {
     let Some(previous) = node.effective_labels.get(RESUME_LABEL) else { return Vec::new() };
     let last = |change| NodePatch { remove_labels: vec![RESUME_LABEL.to_owned()], ..change };
     match previous.as_str() {
-        // An administrator has decided in the meantime.
+        // An administrator has changed the availability since the drain: keep their choice.
         _ if node.availability != Availability::Drain => vec![last(NodePatch::default())],
         "active" => vec![last(to(Availability::Active))],
-        // The stopped replicas start again only if the drain ends in between.
+        // The node was already drained. Pause it briefly, because the replicas that `drain` stopped
+        // restart only when the node leaves the drained state.
         "drain" => vec![to(Availability::Pause), last(to(Availability::Drain))],
         _ => vec![last(to(Availability::Pause))],
     }

@@ -61,7 +61,8 @@ pub(crate) fn docker_host(url: &str) -> String {
     format!("tcp://{}", url.trim_start_matches("https://"))
 }
 
-/// Fetches and saves credentials that work now. A node that joins or leaves a cluster gets another CA.
+/// Fetches new credentials from the host and saves them. Saved credentials stop working when the
+/// node joins or leaves a cluster, because its CA changes.
 pub(crate) fn renew_credentials(
     settings: &Settings,
     host: &Host,
@@ -77,21 +78,23 @@ pub(crate) fn renew_credentials(
     Ok((api, status))
 }
 
-/// Returns the local socket of a machine's engine.
+/// Returns the path of the local socket that is forwarded to a machine's engine.
 pub(crate) fn engine_socket(settings: &Settings, name: &str) -> Result<PathBuf, Error> {
     let id = digest(&SHA256, Machines::open(settings).dir(name)?.as_os_str().as_bytes());
     Ok(runtime_dir()?.join(format!("{}.sock", hex::encode(&id.as_ref()[..6]))))
 }
 
-/// Leaves an `ssh` behind that forwards a local socket to the engine's, until it is unused for
-/// eight hours. `DOCKER_HOST=ssh://` opens a session per call, and sshd allows only ten at a time.
+/// Starts a background `ssh` that forwards a local socket to the engine's socket, and exits after
+/// eight idle hours. `DOCKER_HOST=ssh://` is not used, because it opens a session per call and sshd
+/// allows only ten at a time by default.
 fn forward_engine(settings: &Settings, machine: &Machine) -> Result<PathBuf, Error> {
     let socket = engine_socket(settings, &machine.name)?;
     if engine_answers(&socket) {
         return Ok(socket);
     }
     close_engine(settings, machine);
-    // This login explains its own failure; the one that stays cannot keep the output open.
+    // Log in once first to get a useful error message. The background `ssh` cannot provide one: its
+    // output is discarded, because it would hold the pipes open after this command exits.
     drop(Connection::open(settings, machine)?);
     let control = socket.with_extension("ssh").display().to_string();
     let rule = format!("{}:/run/docker.sock", socket.display());
@@ -115,7 +118,7 @@ fn forward_engine(settings: &Settings, machine: &Machine) -> Result<PathBuf, Err
     ))
 }
 
-/// Ends the forwarding of a machine's engine, if there is one.
+/// Stops forwarding a machine's engine socket, if it is being forwarded.
 pub(crate) fn close_engine(settings: &Settings, machine: &Machine) {
     let Ok(socket) = engine_socket(settings, &machine.name) else { return };
     let control = socket.with_extension("ssh");

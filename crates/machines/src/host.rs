@@ -1,7 +1,8 @@
-//! A machine that is logged in to, and the way to its node.
+//! An SSH session with a machine, and access to its node's control API.
 //!
-//! A node may have joined or left clusters since it was set up, so its cluster is never taken from
-//! a record: the host hands out its local administrator's context, and the node is asked.
+//! A node may have joined or left clusters since it was set up, so the local record cannot tell
+//! which cluster it is in. Instead, this module exports the local administrator's context from the
+//! host and queries the node.
 
 use std::{
     net::{Ipv4Addr, TcpListener},
@@ -22,23 +23,23 @@ use crate::{
     ssh::{Connection, SHORT_TIMEOUT, process, quote, with_output},
 };
 
-/// Neither a booting machine nor a starting node can send an event, so they are polled.
+/// How often to poll a booting machine or a starting node. Neither can send a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A machine that is logged in to.
+/// A machine with an open SSH connection.
 pub(crate) struct Host {
     pub(crate) connection: Connection,
     /// The local port that is forwarded to the node's control API.
     tunnel: OnceLock<u16>,
 }
 
-/// The named machines that are members of one cluster.
+/// Those machines on the command line that belong to the same cluster.
 pub(crate) struct Group<'a> {
-    /// The node of the first host.
+    /// The control API of the first host's node.
     pub(crate) api: Api,
     pub(crate) survey: Survey,
     pub(crate) hosts: Vec<&'a Host>,
-    /// The ids of their nodes, in the same order.
+    /// The ids of the hosts' nodes, in the same order as `hosts`.
     pub(crate) ids: Vec<u64>,
 }
 
@@ -57,7 +58,8 @@ impl Host {
         Self { connection, tunnel: OnceLock::new() }
     }
 
-    /// Logs in, and waits for that if the machine is a virtual one that may be booting.
+    /// Logs in. For a virtual machine, which may still be booting, first waits until SSH is
+    /// available.
     pub(crate) fn open_when_booted(
         settings: &Settings,
         machine: &Machine,
@@ -82,7 +84,7 @@ impl Host {
         self.connection.check(action, self.connection.run_as_root(script, SHORT_TIMEOUT)?)
     }
 
-    /// Returns whether systemd runs the node or is about to.
+    /// Returns whether the node's systemd unit is neither inactive nor failed.
     pub(crate) fn runs_node(&self) -> Result<bool, Error> {
         let script = "systemctl show --value -p ActiveState smr";
         let state = self.connection.run(script, None, SHORT_TIMEOUT)?;
@@ -95,16 +97,16 @@ impl Host {
         self.as_root("start the node", "systemctl start --no-block smr").map(drop)
     }
 
-    /// Returns the credentials of the host's local administrator, with the address that they have
-    /// on the host. The cluster revokes them when the node is removed.
+    /// Returns the credentials of the host's local administrator, with the API address as seen from
+    /// the host. The cluster revokes them when the node is removed.
     pub(crate) fn credentials(&self) -> Result<Api, Error> {
         let script = format!("smrctl context export {}", quote(self.name()));
         let text = self.as_root("read the node's context", &script)?;
         Ok(Api(ExportedContext::from_parts([text.trim()])?.decrypt()?))
     }
 
-    /// Connects to the node: through SSH, because a firewall may admit only other nodes to its
-    /// port, or directly if the host forbids forwarding.
+    /// Connects to the node through an SSH tunnel, because a firewall may open its port only to
+    /// other nodes. Falls back to a direct connection if the host forbids forwarding.
     pub(crate) fn connect(&self, credentials: &Api) -> Result<(Api, ClusterStatus), Error> {
         if self.tunnel.get().is_none() {
             let _ = self.tunnel.set(self.forward(credentials.0.api_url())?);
@@ -114,7 +116,8 @@ impl Host {
         first_answer(addresses.filter_map(|it| credentials.at(&it).ok()).collect(), self.name())
     }
 
-    /// Returns the credentials with each address at which this computer may reach the node itself.
+    /// Returns a copy of the credentials for each address at which this computer may reach the node
+    /// without a tunnel.
     pub(crate) fn direct(&self, credentials: &Api) -> Vec<Api> {
         let by_name = match self.connection.host_name() {
             _ if qemu::is_virtual(self.machine()) => None,
@@ -127,10 +130,10 @@ impl Host {
         addresses.iter().filter_map(|address| credentials.at(address).ok()).collect()
     }
 
-    /// Forwards a local port to `url` as the host sees it, for as long as the login lasts.
+    /// Forwards a local port to `url`, as resolved on the host, until the SSH connection closes.
     pub(crate) fn forward(&self, url: &str) -> Result<u16, Error> {
         let (port, target) = (free_port(0)?, url.trim_start_matches("https://"));
-        // A path in place of the address would forward to a socket.
+        // The address comes from the host. If it were a path, `ssh` would forward to a Unix socket.
         if !target.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c)) {
             return Err(Error::machine(
                 format!("`{}` reports an invalid address", self.name()),
@@ -139,7 +142,8 @@ impl Host {
         }
         let rule = format!("localhost:{port}:{target}");
         let mut command = self.connection.ssh(&["-O", "forward", "-L", &rule]);
-        // If this fails, nothing answers at the port, and the caller tries the direct way.
+        // If forwarding fails, nothing listens on the port, and the caller falls back to a direct
+        // connection.
         let _ = process::run(&mut command, None, SHORT_TIMEOUT, &mut |_| {});
         Ok(port)
     }
@@ -161,8 +165,8 @@ impl Host {
     }
 }
 
-/// Repeats `attempt` until it succeeds, and returns its last error after `timeout`. An outer error
-/// ends the wait at once.
+/// Repeats `attempt` until it succeeds. An error in the inner `Result` is retried, and the last one
+/// is returned after `timeout`. An error in the outer `Result` is returned immediately.
 pub(crate) fn poll<T>(
     timeout: Duration,
     attempt: &mut dyn FnMut() -> Result<Result<T, Error>, Error>,
@@ -177,14 +181,15 @@ pub(crate) fn poll<T>(
     }
 }
 
-/// Returns `preferred` if nothing listens on it on loopback, or else another free port.
+/// Returns `preferred` if that port is free on loopback, or else another free port.
 pub(crate) fn free_port(preferred: u16) -> Result<u16, Error> {
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port))?.local_addr();
     let address = bind(preferred).or_else(|_| bind(0));
     Ok(address.map_err(|source| Error::Terminal { what: "a local port", source })?.port())
 }
 
-/// Resolves all names before anything is changed. A repeated name counts once.
+/// Resolves all machine names up front, so that an unknown name fails before anything is changed.
+/// Duplicates are ignored.
 pub(crate) fn resolve_all(settings: &Settings, names: &[String]) -> Result<Vec<Machine>, Error> {
     let mut machines: Vec<Machine> = Vec::new();
     for name in names {
@@ -195,8 +200,8 @@ pub(crate) fn resolve_all(settings: &Settings, names: &[String]) -> Result<Vec<M
     Ok(machines)
 }
 
-/// Resolves a name, and refuses a virtual machine that only the cluster knows: its destination is a
-/// port on another computer's loopback.
+/// Resolves a machine name. Fails for a virtual machine that has no local record, because its SSH
+/// address is a loopback port on the computer that created it.
 pub(crate) fn resolve(settings: &Settings, name: &str) -> Result<Machine, Error> {
     let machine = Machines::open(settings).resolve(settings, name)?;
     if qemu::is_virtual(&machine) && machine.driver_data.is_empty() {
@@ -206,7 +211,8 @@ pub(crate) fn resolve(settings: &Settings, name: &str) -> Result<Machine, Error>
     Ok(machine)
 }
 
-/// Gives machines that only the cluster knows a local record, before the cluster stops answering.
+/// Saves a local record for each host that has none. Their names are otherwise resolved through the
+/// cluster, which may be about to stop.
 pub(crate) fn keep_records(settings: &Settings, hosts: &[Host]) -> Result<(), Error> {
     let machines = Machines::open(settings);
     for host in hosts {
@@ -237,8 +243,8 @@ pub(crate) fn group(nodes: Vec<(&Host, (Api, ClusterStatus))>) -> Result<Vec<Gro
     Ok(groups)
 }
 
-/// Stops nodes at the same time. One after the other, the leader would move the replicas of the
-/// first ones to those that are about to stop.
+/// Stops nodes in parallel. If they stopped one at a time, the leader would move the replicas of
+/// the first nodes to nodes that are about to stop too.
 pub(crate) fn stop_nodes(hosts: &[&Host]) -> Result<(), Error> {
     thread::scope(|scope| {
         let stop = |host: &Host| host.as_root("stop the node", "systemctl stop smr").map(drop);
@@ -247,7 +253,7 @@ pub(crate) fn stop_nodes(hosts: &[&Host]) -> Result<(), Error> {
     })
 }
 
-/// Adds to an error what the user can do about it.
+/// Wraps an error in a new message, and replaces its hint.
 pub(crate) fn explain(err: &Error, message: String, hint: &str) -> Error {
     let report = err.report();
     let lines = report.lines().filter(|line| !line.starts_with("hint: "));

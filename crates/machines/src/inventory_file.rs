@@ -1,4 +1,4 @@
-//! The file of `machine add --file`: one `[[machine]]` table per host.
+//! The inventory file for `machine add --file`: one `[[machine]]` table per host.
 
 use std::{fs::File, io::Read as _, path::Path};
 
@@ -28,7 +28,7 @@ pub(crate) fn read(path: &Path, args: &MachineAddArgs) -> Result<Vec<Request>, E
     })
 }
 
-/// A byte offset, and what is wrong there.
+/// A byte offset in the file, and an error message.
 type Problem = (usize, String);
 
 fn parse(text: &str, dir: &Path, args: &MachineAddArgs) -> Result<Vec<Request>, Problem> {
@@ -118,7 +118,8 @@ fn entry(
     request.map_err(|err| (at, err.to_string()))
 }
 
-/// Resolves a path of the file. No shell has seen it, so `~/` is expanded here.
+/// Resolves a path from the inventory file against `dir`. Also expands `~/`, because no shell has
+/// done so.
 fn relative_to(dir: &Path, path: &str) -> std::path::PathBuf {
     match path.strip_prefix("~/") {
         Some(rest) => smr_cli_runtime::settings::home().join(rest),

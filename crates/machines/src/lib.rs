@@ -1,11 +1,11 @@
 //! The `smrctl machine` commands: hosts over SSH, and virtual machines.
 //!
 //! Start reading at [`run`], which dispatches every command. [`record`] stores what is known about
-//! a machine, [`ssh`] runs commands on it, and [`add`] makes it a node. The rules for the host
-//! itself are in the crate `prepare`, which runs there.
+//! a machine, [`ssh`] runs commands on it, and [`add`] makes it a node. The code that runs on the
+//! host itself is in the `prepare` crate.
 //!
-//! The commands for existing machines reach a node through `host.rs`, and `quorum.rs` decides what
-//! stopping or removing it means for its cluster.
+//! The commands for existing machines reach a node through `host.rs`. `quorum.rs` determines how
+//! stopping or removing a node affects its cluster.
 
 pub mod add;
 mod drain;

@@ -27,7 +27,7 @@ use crate::{
     ssh::{Connection, printable},
 };
 
-/// The columns of docker-machine. In lower case, they are the keys of JSON and of filters.
+/// The same columns as in docker-machine. Their lower-case names are the JSON and filter keys.
 const COLUMNS: [&str; 8] =
     ["NAME", "ACTIVE", "DRIVER", "STATE", "URL", "SWARM", "DOCKER", "ERRORS"];
 const FILTERS: [&str; 4] = ["name", "driver", "state", "swarm"];
@@ -55,7 +55,7 @@ impl Row {
         }
     }
 
-    /// Describes one of `nodes`, which are all nodes of a cluster.
+    /// Builds the row for `node`. `nodes` lists all nodes of its cluster.
     fn of_node(node: &NodeView, nodes: &[NodeView]) -> Self {
         let status = &node.status;
         let driver = node.machine.as_ref().map_or("none", |access| &access.driver).to_owned();
@@ -93,7 +93,7 @@ impl Row {
             .map(printable)
     }
 
-    /// As in Docker, a row must match one value of every key.
+    /// As in Docker, filters with the same key are alternatives, and a row must match every key.
     fn matches(&self, filters: &[(&str, &str)]) -> bool {
         let is_met = |&(key, value): &(&str, &str)| match key {
             "name" => self.name.contains(value),
@@ -147,14 +147,14 @@ pub(crate) fn run(settings: &Settings, args: &MachineLsArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Returns the names of the machines that can be logged in to.
+/// Returns the names of the machines that have an SSH destination.
 pub(crate) fn names(settings: &Settings) -> Result<Vec<String>, Error> {
     let mut rows = collect(settings, false, Duration::ZERO)?;
     keep_machines(settings, &mut rows);
     Ok(rows.into_iter().map(|row| row.name).collect())
 }
 
-/// Drops the nodes that no `machine` command can act on.
+/// Drops the rows of nodes without an SSH destination, on which no `machine` command can act.
 fn keep_machines(settings: &Settings, rows: &mut Vec<Row>) {
     for row in rows.extract_if(.., |row| row.driver == "none") {
         let name = printable(&row.name);
@@ -164,7 +164,7 @@ fn keep_machines(settings: &Settings, rows: &mut Vec<Row>) {
     }
 }
 
-/// Asks all machines and the cluster at the same time, and returns the rows by name.
+/// Queries all machines and the cluster in parallel, and returns the rows sorted by name.
 fn collect(settings: &Settings, needs_state: bool, timeout: Duration) -> Result<Vec<Row>, Error> {
     let began = Instant::now();
     let machines = Machines::open(settings).list()?;
@@ -177,7 +177,7 @@ fn collect(settings: &Settings, needs_state: bool, timeout: Duration) -> Result<
             if was_powered_off(machine) { ("Stopped", String::new()) } else { ("Timeout", errors) };
         rows.insert(machine.name.clone(), Row::of_machine(machine, state, errors));
         let (settings, machine, sender) = (Arc::clone(&shared), machine.clone(), sender.clone());
-        // A thread that is late ends with the process.
+        // The threads are not joined: one that misses the timeout ends when the process exits.
         if needs_state {
             thread::spawn(move || drop(sender.send(probe(&settings, &machine))));
         }
@@ -219,7 +219,7 @@ fn probe(settings: &Settings, machine: &Machine) -> Row {
         let nodes = api.nodes()?;
         let node = nodes.iter().find(|node| node.status.name == machine.name);
         let node = node.ok_or_else(|| Error::machine("the node has not reported yet", ""))?;
-        // It answers, whatever the leader saw last.
+        // The node has just answered, so ignore the health that the leader last recorded for it.
         let seen = Row::of_node(&NodeView { health: None, ..node.clone() }, &nodes);
         Ok::<_, Error>(Row {
             driver: machine.driver.clone(),
@@ -231,7 +231,7 @@ fn probe(settings: &Settings, machine: &Machine) -> Row {
     if let Ok(row) = saved.and_then(|(api, _)| describe(api)) {
         return row;
     }
-    // A list must not ask for passwords, least of all for several at once.
+    // Disable password prompts: `machine ls` probes several machines in parallel.
     let mut batch = machine.clone();
     batch.ssh_options.insert(0, "-oBatchMode=yes".to_owned());
     let login = Connection::open(settings, &batch).map(Host::new);

@@ -17,7 +17,7 @@ use crate::{
 
 /// The port of the control API, which also serves Docker's API.
 pub(crate) const API_PORT: u16 = 1443;
-/// Timeout for a response. A read without a quorum is refused well within it.
+/// Timeout for a response. Long enough for a node without a quorum to reject a read first.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node's address, and credentials for it.
@@ -63,18 +63,19 @@ impl Api {
         Ok(status)
     }
 
-    /// Lists the nodes from the node's own copy.
+    /// Lists the nodes from this node's local copy of the cluster state, which may be stale.
     pub(crate) fn nodes(&self) -> Result<Vec<NodeView>, Error> {
         Ok(self.call(async |client| client.with_stale_reads(true).nodes().await)?.items)
     }
 
-    /// Returns the status as a quorum confirms it.
+    /// Returns the cluster status from a read that requires a quorum.
     pub(crate) fn confirmed_status(&self) -> Result<ClusterStatus, Error> {
         self.call(async |client| client.cluster().await)
     }
 
-    /// Finds out which members run. The leader marks a stopped node down only after `down_after`,
-    /// and nobody does without a quorum, so each member is called.
+    /// Determines which members are running by calling each of them. The recorded health is not
+    /// enough: the leader marks a stopped node as down only after `down_after`, and without a
+    /// quorum the health is not updated at all.
     pub(crate) fn survey(&self) -> Result<Survey, Error> {
         let (status, has_quorum) = match self.confirmed_status() {
             Ok(status) => (status, true),
@@ -86,7 +87,8 @@ impl Api {
             let probes = status.members.iter().map(|info| async move {
                 let is_down = has_quorum && info.health == Some(Health::Down);
                 let id = info.member.id;
-                // A dead host takes seconds to time out, so one that is known to be down gets less.
+                // A call to a dead host takes seconds to fail, so use a short timeout for members
+                // that are already marked as down.
                 let limit = if is_down { Duration::from_secs(1) } else { RESPONSE_TIMEOUT };
                 let answer = tokio::time::timeout(limit, client.program(&id.to_string())).await;
                 matches!(answer, Ok(Ok(_))).then_some(id)
@@ -97,7 +99,8 @@ impl Api {
         Ok(Survey { status, has_quorum, up })
     }
 
-    /// Returns whether both trust the same CAs, and so belong to the same cluster.
+    /// Returns whether these credentials and `other` trust the same CAs, and so belong to the same
+    /// cluster.
     pub(crate) fn has_authorities_of(&self, other: &Context) -> bool {
         let pem =
             |context: &Context| context.credentials().ok().map(|it| it.authorities().to_pem());
@@ -105,7 +108,7 @@ impl Api {
     }
 }
 
-/// Keeps the runtime's code from being instantiated for every request.
+/// Calls `block_on` with a boxed future, so that it is not monomorphized for every request.
 fn run(future: Pin<Box<dyn Future<Output = Result<(), Error>> + '_>>) -> Result<(), Error> {
     block_on(future)
 }
@@ -125,8 +128,8 @@ pub(crate) fn saved_credentials(settings: &Settings, machine: &Machine) -> Vec<A
     for api in own.into_iter().chain(shared).map(Api) {
         let moved = address.as_ref().and_then(|address| api.at(address).ok());
         let moved = moved.filter(|it| it.0.api_url() != api.0.api_url());
-        // The saved address may be a public one in front of the node's own, but the port of a
-        // virtual machine may have changed.
+        // Try the saved address first, because it may be a public address that forwards to the
+        // node. Skip it for a virtual machine whose forwarded port has changed.
         found.extend((!qemu::is_virtual(machine) || moved.is_none()).then_some(api));
         found.extend(moved);
     }
@@ -149,7 +152,8 @@ pub(crate) fn first_answer(
         .unwrap_or_else(|| Error::machine(format!("no address of `{name}` is known"), "")))
 }
 
-/// Returns whether a node is that of a machine. Names alone repeat between clusters.
+/// Returns whether `node` runs on `machine`. The name alone is not enough, because another cluster
+/// may have a node of the same name.
 pub(crate) fn is_node_of(machine: &Machine, node: &NodeView) -> bool {
     let has_destination = node.machine.as_ref().is_some_and(|access| {
         access.destination == machine.destination && access.port == machine.port

@@ -20,11 +20,12 @@ use crate::{
     ssh::{SHORT_TIMEOUT, printable},
 };
 
-/// The key in a local record for what only this computer knows about a machine's state.
+/// The key in `driver_data` for a machine's state, which only this computer tracks.
 const STATE: &str = "state";
-/// The host was powered off, so it is no error that it does not answer.
+/// The host was powered off, so it is expected to be unreachable.
 const POWERED_OFF: &str = "off";
-/// The node was started without a quorum, so the start that brings the quorum back ends its drain.
+/// The node was started while its cluster had no quorum, so it may still be drained. The
+/// `machine start` that restores the quorum also resumes this node.
 const AWAITS_QUORUM: &str = "waiting";
 
 /// Returns whether `machine stop --power-off` was the last command for a host.
@@ -139,7 +140,7 @@ pub(crate) fn stop(settings: &Settings, args: &MachineStopArgs) -> Outcome {
     outcome
 }
 
-/// Drains the nodes of a group if that is possible. Returns whether it was.
+/// Drains the nodes of a group if possible. Returns whether they were drained.
 fn prepare_stop(
     settings: &Settings,
     group: &Group<'_>,
@@ -174,7 +175,8 @@ fn loses_quorum(group: &Group<'_>) -> Error {
     )
 }
 
-/// Runs `systemctl poweroff` or `reboot`. The connection may end before it reports success.
+/// Runs `systemctl poweroff` or `reboot`. Ignores a lost connection, because the shutdown may close
+/// it before the command reports success.
 pub(crate) fn shut_down(host: &Host, verb: &str) -> Result<(), Error> {
     host.connection.become_root()?;
     match host.connection.run_as_root(&format!("systemctl --no-block {verb}"), SHORT_TIMEOUT) {
@@ -183,12 +185,13 @@ pub(crate) fn shut_down(host: &Host, verb: &str) -> Result<(), Error> {
     }
 }
 
-/// Runs `machine start`. A machine that fails does not keep the others from starting.
+/// Runs `machine start`. If one machine fails, the others are still started.
 pub(crate) fn start(settings: &Settings, args: &MachineNames) -> Outcome {
     let mut failures = Vec::new();
     let mut keep = |result: Result<(), Error>| result.map_err(|err| failures.push(err)).is_ok();
     let mut machines = resolve_all(settings, &args.names)?;
-    // All start before any is waited for, because they may need each other for a quorum.
+    // Start all machines before waiting for any node, because the nodes may need each other for a
+    // quorum.
     machines.retain_mut(|it| !qemu::is_virtual(it) || keep(qemu::power_on(settings, it)));
     let mut hosts = Vec::new();
     for machine in &machines {

@@ -1,5 +1,5 @@
-//! The `qemu` driver: virtual machines on this computer, set up by cloud-init and then over SSH like
-//! any host. A machine's directory has its disk, its keys, its seed and its console's log.
+//! The `qemu` driver: virtual machines on this computer, set up by cloud-init and then over SSH
+//! like any host. A machine's directory holds its disk, SSH keys, cloud-init seed and console log.
 
 mod guest;
 
@@ -32,9 +32,10 @@ use crate::{
     ssh::{Connection, SHORT_TIMEOUT, process, with_output},
 };
 
-/// The key in the record's driver data.
+/// The key in `driver_data` under which the [`Guest`] is stored.
 const GUEST: &str = "guest";
-/// Selects emulation. Inside another virtual machine, KVM may accept a guest and never run it.
+/// The environment variable that forces emulation. With nested virtualization, KVM may accept a
+/// guest but never run it.
 const NO_KVM: &str = "SMR_NO_KVM";
 /// Where distributions install the UEFI firmware for ARM.
 const ARM_FIRMWARE: [&str; 4] = [
@@ -58,13 +59,13 @@ fn set_guest(machine: &mut Machine, guest: &Guest) {
     machine.port = Some(guest.ssh_port);
 }
 
-/// Returns the local address that leads to a virtual machine's control API.
+/// Returns the local address that is forwarded to a virtual machine's control API.
 pub(crate) fn api_address(machine: &Machine) -> Option<String> {
     Some(format!("localhost:{}", guest(machine)?.api_port))
 }
 
-/// Returns a handle of the machine's process. It is opened before the command line is checked, so
-/// a signal cannot reach another process with the same id.
+/// Returns a pidfd for the machine's QEMU process. The pidfd is opened before the command line is
+/// checked, so that a signal cannot reach an unrelated process that has reused the PID.
 fn find_process(settings: &Settings, machine: &Machine) -> Option<OwnedFd> {
     let file = Machines::open(settings).dir(&machine.name).ok()?.join("qemu.pid");
     let pid: i32 = fs::read_to_string(file).ok()?.trim().parse().ok().filter(|pid| *pid > 0)?;
@@ -86,12 +87,12 @@ pub(crate) fn check_running(settings: &Settings, machine: &Machine) -> Result<()
     Ok(())
 }
 
-/// The error for a command that needs a running machine.
+/// Returns the error for a command that needs a running machine but finds it stopped.
 pub(crate) fn stopped(name: &str) -> Error {
     Error::machine(format!("`{name}` is stopped"), format!("run `smrctl machine start {name}`"))
 }
 
-/// Runs `machine create --driver qemu`. If the machine exists, its setup continues.
+/// Runs `machine create --driver qemu`. If the machine already exists, resumes its setup.
 pub(crate) fn create(settings: &Settings, args: &MachineCreateArgs) -> Outcome {
     let Some(image) = &args.qemu.image else {
         let hint = "use `--image FILE` with a cloud image, such as Debian's `genericcloud` or Ubuntu's `cloudimg`";
@@ -111,7 +112,8 @@ pub(crate) fn create(settings: &Settings, args: &MachineCreateArgs) -> Outcome {
     machine.address = guest(&machine).map(|guest| guest.address().into());
     power_on(settings, &mut machine)?;
     wait_for_ssh(settings, &machine, args.qemu.timeout.0)?;
-    // The default route leads to a network that the other machines are not on.
+    // Set the address explicitly. The default route uses the machine's private NAT network, which
+    // the other virtual machines cannot reach.
     let setup =
         smr_cli_runtime::args::MachineSetupArgs { address: machine.address, ..args.setup.clone() };
     add::provision(settings, machine, &setup)?;
@@ -128,7 +130,8 @@ fn define(settings: &Settings, args: &MachineCreateArgs, image: &Path) -> Result
     let dir = machines.dir(name)?;
     let all = dir.parent().expect("it is in the directory of records");
     ensure_private_dir(all)?;
-    // Two commands must not choose the same address or fill the same directory.
+    // Lock the records, so that concurrent commands do not choose the same address or write to the
+    // same directory.
     let lock = File::open(all).and_then(|file| file.lock().map(|()| file));
     let _lock = lock.map_err(|source| Error::Write { path: all.to_owned(), source })?;
     if machines.load(name)?.is_some()
@@ -151,7 +154,8 @@ fn define(settings: &Settings, args: &MachineCreateArgs, image: &Path) -> Result
         network: others.first().map_or(random_port, |other| other.network),
         ..Guest::default()
     };
-    // Only a setup that was interrupted before the first boot leaves files without a record.
+    // Remove any leftover files. Without a record, they can only come from a setup that was
+    // interrupted before the first boot.
     machines.remove(name)?;
     let keys = write_files(&dir, name, &guest, image, &args.qemu)
         .inspect_err(|_| drop(machines.remove(name)))?;
@@ -160,7 +164,7 @@ fn define(settings: &Settings, args: &MachineCreateArgs, image: &Path) -> Result
         driver: QEMU_DRIVER.to_owned(),
         destination: format!("{USER}@127.0.0.1"),
         key_file: Some(dir.join("id_ed25519")),
-        // The user's configuration is for other hosts, and may name a proxy for all of them.
+        // Ignore the user's SSH configuration, which may set a proxy for all hosts.
         ssh_options: [&args.ssh.options[..], &["-F".to_owned(), "/dev/null".to_owned()]].concat(),
         host_key: keys.host_public,
         address: Some(guest.address().into()),
@@ -188,7 +192,8 @@ fn write_files(
         Error::machine(message, "unpack it, or convert it with `qemu-img convert -O qcow2`")
     })?;
     ensure_private_dir(dir)?;
-    // A copy, unlike a backing file, survives the deletion or update of the image.
+    // Copy the image instead of using it as a backing file, so that the user can delete or update
+    // it later.
     let disk = dir.join("disk.qcow2");
     let convert = ["convert", "-f", format, "-O", "qcow2"];
     run(Command::new("qemu-img").args(convert).arg(absolute).arg(&disk), SHORT_TIMEOUT * 30)?;
@@ -235,7 +240,8 @@ fn run(command: &mut Command, timeout: Duration) -> Result<(), Error> {
     }
 }
 
-/// Starts QEMU unless it runs. A local port that another program has taken is replaced.
+/// Starts QEMU unless it is already running. Chooses new forwarded ports if another program has
+/// taken the saved ones.
 pub(crate) fn power_on(settings: &Settings, machine: &mut Machine) -> Result<(), Error> {
     if is_running(settings, machine) {
         return Ok(());
@@ -315,7 +321,8 @@ pub(crate) fn wait_until_off(
     Err(Error::machine(message, "`--force` cuts its power"))
 }
 
-/// Ends QEMU without a shutdown of the guest. On `SIGTERM` it still flushes the disk.
+/// Terminates QEMU without shutting down the guest. Tries `SIGTERM` first, on which QEMU still
+/// flushes the disk.
 pub(crate) fn cut_power(settings: &Settings, machine: &Machine) -> Result<(), Error> {
     let Some(process) = find_process(settings, machine) else { return Ok(()) };
     for signal in [Signal::TERM, Signal::KILL] {

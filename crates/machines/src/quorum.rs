@@ -1,11 +1,11 @@
-//! Decides what stopping or removing some members means for the rest of their cluster.
+//! Determines how stopping or removing some members affects the rest of their cluster.
 
 use std::collections::BTreeSet;
 
 use smr_model::{Member, NodeRole};
 use smr_wire::ClusterStatus;
 
-/// A cluster at one moment.
+/// A snapshot of a cluster's status and of which members are running.
 #[derive(Debug, Clone)]
 pub(crate) struct Survey {
     pub(crate) status: ClusterStatus,
@@ -19,24 +19,24 @@ pub(crate) struct Survey {
 pub(crate) enum Stop {
     /// No running member is left, so there is nowhere to drain to.
     Everything,
-    /// The cluster has no quorum to lose, and cannot drain.
+    /// The cluster already has no quorum, so a drain is not possible.
     WithoutQuorum,
-    /// The others keep their quorum and can take over.
+    /// The remaining members keep their quorum and can take over the replicas.
     Drain,
-    /// The others keep running without a quorum.
+    /// The remaining members keep running, but lose their quorum.
     LosesQuorum,
 }
 
 /// The effect of removing members.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Removal<'a> {
-    /// The cluster ends with them.
+    /// All members are removed, so the cluster ceases to exist.
     Everything,
-    /// The cluster continues, and this running member may vote.
+    /// The cluster continues. Holds a remaining member that is running and eligible to vote.
     Leave(&'a Member),
-    /// The membership cannot be changed now.
+    /// The cluster has no quorum, so its membership cannot be changed.
     NoQuorum,
-    /// None of the others could take over the vote.
+    /// No remaining member is both running and eligible to vote.
     NoVoterLeft,
 }
 
@@ -46,7 +46,7 @@ impl Survey {
         self.status.members.iter().map(|info| &info.member)
     }
 
-    /// Returns whether the running voters other than `without` are a quorum.
+    /// Returns whether the running voters, excluding those in `without`, form a quorum.
     pub(crate) fn has_enough_voters(&self, without: &[u64]) -> bool {
         let is_left = |id: &&u64| self.up.contains(id) && !without.contains(id);
         self.status.voters.iter().filter(is_left).count() >= self.status.quorum
@@ -64,7 +64,8 @@ impl Survey {
         }
     }
 
-    /// Unlike a stop, a removal also counts the members that are down: they may come back.
+    /// Returns the effect of removing `ids`. Unlike `stop`, this counts members that are down as
+    /// remaining, because they may come back.
     pub(crate) fn removal(&self, ids: &[u64]) -> Removal<'_> {
         let rest: Vec<&Member> = self.members().filter(|it| !ids.contains(&it.id)).collect();
         if rest.is_empty() {
@@ -85,7 +86,8 @@ mod tests {
     use super::*;
     use crate::node_api::tests::node;
 
-    /// One letter per member: a `v`oter, an eligible `l`earner or a `w`orker; upper case if it runs.
+    /// Builds a survey from one letter per member: `v` for a voter, `l` for a learner that is
+    /// eligible to vote, `w` for a worker. Upper case means that the member is running.
     fn cluster(members: &str) -> Survey {
         let (mut status, mut up) = (ClusterStatus::default(), BTreeSet::new());
         for (id, letter) in (1..).zip(members.chars()) {

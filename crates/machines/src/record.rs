@@ -1,4 +1,4 @@
-//! What this client knows about each machine: one directory per machine, next to the contexts.
+//! This client's machine records: one directory per machine, next to the contexts.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use smr_wire::NodeView;
 
 use crate::ssh::printable;
 
-/// The driver of hosts that exist already.
+/// The driver for existing hosts that are reached over SSH.
 pub const SSH_DRIVER: &str = "ssh";
 /// The driver of local virtual machines.
 pub const QEMU_DRIVER: &str = "qemu";
@@ -38,18 +38,19 @@ pub struct Machine {
     pub key_file: Option<PathBuf>,
     /// Further arguments for `ssh` and `scp`, such as `-F FILE`. Never taken from the cluster.
     pub ssh_options: Vec<String>,
-    /// The public host key as `TYPE BASE64`. If it is empty, the user's `known_hosts` decides.
+    /// The public host key as `TYPE BASE64`. If empty, the host is verified against the user's
+    /// `known_hosts`.
     pub host_key: String,
     /// The address at which other nodes reach the node.
     pub address: Option<IpAddr>,
-    /// The context of the cluster that `machine add` made it a member of.
+    /// The context of the cluster that `machine add` joined the machine to.
     pub context: Option<String>,
-    /// Whatever the driver needs to remember.
+    /// Driver-specific data.
     pub driver_data: BTreeMap<String, String>,
 }
 
 impl Machine {
-    /// Returns the machine of a node, if the cluster knows how to reach it.
+    /// Builds a machine from a node's SSH details, if the cluster stores any.
     pub fn from_node(node: &NodeView) -> Option<Self> {
         let access = node.machine.clone()?;
         let peer = node.member.as_ref().and_then(|it| it.peer.parse::<SocketAddr>().ok());
@@ -75,7 +76,7 @@ impl Machine {
     }
 }
 
-/// Checks that a name is usable for a node and for a directory.
+/// Checks that a name is valid both as a node name and as a directory name.
 pub fn check_name(name: &str) -> Result<(), Error> {
     let is_valid = (1..=63).contains(&name.len())
         && !name.starts_with('-')
@@ -157,8 +158,8 @@ impl Machines {
         Ok(machines.into_values().flatten().collect())
     }
 
-    /// Returns the local record, or else what the current context's cluster knows. Blocks, so it
-    /// must not be called from asynchronous code.
+    /// Returns the local record, or else looks the machine up in the current context's cluster.
+    /// Blocks, so it must not be called from asynchronous code.
     pub fn resolve(&self, settings: &Settings, name: &str) -> Result<Machine, Error> {
         if let Some(machine) = self.load(name)? {
             return Ok(machine);

@@ -1,5 +1,5 @@
-//! `machine rm`. Every refusal comes before the first change, apart from starting stopped machines:
-//! only a running node knows its cluster and its data.
+//! `machine rm`. All checks run before anything is changed, except that stopped machines are
+//! started first: only a running node can report its cluster and its volumes.
 
 mod leave;
 
@@ -21,7 +21,7 @@ use crate::{
     ssh::{SHORT_TIMEOUT, printable, with_output},
 };
 
-/// Prints what a host has of smr, and then the identity of its node.
+/// Prints how much of smr is installed on a host, followed by its node's `node.json`.
 const LOOK: &str = "if ! command -v smrmgr >/dev/null; then echo nothing; \
     elif [ -e /var/lib/smr/removed ] || ! systemctl cat smr >/dev/null 2>&1; then echo files; \
     else echo service; fi; cat /var/lib/smr/node.json 2>/dev/null; true";
@@ -29,12 +29,12 @@ const LOOK: &str = "if ! command -v smrmgr >/dev/null; then echo nothing; \
 const VOLUMES: &str =
     "if command -v dockerd >/dev/null; then docker -H unix:///run/docker.sock volume ls -q; fi";
 
-/// What a host has of a machine's node.
+/// How much of a machine's node is installed on its host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Installation {
-    /// No smr, or a node with another name, which is not this command's to remove.
+    /// smr is not installed, or the node has another name and must not be removed.
     Nothing,
-    /// A setup or a removal that did not finish.
+    /// Only files are left, from a setup or a removal that did not finish.
     Files,
     Service,
 }
@@ -101,8 +101,9 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
     for departure in &departures {
         departure.check(args)?;
     }
-    // `rm --force $(smrctl machine ls -q)` is a habit for disposable machines, but the list also has
-    // the cluster of the current context.
+    // Ask even with `--force` before deleting a cluster that has a context. Users often run
+    // `rm --force $(smrctl machine ls -q)` to clean up disposable machines, but that list also
+    // includes the machines of the current context's cluster.
     let mut ending = departures.iter().flat_map(Departure::ending_hosts);
     if args.force && !args.yes && ending.any(|host| host.machine().context.is_some()) {
         prompt::confirm(printer, &question(&machines, args.volumes))?;
@@ -111,7 +112,8 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
     for departure in &departures {
         departure.run(settings, args)?;
     }
-    // The records go last: if this is interrupted, the same names must resolve again.
+    // Delete the records last, so that the names still resolve if the command is interrupted and
+    // run again.
     for (host, installation) in found {
         if !qemu::is_virtual(host.machine()) && installation != Installation::Nothing {
             uninstall(settings, host, args.volumes, args.force || running.contains(&host.name()))?;
@@ -185,7 +187,8 @@ fn log_in(
     Ok(hosts)
 }
 
-/// A host keeps its data when it is removed, but a virtual machine takes its disk along.
+/// Returns whether a machine may be removed without checks. A virtual machine needs `--volumes` as
+/// well as `--force`, because its disk is deleted, whereas a host keeps its data.
 fn may_skip_checks(machine: &Machine, args: &MachineRmArgs) -> bool {
     args.force && (args.volumes || !qemu::is_virtual(machine))
 }
@@ -199,9 +202,9 @@ fn unchecked(err: &Error, machine: &Machine) -> Error {
     explain(err, format!("cannot check `{}`; nothing was removed", machine.name), hint)
 }
 
-/// Uninstalls smr. Without `force`, `smrmgr` refuses a node that is a member of a larger cluster.
+/// Uninstalls smr. Without `force`, `smrmgr` refuses if the node's cluster has other members.
 fn uninstall(settings: &Settings, host: &Host, volumes: bool, force: bool) -> Result<(), Error> {
-    // Otherwise `docker` would be left with a socket that no longer exists.
+    // Reset the Docker context, or `docker` would keep pointing at the removed node's socket.
     let unset = "PATH=$PATH:/usr/local/bin; smrctl env --default --unset >/dev/null 2>&1";
     host.connection.run(unset, None, SHORT_TIMEOUT)?;
     let (volumes, force) =
@@ -212,7 +215,8 @@ fn uninstall(settings: &Settings, host: &Host, volumes: bool, force: bool) -> Re
     for line in host.connection.check("uninstall smr", output)?.lines().take(20) {
         settings.printer.note(format_args!("{}: {}", host.name(), printable(line)));
     }
-    // `smrmgr` knows only volumes with smr's labels. Others may be older than the node, so they stay.
+    // `smrmgr` deletes only volumes with smr's labels. Other volumes may predate the node, so they
+    // are only listed.
     let left = host.as_root("list the volumes", VOLUMES).unwrap_or_default();
     if !left.trim().is_empty() {
         let left = printable(&left.split_whitespace().collect::<Vec<_>>().join(" "));

@@ -37,7 +37,8 @@ fn connection(settings: &Settings, name: &str) -> Result<Connection, Error> {
     Connection::new(settings, &machine)
 }
 
-/// Runs `machine ssh`. The process becomes `ssh`, so signals, the terminal and the exit code are its.
+/// Runs `machine ssh`. Replaces this process with `ssh`, which then handles signals, the terminal
+/// and the exit code.
 pub(crate) fn ssh(settings: &Settings, args: &MachineSshArgs) -> Outcome {
     let words: Vec<&str> = args.command.iter().map(String::as_str).collect();
     let (options, command) = split_options(&words);
@@ -58,12 +59,12 @@ fn split_options<'a>(words: &'a [&'a str]) -> (&'a [&'a str], &'a [&'a str]) {
     words.split_at(end.min(words.len()))
 }
 
-/// Splits `NAME:PATH`. As for `scp`, a slash before the colon makes it a local path.
+/// Splits `NAME:PATH`. As in `scp`, an argument with a slash before the colon is a local path.
 fn split_path(text: &str) -> Option<(&str, &str)> {
     text.split_once(':').filter(|(name, _)| !name.is_empty() && !name.contains('/'))
 }
 
-/// Writes a path on a host for `scp`, which needs brackets around an IPv6 address.
+/// Formats a remote path for `scp`, which needs brackets around an IPv6 address.
 fn remote_path(destination: &str, path: &str) -> String {
     let (user, host) = destination.split_at(destination.rfind('@').map_or(0, |at| at + 1));
     if host.contains(':') {
@@ -93,7 +94,8 @@ pub(crate) fn scp(settings: &Settings, args: &MachineScpArgs) -> Outcome {
     if remote.is_empty() {
         return upload(paths);
     }
-    // One `scp` cannot check the keys of two machines, so the files pass through this computer.
+    // A single `scp` call cannot verify the stored host keys of two machines, so copy the files
+    // through a temporary directory on this computer.
     let dir = std::env::temp_dir().join(format!("smr-scp-{}", &smr_pki::random_code()[..16]));
     let failed = |source| Error::Write { path: dir.clone(), source };
     DirBuilder::new().mode(0o700).create(&dir).map_err(failed)?;

@@ -24,19 +24,21 @@ pub use self::process::Output;
 pub(crate) use self::{host_key::fingerprint, messages::with_output, process::Input};
 use crate::record::{Machine, Machines, QEMU_DRIVER};
 
-/// Timeout for commands that end at once on a healthy host.
+/// Timeout for commands that finish immediately on a healthy host.
 pub const SHORT_TIMEOUT: Duration = Duration::from_mins(1);
 /// Timeout for logging in at a terminal, where `ssh` may ask for a passphrase.
 const INTERACTIVE_TIMEOUT: Duration = Duration::from_mins(5);
-/// Start files of shells may print greetings, so only what follows this line counts as output.
+/// Marks the start of a command's output. Anything before this line is ignored, because shell
+/// startup files may print banners.
 const MARKER: &str = "smr-1";
-/// The host's name in the `known_hosts` file that holds only its stored key.
+/// The host alias in the generated `known_hosts` file, which holds only the machine's stored key.
 const KEY_ALIAS: &str = "smr-machine";
 
-/// The way to one machine. Its commands share one login, which ends when it is dropped.
+/// An SSH connection to one machine. Its commands share a multiplexed login, which is closed on
+/// drop.
 ///
-/// The login is not kept for later invocations: it would not see that the user has since been added
-/// to the group `docker`, and it would hang after a reboot.
+/// The login is not reused by later `smrctl` invocations. It would keep the user's old groups after
+/// they are added to the group `docker`, and it would hang after a reboot of the host.
 pub struct Connection {
     machine: Machine,
     printer: Printer,
@@ -61,7 +63,8 @@ impl Connection {
             privilege: OnceLock::new(),
         };
         if machine.driver == QEMU_DRIVER {
-            // Virtual machines reuse local ports, so their keys stay out of the user's file.
+            // Virtual machines reuse local ports, so their keys would conflict in the user's
+            // `known_hosts`. Give each machine its own file.
             let file = Machines::open(settings).dir(&machine.name)?.join("known_hosts");
             connection.options.push(path_option("UserKnownHostsFile", &file));
         }
@@ -69,7 +72,7 @@ impl Connection {
         connection.config =
             Config(config.map_err(|err| connection.not_run(err, LOCAL_TIMEOUT))?.stdout);
         if !machine.host_key.is_empty() {
-            // The first value of an option wins.
+            // Prepend these options, because `ssh` uses the first value that it gets for each.
             connection.options.splice(..0, pin(machine)?);
         } else if connection.config.get("stricthostkeychecking") == "ask" {
             connection.options.push("-oStrictHostKeyChecking=accept-new".to_owned());
@@ -92,7 +95,8 @@ impl Connection {
             connection.close();
             output = connection.execute("true", None, timeout, &mut |_| {})?;
         }
-        // With `StrictHostKeyChecking no`, a login succeeds although the known key is outdated.
+        // With `StrictHostKeyChecking no`, the login succeeds even if the key in `known_hosts` is
+        // outdated. Such a key must not be stored.
         let is_outdated = output.code == 0 && output.stderr.contains(messages::KEY_CHANGED);
         if machine.host_key.is_empty() && !is_outdated {
             connection.machine.host_key = connection.config.known_key().unwrap_or_default();
@@ -115,12 +119,14 @@ impl Connection {
         &self.machine
     }
 
-    /// Prints a line of progress after the machine's name. The text may come from the host.
+    /// Prints a progress line, prefixed with the machine's name. The text is sanitized, because it
+    /// may come from the host.
     pub fn note(&self, text: &str) {
         self.printer.note(format_args!("{}: {}", self.machine.name, printable(text)));
     }
 
-    /// Returns the host name or address that the user's configuration gives the destination.
+    /// Returns the host name or address that the destination maps to in the user's SSH
+    /// configuration.
     pub fn host_name(&self) -> &str {
         self.config.get("hostname")
     }
@@ -137,8 +143,8 @@ impl Connection {
         self.program("scp")
     }
 
-    /// Runs a one-line `sh` script as the user. Its exit code is not an error, except for 255,
-    /// which means that the connection was lost.
+    /// Runs a one-line `sh` script as the login user. A non-zero exit code is not an error, except
+    /// for 255, which means that the connection was lost.
     pub fn run(
         &self,
         script: &str,
@@ -149,8 +155,8 @@ impl Connection {
         self.stream(script, input, timeout, &mut |_| {})
     }
 
-    /// Returns the standard output of a command that succeeded, or else the error "cannot `action`
-    /// on DESTINATION" with its last lines.
+    /// Returns the standard output of a command that succeeded. Otherwise returns the error "cannot
+    /// `action` on DESTINATION", with the last lines of standard error.
     pub fn check(&self, action: &str, output: Output) -> Result<String, Error> {
         if output.code == 0 {
             return Ok(output.stdout);
@@ -190,7 +196,7 @@ impl Connection {
         let options =
             ["-T", "-oRemoteCommand=none", "-oClearAllForwardings=yes", "-oLogLevel=ERROR"];
         let mut command = self.ssh(&options);
-        // The login shell need not be a POSIX shell.
+        // Run the script with `sh`, because the login shell may not be a POSIX shell.
         let script = format!("echo; echo {MARKER}; export LC_ALL=C; {script}");
         command.arg(format!("sh -c {}", quote(&script)));
         process::run(&mut command, input, timeout, on_line)
@@ -203,7 +209,8 @@ impl Connection {
             Some(socket) => command
                 .args(["-oControlMaster=auto", "-oControlPersist=10m"])
                 .arg(path_option("ControlPath", socket)),
-            // A shared connection of the user's would skip the check of the stored host key.
+            // Do not reuse the user's own multiplexed connection, which would bypass the check of
+            // the stored host key.
             None => command.arg("-oControlPath=none"),
         };
         command.args(&self.options);
@@ -254,7 +261,8 @@ fn user_options(machine: &Machine) -> Vec<String> {
     options
 }
 
-/// Formats an option whose value `ssh` would split at spaces and expand at `%`.
+/// Formats an option whose value is a path. Quotes and escapes the path, because `ssh` would split
+/// it at spaces and expand `%`.
 fn path_option(name: &str, path: &Path) -> String {
     format!("-o{name}=\"{}\"", path.display().to_string().replace('%', "%%"))
 }
@@ -300,8 +308,8 @@ pub(crate) fn runtime_dir() -> Result<PathBuf, Error> {
     }
 }
 
-/// Refuses a destination that `ssh`, or a `ProxyCommand` that it is substituted into, could take
-/// for an option or for shell syntax.
+/// Rejects a destination that `ssh` could parse as an option, or that would be shell syntax when
+/// substituted into a `ProxyCommand`.
 pub fn check_destination(destination: &str) -> Result<(), Error> {
     let is_valid = |part: &str| {
         !part.is_empty()
@@ -317,12 +325,13 @@ pub fn check_destination(destination: &str) -> Result<(), Error> {
     ))
 }
 
-/// Quotes one word for `sh`. Unless the word has backslashes, `fish` reads the result alike.
+/// Quotes one word for `sh`. The result is also correct for `fish`, unless the word contains
+/// backslashes.
 pub fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r#"'"'"'"#))
 }
 
-/// Makes one line of a host's text safe for a terminal, and limits its length.
+/// Makes one line of untrusted text safe to print on a terminal, and limits its length.
 pub fn printable(text: &str) -> String {
     let is_unsafe =
         |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');

@@ -1,5 +1,5 @@
-//! `machine restart` and `machine upgrade`: one machine at a time is drained, changed and resumed,
-//! and the next one waits for the health gate of `smrctl upgrade`.
+//! `machine restart` and `machine upgrade`. Machines are drained, rebooted or upgraded, and resumed
+//! one at a time. Each must pass the health gate of `smrctl upgrade` before the next one begins.
 
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ use crate::{
     ssh::{SHORT_TIMEOUT, printable},
 };
 
-/// Prints what differs between two boots. Containers may show their host's `boot_id`.
+/// Prints a value that changes with every boot. `boot_id` alone is not enough, because a machine
+/// that is a container may report its host's `boot_id`.
 const BOOT_ID: &str =
     "cat /proc/sys/kernel/random/boot_id && systemctl show -p UserspaceTimestampMonotonic";
 
@@ -131,8 +132,8 @@ fn maintain(
     settings.printer.line(format_args!("{name} {result}"))
 }
 
-/// Returns whether apt has nothing to install and the installed engine runs, which spares the
-/// replicas a drain. With other package managers, only the upgrade itself tells.
+/// Returns whether apt has nothing to install and the running engine is the installed version, in
+/// which case the drain can be skipped. Always returns `false` with other package managers.
 fn is_up_to_date(host: &Host, task: Task, timeout: Duration) -> bool {
     let script = "apt-get -qq --error-on=any update && apt-get -s --with-new-pkgs upgrade && \
         ! readlink /proc/$(systemctl show --value -p MainPID docker)/exe | grep -q deleted && \
@@ -141,7 +142,7 @@ fn is_up_to_date(host: &Host, task: Task, timeout: Duration) -> bool {
     output.is_ok_and(|output| output.code == 0 && !has_work(&output.stdout, task))
 }
 
-/// Reads the actions of a simulated `apt-get` run.
+/// Returns whether the output of a simulated `apt-get` run shows work for `task`.
 fn has_work(simulation: &str, task: Task) -> bool {
     let mut packages = simulation.lines().filter_map(|line| line.strip_prefix("Inst "));
     if task == Task::UpgradeSystem {
@@ -151,7 +152,8 @@ fn has_work(simulation: &str, task: Task) -> bool {
         .any(|it| ["docker", "containerd", "runc", "moby"].iter().any(|name| it.starts_with(name)))
 }
 
-/// Changes a drained machine, and restarts at least its node. Returns the words for the result.
+/// Upgrades or reboots a drained machine. Its node is restarted in either case. Returns the host
+/// and the text for the result line.
 fn change(
     settings: &Settings,
     host: Host,
@@ -167,7 +169,7 @@ fn change(
     if facts.needs_reboot && task == Task::UpgradeSystem {
         return Ok((reboot(settings, host, args)?, result));
     }
-    // The gate trusts only what a node reports after its own restart.
+    // Restart the node, because the health gate accepts only status reported after a restart.
     host.as_root("restart the node", "systemctl --no-block restart smr")?;
     Ok((host, result))
 }

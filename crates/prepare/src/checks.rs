@@ -1,4 +1,4 @@
-//! Decides whether a host can run a node, and words the refusals.
+//! Checks whether a host can run a node, and builds the error messages if it cannot.
 
 use crate::{
     Result,
@@ -41,7 +41,7 @@ impl System {
     }
 }
 
-/// What was observed of Docker.
+/// The observed state of Docker on the host.
 #[derive(Default)]
 pub(crate) struct Docker {
     /// The version of the engine, if it answers.
@@ -87,7 +87,8 @@ pub(crate) fn system(system: &System) -> Result {
     Err(Failure::new(Code::Unsupported, message, hint))
 }
 
-/// Checks how many seconds the host's clock is ahead of the client's.
+/// Fails if the clock skew is too large. `offset` is how many seconds the host's clock is ahead of
+/// the client's.
 pub(crate) fn clock(offset: i64) -> Result {
     if offset.unsigned_abs() <= MAX_CLOCK_OFFSET_SECONDS {
         return Ok(());
@@ -145,8 +146,8 @@ pub(crate) fn docker(docker: &Docker) -> Result<DockerStep> {
     }
 }
 
-/// Returns whether the contents of `/proc/self/cgroup` are those of a command of cloud-init, which
-/// would wait for itself.
+/// Returns whether `/proc/self/cgroup` shows that cloud-init started this process. Waiting for
+/// cloud-init to finish would then deadlock.
 pub(crate) fn is_run_by_cloud_init(cgroup: &str) -> bool {
     cgroup
         .lines()
@@ -154,8 +155,8 @@ pub(crate) fn is_run_by_cloud_init(cgroup: &str) -> bool {
         .any(|unit| unit.starts_with("cloud-") && unit.strip_suffix(".service").is_some())
 }
 
-/// Returns `cmdline.txt` with the [`MEMORY_OPTIONS`], or `None` if it has them. The firmware reads
-/// only the first line.
+/// Returns `cmdline.txt` with the [`MEMORY_OPTIONS`] added, or `None` if it already has them. They
+/// go on the first line, because the firmware ignores the rest.
 pub(crate) fn with_memory_options(cmdline: &str) -> Option<String> {
     let (first, rest) = cmdline.split_once('\n').unwrap_or((cmdline, ""));
     let has_options = first.split_whitespace().any(|word| word == "cgroup_enable=memory");

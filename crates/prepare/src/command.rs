@@ -1,4 +1,4 @@
-//! Runs the host's commands, without input and with a timeout.
+//! Runs commands on the host, without input and with a timeout.
 
 use std::{
     path::{Path, PathBuf},
@@ -15,9 +15,9 @@ use crate::{
     protocol::{Code, Failure},
 };
 
-/// The search path. That of an SSH session often lacks the `sbin` directories.
+/// A fixed search path, because the `PATH` of an SSH session often lacks the `sbin` directories.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// Commands that may take longer run as a [`crate::job`].
+/// Timeout for a command. Commands that may take longer run as a [`crate::job`].
 const TIMEOUT: Duration = Duration::from_secs(100);
 /// How much of a failed command's output is shown.
 const TAIL_LINES: usize = 12;
@@ -62,7 +62,7 @@ pub(crate) fn unit_log(unit: &str) -> String {
     tail(&run(&words).unwrap_or_default())
 }
 
-/// Formats the last lines of some output to follow a message.
+/// Formats the last lines of `output`, indented, for appending to an error message.
 pub(crate) fn tail(output: &str) -> String {
     let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
     let mut text = String::new();

@@ -25,7 +25,7 @@ const UNIT: &str = "docker.service";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What an engine says about itself.
+/// The engine's response to `GET /version`.
 #[derive(Default)]
 pub(crate) struct Engine {
     pub version: String,
@@ -49,7 +49,7 @@ pub(crate) fn engine(socket: &Path) -> Option<Engine> {
 fn observe(socket: &Path) -> Docker {
     let engine = engine(socket);
     let has_daemon = command::find("dockerd").is_some();
-    // The package `podman-docker` installs a short script.
+    // The package `podman-docker` installs `docker` as a short wrapper script.
     let mut script = String::new();
     if let Some(file) = command::find("docker").and_then(|path| File::open(path).ok()) {
         let _ = file.take(1024).read_to_string(&mut script);
@@ -69,12 +69,13 @@ fn is_dpkg_unfinished() -> bool {
         || command::run(&["dpkg", "--audit"]).is_ok_and(|problems| !problems.is_empty())
 }
 
-/// Makes a supported engine answer at `socket`.
+/// Ensures that a supported engine answers at `socket`. Installs or starts Docker if necessary.
 pub(crate) fn ensure(plan: &Plan, system: &System, socket: &Path, report: &mut Report) -> Result {
     job::finish_earlier(report)?;
     let mut step = checks::docker(&observe(socket))?;
     if step == DockerStep::Install {
-        // The program that holds the lock may be installing Docker.
+        // Another program that holds apt's lock may be installing Docker, so check again after it
+        // has finished.
         job::wait_for_apt(report)?;
         step = checks::docker(&observe(socket))?;
     }
@@ -90,7 +91,8 @@ pub(crate) fn ensure(plan: &Plan, system: &System, socket: &Path, report: &mut R
 
 fn install(plan: &Plan, family: Family, report: &mut Report) -> Result {
     let repository = plan.docker_repository.as_deref();
-    // A distribution without the package is refused before anything is changed.
+    // This only builds the command, in order to fail before any change if the distribution has no
+    // Docker package.
     family.install(repository, &[])?;
     if repository.is_some() && !matches!(family, Family::Fedora | Family::RedHat) {
         report.note("`--docker-repository` is ignored, because this distribution has Docker");
@@ -99,19 +101,21 @@ fn install(plan: &Plan, family: Family, report: &mut Report) -> Result {
     let has_daemon = || command::find("dockerd").is_some();
     if family == Family::Debian {
         repair_dpkg(report)?;
-        // An engine from another source must not be replaced. Ours may still lack its other packages.
+        // Do not replace an engine that was installed from another source. If it is from
+        // `docker.io`, continue, because related packages may still be missing.
         let status = command::run(&["dpkg", "--status", "docker.io"]);
         if has_daemon() && !status.is_ok_and(|it| is_installed(&it)) {
             return Ok(());
         }
-        // One broken source fails the update, although the others may have Docker.
+        // A single broken apt source fails the update. Continue, because the other sources may
+        // provide Docker.
         if let Err(failure) = update_apt(report) {
             report.note(&failure.message);
         }
     }
     let mut optional = family.optional_packages().to_vec();
     optional.retain(|it| command::run(&["apt-cache", "show", it]).is_ok_and(|it| !it.is_empty()));
-    // The package starts the engine, so the file has to be there first.
+    // Installing the package starts the engine, so write `daemon.json` first.
     let path = Path::new(DAEMON_JSON);
     let is_ours = !has_daemon() && path.symlink_metadata().is_err();
     if is_ours {
@@ -146,13 +150,14 @@ fn repair_dpkg(report: &mut Report) -> Result {
     Ok(())
 }
 
-/// Runs `systemctl start` or `restart`, unless the engine answers and is only to be started.
+/// Runs `systemctl start` or `restart`, and waits for the engine. Skips `start` if the engine
+/// already answers.
 fn start(socket: &Path, verb: &str, report: &mut Report) -> Result {
     if verb == "start" && engine(socket).is_some() {
         return Ok(());
     }
     report.change(&format!("{verb}ing Docker"));
-    // After a few failed starts, systemd refuses the next one.
+    // Reset systemd's start rate limit, which blocks a unit after a few failed starts.
     let _ = command::run(&["systemctl", "reset-failed", UNIT, "docker.socket"]);
     let _ = command::run(&["systemctl", "enable", UNIT]);
     let problem = match command::run(&["systemctl", verb, UNIT]) {
@@ -192,7 +197,7 @@ pub(crate) fn upgrade(
     let what = if is_system { "upgrading all packages" } else { "upgrading Docker" };
     report.change(what);
     run(family, what, &script, report)?;
-    // Debian's package leaves the old engine running.
+    // Debian's package does not restart the engine, so restart it if its binary was replaced.
     let pid = command::unit_property(UNIT, "MainPID");
     let program = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
     let is_replaced = program.to_string_lossy().ends_with(" (deleted)");

@@ -1,7 +1,8 @@
 //! Runs the package manager in a systemd unit of its own.
 //!
-//! A package manager that is killed leaves the system half configured, and a lost SSH connection
-//! kills what the session started. The unit finishes regardless, and the next run waits for it.
+//! A lost SSH connection kills the processes of its session, and a killed package manager leaves
+//! the system half configured. A separate unit survives the disconnect, and the next run waits for
+//! it to finish.
 
 use std::{
     fs::{self, File},
@@ -18,12 +19,13 @@ use crate::{
     run_file, write,
 };
 
-/// The output of all jobs.
+/// The log file for the output of all jobs.
 pub(crate) const LOG: &str = "/var/log/smr-prepare.log";
-/// The units of all jobs. Each has its own name, because systemd frees a name only some time after
-/// the unit has ended.
+/// The pattern of job unit names. Each job gets a unique name, because systemd releases a name only
+/// some time after the unit has ended.
 const UNITS: &str = "smr-prepare-*.service";
-/// Prevents questions. `needrestart` only lists services, because it might restart this unit.
+/// Disables interactive prompts. `needrestart` is set to only list services, because it might
+/// otherwise restart the job's own unit.
 const ENVIRONMENT: &str = "DEBIAN_FRONTEND=noninteractive APT_LISTCHANGES_FRONTEND=none \
                            NEEDRESTART_MODE=l ZYPP_LOCK_TIMEOUT=600 LC_ALL=C";
 const APT_LOCKS: [&str; 4] = [
@@ -36,10 +38,11 @@ const LOCK_TIMEOUT: Duration = Duration::from_mins(10);
 const JOB_TIMEOUT: Duration = Duration::from_mins(45);
 /// How often systemd is asked whether the unit has ended.
 const UNIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How much output of a job is passed on; the log has the rest.
+/// How many lines of a job's output are sent to the client. The rest is only in the log.
 const MAX_OUTPUT_LINES: usize = 2000;
 
-/// Returns whether a job may be running. systemd does not answer while a package restarts it.
+/// Returns whether a job may be running. A failed query counts as running, because systemd does not
+/// answer while a package upgrade restarts it.
 fn is_running() -> bool {
     let states = "--state=active,activating,deactivating";
     let units = command::run(&["systemctl", "list-units", "--no-legend", states, UNITS]);
@@ -55,9 +58,9 @@ pub(crate) fn finish_earlier(report: &mut Report) -> Result {
     Ok(())
 }
 
-/// Runs a shell command to its end. `what` names it in a failure.
+/// Runs a shell command as a job and waits for it. `what` describes it in error messages.
 pub(crate) fn run(what: &str, script: &str, report: &mut Report) -> Result {
-    // The script is a file, because systemd would expand `$` and `%` in an argument.
+    // Pass the script in a file, because systemd would expand `$` and `%` in an argument.
     let (file, success) = (run_file("job.sh"), run_file("job.succeeded"));
     let _ = fs::remove_file(&success);
     let text = format!(
@@ -84,8 +87,8 @@ pub(crate) fn run(what: &str, script: &str, report: &mut Report) -> Result {
 
 /// Runs a command of apt or dpkg once their locks are free.
 ///
-/// `apt-get update` does not wait for its lock, and another program can take it between our look
-/// and the start, so a failure is tried again.
+/// `apt-get update` does not wait for its lock, and another program can take the lock between the
+/// check and the start of the command. A failed command is therefore retried.
 pub(crate) fn run_apt(what: &str, script: &str, report: &mut Report) -> Result {
     let mut attempts = 0;
     loop {
@@ -98,7 +101,8 @@ pub(crate) fn run_apt(what: &str, script: &str, report: &mut Report) -> Result {
     }
 }
 
-/// Waits until no other program uses apt, as automatic upgrades do after the first boot.
+/// Waits until no other program holds apt's locks. Automatic upgrades often hold them after the
+/// first boot.
 pub(crate) fn wait_for_apt(report: &mut Report) -> Result {
     let held = || {
         APT_LOCKS.into_iter().find(|path| {
@@ -123,13 +127,14 @@ fn open_log() -> Result<File> {
     at_end.map_err(|err| cannot_write(LOG.as_ref(), err))
 }
 
-/// Passes on new lines of the log until the unit ends, and returns the last of them.
+/// Streams new log lines to the client until the unit ends, and returns the most recent lines.
 fn follow(log: File, report: &mut Report) -> Result<String> {
     let (mut log, mut line, mut lines) = (BufReader::new(log), Vec::new(), Vec::new());
     let (start, mut asked, mut count) = (Instant::now(), Instant::now(), 0);
     while start.elapsed() < JOB_TIMEOUT {
         report.pause();
-        // Ask before reading, so that the last lines are not missed.
+        // Check whether the unit has ended before reading the log. In the opposite order, lines
+        // written between the two steps would be lost.
         let mut has_ended = false;
         if asked.elapsed() >= UNIT_POLL_INTERVAL {
             (has_ended, asked) = (!is_running(), Instant::now());

@@ -1,8 +1,9 @@
 //! Makes a bare host ready to run a node: `smrmgr prepare`.
 //!
-//! Start reading at [`run`]. There is no journal: every step first looks whether it is done, so an
-//! interrupted run continues when it is repeated, and a second run changes nothing. `checks`,
-//! `packages` and `node_config` decide; the other modules observe and act.
+//! Start reading at [`run`]. There is no journal: every step first checks whether it is already
+//! done, so repeating an interrupted run resumes it, and repeating a finished run changes nothing.
+//! `checks`, `packages` and `node_config` make the decisions; the other modules inspect and change
+//! the host.
 
 mod checks;
 mod command;
@@ -35,11 +36,11 @@ use self::{
     report::Report,
 };
 
-/// Holds the locks and markers of this command. A reboot empties it.
+/// The directory for this command's lock and marker files. A reboot empties it.
 const RUN_DIR: &str = "/run/smr-prepare";
 /// How long to wait for another run, which may be installing packages.
 const BUSY_TIMEOUT: Duration = Duration::from_mins(60);
-/// How long a clock gets to be synchronized, as it is shortly after a boot.
+/// How long to wait for the clock to be synchronized, which happens shortly after boot.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOUD_INIT_TIMEOUT: Duration = Duration::from_mins(10);
 
@@ -63,7 +64,8 @@ pub fn run(plan: &Plan, installer: &dyn Installer, output: &mut dyn FnMut(Line))
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new(Code::NotRoot, "preparing a host requires root", "use `sudo`"));
     }
-    // The caller may have set a strict mask for the plan file.
+    // The caller may have set a strict umask to protect the plan file. Installed files must not
+    // inherit it.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let system = system::observe();
     checks::system(&system)?;
@@ -85,7 +87,8 @@ pub fn run(plan: &Plan, installer: &dyn Installer, output: &mut dyn FnMut(Line))
             check_clock(clock, report)?;
             node.check_token(plan)?;
             facts.needs_reboot = system::check_memory_limits(plan.fix, report)?;
-            // First, because the advice for an old Docker uses it.
+            // Install smr before checking Docker, because the hint for an outdated Docker tells the
+            // user to run `smrmgr`.
             node.install_program(installer, report)?;
             docker::ensure(plan, &system, node.config.docker.socket(), report)?;
             user::add_to_group(plan, report)?;
@@ -117,7 +120,8 @@ fn run_file(name: &str) -> PathBuf {
     Path::new(RUN_DIR).join(name)
 }
 
-/// Excludes other runs. One whose connection was lost carries on to its end, so this waits.
+/// Takes the lock that prevents concurrent runs. Waits if it is held, because an earlier run
+/// continues to completion even after losing its SSH connection.
 fn lock(report: &mut Report) -> Result<File> {
     let path = run_file("lock");
     let created = DirBuilder::new().recursive(true).mode(0o700).create(RUN_DIR);
@@ -144,7 +148,8 @@ fn wait_for_cloud_init(report: &mut Report) {
     }
 }
 
-/// Compares the clock with the client's, which was read at the given instant.
+/// Compares the host's clock with the client's. `client` holds the client's time in Unix seconds,
+/// and the instant at which it was received.
 fn check_clock(client: Option<(i64, Instant)>, report: &mut Report) -> Result {
     let Some((then, at)) = client else { return Ok(()) };
     let check = || {

@@ -1,8 +1,8 @@
 //! Answers the probes of `POST /api/v1/reach` on the cluster's ports.
 //!
-//! A TCP connection gets the nonce and is closed; a datagram gets it as a reply. The listener is a
-//! background process, so that the client can ask the cluster meanwhile. It ends after
-//! [`LISTEN_SECONDS`], or when its nonce file is deleted.
+//! The listener writes the nonce to each TCP connection and closes it, and replies to datagrams
+//! with the nonce. It runs as a background process, so that the client can request the probes in
+//! the meantime. It exits after [`LISTEN_SECONDS`], or when its nonce file is deleted.
 
 use std::{
     fs::{self, File},
@@ -30,18 +30,20 @@ pub(crate) const TCP_PORTS: [u16; 2] = [1443, 9212];
 /// The port of the overlay network.
 pub(crate) const UDP_PORT: u16 = 51820;
 const NONCE_FILE: &str = "nonce";
-/// Locked by the listener for as long as it has the ports.
+/// Locked by the listener for as long as its ports are bound.
 const LOCK_FILE: &str = "listener";
-/// Exists while the node is stopped for the listener's sake.
+/// Exists while the node is stopped to free its ports for the listener.
 const RESUME_FILE: &str = "resume";
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Starts the listener. Returns false if a node that its cluster reaches has the ports.
+/// Starts the listener, after stopping the node if necessary. Returns `false` and leaves the node
+/// running if it is in contact with its cluster.
 pub(crate) fn start(nonce: &str, node: &Node, report: &mut Report) -> Result<bool> {
     stop()?;
     if is_started() {
-        // Stopping a voter can cost the quorum, so one that has just started gets some time.
+        // Stopping a voter can break the quorum, so give a node that has just started time to
+        // contact its cluster.
         if report.wait("waiting for the node", CONTACT_TIMEOUT, &mut || node.is_in_contact()) {
             return Ok(false);
         }
@@ -67,7 +69,7 @@ pub(crate) fn start(nonce: &str, node: &Node, report: &mut Report) -> Result<boo
     Err(failure)
 }
 
-/// Ends the listener, if there is one, and waits until its ports are free.
+/// Stops the listener, if there is one, and waits until its ports are free.
 pub(crate) fn stop() -> Result {
     let _ = fs::remove_file(run_file(NONCE_FILE));
     lock().map(drop)
@@ -86,12 +88,12 @@ pub(crate) fn resume_node() {
     }
 }
 
-/// Forgets that the node was stopped, because the caller starts it.
+/// Cancels the pending [`resume_node`], because the caller starts the node itself.
 pub(crate) fn cancel_resume() {
     let _ = fs::remove_file(run_file(RESUME_FILE));
 }
 
-/// The listener's process. Passes `Done` to `output` once it has the ports.
+/// The entry point of the listener process. Passes `Done` to `output` once the ports are bound.
 pub fn answer_probes(output: &mut dyn FnMut(Line)) -> Result {
     let _ = rustix::process::setsid();
     let _lock = lock()?;
@@ -103,7 +105,8 @@ pub fn answer_probes(output: &mut dyn FnMut(Line)) -> Result {
         for port in TCP_PORTS {
             tcp.extend(bind_tcp((ip, port).into())?);
         }
-        // The overlay moves to another port if this one is taken.
+        // Failing to bind the UDP port is not an error, because the overlay uses another port if
+        // this one is taken.
         udp.extend(bind((ip, UDP_PORT).into(), Type::DGRAM).map(UdpSocket::from));
     }
     output(Line::Done { changed: false });
@@ -130,7 +133,8 @@ fn answer(tcp: &[TcpListener], udp: &[UdpSocket], nonce: &str) {
     for socket in udp {
         for _ in 0..32 {
             let Ok((length, from)) = socket.recv_from(&mut [0; 64]) else { break };
-            // The sender may be forged, so a reply is never larger than the request.
+            // The source address may be spoofed. To prevent amplification, never send a reply that
+            // is larger than the request.
             if length >= nonce.len() {
                 let _ = socket.send_to(nonce.as_bytes(), from);
             }

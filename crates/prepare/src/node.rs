@@ -24,9 +24,9 @@ use crate::{
 
 pub(crate) const UNIT: &str = "smr.service";
 const PROGRAM: &str = "/usr/local/bin/smr";
-/// The program of the Debian package, which brings its own unit.
+/// The binary installed by the Debian package, which ships its own systemd unit.
 const PACKAGED_PROGRAM: &str = "/usr/bin/smr";
-/// Exists while the running node has an older configuration than the file.
+/// Exists while the node needs a restart to load a changed configuration or a join token.
 const RESTART_FILE: &str = "restart";
 const READY_TIMEOUT: Duration = Duration::from_mins(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ pub(crate) fn program() -> PathBuf {
     if is_packaged { PACKAGED_PROGRAM } else { PROGRAM }.into()
 }
 
-/// Returns whether the service runs or is about to.
+/// Returns whether the service is running or starting.
 pub(crate) fn is_started() -> bool {
     matches!(command::unit_property(UNIT, "ActiveState").as_str(), "active" | "activating")
 }
@@ -79,7 +79,7 @@ fn read_optional(path: &Path) -> Result<Option<String>> {
 
 impl Node {
     pub(crate) fn observe() -> Result<Self> {
-        // The service's home, whatever `sudo` made of ours.
+        // Use the service's home directory, regardless of how `sudo` set `HOME` for this process.
         let hostname = system::read("/proc/sys/kernel/hostname").trim().to_owned();
         let host = Host { hostname, home: "/root".into() };
         let text = read_optional(DEFAULT_PATH.as_ref())?;
@@ -111,8 +111,8 @@ impl Node {
         Some(NodeFacts { name, cluster, addresses: self.config.node.ips })
     }
 
-    /// Installs the running program. That of an existing node or of a package is kept: replacing it
-    /// is an upgrade, which has checks of its own.
+    /// Installs the running binary. Keeps an installed binary that belongs to an existing node or
+    /// to a package, because replacing it would be an upgrade, which has its own checks.
     pub(crate) fn install_program(&self, installer: &dyn Installer, report: &mut Report) -> Result {
         let installed = program();
         let is_complete =
@@ -131,7 +131,8 @@ impl Node {
         ContextStore::open(&self.config.contexts.dir).get(&self.record.as_ref()?.name).ok()
     }
 
-    /// Asks the node for its health in the cluster. The error says why there is none.
+    /// Asks the node for its health in the cluster. The error explains why the health is
+    /// unavailable.
     fn health(&self) -> std::result::Result<NodeHealth, String> {
         let (Some(record), Some(context)) = (&self.record, self.context()) else {
             return Err("it has not started".to_owned());
@@ -151,12 +152,13 @@ impl Node {
         if health.state == Health::Ready { Ok(()) } else { Err(health.message) }
     }
 
-    /// Returns whether the leader hears from the node, even if its engine is down.
+    /// Returns whether the node is in contact with the leader, even if its engine is down.
     pub(crate) fn is_in_contact(&self) -> bool {
         self.health().is_ok_and(|it| it.state == Health::Ready || it.is_down_by_engine())
     }
 
-    /// Refuses an invalid token, and that of another cluster than the node's.
+    /// Rejects an invalid token on a new host, and a token for a different cluster on an existing
+    /// node.
     pub(crate) fn check_token(&self, plan: &Plan) -> Result {
         let Some(token) = &plan.token else { return Ok(()) };
         let token = JoinToken::parse(token, Timestamp::now());
@@ -169,7 +171,8 @@ impl Node {
                 )
             });
         };
-        // A member needs no token, so the same command keeps working after it has expired.
+        // A member needs no token, so ignore one that is invalid. The same command then keeps
+        // working after the token has expired.
         let own = self.context().and_then(|context| context.credentials().ok());
         if let (Ok(token), Some(own), true) = (token, own, plan.cluster.is_empty()) {
             let trusted = token.credentials().authorities().hashes();
@@ -187,14 +190,17 @@ impl Node {
         installer: &dyn Installer,
         report: &mut Report,
     ) -> Result {
-        // An interrupted join has a record, but no context yet.
+        // Use the token unless the node has a context. The record is no proof of membership,
+        // because an interrupted join also leaves one.
         let token = plan.token.as_ref().filter(|_| self.context().is_none());
-        // The user may have put the token there, and needs it for the next attempt.
+        // After a failure, delete the token file only if this run wrote it. If the user put it
+        // there, it is needed for the next attempt.
         let is_copy = token.is_some_and(|token| *token != system::read(TOKEN_FILE));
         let result = self.configure_and_start(plan, token, installer, report);
         if result.is_err() && token.is_some() && !has_node() {
-            // The service would retry a useless token forever, also after a reboot. It goes first,
-            // because without the token's key it would begin a cluster.
+            // The join failed, and the service would retry the token forever, even after a reboot.
+            // Disable the service before restoring the configuration: without `cluster.token_file`,
+            // it would start a new cluster.
             if command::run(&["systemctl", "disable", "--now", UNIT]).is_ok() && !has_node() {
                 let _ = match &self.text {
                     Some(text) => installer.replace_config(DEFAULT_PATH.as_ref(), text),
@@ -242,7 +248,8 @@ impl Node {
             smr_pki::write_private(TOKEN_FILE.as_ref(), token.as_bytes())
                 .map_err(|err| failed(err.into()))?;
         }
-        // Only now, because a service that starts without the configuration begins a cluster.
+        // Enable the service only after writing the configuration. If it started without one, it
+        // would create a new cluster.
         match command::unit_property(UNIT, "UnitFileState").as_str() {
             "enabled" => {}
             "" => {
@@ -260,7 +267,8 @@ impl Node {
                 (None, true) => "restarting the node; containers keep running",
                 (None, false) => "starting the node",
             });
-            // Two commands, so that the previous process is gone when its successor is asked.
+            // Stop and start separately, so that the old process has exited before the readiness
+            // check and cannot answer it.
             command::run(&["systemctl", "stop", UNIT])?;
             let _ = command::run(&["systemctl", "reset-failed", UNIT]);
             command::run(&["systemctl", "start", "--no-block", UNIT])?;

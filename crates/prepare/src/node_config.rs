@@ -1,4 +1,4 @@
-//! Decides whether the host's node fits a plan, and what `smr.toml` has to say.
+//! Checks that the host's node matches a plan, and computes the changes to `smr.toml`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,7 +13,7 @@ use crate::{
 /// Where the service finds the join token.
 pub(crate) const TOKEN_FILE: &str = "/etc/smr/join-token";
 
-/// The failure for a node that cannot be part of the wanted cluster.
+/// Returns the failure for a node that belongs to a different cluster.
 pub(crate) fn other_cluster(record: &Record) -> Failure {
     Failure::new(
         Code::OtherCluster,
@@ -26,10 +26,10 @@ pub(crate) fn other_cluster(record: &Record) -> Failure {
     )
 }
 
-/// Refuses a plan that is meant for another node than the host's.
+/// Rejects a plan that is meant for a different node or cluster than the one on this host.
 pub(crate) fn check_identity(plan: &Plan, record: Option<&Record>) -> Result {
     let Some(record) = record else {
-        // Without a token, the node would begin a cluster of its own.
+        // Without a token, the node would start its own cluster instead of joining.
         if plan.task == Task::Start && !plan.cluster.is_empty() && plan.token.is_none() {
             let message = "this host is not a member yet, and the plan has no join token";
             return Err(Failure::new(Code::InvalidPlan, message, ""));
@@ -94,7 +94,7 @@ pub(crate) fn amend(
     let mut labels = old.node.labels.clone();
     labels.extend(plan.labels.clone());
     if labels != old.node.labels {
-        // JSON's strings are also TOML's.
+        // A JSON string literal is also valid in TOML.
         let quote = |text: &str| serde_json::Value::from(text).to_string();
         let pairs = labels.iter().map(|(key, value)| format!("{} = {}", quote(key), quote(value)));
         set("node.labels", format!("{{ {} }}", pairs.collect::<Vec<_>>().join(", ")));
@@ -134,7 +134,8 @@ pub(crate) fn amend(
             Failure::new(Code::InvalidPlan, problems.join("\n"), "")
         })
     };
-    // These two follow `node.ips`, unless the file spells out the previous address.
+    // `cluster.address` and `overlay.public_address` are derived from `node.ips` by default. Update
+    // them if the file sets them explicitly to the previous address.
     if let Some(new) = address.filter(|_| previous.is_some() && address != previous) {
         let config = apply(&overrides)?;
         let advertised = config.cluster.address.parse::<SocketAddr>().ok();

@@ -1,4 +1,5 @@
-//! Decides which packages provide Docker, the commands that install them, and `daemon.json`.
+//! Chooses the packages that provide Docker, builds the commands that install them, and generates
+//! `daemon.json`.
 
 use ipnet::Ipv4Net;
 
@@ -8,7 +9,7 @@ use crate::{
     protocol::{Code, Failure},
 };
 
-/// Every package of an engine that an upgrade covers, if it is installed.
+/// The packages that a Docker upgrade covers, if they are installed.
 pub(crate) const ENGINE_PACKAGES: [&str; 9] = [
     "docker.io",
     "docker",
@@ -25,7 +26,8 @@ const APT: &str = "apt-get --yes --quiet -o DPkg::Lock::Timeout=600 -o Dpkg::Use
                    -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold";
 const ZYPPER: &str = "zypper --non-interactive";
 
-/// Reads the output of a successful [`Family::query`]. dpkg also knows removed packages.
+/// Returns whether the output of a successful [`Family::query`] shows an installed package. The
+/// exit code is not enough, because dpkg also succeeds for removed packages.
 pub(crate) fn is_installed(output: &str) -> bool {
     let status = output.lines().find(|line| line.starts_with("Status: "));
     status.is_none_or(|it| !it.ends_with(" config-files") && !it.ends_with(" not-installed"))
@@ -43,7 +45,8 @@ pub(crate) enum Family {
 }
 
 impl Family {
-    /// Chooses by the first known id, because Amazon Linux and Red Hat are also "like" Fedora.
+    /// Detects the family from the first recognized id. The order matters, because Amazon Linux and
+    /// Red Hat also list Fedora in `ID_LIKE`.
     pub(crate) fn detect(system: &System) -> Result<Self> {
         let family = system.ids.iter().find_map(|id| match id.as_str() {
             "debian" | "ubuntu" => Some(Self::Debian),
@@ -64,8 +67,8 @@ impl Family {
         })
     }
 
-    /// Returns the packages to add where the distribution has them. Debian's engine only recommends
-    /// them, but without `apparmor` no container starts.
+    /// Returns additional packages to install if the distribution has them. Debian's Docker package
+    /// only recommends them, but no container starts without `apparmor`.
     pub(crate) fn optional_packages(self) -> &'static [&'static str] {
         if self == Self::Debian { &["docker-cli", "apparmor", "ca-certificates"] } else { &[] }
     }
@@ -100,7 +103,8 @@ impl Family {
         })
     }
 
-    /// Returns the command that succeeds if the package named after it is installed.
+    /// Returns a command that takes a package name as its last argument, and succeeds if that
+    /// package is installed.
     pub(crate) fn query(self) -> [&'static str; 2] {
         match self {
             Self::Debian => ["dpkg", "--status"],
@@ -124,9 +128,10 @@ impl Family {
             }
             (Self::Arch, None) => "pacman -Syu --noconfirm".to_owned(),
             (Self::Debian, Some(_)) => format!("{APT} --only-upgrade --no-remove install {names}"),
-            // A new kernel is a new package.
+            // `--with-new-pkgs` is needed for kernel upgrades, because each kernel is a new
+            // package.
             (Self::Debian, None) => format!("{APT} --with-new-pkgs upgrade"),
-            // The exit codes 102 and 103 ask for a reboot or a restart.
+            // The exit codes 102 and 103 mean success, with a reboot or a restart of zypper needed.
             (Self::Suse, _) => {
                 format!("{ZYPPER} update {names} || case $? in 10[23]) ;; *) false ;; esac")
             }
@@ -134,8 +139,9 @@ impl Family {
         })
     }
 
-    /// Returns `daemon.json` for a new engine. Containers survive its restart, logs are limited in
-    /// size, and its networks avoid those that the host has routes to.
+    /// Returns `daemon.json` for a new engine. It keeps containers running while the engine
+    /// restarts, limits the size of logs, and sets address pools that do not overlap the host's
+    /// routes.
     pub(crate) fn daemon_json(self, routes: &[Ipv4Net]) -> String {
         let mut entries = Vec::new();
         // Older Fedora packages pass both as flags, and dockerd refuses an option given twice.
@@ -143,7 +149,8 @@ impl Family {
             entries.push(r#""live-restore": true"#.to_owned());
             entries.push(r#""log-driver": "local""#.to_owned());
         }
-        // Shorter prefixes are default routes, which a VPN splits into halves.
+        // Ignore routes shorter than /8. They are default routes, which a VPN may split into two /1
+        // routes.
         let is_free = |pool: &Ipv4Net| {
             let overlaps = |route: &Ipv4Net| route.contains(pool) || pool.contains(route);
             !routes.iter().any(|route| route.prefix_len() >= 8 && overlaps(route))

@@ -12,8 +12,8 @@ use crate::{
     protocol::{Code, Failure, MAX_PLAN_BYTES, Plan, Task},
 };
 
-/// Reads a plan file and deletes it, because it may contain a join token. A file that is not a
-/// JSON object with a task was named by mistake, and is kept.
+/// Reads a plan file and deletes it, because it may contain a join token. A file that is not a JSON
+/// object with a `task` is kept, because its path was probably passed by mistake.
 pub fn take_plan(path: &Path) -> Result<Plan> {
     let invalid = |why: &str| {
         Failure::new(Code::InvalidPlan, format!("the plan `{}` {why}", path.display()), "")
@@ -31,7 +31,7 @@ pub fn take_plan(path: &Path) -> Result<Plan> {
         return Err(invalid("is not a JSON object with a `task`"));
     }
     fs::remove_file(path).map_err(|err| invalid(&format!("cannot be deleted: {err}")))?;
-    // The parser's message could quote the token.
+    // Report only the position, because the parser's message could quote the token.
     serde_json::from_str(&text).map_err(|err| Failure {
         hint: "if `smrctl` is newer than this host's `smr`, run `smrctl upgrade` first".to_owned(),
         ..invalid(&format!("has an invalid value at line {}, column {}", err.line(), err.column()))

@@ -23,12 +23,12 @@ pub enum Task {
     #[default]
     Prepare,
     /// Starts a background listener that answers probes with [`Plan::nonce`], and returns at once.
-    /// A node that its cluster cannot reach is stopped meanwhile; any other is left alone, and
-    /// [`Facts::is_listening`] is then false.
+    /// A node that its cluster cannot reach is stopped while the listener runs. A reachable node
+    /// keeps running instead, and [`Facts::is_listening`] is then false.
     Listen,
-    /// Does what is left of `Prepare`, writes `smr.toml`, starts the service and waits until the
-    /// node is ready. A new node joins with [`Plan::token`], or else begins a cluster. An existing
-    /// node is restarted only if its configuration changed.
+    /// Runs any remaining steps of `Prepare`, writes `smr.toml`, starts the service and waits until
+    /// the node is ready. A new node joins with [`Plan::token`], or else starts a new cluster. An
+    /// existing node is restarted only if its configuration changed.
     Start,
     /// Upgrades Docker's packages. The caller drains the node first.
     UpgradeDocker,
@@ -44,8 +44,8 @@ pub struct Plan {
     pub task: Task,
     /// Name of the node; if empty, the configured name or the host name.
     pub name: String,
-    /// Id of the cluster that the host is added to; empty if it is not to join one. A node of
-    /// another cluster is refused.
+    /// Id of the cluster to join; empty if there is none. If set, the task fails on a host whose
+    /// node belongs to another cluster.
     pub cluster: String,
     /// Whether the node asks to join as a worker.
     pub worker: bool,
@@ -53,22 +53,23 @@ pub struct Plan {
     pub labels: BTreeMap<String, String>,
     /// The login user, for `docker_group` and `docker_context`; root if empty.
     pub user: String,
-    /// Whether to add the user to the group `docker`, which amounts to root without a password.
+    /// Whether to add the user to the group `docker`, which is equivalent to passwordless root.
     pub docker_group: bool,
     /// Whether `Start` runs `smrctl env --default` for root and for the user.
     pub docker_context: bool,
     /// Whether to enable memory limits in the boot options of a Raspberry Pi.
     pub fix: bool,
-    /// URL of a `.repo` file with `docker-ce`, for distributions that have no Docker of their own.
+    /// URL of a `.repo` file that provides `docker-ce`, for distributions without a Docker package.
     pub docker_repository: Option<String>,
     /// The client's clock in Unix seconds, just before the plan is sent.
     pub now: Option<i64>,
-    /// The address at which others reach the node. If absent, a configured address is kept, and a
-    /// new node takes the first of [`Facts::addresses`].
+    /// The address at which other nodes reach this node. If absent, a configured address is kept,
+    /// and a new node takes the first of [`Facts::addresses`].
     pub address: Option<IpAddr>,
     /// More addresses for the node's certificate, such as the one that the client connects to.
     pub other_addresses: Vec<IpAddr>,
-    /// Control APIs to join at, as `https://HOST:PORT`; those in the token if empty.
+    /// The control APIs to join through, as `https://HOST:PORT`. If empty, those in the token are
+    /// used.
     pub join: Vec<String>,
     /// The join token. A host that is already a member needs none.
     pub token: Option<String>,
@@ -80,11 +81,12 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Line {
-    /// A change or a wait begins. A run that has nothing to do has no steps.
+    /// Announces a change or a wait. A run that has nothing to do sends no steps.
     Step(String),
     /// A warning or advice that the user should see.
     Note(String),
-    /// A line of the package manager's output. An empty one is sent during long waits.
+    /// A line of the package manager's output. Empty lines are sent as heartbeats during long
+    /// waits.
     Output(String),
     /// The state of the host, sent once before `Done`.
     Facts(Facts),
@@ -107,8 +109,8 @@ pub struct Facts {
     pub docker: String,
     /// Path of the installed `smr`.
     pub program: String,
-    /// The addresses of the host's interfaces, without loopback, link-local and container
-    /// networks. That of the default route is first.
+    /// The addresses of the host's interfaces, without loopback, link-local and container networks.
+    /// The address of the default route's interface is first.
     pub addresses: Vec<IpAddr>,
     /// The node on this host, if there is one.
     pub node: Option<NodeFacts>,
@@ -120,7 +122,7 @@ pub struct Facts {
     pub needs_reboot: bool,
 }
 
-/// The node that a host has.
+/// The identity and addresses of a host's node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NodeFacts {
@@ -135,7 +137,7 @@ pub struct NodeFacts {
 /// Why a task failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// The kind of failure, for decisions.
+    /// The machine-readable kind of failure.
     pub code: Code,
     /// What failed. It may have further lines, with the output of a command.
     pub message: String,
@@ -204,7 +206,7 @@ impl Plan {
 }
 
 impl Line {
-    /// Parses a line of the response. Returns `None` for anything else, such as a shell's greeting.
+    /// Parses a line of the response. Returns `None` for anything else, such as a login banner.
     pub fn parse(text: &str) -> Option<Self> {
         serde_json::from_str(text).ok()
     }

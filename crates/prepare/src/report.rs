@@ -1,4 +1,4 @@
-//! The progress of a run.
+//! Reports the progress of a run.
 
 use std::{
     thread,
@@ -8,7 +8,8 @@ use std::{
 use crate::protocol::{Facts, Line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The longest silence during a wait, so that a client can tell it from a lost connection.
+/// The maximum time between two lines during a wait, so that a client can distinguish a wait from a
+/// lost connection.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
 /// Sends lines, and remembers whether the host was changed.
@@ -38,7 +39,7 @@ impl<'a> Report<'a> {
         self.send(Line::Note(text.to_owned()));
     }
 
-    /// Sleeps between two looks at something that sends no events.
+    /// Sleeps for one polling interval, after sending a heartbeat if one is due.
     pub(crate) fn pause(&mut self) {
         if self.last_line.elapsed() >= HEARTBEAT {
             self.send(Line::Output(String::new()));

@@ -30,7 +30,8 @@ pub(crate) fn read(path: &str) -> String {
 }
 
 pub(crate) fn observe() -> System {
-    // A Raspberry Pi may run a 64-bit kernel under a 32-bit system, so the shell is asked.
+    // A Raspberry Pi may run a 32-bit userland on a 64-bit kernel, so check the ELF class of
+    // `/bin/sh`.
     let mut header = [0; 5];
     let _ = File::open("/bin/sh").and_then(|mut file| file.read_exact(&mut header));
     System {
@@ -100,8 +101,8 @@ pub(crate) fn firewall_commands() -> Vec<String> {
     commands
 }
 
-/// Warns if the kernel ignores memory limits, or with `fix` changes the boot options of a Raspberry
-/// Pi. Returns whether a reboot would enable them.
+/// Warns if the kernel ignores memory limits, or with `fix` enables them in the boot options of a
+/// Raspberry Pi. Returns whether a reboot would make the limits work.
 pub(crate) fn check_memory_limits(fix: bool, report: &mut Report) -> Result<bool> {
     let controllers = read("/sys/fs/cgroup/cgroup.controllers");
     if controllers.split_whitespace().any(|name| name == "memory")
@@ -128,7 +129,7 @@ pub(crate) fn check_memory_limits(fix: bool, report: &mut Report) -> Result<bool
     Ok(true)
 }
 
-/// Replaces a file atomically, so that a power failure cannot leave half of it.
+/// Replaces a file atomically, so that a power failure cannot leave it partly written.
 pub(crate) fn replace(path: &Path, text: &str) -> Result {
     let temp_path = path.with_extension("smr-new");
     let put = || {
@@ -141,7 +142,8 @@ pub(crate) fn replace(path: &Path, text: &str) -> Result {
     put().map_err(|err| cannot_write(path, err))
 }
 
-/// Returns whether an upgrade asked for a reboot, or installed a kernel since the last one.
+/// Returns whether an upgrade has requested a reboot, or has installed a kernel since the last
+/// boot.
 pub(crate) fn needs_reboot() -> bool {
     let stat = read("/proc/stat");
     let boot = stat.lines().find_map(|line| line.strip_prefix("btime ")?.parse::<i64>().ok());

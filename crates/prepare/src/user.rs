@@ -18,7 +18,8 @@ pub(crate) fn add_to_group(plan: &Plan, report: &mut Report) -> Result {
     let Some(user) = login_user(plan).filter(|_| plan.docker_group) else { return Ok(()) };
     if !is_in_group(user)? {
         report.change(&format!("adding {user} to the group docker, from the next login on"));
-        // The node works without it, and users from a directory service cannot be changed here.
+        // A failure is only a note: the node works without the group membership, and `usermod`
+        // cannot change users from a directory service such as LDAP.
         if let Err(failure) = command::run(&["usermod", "--append", "--groups", "docker", user]) {
             report.note(&failure.message);
         }
@@ -47,7 +48,8 @@ pub(crate) fn select_context(plan: &Plan, report: &mut Report) {
 fn select_for(user: &str, report: &mut Report) -> Result {
     let entry = command::run(&["getent", "passwd", user])?;
     let file = Path::new(entry.split(':').nth(5).unwrap_or("/")).join(".docker/config.json");
-    // The user controls this path, and reading a pipe or a device would never end.
+    // Read only a small regular file. The user controls this path, and reading a pipe or a device
+    // could block forever.
     if fs::metadata(&file).is_ok_and(|it| it.is_file() && it.len() < 1 << 20)
         && let Ok(config) =
             serde_json::from_str::<Value>(&fs::read_to_string(file).unwrap_or_default())
@@ -56,7 +58,7 @@ fn select_for(user: &str, report: &mut Report) -> Result {
         return Ok(());
     }
     report.change(&format!("pointing `docker` at the cluster for {user}"));
-    // As the user, so that root writes nothing in a directory that someone else controls.
+    // Run as the user, so that root does not write to a directory that the user controls.
     let program = node::program();
     command::run(&["runuser", "-u", user, "--", &program.to_string_lossy(), "env", "--default"])?;
     Ok(())

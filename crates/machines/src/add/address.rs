@@ -1,4 +1,4 @@
-//! Decides at which address the members reach a host, from the results of their probes.
+//! Chooses a host's node address, based on the results of probes by cluster members.
 
 use std::net::IpAddr;
 
@@ -10,8 +10,9 @@ use crate::ssh::printable;
 /// The most addresses that one request may probe.
 const MAX_CANDIDATES: usize = 16;
 
-/// Orders a host's addresses: first those of the same kind as the members', since a cluster on a
-/// private network should stay on it, and within a kind the one that `ssh` connects to.
+/// Orders a host's addresses by preference. Those of the same kind as a member's address (IPv4 or
+/// IPv6, private or public) come first, so that a cluster on a private network stays on it. Within
+/// each group, the addresses that `ssh` connects to come first.
 pub(super) fn candidates(ssh: &[IpAddr], interfaces: &[IpAddr], members: &[IpAddr]) -> Vec<IpAddr> {
     let mut all = Vec::new();
     for address in ssh.iter().chain(interfaces) {
@@ -27,7 +28,7 @@ pub(super) fn candidates(ssh: &[IpAddr], interfaces: &[IpAddr], members: &[IpAdd
     first
 }
 
-/// Returns whether an address can be a node's.
+/// Returns whether an address is usable as a node address.
 pub(super) fn is_usable(address: IpAddr) -> bool {
     let is_local = match address {
         IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast(),
@@ -38,7 +39,7 @@ pub(super) fn is_usable(address: IpAddr) -> bool {
 
 fn is_private(address: IpAddr) -> bool {
     match address {
-        // 100.64.0.0/10 is what Tailscale and carriers use.
+        // 100.64.0.0/10 is the range for carrier-grade NAT, which Tailscale also uses.
         IpAddr::V4(v4) => v4.is_private() || v4.to_bits() >> 22 == 0x6440_0000 >> 22,
         IpAddr::V6(v6) => v6.is_unique_local(),
     }
@@ -55,7 +56,8 @@ pub(super) fn choose(candidates: &[IpAddr], probes: &[ReachResponse]) -> Option<
     })
 }
 
-/// Returns a warning if a member got no answer over UDP, for which other nodes can relay.
+/// Returns a warning if a member's UDP probe got no answer. This is not an error, because other
+/// nodes can relay the overlay traffic.
 pub(super) fn udp_warning(address: IpAddr, probes: &[ReachResponse]) -> Option<String> {
     probes.iter().find_map(|probe| {
         let mut udp = probe.results.iter().filter(|it| it.address == address && it.udp);
@@ -67,8 +69,8 @@ pub(super) fn udp_warning(address: IpAddr, probes: &[ReachResponse]) -> Option<S
     })
 }
 
-/// The error for a host that answers at none of its addresses. `firewall` has the commands that
-/// open the host's own firewall.
+/// Returns the error for a host that is unreachable at all of its addresses. `firewall` lists the
+/// commands that open the ports in the host's own firewall.
 pub(super) fn ports_closed(name: &str, probes: &[ReachResponse], firewall: &[String]) -> Error {
     let mut lines = Vec::new();
     for probe in probes {

@@ -1,4 +1,4 @@
-//! The requests to the cluster that adding a machine needs, as blocking calls.
+//! Blocking wrappers for the cluster API requests that are needed to add a machine.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -29,7 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The cluster that machines are added to.
 pub(super) struct Cluster {
     pub(super) context: Context,
-    /// Locked while a member may be restarting.
+    /// Whether reconfiguring a member has failed. The lock is held during each reconfiguration, so
+    /// that only one member restarts at a time.
     pub(super) has_restart_failed: Mutex<bool>,
     pub(super) id: String,
     download_dir: PathBuf,
@@ -39,18 +40,18 @@ fn is_ready(node: &NodeView) -> bool {
     node.status.engine_ready && node.health.as_ref().is_some_and(|it| it.state == Health::Ready)
 }
 
-/// Returns whether the leader hears from a node, even if its engine is down.
+/// Returns whether a node is in contact with the leader, even if its engine is down.
 pub(super) fn is_connected(node: &NodeView) -> bool {
     node.health.as_ref().is_some_and(|it| it.state == Health::Ready || it.is_down_by_engine())
 }
 
-/// Returns the IP addresses under which the members know each other.
+/// Returns the IP addresses that the members use for node-to-node traffic.
 pub(super) fn member_addresses(nodes: &[NodeView]) -> Vec<IpAddr> {
     let peers = nodes.iter().filter_map(|node| node.member.as_ref()?.peer.parse().ok());
     peers.map(|peer: SocketAddr| peer.ip()).collect()
 }
 
-/// Checks that a node accepts the context.
+/// Checks that the context's node is reachable and accepts its credentials.
 pub(super) fn connect(context: &Context) -> Result<(), Error> {
     let client = Client::new(context, Options::default())?;
     block_on(async { Ok(client.connect().await?) })
@@ -73,13 +74,14 @@ impl Cluster {
         Ok(Self { context, has_restart_failed: Mutex::new(false), id, download_dir })
     }
 
-    /// A client's connections belong to the runtime of one call, so each call gets its own.
+    /// Creates a client for a single request. Clients cannot be reused, because their connections
+    /// are bound to the runtime of one `block_on` call.
     fn client(&self) -> Result<Client, Error> {
         Ok(Client::new(&self.context, Options::default())?)
     }
 
     pub(super) fn nodes(&self) -> Result<Vec<NodeView>, Error> {
-        // Another host of the same command may be restarting its node.
+        // Retry transient errors: this command may be restarting the node on another host.
         let deadline = Instant::now() + RESTART_TIMEOUT;
         loop {
             match block_on(async { Ok(self.client()?.nodes().await?.items) }) {
@@ -95,7 +97,8 @@ impl Cluster {
         Ok(self.nodes()?.into_iter().find(|node| node.status.name == name))
     }
 
-    /// Fails unless the context may create tokens, which is better known before a host is changed.
+    /// Fails unless the context's role may create join tokens. This is checked early, so that no
+    /// host is changed if it cannot join afterwards.
     pub(super) fn check_role(&self) -> Result<(), Error> {
         let role = self.context.credentials()?.identity().role;
         if matches!(role, smr_pki::Role::Viewer | smr_pki::Role::Operator) {
@@ -128,7 +131,8 @@ impl Cluster {
         programs
     }
 
-    /// Has the leader and one more member probe the host. Members that cannot are left out.
+    /// Asks two ready members, preferably including the leader, to probe the host. Skips a member
+    /// whose version does not support probes.
     pub(super) fn probe(
         &self,
         connection: &Connection,
@@ -181,8 +185,8 @@ impl Cluster {
         block_on(async { Ok(self.client()?.delete_token(id).await.map(|_| ())?) })
     }
 
-    /// Waits until the machine's node is ready, then stores how to reach the machine. Returns
-    /// whether that was new.
+    /// Waits until the machine's node is ready, then stores the machine's SSH details in the
+    /// cluster. Returns whether the stored details changed.
     pub(super) fn finish(
         &self,
         settings: &Settings,
@@ -202,7 +206,7 @@ impl Cluster {
         }
         match block_on(async { Ok(self.client()?.patch_node(&machine.name, &patch).await?) }) {
             Ok(_) => Ok(true),
-            // An older member refuses fields that it does not know.
+            // A member that runs an older version rejects the unknown `machine` field.
             Err(Error::Client(err))
                 if matches!(err.code(), Some(Code::BadRequest | Code::Invalid)) =>
             {

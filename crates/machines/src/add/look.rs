@@ -1,4 +1,4 @@
-//! A first look at a host, as the login user and without changing anything.
+//! Inspects a host as the login user, without changing anything.
 
 use smr_cli_runtime::error::Error;
 
@@ -13,7 +13,7 @@ const SCRIPT: &str = concat!(
     r#"echo "installed=$(sha256sum /usr/local/bin/smrmgr)"; true"#,
 );
 
-/// What the host says about itself.
+/// The results of inspecting a host.
 #[derive(Default)]
 pub(super) struct Host {
     /// The distribution's name and version.
@@ -24,7 +24,7 @@ pub(super) struct Host {
     pub(super) is_root: bool,
     pub(super) home: String,
     pub(super) has_docker: bool,
-    /// Whether a node has ever started there.
+    /// Whether a node's data directory, `/var/lib/smr`, exists.
     pub(super) has_node_data: bool,
     /// SHA-256 of the installed binary; empty if there is none.
     pub(super) installed: String,

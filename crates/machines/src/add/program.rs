@@ -1,4 +1,4 @@
-//! Chooses the binary for a host and sends it. A transfer that was cut continues where it ended.
+//! Chooses the binary for a host and uploads it. An interrupted upload is resumed.
 
 use std::{
     io::Cursor,
@@ -16,7 +16,8 @@ use crate::ssh::{Connection, SHORT_TIMEOUT, quote, with_output};
 const INSTALLED: &str = "/usr/local/bin/smrmgr";
 /// Where the binary runs from if the home directory is mounted `noexec`.
 const EXECUTABLE_DIR: &str = "/usr/local/lib/smr-setup";
-/// Enough for 40 MB at 100 kbit/s. A dead connection is noticed after a minute.
+/// Long enough to send 40 MB at 100 kbit/s. SSH keepalives detect a dead connection much sooner,
+/// after a minute.
 const SEND_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Where the binary for a host comes from.
@@ -33,7 +34,8 @@ pub(super) enum Source {
 pub(super) struct Programs(Mutex<Vec<(Source, Vec<Program>)>>);
 
 impl Programs {
-    /// Prefers `--program`, then the running binary, then a node.
+    /// Chooses the source of a binary for `arch`: `--program`, then the running binary, then a
+    /// node.
     pub(super) fn source(
         &self,
         arch: &str,
@@ -89,7 +91,8 @@ pub(super) fn send(
         return Ok(INSTALLED.to_owned());
     }
     let dir = format!("{}/.cache/smr/{}", host.home, program.sha256);
-    // What an earlier transfer left may be damaged, so a mismatch gets one fresh attempt.
+    // A partial file from an earlier upload may be corrupt, so retry once from scratch after a
+    // checksum mismatch.
     if !upload(connection, &dir, program)? && !upload(connection, &dir, program)? {
         let destination = &connection.machine().destination;
         let message = format!("the binary arrived damaged on `{destination}`");
@@ -111,7 +114,8 @@ pub(super) fn send(
     Ok(path)
 }
 
-/// Sends what is missing. Returns whether the checksum is right; if not, the file is removed.
+/// Uploads the part of the binary that the host lacks. Returns whether the checksum matches, and
+/// removes the file if it does not.
 fn upload(connection: &Connection, dir: &str, program: &Program) -> Result<bool, Error> {
     let enter = format!("umask 077; mkdir -p {0} && cd {0}", quote(dir));
     let script = format!("{enter} && touch smrmgr && wc -c < smrmgr && df -Pk . | tail -n 1");
@@ -140,7 +144,8 @@ fn upload(connection: &Connection, dir: &str, program: &Program) -> Result<bool,
     Ok(is_intact)
 }
 
-/// Returns the size of the partial file and, if `df` told it, the free space, in bytes.
+/// Returns the size of the partial file and, if `df` reported it, the free space. Both are in
+/// bytes.
 fn parse_state(text: &str) -> (usize, Option<usize>) {
     let mut lines = text.lines();
     let present = lines.next().and_then(|line| line.trim().parse().ok()).unwrap_or(0);
@@ -148,7 +153,8 @@ fn parse_state(text: &str) -> (usize, Option<usize>) {
     (present, free.map(|kibibytes| kibibytes.saturating_mul(1024)))
 }
 
-/// Requires room for the binary twice, because installing it makes a copy.
+/// Checks that there is disk space for two copies of the binary, because installing it makes a
+/// copy.
 fn check_room(
     destination: &str,
     dir: &str,
@@ -171,7 +177,8 @@ fn megabytes(bytes: usize) -> usize {
     bytes.div_ceil(1_000_000)
 }
 
-/// Removes the copies that [`send`] made, also in an interrupted run. A failure leaves only a cache.
+/// Removes the copies of the binary that [`send`] made, including those of an interrupted run.
+/// Errors are ignored, because the copies are only a cache.
 pub(super) fn remove_copies(connection: &Connection, host: &Host, program: &Program) {
     let (cache, sum) = (quote(&format!("{}/.cache/smr", host.home)), &program.sha256);
     let script =

@@ -11,9 +11,9 @@ use smr_prepare::protocol::{Facts, Failure, Line, Plan};
 
 use crate::ssh::{Connection, SHORT_TIMEOUT, printable, quote, with_output};
 
-/// Longer than the host's own limits for cloud-init, locks and packages together.
+/// Longer than the sum of the host's own timeouts for cloud-init, the apt locks and a package job.
 const PREPARE_TIMEOUT: Duration = Duration::from_mins(90);
-/// Stores the input in a new private file, in memory if possible, and prints its path.
+/// Writes standard input to a new private file, on a tmpfs if possible, and prints its path.
 const STORE_PLAN: &str = concat!(
     r#"for d in "$XDG_RUNTIME_DIR" /dev/shm /tmp; do "#,
     r#"[ -d "$d" ] && f=$(mktemp "$d/smr-plan.XXXXXXXX") && break; done; cat > "$f" && echo "$f""#,
@@ -28,7 +28,8 @@ pub fn run_plan(connection: &Connection, plan: &Plan) -> Result<Facts, Error> {
 pub(super) struct Prepare<'a> {
     connection: &'a Connection,
     program: &'a str,
-    /// Later calls repeat the checks, whose notes are shown only once.
+    /// The notes shown so far. Later calls repeat the same checks, and would otherwise show their
+    /// notes again.
     notes: Vec<String>,
     /// Whether any call changed the host.
     pub(super) has_changed: bool,
@@ -41,10 +42,12 @@ impl<'a> Prepare<'a> {
 
     pub(super) fn run(&mut self, plan: &Plan) -> Result<Facts, Error> {
         let connection = self.connection;
-        // A prompt for the password must not come between reading the clock and comparing it.
+        // Ask for the `sudo` password before reading the clock. Otherwise the host would count the
+        // time spent at the prompt as clock skew.
         connection.become_root()?;
         let now = SystemTime::UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs() as i64);
-        // The plan may contain a token. It goes in a file, because `sudo` owns standard input.
+        // The plan may contain a token, so it must stay off the command line. It is passed in a
+        // file, because standard input carries the `sudo` password.
         let json = Plan { now, ..plan.clone() }.to_json();
         let stored = connection.run(STORE_PLAN, Some(json.as_bytes()), SHORT_TIMEOUT)?;
         let file = quote(connection.check("store the plan", stored)?.trim());
@@ -94,8 +97,8 @@ fn host_failure(destination: &str, failure: &Failure) -> Error {
     }
 }
 
-/// Has the machine's node issue an administrator's certificate for this client. The context has the
-/// machine's name and the address `api`.
+/// Asks the machine's node to issue an administrator certificate for this client. Returns it as a
+/// context that is named after the machine and points at `api`.
 pub fn issue_context(connection: &Connection, api: SocketAddr) -> Result<Context, Error> {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let user = user_name(&std::env::var("USER").unwrap_or_default(), &host);
@@ -103,11 +106,11 @@ pub fn issue_context(connection: &Connection, api: SocketAddr) -> Result<Context
     let output = connection.run_as_root(&script, SHORT_TIMEOUT)?;
     let exported = connection.check("create a client certificate", output)?;
     let context = ExportedContext::from_parts([exported.trim()])?.decrypt()?;
-    // The host does not get to choose where this client connects.
+    // Override the address in the exported context, so that the host cannot redirect this client.
     Ok(context.renamed(&connection.machine().name)?.with_api(&api.to_string())?)
 }
 
-/// Returns `USER.HOST` in the characters that a certificate's name allows.
+/// Returns `USER.HOST`, without the characters that are invalid in a certificate name.
 fn user_name(user: &str, host: &str) -> String {
     let part = |text: &str, default: &str| {
         let text: String =

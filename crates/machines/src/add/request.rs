@@ -1,4 +1,4 @@
-//! What the user asks for one machine, and how that fits what is known under its name.
+//! The user's request for one machine, and how it is merged with an existing record of that name.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -15,7 +15,7 @@ use crate::{
 
 /// One machine to set up.
 pub(crate) struct Request {
-    /// Its destination is empty if the user gave none.
+    /// The machine's destination is empty if the user specified no host.
     pub(crate) machine: Machine,
     pub(crate) role: NodeRole,
     pub(crate) labels: BTreeMap<String, String>,
@@ -63,7 +63,8 @@ pub(crate) fn machine(name: &str, ssh: &MachineSshOptions) -> Result<Machine, Er
         check_destination(&destination)?;
     }
     let key_file = match &ssh.key {
-        // `ssh` only warns about a missing key file, and then reports a refused login.
+        // Check that the key file exists. `ssh` would only warn about it, and then fail with a
+        // misleading authentication error.
         Some(path) => Some(
             path.metadata()
                 .and_then(|_| std::path::absolute(path))
@@ -76,8 +77,8 @@ pub(crate) fn machine(name: &str, ssh: &MachineSshOptions) -> Result<Machine, Er
     Ok(Machine { name, driver, destination, port, key_file, ssh_options, ..Machine::default() })
 }
 
-/// Returns options that also work from other directories, and for `scp`, to which `-p` and `-l`
-/// mean something else.
+/// Prepares SSH options for saving: makes the paths of `-F` and `-i` absolute, and rejects `-p` and
+/// `-l`. The options are also passed to `scp`, where those two have another meaning.
 fn saved_options(options: &[String]) -> Result<Vec<String>, Error> {
     let mut saved = options.to_vec();
     for (index, option) in options.iter().enumerate() {
@@ -106,8 +107,9 @@ fn split_port(text: &str) -> (&str, Option<u16>) {
     (host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host), port)
 }
 
-/// Completes a machine with what is known under its name. The known host key is enforced only for
-/// the same destination; for another one, [`check_same_host`] follows the login.
+/// Fills in a machine's missing fields from the existing record of the same name. The stored host
+/// key is enforced only if the destination is unchanged. Otherwise the caller must run
+/// [`check_same_host`] after logging in.
 pub(super) fn merge(new: &Machine, known: Option<&Machine>) -> Result<Machine, Error> {
     let mut machine = new.clone();
     if let Some(known) = known {
@@ -138,8 +140,8 @@ fn is_same_destination(a: &Machine, b: &Machine) -> bool {
     a.destination == b.destination && a.port == b.port
 }
 
-/// Refuses to replace the record of one host with another host. A new address or user for the same
-/// host is recognized by its key.
+/// Fails if the name's existing record belongs to a different host. A host whose address or user
+/// has changed is recognized by its host key.
 pub(super) fn check_same_host(new: &Machine, known: &Machine) -> Result<(), Error> {
     let has_same_key = !new.host_key.is_empty() && new.host_key == known.host_key;
     if is_same_destination(new, known) || (has_same_key && known.driver == new.driver) {
@@ -154,7 +156,7 @@ pub(super) fn check_same_host(new: &Machine, known: &Machine) -> Result<(), Erro
     ))
 }
 
-/// The error for a name that a node on another host has.
+/// Returns the error for a name that is already used by a node on another host.
 pub(super) fn name_taken(name: &str) -> Error {
     Error::machine(
         format!("the cluster already has a node named `{name}`, and it is not on this host"),

@@ -1,4 +1,5 @@
-//! The steps for one host. Each first looks whether it is done, so no journal is needed to resume.
+//! The setup steps for one host. Each step first checks whether it is already done, so an
+//! interrupted setup can resume without a journal.
 
 use std::{
     net::{IpAddr, SocketAddr, ToSocketAddrs as _},
@@ -27,16 +28,16 @@ use crate::{
 /// The port of the control API that `smrmgr prepare` configures.
 const API_PORT: u16 = 1443;
 
-/// What the node is to be part of.
+/// The cluster that the node will belong to.
 #[derive(Clone, Copy)]
 pub(super) enum Target<'a> {
-    /// Nothing yet; `docker swarm` commands on the host decide.
+    /// No cluster yet: the user runs `docker swarm init` or `docker swarm join` on the host later.
     Standalone,
-    /// A new cluster, which becomes this client's context.
+    /// A new cluster, whose context becomes this client's active context.
     NewCluster,
     /// An existing cluster.
     Cluster(&'a Cluster),
-    /// Only for `--plan`: the cluster that the machine with this name would begin.
+    /// Only for `--plan`: the cluster that the machine with this name would start.
     PlannedCluster(&'a str),
 }
 
@@ -46,7 +47,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// A host that is logged in to and has been looked at, but not changed.
+/// The setup of one host, after login and inspection but before any change.
 pub(super) struct Setup<'a> {
     settings: &'a Settings,
     request: &'a Request,
@@ -55,14 +56,14 @@ pub(super) struct Setup<'a> {
     pub(super) connection: Connection,
     host: Host,
     source: Source,
-    /// The cluster's node with the machine's name.
+    /// The existing cluster node that has the machine's name, if any.
     node: Option<NodeView>,
-    /// Whether the local record has another destination for this host.
+    /// Whether the SSH destination differs from the one in the local record.
     has_moved: bool,
 }
 
 impl<'a> Setup<'a> {
-    /// Logs in, and refuses what can be refused before the host is touched.
+    /// Logs in, and runs the checks that are possible without changing the host.
     pub(super) fn begin(
         settings: &'a Settings,
         request: &'a Request,
@@ -153,8 +154,8 @@ impl<'a> Setup<'a> {
         let mut plan = self.plan();
         let facts = prepare.run(&plan)?;
 
-        // `machine rm` uninstalls what a record points to, so there is none before the host has
-        // confirmed that it has no node of another name or cluster.
+        // Save the record only after the host has confirmed that it has no node of another name or
+        // cluster. Otherwise a later `machine rm` could uninstall an unrelated node.
         let machines = Machines::open(self.settings);
         let mut machine = connection.machine().clone();
         let has_started = self.node.as_ref().is_some_and(|node| !node.status.version.is_empty());
@@ -181,7 +182,8 @@ impl<'a> Setup<'a> {
                 facts
             }
             None => {
-                // The address that the user typed is the best guess, if the host itself has it.
+                // Prefer the address of the SSH destination, if one of the host's interfaces has
+                // it.
                 let typed = ssh_addresses.iter().find(|it| facts.addresses.contains(it)).copied();
                 let is_kept = configured_address(&facts)
                     .is_some_and(|it| facts.addresses.contains(&it) || !self.has_moved);
@@ -206,9 +208,11 @@ impl<'a> Setup<'a> {
                 has_changed = true;
             }
             Target::Standalone => {
-                // Other drivers know better how this client reaches their machines.
+                // Check reachability only with the `ssh` driver. Other drivers do not reach the
+                // control API at this address.
                 let address = ssh_addresses.first().copied().or(machine.address);
-                // The node need not be reachable from here, because `machine ssh` works without.
+                // An unreachable control API is only a warning, because `machine ssh` does not need
+                // it.
                 if let Some(address) = address.filter(|_| machine.driver == SSH_DRIVER)
                     && let Err(err) = cluster::connect(&self.credentials(address)?)
                 {
@@ -231,7 +235,8 @@ impl<'a> Setup<'a> {
             worker: *role == NodeRole::Worker,
             labels: labels.clone(),
             user: self.host.user.clone(),
-            // The group amounts to root without a password, which this user may not have had.
+            // Membership of the group `docker` is equivalent to passwordless root. If the user's
+            // `sudo` needs a password, grant it only with `--fix`.
             docker_group: !self.host.is_root && (setup.fix || !self.connection.has_sudo_password()),
             docker_context: is_standalone,
             fix: setup.fix,
@@ -241,7 +246,8 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// Resolves the name that `ssh` connects to. Behind a jump host, it may not resolve here.
+    /// Resolves the host name that `ssh` connects to. The result may be empty for a host behind a
+    /// jump host, whose name need not resolve on this computer.
     fn ssh_addresses(&self) -> Vec<IpAddr> {
         let resolved = (self.connection.host_name(), 0).to_socket_addrs().into_iter().flatten();
         let resolved: Vec<IpAddr> = resolved.map(|it| it.ip()).take(4).collect();
@@ -258,7 +264,8 @@ impl<'a> Setup<'a> {
     ) -> Result<Facts, Error> {
         plan.task = Task::Start;
         plan.address = self.find_address(cluster, prepare, &plan, facts, ssh_addresses)?;
-        // A host that has a node gets a token too, because its join may have been interrupted.
+        // Create a token even if the host already has a node, because its join may have been
+        // interrupted.
         let token = cluster.create_token(&plan.name, self.request.role)?;
         plan.token = Some(token.token.expose().to_owned());
         let result = prepare.run(&plan);
@@ -270,7 +277,8 @@ impl<'a> Setup<'a> {
         result
     }
 
-    /// Returns the address at which members get an answer; `None` to keep the configured one.
+    /// Chooses the node's address by having members probe the candidates. Falls back to a guess if
+    /// probing is not possible, and returns `None` if there is no candidate.
     fn find_address(
         &self,
         cluster: &Cluster,
@@ -285,7 +293,8 @@ impl<'a> Setup<'a> {
             &facts.addresses,
             &member_addresses(&cluster.nodes()?),
         );
-        // A configured address is replaced only by one that answered, or by `--address`.
+        // A configured address is replaced only by `--address`, or by an address that answered the
+        // probes.
         let guess = plan.address.or(configured).or(candidates.first().copied());
         if let Some(address) = configured {
             candidates.retain(|it| *it != address);
@@ -336,8 +345,8 @@ impl<'a> Setup<'a> {
         })
     }
 
-    /// Returns this client's certificate for the node at `address`. Each one that is issued stays
-    /// valid, so the stored one is replaced only if the node refuses it.
+    /// Returns this client's credentials for the node at `address`. Issuing a certificate does not
+    /// revoke earlier ones, so the stored certificate is reused unless the node rejects it.
     fn credentials(&self, address: IpAddr) -> Result<Context, Error> {
         use smr_client::Error::{Timeout, Unreachable};
         let (machines, name) = (Machines::open(self.settings), &self.request.machine.name);
@@ -386,8 +395,9 @@ impl<'a> Setup<'a> {
     }
 }
 
-/// Applies the plan to a working member. A changed setting restarts it, so members take turns,
-/// and a setting that breaks one is not tried on the next.
+/// Applies the plan to a running member. A configuration change restarts the node, so members are
+/// reconfigured one at a time. After a failure the rest are skipped, so that a bad setting cannot
+/// break them too.
 fn reconfigure(cluster: &Cluster, prepare: &mut Prepare<'_>, plan: Plan) -> Result<Facts, Error> {
     let mut has_failed = cluster.has_restart_failed.lock().unwrap_or_else(PoisonError::into_inner);
     if *has_failed {

@@ -9,28 +9,30 @@ use crate::node_api::API_PORT;
 
 /// The user that cloud-init creates.
 pub(super) const USER: &str = "smr";
-/// The card that leads to the internet. Each machine has such a network to itself.
+/// The MAC address of the NAT interface, which provides internet access. All machines can use the
+/// same address, because each has its own NAT network.
 const NAT_MAC: &str = "52:54:00:12:34:56";
 
-/// What a virtual machine's record keeps for QEMU.
+/// The QEMU settings that are stored in a virtual machine's record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Guest {
-    /// Identifies the process, whose id may belong to another one after a reboot.
+    /// Identifies the QEMU process by its command line. The saved PID is not enough, because it may
+    /// be reused after a reboot.
     pub(super) uuid: String,
     pub(super) cpus: u32,
     /// In MiB.
     pub(super) memory: u32,
-    /// The last byte of its address on the shared network.
+    /// The last byte of the machine's address on the shared network.
     pub(super) number: u8,
     /// The UDP port that carries the shared network of this user's machines.
     pub(super) network: u16,
-    /// The local ports that lead to sshd and to the control API.
+    /// The local ports that are forwarded to sshd and to the control API.
     pub(super) ssh_port: u16,
     pub(super) api_port: u16,
 }
 
-/// What the computer that runs QEMU offers.
+/// The capabilities of the computer that runs QEMU.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Platform<'a> {
     pub(super) has_kvm: bool,
@@ -39,7 +41,7 @@ pub(super) struct Platform<'a> {
 }
 
 impl Guest {
-    /// Returns the address at which the other virtual machines reach it.
+    /// Returns the address at which the other virtual machines reach this machine.
     pub(super) fn address(&self) -> Ipv4Addr {
         Ipv4Addr::new(192, 168, 99, self.number)
     }
@@ -52,7 +54,7 @@ impl Guest {
     pub(super) fn arguments(&self, name: &str, dir: &Path, platform: Platform<'_>) -> Vec<String> {
         let Self { uuid, cpus, memory, network, ssh_port, api_port, .. } = self;
         let pid_file = dir.join("qemu.pid").display().to_string();
-        // In lists of options, a doubled comma is a literal one.
+        // In QEMU's option lists, a comma is escaped by doubling it.
         let dir = dir.display().to_string().replace(',', ",,");
         let (accelerator, cpu) =
             if platform.has_kvm { ("kvm", "host") } else { ("tcg,thread=multi", "max") };
@@ -96,8 +98,9 @@ impl Guest {
         words.chain(["-daemonize".to_owned()]).collect()
     }
 
-    /// Returns the files of cloud-init's NoCloud source. The host key comes from here, so that even
-    /// the first login is checked. JSON is valid YAML, and leaves no value to be misread.
+    /// Returns the files of cloud-init's NoCloud data source. They include the host key, so that
+    /// even the first login can be verified. Values are written as JSON, which is valid YAML and
+    /// avoids YAML's implicit typing.
     pub(super) fn seed(&self, name: &str, keys: &Keys) -> [(&'static str, String); 3] {
         let user = json!({
             "name": USER, "shell": "/bin/bash", "sudo": "ALL=(ALL) NOPASSWD:ALL", "ssh_authorized_keys": [keys.user],
@@ -134,8 +137,9 @@ pub(super) struct Keys {
     pub(super) host_public: String,
 }
 
-/// Returns the format of a disk image from its first bytes. It is passed on, so that `qemu-img`
-/// never takes a raw image for one of the formats that name other files.
+/// Detects the format of a disk image from its first bytes. The format is passed to `qemu-img`
+/// explicitly, because its own detection could treat a raw image as a format that references other
+/// files.
 pub(super) fn image_format(start: &[u8]) -> Option<&'static str> {
     if start.starts_with(b"QFI\xfb") {
         return Some("qcow2");

@@ -1,4 +1,4 @@
-//! Takes the nodes of removed machines out of their cluster.
+//! Removes nodes from their cluster for `machine rm`.
 
 use std::time::Duration;
 
@@ -15,11 +15,12 @@ use crate::{
     ssh::{SHORT_TIMEOUT, printable, with_output},
 };
 
-/// The members that leave one cluster. The ids of those without a running host come last.
+/// The members that leave one cluster. In `ids`, members whose node does not answer come last, and
+/// have no entry in `hosts`.
 pub(super) struct Departure<'a>(Group<'a>);
 
-/// Finds the cluster of a machine whose node does not answer, among those that this computer has
-/// credentials for. Returns whether there is one.
+/// Adds a machine whose node does not answer to the departure for its cluster. Searches the
+/// clusters that this computer has credentials for, and returns whether one of them has the node.
 pub(super) fn add_absent(
     settings: &Settings,
     departures: &mut Vec<Departure<'_>>,
@@ -60,7 +61,7 @@ impl<'a> Departure<'a> {
         Ok(list.items.into_iter().filter(|volume| ids.contains(&volume.node_id)).collect())
     }
 
-    /// Returns a line for each directory of a host that a replica writes to.
+    /// Returns the host directories that replicas write to through bind mounts, one per line.
     pub(super) fn host_directories(&self, host: &Host) -> Result<String, Error> {
         let Some(at) = self.0.hosts.iter().position(|it| it.name() == host.name()) else {
             return Ok(String::new());
@@ -69,7 +70,7 @@ impl<'a> Departure<'a> {
         Ok(volumes.filter(|it| it.origin == "bind").map(|it| it.source + "\n").collect())
     }
 
-    /// Returns the hosts if the cluster ends with them.
+    /// Returns the hosts if removing them deletes the whole cluster, or else an empty slice.
     pub(super) fn ending_hosts(&self) -> &[&'a Host] {
         if self.0.survey.removal(&self.0.ids) == Removal::Everything { &self.0.hosts } else { &[] }
     }
@@ -83,7 +84,8 @@ impl<'a> Departure<'a> {
             ids.iter().any(|id| survey.status.voters.contains(id) && survey.up.contains(id));
         match survey.removal(ids) {
             Removal::Everything => Ok(()),
-            // Running nodes would never get their quorum back, so `--force` is not enough for that.
+            // Even `--force` must not remove a running voter while other nodes keep running,
+            // because they might never regain their quorum.
             Removal::NoQuorum
                 if args.force && (!is_vote_lost || survey.up.iter().all(|id| ids.contains(id))) =>
             {
@@ -119,7 +121,7 @@ impl<'a> Departure<'a> {
         }
     }
 
-    /// Ends the memberships and stops the nodes.
+    /// Stops the nodes and removes them from the cluster.
     pub(super) fn run(&self, settings: &Settings, args: &MachineRmArgs) -> Result<(), Error> {
         let Group { api, survey, hosts, ids } = &self.0;
         let timeout = args.machines.timeout.0;
@@ -137,7 +139,8 @@ impl<'a> Departure<'a> {
             }
             _ => {}
         }
-        // The first host's certificate may be the one in use, which ends with its node.
+        // Remove the first host last: the requests may use its certificate, which is revoked when
+        // its node is removed.
         for (at, id) in ids.iter().enumerate().rev() {
             take_vote(&other, *id, timeout.min(SHORT_TIMEOUT))?;
             stop_nodes(hosts.get(at..=at).unwrap_or_default())?;
@@ -145,7 +148,8 @@ impl<'a> Departure<'a> {
                 other.call(async |client| client.remove_node(&id.to_string(), true).await)?;
             let name = printable(&removed.node.status.name);
             settings.printer.note(format_args!("{name}: left the cluster"));
-            // A node writes this marker when it learns of its removal, which a stopped one cannot.
+            // A running node writes this marker when it learns of its removal. This node is already
+            // stopped, so write the marker for it.
             if let Some(host) = hosts.get(at) {
                 let _ = host.as_root("mark the node as removed", "touch /var/lib/smr/removed");
             }
@@ -158,8 +162,9 @@ impl<'a> Departure<'a> {
         Ok(())
     }
 
-    /// Connects to a member that remains. The user's context is preferred: if its certificate was
-    /// issued on a machine that leaves, the cluster spares it only as the caller's.
+    /// Connects to a remaining member, preferably with the user's context. Removing a node revokes
+    /// its local administrator certificates, except the one that makes the request. The user's
+    /// context may hold such a certificate, and would otherwise stop working.
     fn connect_to(&self, settings: &Settings, member: &Member) -> Result<Api, Error> {
         let Group { api, hosts, .. } = &self.0;
         let tunnel = hosts.first().and_then(|host| host.forward(&member.api).ok());
@@ -169,7 +174,7 @@ impl<'a> Departure<'a> {
             let own = credentials.0.api_url().to_owned();
             for address in tunnel.iter().chain([&member.api, &own]) {
                 let Ok(api) = credentials.at(address) else { continue };
-                // Only administrators may list tokens.
+                // Listing tokens tests for the administrator role.
                 if api.status().is_ok_and(|status| !self.0.ids.contains(&status.node))
                     && api.call(async |client| client.tokens().await).is_ok()
                 {
@@ -187,7 +192,7 @@ impl<'a> Departure<'a> {
         ))
     }
 
-    /// Points the contexts that use a removed node at one that remains.
+    /// Points the contexts that use a removed node at the remaining member `to`.
     fn repoint_contexts(
         &self,
         settings: &Settings,
@@ -211,8 +216,8 @@ impl<'a> Departure<'a> {
         Ok(())
     }
 
-    /// Removes the contexts of a cluster that no longer exists. `machine add` would try to join it.
-    /// `hosts` are those that were reached and now have no node.
+    /// Removes the contexts of a cluster that no longer exists, so that `machine add` does not try
+    /// to join it. `hosts` are the hosts that were reached and no longer have a node.
     pub(super) fn remove_contexts(&self, settings: &Settings, hosts: &[Host]) -> Result<(), Error> {
         let Group { api, survey, ids, .. } = &self.0;
         let is_gone =
@@ -220,7 +225,8 @@ impl<'a> Departure<'a> {
         if !survey.members().all(is_gone) {
             return Ok(());
         }
-        // A cluster that was restored from a backup of this one has the same CA, at other addresses.
+        // Compare addresses as well as CAs: a cluster that was restored from a backup of this one
+        // has the same CA, and its contexts must be kept.
         let is_here = |url: &str, name: &str| {
             survey.members().any(|member| member.api == url)
                 || hosts.iter().any(|host| host.connection.host_name() == name)
@@ -240,7 +246,7 @@ impl<'a> Departure<'a> {
     }
 }
 
-/// Has the leader pass a member's vote on while the member still runs.
+/// Demotes a member to a worker while it is still running, and waits until it is no longer a voter.
 fn take_vote(api: &Api, id: u64, timeout: Duration) -> Result<(), Error> {
     patch(api, id, &NodePatch { role: Some(NodeRole::Worker), ..NodePatch::default() }, timeout)?;
     poll(timeout, &mut || {
@@ -257,8 +263,9 @@ fn take_vote(api: &Api, id: u64, timeout: Duration) -> Result<(), Error> {
     })
 }
 
-/// Revokes the removed machine's certificate that made the request. A context that has it gets a
-/// new one first.
+/// Revokes `kept`, a certificate from the removed machine that the cluster did not revoke because
+/// it authenticated the removal. If the user's context uses it, the context gets a new certificate
+/// first.
 fn revoke(settings: &Settings, api: &Api, kept: &CertificateInfo) {
     let certificate =
         |context: &smr_pki::Context| context.credentials().ok().map(|it| it.certificate_pem());

@@ -19,7 +19,7 @@ pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct Config(pub(super) String);
 
 impl Config {
-    /// Returns the value of a lower-case keyword; empty if it has none.
+    /// Returns the value of a lower-case keyword, or an empty string if it is not set.
     pub(super) fn get(&self, keyword: &str) -> &str {
         let mut lines = self.0.lines();
         lines.find_map(|line| line.strip_prefix(keyword)?.strip_prefix(' ')).unwrap_or_default()
@@ -38,7 +38,8 @@ impl Config {
     pub(super) fn known_key(&self) -> Option<String> {
         let files = self.get("userknownhostsfile");
         let mut found = String::new();
-        // Paths are printed without quotes, so the whole value may be one path with spaces.
+        // `ssh -G` prints paths without quotes, so also try the whole value as a single path that
+        // contains spaces.
         for file in files.split(' ').chain(files.contains(' ').then_some(files)) {
             let file = file.strip_prefix("~/").map_or_else(|| file.into(), |it| home().join(it));
             let mut command = Command::new("ssh-keygen");
@@ -49,8 +50,8 @@ impl Config {
     }
 }
 
-/// Chooses the key that `ssh` prefers among lines of `known_hosts`. If there are two of its type,
-/// it is not known which one the host has.
+/// Chooses the key of the type that `ssh` prefers from lines of `known_hosts`. Returns `None` if
+/// there are different keys of that type, because it is unknown which of them the host uses.
 fn choose_key(lines: &str) -> Option<String> {
     let entries = lines.lines().filter(|line| !line.starts_with(['#', '@']));
     let keys: Vec<String> = entries

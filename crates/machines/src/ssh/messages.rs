@@ -1,5 +1,6 @@
-//! Explains failures of `ssh` and `sudo`. Both have one exit code for all their failures, so their
-//! text selects the hint. It never decides what is done to a host.
+//! Turns failures of `ssh` and `sudo` into error messages. Each program uses one exit code for all
+//! its failures, so the hint is chosen by matching its output. These matches never decide which
+//! changes are made to a host.
 
 use smr_cli_runtime::error::Error;
 
@@ -19,7 +20,7 @@ pub(crate) fn with_output(message: String, output: &str, hint: &str) -> Error {
     Error::Machine { message, lines, hint: (!hint.is_empty()).then(|| hint.to_owned()) }
 }
 
-/// Explains why the first command did not run. `known_key` is the host key that was expected.
+/// Returns the error for a failed login. `known_key` is the expected host key.
 pub(super) fn login_failed(
     machine: &Machine,
     config: &Config,

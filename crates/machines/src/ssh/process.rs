@@ -1,4 +1,4 @@
-//! Runs a local program with limits on its time and its output.
+//! Runs a local program with a timeout and a limit on its output size.
 
 use std::{
     io::{self, Read, Write as _},
@@ -10,11 +10,11 @@ use std::{
 
 /// Limit for each output stream of a command.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
-/// How often to check whether the program has ended while its pipes are open. A process that it
-/// leaves behind, such as the `ssh` of a jump host, keeps them open.
+/// How often to check whether the program has exited while its pipes are still open. A child
+/// process that outlives it, such as the `ssh` for a jump host, can keep them open.
 const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The result of a command that ended by itself.
+/// The result of a command that finished within the limits.
 #[derive(Default)]
 pub struct Output {
     /// The exit code; 255 if a signal ended it.
@@ -39,7 +39,8 @@ pub(crate) fn run(
     command.stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() });
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     if let (Some(mut input), Some(mut stdin)) = (input, child.stdin.take()) {
-        // A program that stops reading explains why with its exit code.
+        // Write errors are ignored: if the program stops reading, its exit code reports the
+        // failure.
         thread::spawn(move || io::copy(&mut input, &mut stdin).and_then(|_| stdin.flush()));
     }
     let output = collect(&mut child, Instant::now() + timeout, on_line);
@@ -78,7 +79,8 @@ fn collect(
                     return Err(io::ErrorKind::FileTooLarge.into());
                 }
             }
-            // After the exit, the pipes get one more interval to deliver what they hold.
+            // After the program exits, wait one more interval for output that is still in the
+            // pipes.
             Err(RecvTimeoutError::Timeout) => match status {
                 Some(status) => break status,
                 None => status = child.try_wait()?,

@@ -33,7 +33,8 @@ impl Connection {
         matches!(self.privilege.get(), Some(Privilege::Password(_)))
     }
 
-    /// Runs a one-line `sh` script as root. It gets no input, because that belongs to `sudo`.
+    /// Runs a one-line `sh` script as root. The script gets no input, because standard input is
+    /// reserved for the `sudo` password.
     pub fn run_as_root(&self, script: &str, timeout: Duration) -> Result<Output, Error> {
         self.stream_as_root(script, timeout, &mut |_| {})
     }
@@ -45,7 +46,7 @@ impl Connection {
         timeout: Duration,
         on_line: &mut dyn FnMut(&str),
     ) -> Result<Output, Error> {
-        // Some distributions leave `/usr/local/bin` out of the path of `sudo`.
+        // Some distributions omit `/usr/local/bin` from the `PATH` that `sudo` sets.
         let script =
             format!("exec </dev/null; PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin; {script}");
         let (sudo, input) = match self.privilege()? {
