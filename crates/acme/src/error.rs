@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-/// The maximum length of a text from the CA, in characters. Such texts are stored and printed.
+/// The maximum length of a message from the CA, in characters. Messages are stored and printed.
 const MAX_TEXT_CHARS: usize = 400;
 
 /// A failed ACME step.
@@ -27,7 +27,7 @@ pub enum Error {
         status: u16,
         /// The CA's explanation.
         problem: Problem,
-        /// How long the CA asked to wait.
+        /// The delay that the CA requested in `Retry-After`.
         retry_after: Option<Duration>,
     },
     /// The CA could not validate the name. The order cannot be continued.
@@ -56,12 +56,12 @@ impl Error {
         }
     }
 
-    /// Returns whether the CA no longer knows the account.
+    /// Returns whether the CA reports that the account does not exist.
     pub fn is_unknown_account(&self) -> bool {
         matches!(self, Self::Refused { problem, .. } if problem.is("accountDoesNotExist"))
     }
 
-    /// Returns how long the CA asked to wait.
+    /// Returns the delay that the CA requested in `Retry-After`.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Refused { retry_after, .. } => *retry_after,
@@ -132,7 +132,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Truncates a text and replaces its control characters, which a terminal would interpret.
+/// Truncates a string and replaces its control characters, which a terminal would interpret.
 pub(crate) fn one_line(text: &str) -> String {
     let printable = |it: char| if it.is_control() { ' ' } else { it };
     text.trim().chars().take(MAX_TEXT_CHARS).map(printable).collect()

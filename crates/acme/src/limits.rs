@@ -1,5 +1,4 @@
-//! The rate limits of Let's Encrypt, checked before an order so that it never has to enforce them.
-//! Pure.
+//! The rate limits of Let's Encrypt, checked before each order so that none is exceeded. No I/O.
 
 use std::fmt;
 
@@ -8,20 +7,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::renewal::add;
 
-/// An order at the production server, with what it may have cost.
+/// An order at the production server, and which rate limits it may count against.
 ///
-/// It is stored before the order is created, as both a failure and a certificate. The flags are
-/// cleared when the outcome is known, so a crash can only overestimate the usage.
+/// The attempt is stored before the order is created, and initially counts as both a failure and an
+/// issued certificate. The flags are corrected once the outcome is known, so a crash can only
+/// overestimate the usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Attempt {
-    /// When it ended; `None` while it is in progress.
+    /// When the attempt ended; `None` while it is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ended: Option<Timestamp>,
     pub(crate) may_have_failed: bool,
     pub(crate) may_have_issued: bool,
-    /// Whether it replaces a certificate on the CA's suggestion, which exempts it from the limit
-    /// per domain.
+    /// Whether the order replaces a certificate using the CA's renewal information (ARI), which
+    /// exempts it from the per-domain limit.
     pub(crate) is_replacement: bool,
 }
 
@@ -114,8 +114,8 @@ fn base_name(host: &str) -> &str {
     host.strip_prefix("*.").unwrap_or(host)
 }
 
-/// Returns the last two labels. Below a public suffix such as `co.uk`, this counts several
-/// registered domains as one, which errs on the safe side without the Public Suffix List.
+/// Returns the last two labels. Under a public suffix such as `co.uk`, this counts several
+/// registered domains as one, which errs on the safe side and avoids the Public Suffix List.
 fn domain(host: &str) -> &str {
     host.rmatch_indices('.').nth(1).map_or(host, |(dot, _)| &host[dot + 1..])
 }

@@ -59,8 +59,8 @@ impl Order {
         self.0.url()
     }
 
-    /// Returns the challenge of the first of `kinds` that the CA offers, or `None` if the name
-    /// needs no validation.
+    /// Returns the challenge for the first type in `kinds` that the CA offers, or `None` if the
+    /// name needs no validation.
     pub async fn challenge(&mut self, kinds: &[ChallengeKind]) -> Result<Option<Challenge>, Error> {
         match self.0.state().status {
             OrderStatus::Pending => {}
@@ -134,7 +134,8 @@ impl Order {
         Ok(polled?)
     }
 
-    /// Returns why the order is invalid. The failed challenge usually says more than the order.
+    /// Returns why the order is invalid. Prefers the challenge's error, which is usually more
+    /// specific.
     async fn failure(&mut self) -> Error {
         let general = self.0.state().error.as_ref().map(Problem::from);
         let mut authorizations = self.0.authorizations();

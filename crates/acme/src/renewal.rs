@@ -1,11 +1,11 @@
-//! When to renew a certificate. Pure.
+//! Decides when to renew a certificate. No I/O.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Certificates with a shorter lifetime are renewed at half of it, to leave time for retries.
+/// Certificates with a shorter lifetime are renewed halfway through it, to leave time for retries.
 const SHORT_LIFETIME: SignedDuration = SignedDuration::from_hours(10 * 24);
-/// The bounds of the minimum age at renewal.
+/// The lower and upper bounds for the minimum age at which a certificate is renewed.
 const MIN_AGE: (SignedDuration, SignedDuration) =
     (SignedDuration::from_secs(5), SignedDuration::from_hours(1));
 
@@ -28,7 +28,7 @@ pub struct Renewal {
     pub not_after: Timestamp,
     /// When it was obtained.
     pub obtained: Timestamp,
-    /// The CA's latest suggestion.
+    /// The renewal window that the CA last suggested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<Window>,
     /// A random number that selects the time in the window, so that clients spread their load.
@@ -50,7 +50,8 @@ impl Renewal {
             None if lifetime < SHORT_LIFETIME => add(self.not_before, lifetime / 2),
             None => add(self.not_after, -(lifetime / 3)),
         };
-        // A wrong clock or a window in the past would otherwise cause one order after another.
+        // Enforce a minimum age, so that a wrong clock or a past window cannot cause a renewal
+        // loop.
         planned.max(add(self.obtained, (lifetime / 10).clamp(MIN_AGE.0, MIN_AGE.1)))
     }
 }

@@ -1,4 +1,4 @@
-//! What to try next for one name, and when: backoff, challenge fallback and staging. Pure.
+//! Schedules the next attempt for one name: backoff, challenge fallback and staging. No I/O.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Attempt, ChallengeKind, renewal::add};
 
-/// The pause after each consecutive failure, in minutes. The last one repeats.
+/// The backoff after each consecutive failure, in minutes. The last value repeats.
 const PAUSES: [i64; 5] = [1, 10, 60, 6 * 60, 24 * 60];
 
 /// How an attempt ended.
@@ -31,14 +31,14 @@ pub enum Outcome {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Progress {
-    /// The number of pauses since the last certificate.
+    /// The number of backoff periods since the last certificate was issued.
     failures: u32,
     paused_until: Option<Timestamp>,
-    /// The time that the CA asked to wait for. Unlike the pause, users cannot skip it.
+    /// The end of the CA's `Retry-After` delay. Unlike the backoff, users cannot skip it.
     retry_after: Option<Timestamp>,
     is_staging: bool,
     prefers_alpn: bool,
-    /// Whether the other challenge type has been tried since the last pause.
+    /// Whether the other challenge type has been tried since the last backoff.
     has_fallen_back: bool,
     attempts: Vec<Attempt>,
 }
@@ -49,7 +49,8 @@ impl Progress {
         self.paused_until.max(self.retry_after)
     }
 
-    /// Returns whether the next order goes to the staging server, where failures cost nothing.
+    /// Returns whether the next order goes to the staging server, where failures do not count
+    /// against the production rate limits.
     pub fn is_staging(&self) -> bool {
         self.is_staging
     }
@@ -68,8 +69,8 @@ impl Progress {
         &self.attempts
     }
 
-    /// Records that an order is about to be created at a server with rate limits. Store the result
-    /// before creating it.
+    /// Records that an order is about to be created at a server with rate limits. Store the updated
+    /// state before creating the order.
     pub fn begin(&mut self, is_replacement: bool, now: Timestamp) {
         self.abandon(now);
         self.attempts.retain(|attempt| attempt.is_relevant(now));
@@ -100,7 +101,8 @@ impl Progress {
                 self.close(true, false, now);
                 self.is_staging = has_staging;
                 self.prefers_alpn = !self.prefers_alpn;
-                // Often only one of the ports 80 and 443 is open, so try the other one at once.
+                // Often only one of ports 80 and 443 is open, so try the other challenge type at
+                // once.
                 if self.has_fallen_back || is_wildcard(host) {
                     self.pause(now);
                 } else {
@@ -123,12 +125,12 @@ impl Progress {
         self.retry_after = Some(now.checked_add(delay).unwrap_or(Timestamp::MAX));
     }
 
-    /// Ends the pause, because a user asked for it or changed the settings.
+    /// Clears the backoff, after a user has requested a retry or changed the settings.
     pub fn clear_backoff(&mut self) {
         (self.failures, self.paused_until, self.has_fallen_back) = (0, None, false);
     }
 
-    /// Forgets what applied to the previous CA. Attempts are kept, in case it is selected again.
+    /// Resets the state for a new CA. Attempts are kept, in case the previous CA is selected again.
     pub fn change_server(&mut self, now: Timestamp) {
         self.abandon(now);
         *self = Self { attempts: std::mem::take(&mut self.attempts), ..Self::default() };

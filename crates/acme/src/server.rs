@@ -99,7 +99,8 @@ impl Server {
     }
 
     /// Sends a request. Error responses become errors here, because `instant-acme` would discard
-    /// their status and `Retry-After`. The exception is a rejected nonce, which it retries.
+    /// their status and `Retry-After`. The exception is a rejected nonce, which `instant-acme`
+    /// retries.
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
         let request = reqwest::Request::try_from(request).map_err(Error::protocol)?;
         let url = request.url().clone();

@@ -1,7 +1,7 @@
-//! Follows all networks of the engine, including those that other programs created.
+//! Watches all networks of the engine, including those that other programs created.
 //!
-//! A replica's default route can be on such a network, and published ports must lead to its address
-//! there.
+//! A replica's default route can be on such a network, and published ports must then forward to the
+//! replica's address on that network.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::{EngineStatus, Networks, convert::error_chain};
 
-/// The delay before a failed listing is repeated.
+/// The delay before a failed listing is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Publishes the `managed` networks together with the external ones, until an input is closed.
@@ -33,7 +33,7 @@ pub(crate) async fn run(
                 }
             }
             let mut networks = managed.borrow_and_update().clone();
-            // Subscribers take an empty list to mean that the engine has not answered yet.
+            // Subscribers interpret an empty list as "the engine has not responded yet".
             if !networks.is_empty() {
                 networks.extend(external.iter().map(|it| (it.name.clone(), it.clone())));
                 all.send_if_modified(|known| std::mem::replace(known, networks) != *known);

@@ -1,4 +1,4 @@
-//! Puts the files that a client put into the first container of an object into a new one.
+//! Restores into a new container the files that a client copied into the object's first container.
 
 use http::Request;
 use http_body_util::{BodyExt as _, Full};
@@ -7,11 +7,11 @@ use smr_engine::ContainerEngine;
 use smr_model::ReplicaKey;
 use smr_reconcile::{ActionError, ActionErrorKind};
 
-/// The time that the engine has for all archives, which are small.
+/// The timeout for uploading all archives to the engine. They are small.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_mins(1);
 
-/// Puts the files into the new container `id`. If that fails, the container is removed, so that it
-/// never starts without them.
+/// Copies the stored files into the new container `id`. On failure, removes the container so that
+/// it never starts without them.
 pub(crate) async fn restore(
     control: &Control,
     engine: &dyn ContainerEngine,

@@ -19,13 +19,13 @@ use crate::{
 #[derive(Serialize, Deserialize)]
 struct StoredAccount {
     directory: String,
-    /// The contact address that the CA has.
+    /// The contact address that is registered with the CA.
     email: String,
     credentials: Encrypted,
 }
 
-/// The open accounts by their key, with the revision of the settings they were opened with. The
-/// lock also keeps concurrent jobs from creating one account each.
+/// The open accounts by key, each with the settings revision at which it was opened. The lock also
+/// prevents concurrent jobs from creating duplicate accounts.
 #[derive(Default)]
 pub(crate) struct Accounts(Mutex<BTreeMap<String, (Revision, Account)>>);
 
@@ -75,7 +75,8 @@ impl Accounts {
         Ok(account)
     }
 
-    /// Deletes an account that the CA no longer knows, so that the next attempt creates one.
+    /// Deletes an account that the CA no longer recognizes, so that the next attempt creates a new
+    /// one.
     pub(crate) async fn forget(
         &self,
         term: &Term,
@@ -90,8 +91,8 @@ impl Accounts {
     }
 }
 
-/// Returns the key of an account. An account cannot be bound again, so another binding selects
-/// another account.
+/// Returns the storage key of an account. An external account binding cannot be changed, so each
+/// binding has its own account.
 fn key(term: &Term, settings: &Settings, directory: &str) -> String {
     let identity = format!("{directory} {}", settings.stored.public.eab_key_id);
     let digest = term.options.control.data_key().fingerprint("acme-account", identity.as_bytes());

@@ -1,4 +1,4 @@
-//! Requests about routes and their certificates. No response contains a key.
+//! API requests for routes and their certificates. No response contains a private key.
 
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ pub async fn request_renewal(control: &Control, host: &str) -> Result<RouteRenew
     }
 }
 
-/// Returns the root certificate of the cluster's web CA.
+/// Returns the root certificate of the cluster's internal CA for routes.
 pub async fn web_root(control: &Control) -> Result<WebRoot, ApiError> {
     control.barrier().await?;
     match record::read::<StoredAuthority>(control, keyspace::WEB_AUTHORITY)?.0 {

@@ -24,14 +24,15 @@ use crate::{
     sites::{HostCache, Source},
 };
 
-/// The maximum number of jobs that wait for the CA or DNS, and separately of other jobs.
+/// The maximum number of concurrent jobs. Remote jobs, which wait for the CA or DNS, and local jobs
+/// are counted separately.
 const MAX_JOBS: usize = 8;
 /// The retry delay after a failed read or write of the keyspace.
 const STORE_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The maximum sleep before a deadline, in case the clock is set forward.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 
-/// What the controller needs from outside the keyspace.
+/// The controller's dependencies outside the keyspace.
 #[async_trait::async_trait]
 pub trait Surroundings: Send + Sync {
     /// Returns whether `host` resolves to an address. The caller applies a timeout.
@@ -47,7 +48,7 @@ pub struct Options {
     pub control: Control,
     /// Name resolution and the other nodes.
     pub surroundings: Arc<dyn Surroundings>,
-    /// The ACME directory to use while the cluster's settings name none.
+    /// The ACME directory to use if the cluster's settings specify none.
     pub default_directory: Option<String>,
     /// The program that publishes the TXT records of DNS-01 challenges.
     pub dns_hook: Option<PathBuf>,
@@ -62,12 +63,12 @@ pub(crate) struct Term {
     pub(crate) options: Arc<Options>,
     pub(crate) number: u64,
     pub(crate) accounts: Accounts,
-    /// Serializes decisions that span hosts: the rate limits, and creating the web CA.
+    /// Serializes decisions that span hosts: checking rate limits and creating the internal CA.
     pub(crate) admission: Mutex<()>,
 }
 
 impl Controller {
-    /// Creates a controller, which is idle until it runs.
+    /// Creates a controller without starting it.
     pub fn new(options: Options) -> Self {
         Self(Arc::new(options))
     }
@@ -124,7 +125,7 @@ struct Driver {
 }
 
 impl Driver {
-    /// Starts the jobs that are due, oldest first, and returns when the next one is.
+    /// Starts the jobs that are due, oldest first, and returns when the next job is due.
     fn start_due_jobs(&mut self, now: Timestamp) -> Option<Timestamp> {
         let options = &self.term.options;
         let settings = match Settings::read(&options.control, options.default_directory.as_deref())

@@ -7,10 +7,10 @@ use tokio::process::Command;
 /// The time limit of one call, which includes waiting for the record to propagate.
 const TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Runs `program ACTION NAME VALUE`, and returns why it failed if it did.
+/// Runs `program ACTION NAME VALUE`. Returns the reason on failure.
 ///
 /// Viewers can read that reason, and the program's output may contain the DNS provider's
-/// credentials. Its standard error therefore goes only to that of the node.
+/// credentials. The program's stderr therefore goes only to the node's stderr.
 pub(crate) async fn run(
     program: &Path,
     action: &str,

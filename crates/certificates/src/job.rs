@@ -31,7 +31,7 @@ const WINDOW_CHECK_INTERVAL: Duration = Duration::from_hours(6);
 
 /// Why a step did not produce a certificate.
 pub(crate) enum Failure {
-    /// The keyspace failed. Nothing is recorded, and the step is planned again.
+    /// A keyspace operation failed. Nothing is recorded, and the step is planned again.
     Store(Error),
     Acme(smr_acme::Error),
     /// A problem on this node, such as a failing DNS hook.
@@ -41,7 +41,7 @@ pub(crate) enum Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
-            // These do not go away on their own, so the user must see them.
+            // These errors are permanent, so the user must see them.
             Error::Damaged { .. } | Error::Encryption { .. } => Self::Local(error.to_string()),
             _ => Self::Store(error),
         }
@@ -74,8 +74,8 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Runs the step, and returns the timers and the revision of the last write. If the keyspace
-    /// fails, waits for `retry_delay` first.
+    /// Runs the step, and returns the timers and the revision of the last write. After a keyspace
+    /// error, waits for `retry_delay` before returning.
     pub(crate) async fn run(mut self, step: Step, retry_delay: Duration) -> (Timers, Revision) {
         let result = match step {
             Step::Store(site) => {
@@ -134,8 +134,8 @@ impl Job {
         let txn = record::if_unchanged(&key, self.revision).then(Op::delete(&key));
         let txn = txn.then(self.delete_request());
         let revision = record::commit(self.control(), self.term.number, &key, txn).await?;
-        // Without a record, nothing may have been deleted, and the controller's cache would never
-        // reach this revision.
+        // If there was no record, the transaction may have changed nothing. The controller's cache
+        // would then never reach this revision.
         if self.revision > 0 {
             self.revision = revision;
         }
@@ -236,7 +236,7 @@ impl Job {
         self.report(site, CertificateProblem { code, message, next_try: Some(next_try) }).await
     }
 
-    /// Stores the record with a problem and an event, unless that is the stored state already.
+    /// Stores the problem in the record and emits an event, unless the record is unchanged.
     async fn report(
         &mut self,
         mut site: HostRecord,
@@ -252,7 +252,7 @@ impl Job {
         self.save(site, ops).await
     }
 
-    /// Updates the renewal window. If the CA gives none, the previous plan stays.
+    /// Updates the renewal window. If the request fails, the previous window is kept.
     async fn check_window(&mut self) -> Result<(), Error> {
         let mut site = self.site.clone();
         let Some(certificate) = &mut site.certificate else { return Ok(()) };

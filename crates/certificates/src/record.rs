@@ -6,7 +6,7 @@ use smr_pki::ExposeSecret as _;
 use smr_state::{CmpOp, Compare, KeyValue, Op, Revision, Txn};
 use smr_wire::Secret;
 
-/// A text that is encrypted with the data key and bound to the key of its record.
+/// A string that is encrypted with the data key and bound to the key of its record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Encrypted(pub(crate) String);

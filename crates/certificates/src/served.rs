@@ -25,8 +25,8 @@ pub struct Pem {
 pub struct Served {
     /// The keyspace revision at which this last changed; 0 until the keyspace has been read.
     pub revision: u64,
-    /// For the host of each route as written, such as `*.example.com`: its certificate, or why it
-    /// has none. Hosts with `tls: off` are absent.
+    /// The certificate of each route host, or the reason it has none. Keys are hosts as they appear
+    /// in routes, such as `*.example.com`. Hosts with `tls: off` are absent.
     pub hosts: BTreeMap<String, Result<Pem, String>>,
     /// The key authorizations for `/.well-known/acme-challenge/<token>`, by token.
     pub http_challenges: BTreeMap<String, String>,
@@ -36,7 +36,7 @@ pub struct Served {
     pub alpn_challenges: BTreeMap<String, Pem>,
 }
 
-/// Follows the local copy of the keyspace until `stop` is cancelled or all receivers are dropped.
+/// Watches the local copy of the keyspace until `stop` is cancelled or all receivers are dropped.
 /// Needs neither a leader nor a quorum. The first value is empty, with revision 0.
 pub fn watch_served(control: Control, stop: CancellationToken) -> watch::Receiver<Arc<Served>> {
     let (sender, receiver) = watch::channel(Arc::default());
@@ -69,7 +69,7 @@ async fn follow(control: &Control, sender: &watch::Sender<Arc<Served>>) {
     }
 }
 
-/// Returns what to serve at `now`, and when that changes without a write.
+/// Returns what to serve at `now`, and the next time a certificate expires or becomes valid.
 fn collect(sites: &HostCache, now: Timestamp) -> (Served, Option<Timestamp>) {
     let mut served = Served { revision: sites.revision, ..Served::default() };
     let mut changes_at = None;

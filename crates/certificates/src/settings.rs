@@ -11,7 +11,7 @@ use crate::record::{self, Encrypted};
 
 const MAX_TEXT_BYTES: usize = 1024;
 const MAX_CA_BYTES: usize = 64 << 10;
-/// How often a change is retried after a concurrent one.
+/// The maximum number of attempts when the settings are changed concurrently.
 const MAX_ATTEMPTS: usize = 5;
 
 /// The value under [`ACME_SETTINGS`].
@@ -59,7 +59,7 @@ impl Settings {
     }
 }
 
-/// Returns the cluster's ACME settings, without the key of the account binding.
+/// Returns the cluster's ACME settings, without the external account binding (EAB) key.
 pub async fn acme_settings(control: &Control) -> Result<AcmeSettings, Error> {
     control.barrier().await?;
     Ok(Settings::read(control, None)?.stored.public)

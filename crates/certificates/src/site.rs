@@ -8,7 +8,7 @@ use smr_wire::CertificateProblem;
 
 use crate::record::Encrypted;
 
-/// The value under `keyspace::site`. It is one record, so that every change is atomic.
+/// The value under `keyspace::site`. A single record makes every change atomic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct HostRecord {
@@ -20,11 +20,11 @@ pub(crate) struct HostRecord {
     pub(crate) progress: Progress,
     /// The issuer that `order`, `problem` and `progress` refer to.
     pub(crate) issuer: Issuer,
-    /// The revision of the ACME settings that they refer to.
+    /// The revision of the ACME settings that `order`, `problem` and `progress` refer to.
     pub(crate) settings_revision: Revision,
     /// Whether a user asked for a new certificate.
     pub(crate) is_renewal_requested: bool,
-    /// Since when no route has needed this record.
+    /// When the last route stopped using this record.
     pub(crate) unused_since: Option<Timestamp>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct HostRecord {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Issuer {
-    /// The cluster's web CA.
+    /// The cluster's internal CA for routes.
     #[default]
     Internal,
     /// The ACME server with this directory URL, which is empty if none is configured.
@@ -59,7 +59,7 @@ pub(crate) struct StoredOrder {
     /// The directory of the server that has the order, which may be the staging server.
     pub(crate) directory: String,
     pub(crate) url: String,
-    /// The key of the future certificate.
+    /// The private key of the certificate being ordered.
     pub(crate) key: Encrypted,
     pub(crate) challenge: Option<Challenge>,
     /// The PEM certificate that answers a TLS-ALPN-01 challenge; its key is `key`.

@@ -1,4 +1,4 @@
-//! A cache of routes, `certkey` objects and site records. Each record is decrypted once per change.
+//! A cache of routes, `certkey` objects and host records. Each record is decrypted once per change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +28,7 @@ pub(crate) enum Source {
 /// The hosts that need a certificate, each with its source and the object that asks for it.
 pub(crate) type Wanted<'a> = BTreeMap<&'a str, (Source, &'a ObjectKey)>;
 
-/// A decoded site record.
+/// A decoded host record.
 pub(crate) struct LoadedHostRecord {
     pub(crate) revision: Revision,
     pub(crate) site: HostRecord,
@@ -48,7 +48,7 @@ struct Certkey {
 pub(crate) struct HostCache {
     control: Control,
     pub(crate) revision: Revision,
-    /// Whether anything relevant changed since this was last reset.
+    /// Whether anything relevant has changed since this flag was last reset.
     pub(crate) has_changed: bool,
     pub(crate) routes: BTreeMap<ObjectKey, Vec<Route>>,
     /// The records by host, or why they cannot be read.
@@ -126,7 +126,7 @@ impl HostCache {
             self.has_changed |= self.requests.insert(host.to_owned());
         } else if let Some(key) = keyspace::parse_object(&kv.key) {
             match key.kind {
-                // No node runs such objects, and their routes are not checked.
+                // Nodes do not run objects with other prefixes, and their routes are not validated.
                 _ if key.prefix != smr_model::DEFAULT_PREFIX => {}
                 Kind::Containers => self.put_routes(key, kv),
                 Kind::Certkey => {

@@ -12,11 +12,11 @@ use crate::{
 
 /// The state of one host's certificate.
 pub(crate) struct HostStatus<'a> {
-    /// The certificate to serve. After a change of the issuer, this is the previous one until the
-    /// new one arrives.
+    /// The certificate to serve. After the issuer changes, the previous certificate is served until
+    /// the new one is issued.
     pub(crate) pem: Option<&'a Pem>,
     pub(crate) view: RouteCertificate,
-    /// When this changes without a write, because a certificate expires or becomes valid.
+    /// The next time the status changes because a certificate expires or becomes valid.
     pub(crate) changes_at: Option<Timestamp>,
 }
 

@@ -1,4 +1,4 @@
-//! The cluster's web CA, which is created with the first certificate that needs it.
+//! The cluster's internal CA for routes. It is created when it must issue its first certificate.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::{
 
 /// The lifetime of the CA. Users install it on their devices, so it should rarely change.
 const AUTHORITY_LIFETIME: Duration = Duration::from_hours(3650 * 24);
-/// The lifetime of its certificates. They cannot be revoked, but must outlast a loss of quorum.
+/// The lifetime of issued certificates: short because they cannot be revoked, but long enough to
+/// outlast a loss of quorum.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(30 * 24);
 
 /// The value under [`WEB_AUTHORITY`].
@@ -27,7 +28,8 @@ pub(crate) struct StoredAuthority {
     key: Encrypted,
 }
 
-/// Issues a PEM certificate. Creates the CA first if there is none that outlives the certificate.
+/// Issues a PEM certificate. First creates a new CA if there is none, or if the current CA would
+/// expire before the certificate.
 pub(crate) async fn issue(term: &Term, host: &str, key: &PrivateKey) -> Result<String, Failure> {
     let _admission = term.admission.lock().await;
     let (control, now) = (&term.options.control, Timestamp::now());

@@ -9,7 +9,7 @@ use tokio::{fs, io::AsyncWriteExt as _};
 
 use crate::{Client, Error, stream::chunks};
 
-/// Maximum size of a binary, which nodes also apply to uploads.
+/// The maximum size of a binary. Nodes apply the same limit to uploads.
 pub const MAX_PROGRAM_BYTES: usize = 512 << 20;
 
 impl Client {
@@ -25,7 +25,7 @@ impl Client {
         let mut options = fs::OpenOptions::new();
         let mut file =
             options.write(true).create_new(true).mode(0o700).open(to).await.map_err(failed)?;
-        // The node sends `Content-Length`, so a truncated body is an error of this stream.
+        // The node sends `Content-Length`, so the stream fails if the body is truncated.
         let mut body = chunks(self.url().to_owned(), response, Some(self.options().stream_idle));
         let saved = async {
             let mut length = 0;

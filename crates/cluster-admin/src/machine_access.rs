@@ -1,5 +1,5 @@
-//! Validates how to reach a node's machine. Other administrators pass these values to their `ssh`,
-//! so nothing may look like an option, shell syntax or a second line of `known_hosts`.
+//! Validates the connection details of a node's machine. Other administrators pass these values to
+//! `ssh`, so no value may look like an option, shell syntax or a second line of `known_hosts`.
 
 use smr_control::Error;
 use smr_model::MachineAccess;

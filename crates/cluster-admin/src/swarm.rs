@@ -1,7 +1,7 @@
 //! What the cluster stores for Swarm clients: the swarm's settings and its two join tokens.
 //!
-//! `smrctl` shows a token once. Swarm clients ask for theirs again and again, so these are stored,
-//! encrypted with the data key, and replaced before they stop working.
+//! `smrctl` shows a token only once, but Swarm clients can request theirs at any time. Their tokens
+//! are therefore stored, encrypted with the data key, and replaced before they expire.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,7 +24,7 @@ use crate::{
 
 /// The description that marks the tokens of Swarm clients in `smrctl token ls`.
 const TOKEN_DESCRIPTION: &str = "docker swarm join-token";
-/// A token with less time left is not handed out again.
+/// The minimum remaining lifetime of a token that is returned to a client.
 const MIN_TOKEN_LIFETIME: SignedDuration = SignedDuration::from_hours(24);
 
 /// The record under [`keyspace::SWARM`].
@@ -33,13 +33,13 @@ const MIN_TOKEN_LIFETIME: SignedDuration = SignedDuration::from_hours(24);
 pub struct SwarmRecord {
     /// The swarm's labels.
     pub labels: BTreeMap<String, String>,
-    /// The most tasks to list for one slot, if a client has set it.
+    /// The maximum number of tasks to list per slot, if a client has set a limit.
     pub task_history: Option<i64>,
-    /// The counter that clients raise to rotate the CA.
+    /// The counter that clients increment to rotate the CA.
     pub force_rotate: u64,
-    /// Whether the leader takes the remaining steps of the current CA rotation.
+    /// Whether the leader completes the current CA rotation automatically.
     pub completes_rotation: bool,
-    /// When it was last written.
+    /// When the record was last written.
     pub updated: Option<Timestamp>,
 }
 
@@ -50,12 +50,13 @@ impl ClusterAdmin<'_> {
             || self.control.scan(RangeQuery::prefix(keyspace::MEMBERS).keys_only())?.kvs.len() > 1)
     }
 
-    /// Returns the record and its revision from the local copy; the defaults and 0 if there is none.
+    /// Reads the record and its revision from the local copy. If there is no record, returns the
+    /// defaults and revision 0.
     pub fn swarm(self) -> Result<(SwarmRecord, Revision), Error> {
         Ok(self.control.record(keyspace::SWARM)?.unwrap_or_default())
     }
 
-    /// Writes the record. Returns `false` and changes nothing unless it is still at revision `seen`.
+    /// Writes the record if it is still at revision `seen`. Returns whether it was written.
     pub async fn put_swarm(
         self,
         record: SwarmRecord,
@@ -81,7 +82,8 @@ impl ClusterAdmin<'_> {
         Ok(())
     }
 
-    /// Returns the current join token for a role. Creates one if none will work for another day.
+    /// Returns the current join token for a role. Creates a new token if the stored one is missing,
+    /// unusable or expires within a day.
     pub async fn swarm_token(
         self,
         role: NodeRole,
@@ -112,7 +114,7 @@ impl ClusterAdmin<'_> {
             if self.control.store().txn(txn).await?.succeeded {
                 return Ok(JoinToken::parse(text, now)?);
             }
-            // Another node was faster, and its token may have been handed out already.
+            // Another node stored its token first, and a client may already have it. Discard ours.
             self.delete_token(&created.info.id, actor, now).await?;
         }
         Err(Error::Contended { key })
@@ -129,7 +131,7 @@ impl ClusterAdmin<'_> {
         let token = JoinToken::parse(str::from_utf8(text.expose_secret()).ok()?, now).ok()?;
         let (record, _) = self.unexpired_token(token.credentials().identity(), now).ok()?;
         let trusted = self.trusted_authorities().ok()??;
-        // A token cannot outlive its CA. Near that end, a new one would be no better.
+        // A token cannot outlive its CA. If the CA expires soon, a new token would last no longer.
         let is_fresh = now.duration_until(record.expires) >= MIN_TOKEN_LIFETIME
             || record.created.duration_until(record.expires) < MIN_TOKEN_LIFETIME * 2;
         let is_usable = is_fresh
@@ -158,7 +160,8 @@ impl ClusterAdmin<'_> {
         Ok(())
     }
 
-    /// Returns the users whose certificates no node renews, and whom a new CA would lock out.
+    /// Returns the users whose certificates are not renewed by a node. A new CA would lock them
+    /// out.
     pub fn users_with_certificates(self, now: Timestamp) -> Result<Vec<String>, Error> {
         let revoked = self.revoked_serials()?;
         let records = self.certificate_records()?.into_iter().filter(|record| {
@@ -170,8 +173,8 @@ impl ClusterAdmin<'_> {
         Ok(records.map(|record| record.name).collect())
     }
 
-    /// Takes the next step of a CA rotation that a Swarm client has begun, if there is one. Fails
-    /// while a node is not ready for the step.
+    /// Performs the next step of a CA rotation that a Swarm client started, if any. Fails while
+    /// some node is not ready for that step.
     pub async fn advance_swarm_rotation(self, now: Timestamp) -> Result<(), Error> {
         let (record, seen) = self.swarm()?;
         if !record.completes_rotation {

@@ -10,7 +10,7 @@ pub(crate) type Digests = BTreeMap<String, String>;
 /// Platforms, such as `linux/amd64`, by image reference.
 pub(crate) type Platforms = BTreeMap<String, Vec<String>>;
 
-/// What pushes and registries say about the images of a definition.
+/// The digests and platforms of a definition's images, resolved from pushes and registries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Resolved {
     pub(crate) digests: Digests,

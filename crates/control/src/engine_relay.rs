@@ -1,9 +1,9 @@
-//! Access to the engine of any node, for requests that are passed on instead of interpreted.
+//! Access to the engine of any node, for requests that are forwarded without being interpreted.
 //!
-//! Attach and exec upgrade their connection, which HTTP/2 cannot do. They travel as a *tunnel*: a
-//! request whose body is the input and whose response body is the output. Unlike a connection of
-//! their own, this needs no handshake, notices a lost node by HTTP/2 pings, and tells the end of the
-//! input from an abort.
+//! Attach and exec upgrade their connection, which HTTP/2 cannot do. They use a *tunnel* instead: a
+//! request whose body is the input and whose response body is the output. Unlike a dedicated
+//! connection, a tunnel needs no handshake, detects a lost node through HTTP/2 pings, and
+//! distinguishes the end of the input from an abort.
 
 use async_trait::async_trait;
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -24,17 +24,18 @@ pub type RelayBody = UnsyncBoxBody<Bytes, RelayError>;
 /// The bytes of a relayed body.
 pub type RelayChunks = BoxStream<'static, Result<Bytes, RelayError>>;
 
-/// Asks for a tunnel; the value is that of the `Upgrade` header. A response with this header has
-/// status 200, the headers of the engine's 101 response, and the tunnel's output as its body.
+/// The header that requests a tunnel; its value is that of the `Upgrade` header. A response with
+/// this header has status 200, the headers of the engine's 101 response, and the tunnel's output as
+/// its body.
 pub const TUNNEL: HeaderName = HeaderName::from_static("smr-tunnel");
-/// How many bytes at the start of a tunnel's input are the body of the request to the engine.
+/// The header that gives the length of the engine request's body, which precedes a tunnel's input.
 pub const TUNNEL_BODY_LENGTH: HeaderName = HeaderName::from_static("smr-tunnel-body-length");
-/// Followed by `<engine id>/<port>`, the path of a tunnel to a TCP port of a container.
+/// The path prefix of a tunnel to a container's TCP port. `<engine id>/<port>` follows it.
 pub const PORT_TUNNEL_PATH: &str = "/port/";
 
 /// The size of a frame's header.
 const HEADER_BYTES: usize = 8;
-/// Engines write frames of at most about 1 MB. A larger length means that the bytes are no header.
+/// Engines write frames of at most about 1 MB, so a header with a length above this is invalid.
 const MAX_FRAME_BYTES: usize = 4 << 20;
 
 /// The engines of all nodes.
@@ -62,8 +63,8 @@ pub fn multiplexed_frame(stream: u8, data: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Returns the same bytes in chunks that end at frame boundaries, so that an error frame can follow
-/// any of them. From the first byte that is not part of a frame, chunks pass unchanged.
+/// Splits the stream at frame boundaries, so that an error frame can follow any chunk. After the
+/// first invalid header, chunks pass through unchanged.
 pub fn whole_frames(chunks: RelayChunks) -> RelayChunks {
     let state = (chunks, Some(BytesMut::new()));
     let frames = stream::try_unfold(state, |(mut chunks, mut partial)| async move {

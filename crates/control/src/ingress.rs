@@ -2,8 +2,8 @@
 //!
 //! The stored definitions are the only record of who owns a route, so removing or changing an
 //! object releases its routes. Two concurrent requests could both find a route free, so every
-//! transaction that claims one compares and rewrites [`keyspace::ROUTE_CLAIM`]. The loser checks
-//! again.
+//! transaction that claims a route compares and rewrites [`keyspace::ROUTE_CLAIM`]. The request
+//! whose compare fails repeats the check.
 
 mod certificates;
 mod claims;
@@ -37,14 +37,15 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Makes the steps that claim something conditional on the check, and moves them to the end. If
-    /// the request needs several transactions, a route is then released before it is claimed again.
+    /// Guards the claiming steps and moves them to the end, so that a request that spans several
+    /// transactions releases a route before claiming it again.
     pub(crate) fn guard_and_order(&self, steps: &mut [Step]) {
         self.guard(steps);
         steps.sort_by_key(|step| step.route_claim.is_some());
     }
 
-    /// Makes the steps that claim something conditional on the check.
+    /// Makes each step that claims a route or port fail if another claim was stored since the
+    /// check.
     pub(crate) fn guard(&self, steps: &mut [Step]) {
         for step in steps {
             if step.events.iter().any(|event| self.claimants.contains(&event.object)) {
@@ -57,7 +58,7 @@ impl Admission {
 /// All definitions as they will be once the request is stored.
 type Definitions<'a> = BTreeMap<ObjectKey, &'a Definition>;
 
-/// Returns the specification of a `containers` object that nodes run. They ignore other prefixes.
+/// Returns the spec of a `containers` object with the default prefix. Nodes run no other objects.
 fn containers(definition: &Definition) -> Option<&ContainersSpec> {
     match &definition.spec {
         Spec::Containers(spec, _) if definition.prefix == DEFAULT_PREFIX => Some(spec),
@@ -70,7 +71,8 @@ impl<'a> Replacement<'a> {
         self.stored.and_then(containers)
     }
 
-    /// Returns whether the object has routes or occupies their ports, other than before.
+    /// Returns whether the request adds or changes routes, or newly occupies a port that routes
+    /// need.
     fn claims(self) -> bool {
         let Some(spec) = containers(self.wanted) else { return false };
         let stored = self.stored_containers();

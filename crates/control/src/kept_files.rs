@@ -1,7 +1,7 @@
-//! The archives that a client put into a container before its first start.
+//! The archives that a client copied into a container before its first start.
 //!
-//! Compose delivers configs and secrets this way, so they are part of what the container is. They
-//! are stored encrypted until the object is deleted, and put into each container that replaces it.
+//! Compose delivers configs and secrets this way, so the container needs them to run. The archives
+//! are stored encrypted until the object is deleted, and copied into each replacement container.
 
 use smr_model::ObjectKey;
 use smr_pki::ExposeSecret as _;
@@ -17,7 +17,7 @@ use crate::{
 pub const MAX_KEPT_FILES_BYTES: usize = 1 << 20;
 /// The maximum number of archives of one container.
 const MAX_ARCHIVES: usize = 100;
-/// The number of attempts when another client changes the same container.
+/// The maximum number of attempts when another client changes the same container concurrently.
 const MAX_ATTEMPTS: usize = 8;
 
 /// One request to unpack an archive.
@@ -28,7 +28,7 @@ pub struct KeptArchive {
     pub bytes: Vec<u8>,
 }
 
-/// Returns the key prefix of an object's archives, which is followed by their number.
+/// Returns the key prefix of an object's archives. Each key ends with a sequence number.
 pub(crate) fn prefix(key: &ObjectKey) -> String {
     format!("/smr/put/{}/{}/", key.group, key.name)
 }
@@ -62,7 +62,8 @@ impl Control {
                 encrypted.map_err(|source| Error::Encryption { key: path.clone(), source })?;
             let txn = Txn::new()
                 .when(prefix_unchanged(&prefix, stored.revision))
-                // Files that outlived their object would go into the next one of that name.
+                // Fail if the object was deleted in the meantime. Otherwise, the orphaned files
+                // would be copied into a later container with the same name.
                 .when(unchanged(object_path.clone(), current.revision))
                 .then(Op::put(path, encrypted));
             if store.txn(txn).await?.succeeded {

@@ -7,11 +7,11 @@ use smr_wire::FieldChange;
 
 use crate::{generation_inputs::Versions, keyspace};
 
-/// A change to an object that `containers` may look up.
+/// A change to an object that a `containers` object may look up.
 pub(crate) struct LookupChange {
     /// Its generation before the change.
     pub(crate) from: u64,
-    /// Its generation after it.
+    /// Its generation after the change.
     pub(crate) to: u64,
     /// Its definition before the change.
     pub(crate) before: Definition,
@@ -22,12 +22,12 @@ pub(crate) struct LookupChange {
 /// How changes to looked-up objects affect one `containers` object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LookupImpact {
-    /// Versions that its existing generations keep using.
+    /// The versions that the object's existing generations keep using.
     pub(crate) old_versions: Versions,
-    /// Versions that its next generation must use, if that generation is written before them.
+    /// The versions that the next generation must use, if it is written before those versions are.
     pub(crate) pins: Versions,
-    /// Whether the current definition uses a changed object, so that a new generation starts. If
-    /// not, only replicas on previous generations use it.
+    /// Whether the current definition uses a changed object, which requires a new generation.
+    /// Otherwise, only replicas of previous generations use the changed object.
     pub(crate) needs_generation: bool,
     /// Whether any replica still runs a previous generation.
     pub(crate) has_old_replicas: bool,

@@ -5,8 +5,8 @@ use smr_model::RegistryAuth;
 
 /// A client for image registries.
 pub trait Registries: Send + Sync {
-    /// Returns the image's current digest at its registry with the platforms listed there, such as
-    /// `linux/amd64`, or an error message.
+    /// Returns the image's current digest and its platforms, such as `linux/amd64`, as the registry
+    /// reports them. Returns an error message on failure.
     fn digest(
         &self,
         image: String,

@@ -1,4 +1,4 @@
-//! Starts, stops and removals of kept containers.
+//! Starts, stops and removes kept containers (`keepContainer`).
 
 use smr_model::{
     Assignment, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus,
@@ -30,8 +30,9 @@ impl Control {
         Ok(self.record(&keyspace::status(replica, node))?.map(|(status, _)| status))
     }
 
-    /// Stores a request about a kept container and returns the resulting state. The caller must
-    /// have passed a read barrier. A start also ends a `smrctl stop`.
+    /// Stores a start, stop or restart request for a kept container and returns the resulting
+    /// state. The caller must have passed a read barrier. A start also cancels a previous
+    /// `smrctl stop`.
     pub async fn request_run(
         &self,
         replica: &ReplicaKey,
@@ -76,8 +77,8 @@ impl Control {
         Err(Error::Contended { key: key.to_string() })
     }
 
-    /// Adds to `txn` a start of each kept container that is stopped or was never started. One that
-    /// ran to its end is not run again.
+    /// Adds to `txn` a start request for each kept container that is stopped or was never started.
+    /// Containers that have completed or failed are not run again.
     pub(crate) fn start_kept(
         &self,
         mut txn: Txn,
@@ -103,7 +104,8 @@ impl Control {
     }
 
     /// Deletes an object with `removeWhenDone`, and its anonymous volumes, if all its replicas have
-    /// exited for good. Returns `false` if a concurrent change requires another attempt.
+    /// exited and will not restart. Returns `false` if a concurrent change requires another
+    /// attempt.
     pub async fn remove_if_done(&self, key: &ObjectKey, actor: &Actor) -> Result<bool, Error> {
         let Some(object) = self.object(key).await? else { return Ok(true) };
         let Spec::Containers(spec, _) = &object.definition.spec else { return Ok(true) };
@@ -118,7 +120,7 @@ impl Control {
         for view in views {
             let (status, (state, seen)) = (&view.status, self.run_state(&view.status.key)?);
             let stored = self.inner.store.get(&keyspace::status(&status.key, status.node_id))?;
-            // The status may be left from a deleted object with the same name.
+            // The status may belong to a deleted object with the same name.
             let is_current = view.assignment.as_ref().is_some_and(|it| it.uid == object.uid)
                 && status.generation == object.generation
                 && stored.is_some_and(|kv| kv.mod_revision > object.generation_revision());
@@ -161,8 +163,9 @@ impl Control {
 
     /// Deletes an object if it is unchanged and `compares` hold, and returns whether it did.
     ///
-    /// Nodes remove those volumes of a deleted object that are recorded as image-declared. So the
-    /// deletion rewrites the records, which works even if the node is down or the caller crashes.
+    /// Nodes remove a deleted object's volumes only if they are recorded as image-declared. The
+    /// deletion therefore updates those records to select the volumes to remove. This works even if
+    /// the node is down or the caller crashes.
     async fn delete_with_volumes(
         &self,
         object: &DecryptedObject,
@@ -175,7 +178,7 @@ impl Control {
         step.compares.extend(compares);
         let mut volume_objects = Vec::new();
         let request = object.definition.meta.annotations.get(DOCKER_REQUEST);
-        // A generated name that the client did not send.
+        // An anonymous volume has a generated name that is not in the client's request.
         let is_anonymous = |name: &str| {
             name.len() == 64
                 && name.bytes().all(|digit| digit.is_ascii_hexdigit())
@@ -201,11 +204,11 @@ impl Control {
                 }
             }
             let declared = after.volumes.iter_mut().filter(|it| it.kind == VolumeOrigin::Image);
-            // A volume that the client named is never removed, whatever its name looks like.
+            // Never remove a volume that the client named, even if its name looks generated.
             let is_named = |name: &str| request.is_some_and(|request| request.contains(name));
             let kept = declared.filter(|it| !with_volumes || is_named(&it.source));
             kept.for_each(|it| it.kind = VolumeOrigin::Volume);
-            // A record of a bind mount describes no volume, and the id is never used again.
+            // Drop bind mount records: they describe no volume, and a Docker id is never reused.
             after.volumes.retain(|volume| volume.kind != VolumeOrigin::Bind || request.is_none());
             if after != before {
                 step.compares.push(unchanged(path.clone(), seen));
@@ -216,7 +219,8 @@ impl Control {
             return Ok(false);
         }
         for volume in volume_objects {
-            // Another container may use it. What is left over is an ordinary unused volume.
+            // Deletion fails if another container uses the volume, which then remains as an
+            // ordinary volume.
             if self.object(&volume).await?.is_some()
                 && let Err(error) = self.delete(&volume, None, actor).await
             {

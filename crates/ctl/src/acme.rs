@@ -11,7 +11,7 @@ use smr_wire::{AcmeSettings, AcmeSettingsPatch, Secret};
 
 use super::{DONE, Outcome};
 
-/// The maximum number of bytes read from a file. The node rejects anything that large.
+/// The maximum number of bytes to read from a file. The node rejects values of this size anyway.
 const MAX_FILE_BYTES: u64 = 128 << 10;
 
 /// Runs an `acme` subcommand.

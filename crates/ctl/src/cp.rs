@@ -25,7 +25,7 @@ use super::{DONE, Outcome, replica::resolve_replica};
 
 /// The size of the chunks of an upload.
 const CHUNK_BYTES: usize = 128 << 10;
-/// The number of chunks between the network and the disk.
+/// The number of chunks buffered between the network and the disk.
 const QUEUE: usize = 4;
 
 pub(crate) async fn run(settings: &Settings, args: CpArgs) -> Outcome {
@@ -97,11 +97,11 @@ async fn upload(
     };
     let (mut directory, mut name) = (path, PathBuf::new());
     if let (Some(local), Some(metadata)) = (&local, metadata) {
-        // Only a directory accepts an empty archive.
+        // Test whether the path is a directory: only a directory accepts an empty archive.
         match put(path, stream::iter([Ok(Bytes::from_static(&[0; 1024]))]).boxed()).await {
             Ok(()) if names_contents(&local.to_string_lossy()) => name = ".".into(),
             Ok(()) => name = local.file_name().unwrap_or_default().into(),
-            // After any other error it may still be a directory, whose files must not be replaced.
+            // After any other error, the path may still be a directory, which must not be replaced.
             Err(error)
                 if !matches!(
                     error.code(),
@@ -124,7 +124,7 @@ async fn upload(
         None => io::copy(&mut io::stdin(), writer).map(drop),
     });
     let sent = put(directory, archive).await;
-    // After an error of the cluster, the thread may still wait for standard input.
+    // If the cluster returned an error, do not join the thread: it may be blocked on stdin.
     if !sent.as_ref().is_err_and(|error| error.code().is_some()) {
         finish(packing).await.map_err(unreadable)?;
     }
@@ -132,7 +132,7 @@ async fn upload(
     Ok(DONE)
 }
 
-/// Returns whether a path stands for the contents of a directory rather than for the directory.
+/// Returns whether a path refers to the contents of a directory rather than the directory itself.
 fn names_contents(path: &str) -> bool {
     path.ends_with("/.") || Path::new(path).file_name().is_none()
 }
@@ -141,7 +141,7 @@ async fn finish(task: JoinHandle<io::Result<()>>) -> io::Result<()> {
     task.await.map_err(io::Error::other)?
 }
 
-/// Streams what `write` writes on another thread. If it fails, so does the stream.
+/// Runs `write` on another thread and streams its output. If `write` fails, so does the stream.
 fn produce(
     write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + 'static,
 ) -> (BoxStream<'static, io::Result<Bytes>>, JoinHandle<io::Result<()>>) {
@@ -149,7 +149,7 @@ fn produce(
     let task = tokio::task::spawn_blocking(move || {
         let mut writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChannelWriter(sender.clone()));
         match write(&mut writer).and_then(|()| writer.flush()) {
-            // The request has failed, and its error says why.
+            // The request has failed and reports its own error.
             Err(_) if sender.is_closed() => Ok(()),
             Err(error) => {
                 let _ = sender.blocking_send(Err(error.kind().into()));

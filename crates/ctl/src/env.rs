@@ -1,4 +1,4 @@
-//! `env`: points the `docker` command at the cluster, and back.
+//! `env`: points the `docker` command at the cluster, or restores its previous endpoint.
 
 pub(crate) mod docker_config;
 pub(crate) mod variables;
@@ -58,8 +58,8 @@ fn shell(chosen: Option<EnvShell>) -> EnvShell {
     chosen.unwrap_or(if is_fish { EnvShell::Fish } else { EnvShell::Sh })
 }
 
-/// Prints the output of `machine env` for a machine's name, its address in Docker's format and its
-/// directory of certificates. Without them, the output restores the previous variables.
+/// Prints the output of `machine env`. `machine` holds the machine's name, Docker address and
+/// certificate directory. If it is `None`, the output restores the previous variables.
 pub fn print_machine_variables(
     settings: &Settings,
     machine: Option<(&str, &str, Option<String>)>,
@@ -105,8 +105,9 @@ fn change_default(settings: &Settings, args: &EnvArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Chooses the socket if it leads where `smrctl` goes. The socket is for administrators, so a
-/// context that the user names, which may have another role, is never replaced by it.
+/// Chooses the local socket if `smrctl` targets this machine, and otherwise the context's address.
+/// The socket grants administrator access, so it never replaces an explicitly selected context,
+/// which may have a different role.
 fn endpoint(settings: &Settings, args: &EnvArgs) -> Result<Endpoint, Error> {
     let context = settings.context();
     let is_local = context.as_ref().map_or(true, |context| is_this_machine(context.host()));

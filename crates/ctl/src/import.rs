@@ -13,7 +13,7 @@ use smr_wire::{ApiError, Code};
 use super::{DONE, Outcome};
 use crate::{convert, image::docker_host};
 
-/// The time that the manager has for one response.
+/// The timeout for one request to the manager.
 const TIMEOUT: Duration = Duration::from_mins(2);
 /// The maximum size of a response.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
@@ -44,7 +44,7 @@ pub(crate) async fn run(settings: &Settings, command: ImportCommand) -> Outcome 
         }
     }
     for id in swarm.unlisted_networks() {
-        // The conversion reports a service whose network is missing.
+        // Ignore errors: the conversion reports any service whose network is missing.
         let found = get(&docker, &format!("networks/{id}")).await;
         swarm.networks.extend(found.ok());
     }
@@ -59,7 +59,7 @@ pub(crate) async fn run(settings: &Settings, command: ImportCommand) -> Outcome 
         }
     }
     let imported = import::convert(&swarm);
-    // `smrctl apply DIR` does not read subdirectories.
+    // Jobs go into a subdirectory, which `smrctl apply DIR` does not read.
     for (dir, files) in
         [(args.dir.clone(), &imported.files), (args.dir.join("jobs"), &imported.jobs)]
     {

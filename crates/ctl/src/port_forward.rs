@@ -1,4 +1,4 @@
-//! `port-forward`: connects local TCP ports to those of a replica's container.
+//! `port-forward`: forwards local TCP ports to a replica's container.
 
 use std::{error::Error as _, net::SocketAddr};
 
@@ -78,7 +78,7 @@ async fn forward(
                 Ok(length) => input.write(Bytes::copy_from_slice(&buffer[..length])).await,
                 Err(_) => return,
             };
-            // The output may still have data, and tells why the session has ended.
+            // Keep reading the output, which may still have data and reports why the session ended.
             if sent.is_err() {
                 break;
             }

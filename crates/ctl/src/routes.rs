@@ -1,4 +1,4 @@
-//! `get routes`, `cert renew` and `cert root`, and the wait for certificates in `apply --wait`.
+//! `get routes`, `cert renew` and `cert root`. Also waits for certificates in `apply --wait`.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -78,7 +78,7 @@ pub(crate) async fn wait_and_print(
                     }
                     missing
                 }
-                // An older node has no routes.
+                // Older nodes do not support routes.
                 Err(err) if err.code() == Some(Code::NotFound) => return Ok(Vec::new()),
                 Err(err) if err.is_unreachable() || is_leaderless(&err) => vec![err.to_string()],
                 Err(err) => return Err(err.into()),

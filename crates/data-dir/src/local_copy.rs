@@ -1,4 +1,4 @@
-//! What a stopped node's data directory says about its cluster.
+//! The cluster state that is stored in a stopped node's data directory.
 
 /// The cluster state on the disk of a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The names that an object has on one network, whatever the group of the client.
+//! The DNS names of an object on each network, which resolve for clients of any group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ const SHORT_ID_LEN: usize = 12;
 #[derive(Debug, Default)]
 pub(crate) struct NetworkAliases {
     pub(crate) by_network: BTreeMap<String, BTreeSet<String>>,
-    /// Whether they resolve while the container runs, as in Docker, instead of while it is ready.
+    /// Whether the aliases resolve whenever the container runs, as in Docker, even if it is not
+    /// ready.
     pub(crate) ignore_readiness: bool,
 }
 
@@ -24,8 +25,8 @@ impl NetworkAliases {
         let own = [Some(spec.engine_name.as_str()), id, hostname];
         let mut by_network = BTreeMap::new();
         for network in &spec.networks {
-            // Every group uses these networks. A container named `example.com` must not divert
-            // their traffic.
+            // All groups share these networks, so a container named `example.com` must not capture
+            // their traffic to that domain.
             let is_shared = matches!(network.name.as_str(), CLUSTER | "bridge");
             let names = network.aliases.iter().map(String::as_str).chain(own.into_iter().flatten());
             let names =
@@ -39,7 +40,7 @@ impl NetworkAliases {
     }
 }
 
-/// Returns whether a name fits in the zone. Docker accepts container names that do not.
+/// Returns whether a name is within the DNS zone's length limits. Docker allows longer names.
 fn is_dns_name(name: &str) -> bool {
     name.len() <= 128 && name.split('.').all(|label| (1..=63).contains(&label.len()))
 }

@@ -1,5 +1,5 @@
-//! Deletes objects with `removeWhenDone` once their replicas have exited for good. The leader does
-//! it, so that it happens even if the client or the node that it asked is gone.
+//! Deletes objects with `removeWhenDone` once their replicas have exited and will not restart. This
+//! runs on the leader, so that it works even if the client or the node it contacted is gone.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -54,7 +54,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     }
 }
 
-/// Returns the object of a status if the replica is inactive or gone.
+/// Returns the object that a status belongs to, if the replica is inactive or gone.
 fn candidate(kv: &KeyValue) -> Option<ObjectKey> {
     #[derive(serde::Deserialize)]
     struct Summary {

@@ -1,4 +1,4 @@
-//! A stream that counts against a connection limit for as long as it is open, also after an upgrade.
+//! A stream that counts against a connection limit while it is open, even after an upgrade.
 
 use std::{
     io,
@@ -11,8 +11,8 @@ use tokio::{
     sync::OwnedSemaphorePermit,
 };
 
-/// A stream with its permit. An empty write fails if the client has gone, which reading cannot tell
-/// from a half-close.
+/// A stream with its permit. An empty write fails if the client has disconnected; a read cannot
+/// distinguish that from a half-close.
 pub struct Permitted<S> {
     inner: S,
     pending_error: fn(&S) -> Option<io::Error>,
@@ -20,7 +20,7 @@ pub struct Permitted<S> {
 }
 
 impl<S> Permitted<S> {
-    /// Wraps `inner`. `pending_error` returns the error that the next write would have.
+    /// Wraps `inner`. `pending_error` returns the error that the next write would fail with.
     pub fn new(
         inner: S,
         permit: OwnedSemaphorePermit,

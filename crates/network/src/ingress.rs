@@ -23,14 +23,14 @@ pub(crate) use self::taken_ports::TakenPorts;
 use self::{http::HttpServer, ports::PublishedPorts};
 use crate::{AppliedRevisions, NetworkContext, services::bridge_name};
 
-/// The delay before a port that was in use or a rejected rule is tried again.
+/// The delay before retrying a port that was in use or a rule that was rejected.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How long the previous process's rules stay while the engine or the overlay is not up yet.
 const STARTUP_WAIT: Duration = Duration::from_secs(5);
 /// The time to accept the connections that the kernel queued before their port was paused.
 const BACKLOG_WAIT: Duration = Duration::from_millis(200);
 
-/// The component for clients outside the cluster.
+/// The component that serves clients outside the cluster.
 pub(crate) struct Ingress {
     pub(crate) context: NetworkContext,
     pub(crate) local: watch::Receiver<Arc<LocalEndpoints>>,
@@ -100,7 +100,8 @@ impl Ingress {
                 let dead = dead_nodes(&exposures, transit.as_ref(), &unreachable);
                 let docker_ports = self.docker_ports.borrow_and_update().clone();
                 self.taken_ports.update(&exposures, &docker_ports);
-                // The proxy listens first, because new rules end the previous process's pause.
+                // Start the proxy first: the new rules unpause the ports that the previous process
+                // paused.
                 http.set_certificates(&certificates.borrow_and_update());
                 let mut status = http.apply(&plan, &docker_ports).await;
                 let routing = self.routing(&plan, transit, &networks);
@@ -145,7 +146,7 @@ impl Ingress {
         }));
     }
 
-    /// Returns the kernel's plan without the published ports.
+    /// Returns the kernel routing configuration, to which the caller adds the published ports.
     fn routing(
         &self,
         plan: &Plan,
@@ -191,7 +192,7 @@ impl Status {
         self.needs_retry |= other.needs_retry;
     }
 
-    /// Adds the event that another program has a port of a `containers` object.
+    /// Adds an event reporting that another program uses a port of a `containers` object.
     fn add_conflict(&mut self, group: &str, name: &str, reason: &str) {
         self.events.push(Event {
             revision: 0,
@@ -216,7 +217,8 @@ fn dead_nodes(
     transit: Option<&TransitPath>,
     unreachable: &BTreeSet<u64>,
 ) -> BTreeSet<u64> {
-    // Only our own WireGuard device, which also keeps client addresses, detects silence in seconds.
+    // Only our own WireGuard device detects an unresponsive peer within seconds. It is recognized
+    // by the fact that it preserves client addresses.
     let detects_silence = transit.is_some_and(|path| path.keeps_client_address);
     let down = exposures.down_nodes().iter().copied();
     down.filter(|node| !detects_silence || unreachable.contains(node)).collect()

@@ -1,4 +1,4 @@
-//! Connects the controller for the certificates of routes to the host's resolver and the peers.
+//! Gives the route certificate controller access to the host's resolver and to the other nodes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,12 +9,12 @@ use smr_control::Control;
 use smr_model::Health;
 use smr_peer::Peers;
 
-/// The variable that disables the default CA. `.cargo/config.toml` sets it for all tests.
+/// The environment variable that disables the default CA. `.cargo/config.toml` sets it for tests.
 const NO_DEFAULT_CA: &str = "SMR_NO_DEFAULT_CA";
-/// The pause before a node that is behind or unreachable is asked again.
+/// The delay before polling a lagging or unreachable node again.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Returns the controller in the form that the leader runs.
+/// Returns the certificate controller, wrapped for the leader to run.
 pub(crate) fn controller(
     config: &Config,
     control: &Control,
@@ -45,8 +45,8 @@ impl Surroundings for NodeSurroundings {
         tokio::net::lookup_host((host, 0)).await.is_ok_and(|mut found| found.next().is_some())
     }
 
-    /// A node whose DNS has the revision also has the challenge in its copy of the keyspace, and
-    /// its proxy follows that copy.
+    /// Waits for the DNS revision of each peer. A node whose DNS server has reached `revision` also
+    /// has the challenge in its copy of the keyspace, which its proxy watches.
     async fn wait_for_nodes(&self, revision: u64) {
         let others = match self.ready_peers() {
             Ok(others) => others,

@@ -1,11 +1,11 @@
-//! Carries out `docker swarm init`, `join` and `leave`.
+//! Implements `docker swarm init`, `join` and `leave`.
 //!
-//! Each of them changes the node's addresses or its identity, which every component reads once at
-//! startup. The change is therefore written to disk, and all components are started again in the
-//! same process. A crash at any point is an ordinary start that finds the change or does not.
+//! Each command changes the node's addresses or its identity, which every component reads once at
+//! startup. The change is therefore written to disk, and all components are restarted in the same
+//! process. After a crash at any point, a normal start sees either the whole change or none of it.
 //!
-//! `init` and `join` are on trial until the node is ready. If it fails to start, the change is
-//! undone and the client gets the error.
+//! `init` and `join` are provisional (a *trial*) until the node is ready. If the node fails to
+//! start, the change is rolled back and the client gets the error.
 
 mod addresses;
 mod changes;
@@ -31,16 +31,16 @@ use self::file::{SwarmFile, Trial};
 pub(crate) use self::{exchange::clean_up_later, file::SWARM_FILE};
 use crate::removal;
 
-/// Delay before a step of a CA rotation is tried again, for example by a new leader.
+/// The delay before a step of a CA rotation is retried, for example by a new leader.
 const ROTATION_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The membership change in progress. It outlives the node's components.
 pub(crate) struct Transitions {
-    /// The configuration without what `docker swarm` has added.
+    /// The configuration without the overrides from `docker swarm`.
     base: Config,
     /// The request whose client is waiting.
     pending: Option<MembershipRequest>,
-    /// Why the pending change was undone.
+    /// Why the pending change was rolled back.
     failure: Option<String>,
     restarts: bool,
 }
@@ -69,18 +69,18 @@ impl Transitions {
         Ok(config)
     }
 
-    /// Removes what the node's previous identities have left on the host.
+    /// Removes the containers and networks of the node's previous identities from the host.
     pub(crate) async fn clean_up(&self) -> anyhow::Result<()> {
         exchange::clean_up(&self.base).await
     }
 
-    /// Returns whether the components are stopping in order to be started again.
+    /// Returns whether the components are stopping for a restart.
     pub(crate) fn continues_after(&self, outcome: &anyhow::Result<()>) -> bool {
         let has_file = || self.base.data.dir.join(SWARM_FILE).exists();
         self.restarts || (outcome.as_ref().is_err_and(removal::is_removed) && has_file())
     }
 
-    /// Ends the trial of a change, now that the node is ready, and answers the waiting client.
+    /// Makes a provisional change final once the node is ready, and responds to the waiting client.
     async fn confirm(&mut self, control: &Control) -> anyhow::Result<()> {
         let data = &self.base.data.dir;
         if let Some(file) = SwarmFile::load(data)?.filter(|it| it.trial.is_some()) {
@@ -99,8 +99,8 @@ impl Transitions {
         Ok(())
     }
 
-    /// Answers the client of the previous change, then carries out requests one at a time. Resolves
-    /// when one needs a restart.
+    /// Responds to the client of the previous change, then handles requests one at a time. Returns
+    /// when a request requires a restart.
     pub(crate) async fn serve(
         &mut self,
         requests: &mut mpsc::Receiver<MembershipRequest>,
@@ -109,7 +109,8 @@ impl Transitions {
     ) -> anyhow::Result<()> {
         self.confirm(control).await?;
         while let Some(request) = requests.recv().await {
-            // A node that leaves may be stopped as removed before this future gets any further.
+            // Store the request first. A leaving node may learn of its removal and shut down, which
+            // drops this future.
             let request = self.pending.insert(request);
             match changes::prepare(&self.base, control, request).await {
                 Ok(()) => {
@@ -126,7 +127,7 @@ impl Transitions {
         std::future::pending().await
     }
 
-    /// Decides what follows the end of all components. Returns whether to start them again.
+    /// Handles the result after all components have stopped. Returns whether to restart them.
     pub(crate) fn after_stop(&mut self, result: anyhow::Result<()>) -> anyhow::Result<bool> {
         let Err(error) = result else { return Ok(std::mem::take(&mut self.restarts)) };
         let data = &self.base.data.dir;
@@ -148,7 +149,7 @@ impl Transitions {
                 tracing::error!("{failure}");
                 self.failure = Some(failure);
             }
-            // Swarm's users expect a removed node to take `docker swarm join`, so it must keep running.
+            // Swarm users expect a removed node to accept `docker swarm join`, so keep it running.
             Some(_) if removal::is_removed(&error) => exchange::commit_single_node(&self.base)?,
             _ => {
                 self.fail(StatusCode::INTERNAL_SERVER_ERROR, &error);
@@ -165,7 +166,7 @@ impl Transitions {
     }
 }
 
-/// Stores what the request asked for besides the membership. Returns the node's id for `init`.
+/// Stores the request's settings other than membership. For `init`, returns the node's id.
 async fn finish(
     control: &Control,
     MembershipRequest { change, actor, .. }: &MembershipRequest,
@@ -200,7 +201,7 @@ pub(crate) async fn join_timeout(config: &Config) -> anyhow::Error {
     )
 }
 
-/// Returns what Docker's API needs for `docker swarm`.
+/// Returns the settings and request channel that Docker's API needs for `docker swarm`.
 pub(crate) fn host(config: &Config, requests: mpsc::Sender<MembershipRequest>) -> SwarmHost {
     let settings = Settings {
         snapshot_every: config.store.snapshot_every,

@@ -20,8 +20,8 @@ pub struct ComposeOptions {
     pub environment: BTreeMap<String, String>,
     /// Whether the target node is on this machine.
     pub local: bool,
-    /// Whether the files are untrusted (from a repository, archive or pack). They then cannot refer
-    /// to files outside the directory being read.
+    /// Whether the files are untrusted (from a repository, archive or pack). Untrusted files cannot
+    /// refer to files outside the directory being read.
     pub is_untrusted: bool,
     /// Whether comments are kept.
     pub comments: bool,

@@ -23,7 +23,7 @@ pub(crate) enum Metadata {
     Other,
 }
 
-/// Read access to files. Paths are spelled as they should appear in messages, or are the result of
+/// Read access to files. Each path is either in the form shown in messages, or the result of
 /// [`absolute`](Self::absolute).
 pub(crate) trait FileSystem {
     fn metadata(&self, path: &Path) -> io::Result<Metadata>;
@@ -42,7 +42,7 @@ pub(crate) trait FileSystem {
     /// Makes a path absolute without resolving `..` or symlinks.
     fn absolute(&self, path: &Path) -> io::Result<PathBuf>;
 
-    /// Spells an absolute path for messages.
+    /// Converts an absolute path to the form shown in messages.
     fn displayed(&self, absolute: &Path) -> PathBuf {
         absolute.to_owned()
     }
@@ -50,7 +50,7 @@ pub(crate) trait FileSystem {
     /// Returns whether the files are untrusted, and so may refer only to their own directory.
     fn is_confined(&self) -> bool;
 
-    /// Returns whether the files may refer to `path`, existing or not.
+    /// Returns whether the files may refer to `path`, whether or not it exists.
     fn is_allowed(&self, path: &Path) -> bool;
 
     fn is_dir(&self, path: &Path) -> bool {

@@ -36,7 +36,7 @@ enum Entry<'a> {
 pub struct PathConflict(PathBuf);
 
 impl<'a> MemoryDir<'a> {
-    /// Creates an empty directory that messages call `name`.
+    /// Creates an empty directory that appears as `name` in messages.
     pub fn new(name: &'a str) -> Self {
         Self { name: Path::new(name), root: Entry::Directory(BTreeMap::new()) }
     }
@@ -64,7 +64,8 @@ impl<'a> MemoryDir<'a> {
         Ok(())
     }
 
-    /// Follows a path as the kernel would: every parent must exist, even one that `..` leaves again.
+    /// Resolves a path as the kernel would: every parent must exist, even if it is followed by
+    /// `..`.
     fn find(&self, path: &Path) -> io::Result<&Entry<'a>> {
         let absolute = self.absolute(path)?;
         let relative = absolute.strip_prefix(ROOT).map_err(|_| ErrorKind::NotFound)?;

@@ -1,4 +1,4 @@
-//! The images of an object's generations, which decide the platforms of its replicas.
+//! The images of an object's generations, which determine the platforms its replicas can run on.
 
 use smr_model::Assignment;
 
@@ -9,13 +9,13 @@ use crate::object::Object;
 pub struct GenerationImages {
     /// The reference of each image, with its digest if the generation pins one.
     pub references: Vec<(String, Option<String>)>,
-    /// The platforms that all of them are built for; empty if unknown.
+    /// The platforms that all of the images support; empty if unknown.
     pub platforms: Vec<String>,
 }
 
 impl GenerationImages {
-    /// Returns whether these are certain to be other images. A container that is pinned later may
-    /// already run the pinned image, and is then kept.
+    /// Returns whether the images definitely differ. An unpinned image may be identical to a pinned
+    /// one, in which case the container is kept, so digests count only if both sides have one.
     pub fn differs_from(&self, other: &Self) -> bool {
         self.references.len() != other.references.len()
             || self.references.iter().zip(&other.references).any(|(one, other)| {
@@ -25,18 +25,18 @@ impl GenerationImages {
 }
 
 impl Object {
-    /// Returns the images of a generation, or the current ones if that generation is not kept.
+    /// Returns the images of a generation, or the current images if that generation is not stored.
     fn images(&self, generation: u64) -> Option<&GenerationImages> {
         let previous = self.previous.get(&generation).and_then(Option::as_ref);
         previous.map(|it| &it.images).or(self.current().map(|it| &it.images))
     }
 
-    /// Returns the platforms of a generation's images; any when empty.
+    /// Returns the platforms of a generation's images. An empty list allows any platform.
     pub(crate) fn image_platforms(&self, generation: u64) -> &[String] {
         self.images(generation).map_or(&[], |it| &it.platforms)
     }
 
-    /// Returns whether a replica that gets `generation` has yet to run its image on its node.
+    /// Returns whether the replica's node has yet to run the images of `generation`.
     pub(crate) fn needs_image(&self, index: u32, assignment: &Assignment, generation: u64) -> bool {
         let status = assignment.node.and_then(|node| self.statuses.get(&index)?.get(&node));
         let is_refused = status.is_some_and(|it| it.is_wrong_platform);

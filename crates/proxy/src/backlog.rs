@@ -20,7 +20,8 @@ struct State {
 }
 
 impl Backlog {
-    /// Returns since when data has been waiting without any of it being sent.
+    /// Returns the time since which pending data has made no progress; `None` if nothing is
+    /// pending.
     pub(crate) fn stalled_since(&self) -> Option<Instant> {
         self.0.lock().stalled_since
     }

@@ -9,17 +9,18 @@ use std::{
 
 use tokio::{net::TcpStream, sync::Semaphore, time::timeout};
 
-/// How long one address of a name is tried while there are others.
+/// The connect timeout for each resolved address except the last.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Concurrent lookups of one name. Each blocks a thread and cannot be cancelled.
+/// The maximum number of concurrent lookups of one name. Each blocks a thread and cannot be
+/// cancelled.
 pub(crate) const MAX_LOOKUPS: usize = 4;
 
 /// Connects to `HOST:PORT`.
 ///
-/// An address in a route is validated when the route is applied, but a name can resolve to anything
-/// later. A name therefore never leads to the node's loopback services or a cloud's metadata
-/// service; the error is of kind `PermissionDenied`.
+/// An IP address in a route is validated when the route is applied, but a host name can later
+/// resolve to anything. Resolved addresses of the node's loopback services or a cloud's metadata
+/// service are therefore skipped. If no address remains, fails with `PermissionDenied`.
 pub(crate) async fn connect(target: &str, lookups: &Arc<Semaphore>) -> io::Result<TcpStream> {
     if let Ok(address) = target.parse::<SocketAddr>() {
         return TcpStream::connect(address).await;

@@ -35,8 +35,8 @@ impl fmt::Debug for ContainerDetails {
     }
 }
 
-/// Copies the details of the replica's container into its status. Must run before the status gets
-/// the id of a new container.
+/// Copies the details of the replica's container into its status. Must be called before the status
+/// is updated with the id of a new container.
 pub(crate) fn update_facts(replica: &mut Replica) {
     if replica.engine_down.is_some() {
         return;
@@ -50,7 +50,7 @@ pub(crate) fn update_facts(replica: &mut Replica) {
     replica.status.container = facts(container, spec, known);
 }
 
-/// `spec` is what the container was created from, if that is still known.
+/// Builds the facts for a status. `spec` is the spec that the container was created from, if known.
 fn facts(
     container: &ObservedContainer,
     spec: Option<&EngineSpec>,
@@ -152,7 +152,7 @@ mod tests {
             let container = container(observed.0, observed.1);
             let first = facts(&container, Some(&spec), ContainerFacts::default());
             assert_eq!((&first.image_command, first.ports.len()), (&words(expected), MAX_ENTRIES));
-            // Once the definition has changed, nothing says which words came from it.
+            // Once the definition has changed, it is unknown which arguments it supplied.
             assert_eq!(facts(&container, None, first.clone()), first);
             assert_eq!(facts(&container, None, ContainerFacts::default()).image_command, words(""));
         }

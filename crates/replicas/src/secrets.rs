@@ -2,7 +2,7 @@
 //!
 //! The content of a secret with `onChange: rewrite` is not part of a container's digest, so the
 //! planner does not notice when it changes. Instead, the files of a running container are compared
-//! once with each rendering, including the first after smr has started.
+//! with each newly rendered spec, including the first one after smr starts.
 
 use std::sync::Arc;
 
@@ -15,9 +15,10 @@ use crate::{Command, Controller, Records, controller::event};
 /// The progress of rewriting a replica's secrets.
 #[derive(Default)]
 pub(crate) struct SecretRewrite {
-    /// The container and the rendering of the last rewrite, unless it failed.
+    /// The container id and rendered spec of the last rewrite; `None` if it failed.
     last: Option<(String, Arc<RenderedTarget>)>,
-    /// Only one rewrite runs at a time, so that an older value cannot overwrite a newer one.
+    /// Whether a rewrite is in progress. Only one runs at a time, so that an older value cannot
+    /// overwrite a newer one.
     is_running: bool,
     /// The last reported error, which retries do not report again.
     error: Option<String>,
@@ -28,8 +29,8 @@ fn target(replica: &Replica) -> Option<&Arc<RenderedTarget>> {
 }
 
 impl<R: Records> Controller<R> {
-    /// Returns the secrets to write before a container starts, because a reboot loses the files. An
-    /// outdated container gets none: it starts with the files that it has, or not at all.
+    /// Returns the secrets to write before a container starts, because a reboot erases the files.
+    /// Returns none for an outdated container, which can start only if its files still exist.
     pub fn secrets_of(&self, key: &ReplicaKey, container: &str) -> Vec<SecretFile> {
         let find = || {
             let replica = &self.state.entries.get(key)?.replica;
@@ -45,7 +46,7 @@ impl<R: Records> Controller<R> {
         find().map(|spec| spec.secrets.clone()).unwrap_or_default()
     }
 
-    /// Queues a rewrite of the running container's secrets, unless it has the current rendering.
+    /// Queues a rewrite of the running container's secrets, unless they match the current spec.
     pub(crate) fn rewrite_secrets(&mut self, key: &ReplicaKey) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
         let (replica, rewrite) = (&entry.replica, &mut entry.secret_rewrite);

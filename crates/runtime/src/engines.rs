@@ -1,5 +1,4 @@
-//! Relays requests of Docker's API to the engine of this node, or through the peer port to that of
-//! another node.
+//! Relays Docker API requests to the local engine, or to another node's engine via the peer port.
 
 mod tunnel;
 
@@ -18,13 +17,13 @@ use smr_wire::{ApiError, Code};
 
 /// The prefix of relayed requests on the peer port.
 const PREFIX: &str = "/api/engine";
-/// Marks a response that comes from the other node instead of its engine. Its value is the reason.
+/// Marks an error response from the remote node itself, not its engine. The value is the reason.
 const RELAY_ERROR: HeaderName = HeaderName::from_static("smr-relay-error");
 
-/// The maximum number of open requests to one other node. Its connection has 1,024 streams, and a
-/// request above that would wait without a timeout.
+/// The maximum number of open requests to one other node. A peer connection allows 1,024 streams,
+/// and any further request would wait without a timeout.
 const MAX_STREAMS: usize = 1000;
-/// Viewers get fewer, so that they cannot lock out operators.
+/// The lower limit for viewers, so that they cannot lock out operators.
 const MAX_VIEWER_STREAMS: usize = 800;
 
 /// The open requests to each node, counted by the clones of an `Arc`.
@@ -32,7 +31,8 @@ const MAX_VIEWER_STREAMS: usize = 800;
 pub struct OpenStreams(Mutex<HashMap<u64, Arc<()>>>);
 
 impl OpenStreams {
-    /// Returns a token to hold while the request is open, or `None` if `limit` are open.
+    /// Returns a token to hold while the request is open, or `None` if `limit` requests to the node
+    /// are already open.
     fn acquire(&self, node: u64, limit: usize) -> Option<Arc<()>> {
         let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let token = nodes.entry(node).or_default();
@@ -42,13 +42,13 @@ impl OpenStreams {
 
 /// The engines of all nodes.
 pub struct NodeEngines {
-    /// The keyspace, for the names of nodes.
+    /// The keyspace, used to look up node names.
     pub control: Control,
     /// The engine of this node.
     pub engine: Arc<dyn ContainerEngine>,
     /// The other nodes.
     pub peers: Peers,
-    /// The open requests to them.
+    /// The open requests to other nodes.
     pub streams: OpenStreams,
 }
 
@@ -120,7 +120,7 @@ impl EngineRelay for NodeEngines {
         } else {
             self.send_to_peer(node, actor, request).await?
         };
-        // Users see this error at the end of a stream, and that of HTTP would tell them nothing.
+        // Users see this error when a stream fails, so replace the uninformative HTTP error.
         let name = self.node_name(node);
         let explain = move |error: RelayError| {
             tracing::debug!(%error, "a relayed response ended early");
@@ -130,8 +130,7 @@ impl EngineRelay for NodeEngines {
     }
 }
 
-/// Passes a request that another node has relayed to this node's engine, which is `None` while the
-/// node starts.
+/// Forwards a request from another node to the local engine. `engine` is `None` during startup.
 pub async fn serve_relayed(
     engine: Option<Arc<dyn ContainerEngine>>,
     mut request: Request<RelayBody>,

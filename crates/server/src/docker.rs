@@ -1,4 +1,4 @@
-//! Docker's API on the port of the control API, with the same checks of certificate and origin.
+//! Serves Docker's API on the control API's port, with the same certificate and origin checks.
 
 use std::sync::Arc;
 
@@ -23,11 +23,11 @@ use crate::{
 /// The parts of the server that need other nodes or their engines.
 #[derive(Clone, Default)]
 pub struct Relays {
-    /// The engines, for files, ports and fast logs.
+    /// The engines, for copying files, forwarding ports and streaming logs without decoding.
     pub engines: Option<Arc<dyn EngineRelay>>,
     /// Docker's API, unless it is disabled.
     pub docker: Option<Arc<dyn DockerHandler>>,
-    /// Has the member with the given id probe a host.
+    /// Forwards a host probe to the member with the given id.
     pub reach: Option<Arc<ForwardReach>>,
 }
 
@@ -39,7 +39,8 @@ pub trait DockerHandler: Send + Sync {
     /// Returns whether the path belongs to Docker's API.
     fn serves(&self, path: &str) -> bool;
 
-    /// Answers a request. Its streams end when `ended` resolves, with that reason.
+    /// Handles a request. When `ended` resolves, the request's streams end with the returned
+    /// reason.
     fn handle(
         &self,
         actor: Actor,
@@ -48,7 +49,7 @@ pub trait DockerHandler: Send + Sync {
     ) -> BoxFuture<'_, http::Response<RelayBody>>;
 }
 
-/// Answers requests for Docker's paths, and passes on all others.
+/// Handles requests for Docker's paths, and passes all others to the next layer.
 pub(crate) async fn serve(State(api): State<Api>, request: Request, next: Next) -> Response {
     let Some(docker) = api.relays.docker.as_ref().filter(|it| it.serves(request.uri().path()))
     else {

@@ -1,9 +1,9 @@
 //! The router and the middleware that every request passes through.
 //!
-//! Docker's paths leave first ([`docker::serve`]). For all others,
-//! [`trace`] adds the request ID, span and metrics and turns a panic into an error
-//! response. Next, [`authenticate`] turns the connection's certificate into a [`Caller`]. Finally,
-//! on each route, [`guard`] is the single place that authorizes the caller and applies the timeout.
+//! Requests for Docker's paths are split off first ([`docker::serve`]). For all others, [`trace`]
+//! adds the request ID, span and metrics and turns a panic into an error response. Next,
+//! [`authenticate`] turns the connection's certificate into a [`Caller`]. Finally, on each route,
+//! [`guard`] is the single place that authorizes the caller and applies the timeout.
 
 use std::{
     panic::AssertUnwindSafe,

@@ -36,7 +36,7 @@ struct Expected {
     replica: ReplicaKey,
     node: u64,
     addresses: Addresses,
-    /// The revision that a node needs in order to know both the container and its object.
+    /// The first revision at which a node knows both the container and its object.
     revision: u64,
 }
 
@@ -57,17 +57,17 @@ pub(crate) struct Ingress {
     expected: Vec<Expected>,
     /// The node's own serving containers at the last plan.
     serving: BTreeSet<Addresses>,
-    /// What happened to the node's containers that no longer serve. Only the checks know this.
+    /// How each of the node's former serving containers stopped serving. Used only by the checks.
     departures: BTreeMap<Addresses, Departure>,
 }
 
 impl Ingress {
-    /// Returns whether the plan follows changes.
+    /// Returns whether the planner is running, so that the plan is kept up to date.
     pub(crate) fn is_planning(&self) -> bool {
         self.planner.is_some()
     }
 
-    /// Ends the process, and with `power_loss` clears the kernel's rules.
+    /// Simulates a process crash. With `power_loss`, also clears the kernel's rules.
     pub(crate) fn crash(&mut self, power_loss: bool) {
         self.planner = None;
         if power_loss {

@@ -7,7 +7,7 @@ use crate::bug::Bug;
 pub struct Options {
     /// The seed for all randomness.
     pub seed: u64,
-    /// The number of user actions and faults before everything is repaired.
+    /// The number of user actions and faults before all faults are healed.
     pub steps: u64,
     /// The number of nodes; chosen by the seed if absent.
     pub nodes: Option<u64>,
@@ -15,7 +15,7 @@ pub struct Options {
     pub trace: bool,
     /// Whether to disable injected faults. Containers still crash.
     pub calm: bool,
-    /// Whether half of the definitions keep their containers.
+    /// Whether half of the definitions set `keepContainer`.
     pub kept: bool,
     /// A bug to inject.
     pub bug: Option<Bug>,

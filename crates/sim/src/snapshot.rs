@@ -4,7 +4,7 @@ use smr_state::MemoryView;
 
 use crate::voter_config::Config;
 
-/// State as of an index.
+/// The state machine's state at a log index.
 #[derive(Debug, Clone)]
 pub(crate) struct Snapshot {
     pub(crate) index: u64,

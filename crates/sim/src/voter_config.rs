@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Config {
     pub(crate) voters: BTreeSet<u64>,
-    /// The previous voters during joint consensus, of which a majority is needed too.
+    /// The previous voters during joint consensus. A majority of them is also required.
     pub(crate) outgoing: BTreeSet<u64>,
     pub(crate) learners: BTreeSet<u64>,
 }

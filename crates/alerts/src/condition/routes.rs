@@ -1,11 +1,11 @@
-//! Conditions for the certificates of routes. Pure.
+//! Alert conditions for route certificates. No I/O.
 
 use jiff::{SignedDuration, Timestamp};
 use smr_wire::{CertificateProblemCode as Code, CertificateSource, RouteCertificate};
 
 use super::{Condition, LIFETIME_DIVISOR, format_minute};
 
-/// The earliest warning before expiry, for certificates with a long lifetime.
+/// The maximum time before expiry at which the warning starts, for long-lived certificates.
 const MAX_WARNING: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 pub(super) fn alert_name(host: &str) -> String {
@@ -28,7 +28,7 @@ pub(super) fn condition(certificate: &RouteCertificate, now: Timestamp) -> Optio
                 }
                 None => String::new(),
             };
-            // The CA may suggest a late renewal, which then takes a moment.
+            // The CA may suggest a late renewal. Delay the alert while that renewal is in progress.
             let is_renewing = problem.is_none() && certificate.renew_at.is_some();
             (
                 "ends",
@@ -36,7 +36,8 @@ pub(super) fn condition(certificate: &RouteCertificate, now: Timestamp) -> Optio
                 is_renewing,
             )
         }
-        // The previous certificate still works, or the cause often goes away on its own.
+        // Delay the alert if the previous certificate is still valid or the cause is often
+        // temporary.
         (None, Some(problem)) => {
             let is_temporary = matches!(problem.code, Code::NoAddress | Code::Unavailable);
             let is_valid = certificate.not_after.is_some();

@@ -17,14 +17,14 @@ use crate::{
 };
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
-/// The maximum wait for the other nodes. A node that is slower may not be the one that the name
-/// points to, so validation proceeds without it.
+/// The maximum wait for the other nodes. The host name may not even point to a slower node, so
+/// validation proceeds without it.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The bounds of the interval between lookups of a name without an address.
 const LOOKUP_INTERVAL: (SignedDuration, SignedDuration) =
     (SignedDuration::from_secs(5), SignedDuration::from_mins(5));
-/// The interval between checks of an exhausted rate limit. Attempts in progress count against it,
-/// and may turn out not to.
+/// The interval between checks of an exhausted rate limit. Attempts in progress count against the
+/// limit, but may stop counting once their outcome is known.
 const LIMIT_CHECK_INTERVAL: Duration = Duration::from_hours(1);
 
 impl Job {
@@ -46,8 +46,8 @@ impl Job {
         self.fail(failure).await
     }
 
-    /// Returns why an order would be pointless, and sets the time of the next check. These checks
-    /// do not involve the CA, so they cause no backoff.
+    /// Returns the problem that would make an order fail, if any, and schedules the next check.
+    /// These checks do not involve the CA, so they cause no backoff.
     async fn check_prerequisites(&mut self) -> Option<CertificateProblem> {
         let (host, options) = (&self.host, &self.term.options);
         let is_wildcard = host.starts_with("*.");
@@ -125,7 +125,7 @@ impl Job {
         let mut site = self.site.clone();
         let order = match (created, &mut site.certificate) {
             (Ok(order), _) => order,
-            // The CA may consider the certificate replaced already, or as another account's.
+            // The CA may consider the certificate already replaced, or owned by another account.
             (Err(error), Some(certificate)) if replaces.is_some() && !error.is_transient() => {
                 certificate.renewal_id = None;
                 self.save(site, Vec::new()).await?;
@@ -147,7 +147,8 @@ impl Job {
         Ok(Some((order, stored)))
     }
 
-    /// Stores an attempt if the rate limits allow one, or else the problem. Returns whether they do.
+    /// Records a new attempt and returns `true` if the rate limits allow it. Otherwise, records the
+    /// problem and returns `false`.
     async fn admit(&mut self, is_replacement: bool) -> Result<bool, Error> {
         let term = Arc::clone(&self.term);
         let _admission = term.admission.lock().await;

@@ -37,7 +37,7 @@ impl Installer for Manager {
 }
 
 pub(super) fn run(settings: &Settings, args: &PrepareArgs) -> Outcome {
-    // Errors of the output are ignored: a run whose connection is lost still has to clean up.
+    // Ignore output errors: the run must still clean up if its connection is lost.
     let json = &mut |line: Line| drop(settings.printer.line(line.to_json()));
     let result = match &args.plan {
         Some(path) => {

@@ -96,7 +96,8 @@ impl Converter<'_> {
     }
 
     /// Returns the mode of a port that has a host port. `docker compose config` writes
-    /// `mode: ingress` on every port, so it is not an error where it is impossible.
+    /// `mode: ingress` on every port, so an unsupported `ingress` falls back to `host` instead of
+    /// failing.
     fn port_mode(
         &mut self,
         name: &str,
@@ -105,7 +106,7 @@ impl Converter<'_> {
         ingress_count: usize,
     ) -> Option<&'static str> {
         match (port.written_mode(), ingress_obstacle(service, port, ingress_count)) {
-            // The node decides, because it knows the cluster and whether the object exists.
+            // Let the node decide: it knows the cluster's state and whether the object exists.
             ("", None) => Some("auto"),
             ("", Some(_)) => None,
             ("host", _) => Some("host"),
@@ -125,7 +126,8 @@ impl Converter<'_> {
     }
 }
 
-/// Returns why a port cannot be published on every node, as one of `count` such ports.
+/// Returns why a port cannot be published on every node. `count` is the number of the service's
+/// ingress ports.
 fn ingress_obstacle(service: &Service, port: &Port, count: usize) -> Option<&'static str> {
     let has_no_address = |mode: &str| matches!(mode, "host" | "none") || mode.contains(':');
     if !port.address().is_empty() {
@@ -151,7 +153,7 @@ fn is_at_offset(first: &Located<Port>, port: &Located<Port>, offset: i64) -> boo
     };
     let same_line =
         (first.location.line, first.location.column) == (port.location.line, port.location.column);
-    // The entries of `x-ports` share one location.
+    // All entries of `x-ports` share one location, so compare their other fields too.
     let is_alike = (first.address(), first.transport(), first.written_mode())
         == (port.address(), port.transport(), port.written_mode());
     same_line && is_alike && published && port.container() == first.container() + offset

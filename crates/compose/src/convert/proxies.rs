@@ -1,4 +1,4 @@
-//! Reads the routes that a service asks of Traefik, caddy-docker-proxy or nginx-proxy.
+//! Reads routes from a service's settings for Traefik, caddy-docker-proxy or nginx-proxy.
 
 mod traefik_rule;
 
@@ -12,17 +12,17 @@ use crate::{
     service::Service,
 };
 
-/// Maximum number of routers, sites, middlewares of a router, and routes that are read.
+/// The maximum number of routers, sites, middlewares per router, and routes to read.
 const MAX_ENTRIES: usize = 100;
 
 /// Labels or variables by name.
 type Settings<'a> = BTreeMap<String, Located<&'a str>>;
 
-/// What a service asks of another proxy.
+/// A service's settings for a third-party proxy.
 pub(super) struct ProxySettings {
     /// The Compose field that has the settings.
     pub(super) field: &'static str,
-    /// The settings as the subject of a sentence.
+    /// A description of the settings for use in messages, such as "Traefik's labels".
     pub(super) source: &'static str,
     pub(super) location: SourceLocation,
     pub(super) routes: Vec<Route>,
@@ -42,7 +42,7 @@ impl ProxySettings {
         route.strip_path &= !route.path.is_empty();
         let is_full = self.routes.len() > MAX_ENTRIES;
         match self.routes.iter_mut().find(|it| it.key() == route.key()) {
-            // Plain HTTP often has a router of its own, which only redirects.
+            // Plain HTTP often has a separate router that only redirects, so merge the two.
             Some(other) => other.strip_path |= route.strip_path,
             None if is_full => {}
             None => self.routes.push(route),
@@ -71,7 +71,7 @@ fn labels(service: &Service) -> Settings<'_> {
     labels.collect()
 }
 
-/// Returns the settings whose names begin with `prefix`, without it.
+/// Returns the settings whose names begin with `prefix`, with the prefix stripped.
 fn below<'s>(settings: &'s Settings<'_>, prefix: &str) -> Vec<(&'s str, &'s Located<&'s str>)> {
     let rest = settings.range(prefix.to_owned()..);
     rest.map_while(|(name, value)| Some((name.strip_prefix(prefix)?, value)))
@@ -94,7 +94,7 @@ fn traefik(labels: &Settings<'_>) -> Option<ProxySettings> {
     let rules = all.iter().filter_map(|(name, rule)| Some((name.strip_suffix(".rule")?, rule)));
     for (router, rule) in rules.take(MAX_ENTRIES) {
         let service = get(format!("{router}.service")).or(only_service).unwrap_or_default();
-        // Traefik's own dashboard.
+        // Skip Traefik's own dashboard.
         if service.ends_with("@internal") {
             continue;
         }

@@ -57,7 +57,7 @@ impl UncloudPorts {
 }
 
 impl Converter<'_> {
-    /// Reads `x-ports`. Files may use the name for something else, so problems are only warnings.
+    /// Reads `x-ports`. Other tools may use this field differently, so problems are only warnings.
     pub(super) fn uncloud_ports(&mut self, name: &str, service: &Service) -> UncloudPorts {
         let mut found = UncloudPorts::default();
         let Some(field) = &service.x_ports else { return found };
@@ -109,7 +109,7 @@ impl Converter<'_> {
         }
     }
 
-    /// Returns the routes in Traefik's labels, which `x-smr: {labels: traefik}` asks for.
+    /// Returns the routes in Traefik's labels, as requested by `x-smr: {labels: traefik}`.
     fn routes_of_traefik(&mut self, name: &str, service: &Service) -> Vec<Located<Route>> {
         let Some(option) = &service.x_smr else { return Vec::new() };
         if option.0 != json!({"labels": "traefik"}) {
@@ -135,9 +135,9 @@ impl Converter<'_> {
         found.routes.into_iter().map(located).collect()
     }
 
-    /// Reports the routes that another proxy would read from the service, and returns those to write
-    /// into the definition. An apply gets none: the other proxy may be running, and an old file must
-    /// not start ordering certificates.
+    /// Reports the routes that another proxy would read from the service, and returns the routes to
+    /// add to the definition. Returns none for an apply: the other proxy may still be running, and
+    /// applying an existing file must not start ordering certificates.
     fn routes_of_other_proxies(&mut self, name: &str, service: &Service) -> Vec<Located<Route>> {
         let Some(mut found) = proxies::find(service) else { return Vec::new() };
         let (field, source, at) = (found.field, found.source, found.location.clone());
@@ -193,7 +193,8 @@ fn listed_ports(service: &Service) -> Vec<ListedPort> {
         .collect()
 }
 
-/// Omits a route's port if it is the default. Of several listed ports, proxies use the lowest.
+/// Omits a route's port if it is the default. If the route has no port and several are listed,
+/// chooses the lowest, as the other proxies do.
 fn choose_port(route: &mut Route, listed: &[ListedPort]) {
     match Route::default().container_port(listed) {
         Some(default) if route.port == default.to_string() => route.port.clear(),
@@ -206,7 +207,7 @@ fn choose_port(route: &mut Route, listed: &[ListedPort]) {
     }
 }
 
-/// Returns whether a definition of the service could have these routes.
+/// Returns whether these routes would pass validation in the service's definition.
 fn are_valid(routes: &[Route], service: &Service) -> bool {
     let mode = service.network_mode.as_ref().map(|it| it.replace("service:", "container:"));
     let spec = json!({"image": "image", "network_mode": mode, "routes": routes});

@@ -1,7 +1,7 @@
 //! Swarm's templates, such as `{{.Task.Slot}}`, in host names, variables and volume sources.
 //!
-//! Files that are written for Compose have `{{ }}` in values that other programs interpret, so only
-//! the placeholders that Swarm defines are replaced, and anything else stays text.
+//! Compose files can contain `{{ }}` in values that other programs interpret. Only the placeholders
+//! that Swarm defines are therefore replaced; everything else is kept as literal text.
 
 use smr_model::docker_names::swarm_id;
 
@@ -10,11 +10,11 @@ use super::{Converter, escape_template, service_object_name};
 /// The label with which `docker stack` marks the services of a stack.
 const STACK_LABEL: &str = "com.docker.stack.namespace";
 
-/// Text, followed by a template that the node renders. Either may be empty.
+/// Literal text, followed by a template that the node renders. Either may be empty.
 type Replacement = (String, &'static str);
 
 impl Converter<'_> {
-    /// Converts text of the service `name` to a template. Returns `None` if it has no placeholder.
+    /// Converts `text` from service `name` to a template. Returns `None` if it has no placeholder.
     pub(super) fn swarm_template(&self, name: &str, text: &str) -> Option<String> {
         let (mut template, mut literal, mut is_replaced) = (String::new(), String::new(), false);
         for piece in text.split_inclusive("}}") {
@@ -79,7 +79,8 @@ fn label_key(placeholder: &str) -> Option<&str> {
     })
 }
 
-/// Escapes text that a template follows, whose `((` a final `$` or `(` would change.
+/// Escapes text that precedes a template. A trailing `$` or `(` would change the meaning of the
+/// template's opening `((`.
 fn escape_before_template(text: &str) -> String {
     let (start, end) = text.split_at(text.trim_end_matches(['$', '(']).len());
     let start = escape_template(start);

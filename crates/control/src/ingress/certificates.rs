@@ -17,7 +17,8 @@ use crate::Error;
 const CERTKEY_HINT: &str = "set `certificate` to a valid PEM chain for this host, leaf first, and `privateKey` to its \
                             key without a password";
 
-/// Rejects a certificate that cannot serve its route, if the request changes either of the two.
+/// Rejects a certificate that cannot serve its route, if the request changes the certificate or the
+/// route.
 pub(super) fn check(
     request: &[Replacement<'_>],
     all: &Definitions<'_>,
@@ -101,7 +102,7 @@ fn pem(text: &str) -> Vec<u8> {
     STANDARD.decode(joined).unwrap_or_else(|_| text.as_bytes().to_vec())
 }
 
-/// Returns whether a name in a certificate is valid for a host. A wildcard stands for one label.
+/// Returns whether a name in a certificate is valid for a host. A wildcard matches one label.
 fn covers(name: &str, host: &str) -> bool {
     let parent = host.split_once('.').map(|(_, parent)| parent);
     name == host || name.strip_prefix("*.").is_some_and(|domain| Some(domain) == parent)

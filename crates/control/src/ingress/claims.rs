@@ -1,5 +1,5 @@
-//! The cluster-wide rules for routes: one owner per host and path, one certificate per host, and
-//! ports 80 and 443 for either routes or containers.
+//! The cluster-wide rules for routes: each host and path has one owner, each host has one
+//! certificate, and ports 80 and 443 serve either routes or containers, but not both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,7 @@ pub(super) fn check(claimants: &BTreeSet<ObjectKey>, all: &Definitions<'_>) -> R
     Ok(())
 }
 
-/// Returns the message and hint for a route that contradicts other objects' routes.
+/// Returns an error message and hint if the route conflicts with the routes of other objects.
 fn conflict<'a>(
     route: &Route,
     mut same_host: impl Iterator<Item = (&'a ObjectKey, &'a Route)> + Clone,

@@ -1,7 +1,7 @@
 //! Resolves `mode: auto`, which Compose ports get when their file has no `mode`.
 //!
 //! A new object is published on every node. Changing the mode recreates containers and opens the
-//! port on more machines, so a stored object keeps its mode until its file names one.
+//! port on more machines, so an existing object keeps its mode until its file sets one explicitly.
 
 use smr_model::{
     HTTP_PORTS, INGRESS, MAX_INGRESS_PORTS, PortBinding, Protocol, published_ports,
@@ -10,8 +10,8 @@ use smr_model::{
 
 use crate::{Control, Error, HostReservations};
 
-/// The default ports of the overlay (WireGuard, VXLAN) and of the resolver. A node gives them up only
-/// for a replica of its own, so it cannot forward them.
+/// The default ports of the overlay (WireGuard, VXLAN) and of the resolver. A node releases them
+/// only for a local replica, so it cannot forward them to other nodes.
 const NODE_DEFAULT_PORTS: [u16; 3] = [smr_mesh::DEFAULT_PORT, 8472, 10053];
 
 fn is_auto(port: &Port) -> bool {
@@ -23,7 +23,7 @@ fn bindings(port: &Port) -> impl Iterator<Item = PortBinding> {
 }
 
 impl Control {
-    /// Replaces each `mode: auto` with the mode that the port gets.
+    /// Replaces each `mode: auto` with a concrete mode.
     pub(crate) fn resolve_port_modes(
         &self,
         spec: &mut ContainersSpec,
@@ -35,8 +35,8 @@ impl Control {
         Ok(())
     }
 
-    /// Returns the reservations of all members, or `None` unless every member can forward ports. A
-    /// node without the overlay or the host's network has no subnet.
+    /// Returns the host reservations of all members, or `None` if some member cannot forward ports.
+    /// A node that lacks the overlay or host networking has no subnet lease.
     fn forwarding_nodes(&self) -> Result<Option<Vec<HostReservations>>, Error> {
         let (members, leases) = (self.members()?, self.network().state()?.leases);
         let has_subnet = |id| leases.values().any(|lease| lease.node() == Some(id));
@@ -50,18 +50,18 @@ impl Control {
     }
 }
 
-/// `nodes` is `None` if some node cannot forward ports.
+/// Chooses the mode of each `auto` port. `nodes` is `None` if some node cannot forward ports.
 fn resolve(
     spec: &mut ContainersSpec,
     stored: Option<&ContainersSpec>,
     nodes: Option<&[HostReservations]>,
 ) {
     // Large ranges usually carry media streams, which must reach the same replica as the service's
-    // other ports. So the limit decides for all of them.
+    // other ports. So if the limit is exceeded, none of the `auto` ports uses ingress mode.
     let candidates = spec.ports.iter().filter(|port| is_auto(port) || port.is_ingress());
     let fits = candidates.flat_map(bindings).nth(MAX_INGRESS_PORTS).is_none();
     let is_possible = fits && spec.has_addresses();
-    // Clients of a per-node service, or of replicas with their own data, choose the node on purpose.
+    // Clients of a global service, or of replicas with their own data, connect to a specific node.
     let is_wanted = !spec.is_global()
         && spec.suits_virtual_address()
         && stored.is_none_or(|it| it.ports.iter().any(Port::is_ingress));
@@ -81,7 +81,7 @@ fn suits_ingress(port: &Port, nodes: &[HostReservations]) -> bool {
         let (number, protocol) = (binding.host.unwrap_or_default(), binding.protocol);
         binding.host_ip.is_empty()
             && protocol != Protocol::Sctp
-            // The user's own reverse proxy keeps Docker's binding.
+            // Ports 80 and 443 are for the user's own reverse proxy, so Docker binds them.
             && !HTTP_PORTS.contains(&number)
             && !NODE_DEFAULT_PORTS.contains(&number)
             && nodes.iter().all(|it| it.conflicting_listener(number, protocol, None).is_none())

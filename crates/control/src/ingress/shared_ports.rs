@@ -1,4 +1,4 @@
-//! Tells the user which object answers where when several publish the same port.
+//! Warns when several objects publish the same port, and explains which object each node serves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +19,8 @@ fn host_ports(spec: &ContainersSpec) -> BTreeMap<(u16, Protocol), bool> {
 }
 
 impl Control {
-    /// Returns a warning for each requested object that newly shares a port with another one, if
-    /// any of them publishes it on every node.
+    /// Returns a warning for each requested object that starts to share a port with another object,
+    /// if any of the sharing objects publishes the port on every node.
     pub(super) fn shared_port_warnings(
         &self,
         request: &[Replacement<'_>],
@@ -33,7 +33,7 @@ impl Control {
             }
         }
         let mut warnings = Vec::new();
-        // Ranges would repeat the warning for each of their ports.
+        // Warn once per set of objects, not once for each port of a range.
         let mut reported = BTreeSet::new();
         for change in request.iter().filter(|it| it.changes_published_ports()) {
             let before = change.stored_containers().map(host_ports).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Tells the user that the first route with a public name accepts a CA's terms of service.
+//! Warns that the first route with a public host name implies accepting a CA's terms of service.
 
 use smr_model::{
     Definition,
@@ -26,7 +26,7 @@ impl Control {
             return Ok(None);
         };
         let settings = self.record::<AcmeSettings>(keyspace::ACME_SETTINGS)?;
-        // Only administrators may see the directory: its URL can identify an account.
+        // Only administrators may see the ACME directory URL, because it can identify an account.
         let ca = if settings.is_some_and(|(it, _)| !it.directory.is_empty()) {
             "the CA that was chosen with `smrctl acme set`"
         } else {

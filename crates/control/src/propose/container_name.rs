@@ -1,7 +1,7 @@
 //! Keeps the `engineName` of `containers` objects unique in the cluster.
 //!
-//! A name is reserved by a key that is written with the object, so that of two concurrent requests
-//! only one succeeds. A reservation counts only while its holder still has the name.
+//! A name is reserved by a key that is written together with the object, so that only one of two
+//! concurrent requests succeeds. A reservation is valid only while its holder still has the name.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ fn container_name(definition: &Definition) -> Option<&str> {
     Some(spec.engine_name.as_str()).filter(|name| !name.is_empty())
 }
 
-/// Returns the key that reserves a name. `=` separates these from the reserved `<group>-<name>`.
+/// Returns the key that reserves a name. The `=` prefix avoids collisions with the keys that
+/// reserve `<group>-<name>`.
 fn reservation(name: &str) -> String {
     keyspace::engine_name(Kind::Containers, &format!("={name}"))
 }
@@ -28,8 +29,8 @@ fn taken(key: ObjectKey, other: ObjectKey) -> Error {
     Error::NameTaken { key: Box::new(key), other: Box::new(other) }
 }
 
-/// Rejects a request in which two objects have one name. Their reservations would not conflict,
-/// because they are written in the same transaction.
+/// Rejects a request in which two objects have the same name. Their reservations would not
+/// conflict, because they are written in the same transaction.
 pub(super) fn check_distinct(definitions: &[Definition]) -> Result<(), Error> {
     let mut seen = BTreeMap::new();
     for definition in definitions {
@@ -53,7 +54,8 @@ impl Control {
         Ok(has_name.then_some(key))
     }
 
-    /// Adds the reservation of the definition's name to `step`, and releases that of `before`.
+    /// Adds operations to `step` that reserve the definition's name and release the name of
+    /// `before`.
     pub(super) fn reserve_container_name(
         &self,
         definition: &Definition,
@@ -65,7 +67,7 @@ impl Control {
             self.release_container_name(before, name, step)?;
         }
         let Some(name) = name else { return Ok(()) };
-        // Read before the holder, so that a reservation in between fails the compare.
+        // Read the revision before the holder, so that a concurrent reservation fails the compare.
         let seen = self.inner.store.get(&reservation(name))?.map_or(0, |kv| kv.mod_revision);
         let other = match self.object_with_container_name(name)? {
             Some(holder) if holder == key => return Ok(()),
@@ -80,7 +82,7 @@ impl Control {
         Ok(())
     }
 
-    /// Adds to `step` the release of a stored object's name, unless that is `kept`.
+    /// Adds an operation to `step` that releases a stored object's name, unless it equals `kept`.
     pub(super) fn release_container_name(
         &self,
         stored: &KeyValue,
@@ -97,7 +99,7 @@ impl Control {
         Ok(())
     }
 
-    /// Returns the object whose replicas have names like this one: `<group>-<name>-<index>`.
+    /// Returns the object whose replica names (`<group>-<name>-<index>`) could collide with `name`.
     fn object_with_replica_name(&self, name: &str) -> Result<Option<ObjectKey>, Error> {
         let parts = name.rsplit_once('-').filter(|(_, index)| index.parse::<u32>().is_ok());
         let Some((prefix, _)) = parts else { return Ok(None) };

@@ -9,8 +9,8 @@ use std::{
 
 use tar::EntryType;
 
-/// Writes an archive that has `source` under the name `name`. Links are copied as links, and the
-/// files belong to root, because local user ids mean nothing in a container.
+/// Writes an archive that contains `source` under the name `name`. Symlinks are not followed. The
+/// files are owned by root, because local user ids have no meaning in a container.
 pub(super) fn pack(writer: &mut dyn Write, source: &Path, name: &Path) -> io::Result<()> {
     let mut archive = tar::Builder::new(writer);
     let mut pending = vec![(source.to_owned(), name.to_owned())];
@@ -23,7 +23,7 @@ pub(super) fn pack(writer: &mut dyn Write, source: &Path, name: &Path) -> io::Re
         if metadata.is_symlink() {
             archive.append_link(&mut header, &name, fs::read_link(&path)?)?;
         } else if metadata.is_file() {
-            // The size is in the header already, and the file may grow or shrink.
+            // The header already has the size, so pad or truncate a file that changes meanwhile.
             let content = fs::File::open(&path)?.chain(io::repeat(0)).take(metadata.len());
             archive.append_data(&mut header, &name, content)?;
         } else if metadata.is_dir() {
@@ -39,18 +39,18 @@ pub(super) fn pack(writer: &mut dyn Write, source: &Path, name: &Path) -> io::Re
     archive.finish()
 }
 
-/// Unpacks an engine's archive, whose first entry contains all others. That entry goes into
-/// `destination` if it is a directory, and otherwise becomes `destination`. With `is_contents`, it
-/// always does.
+/// Unpacks an engine's archive, whose first entry contains all other entries. If `destination` is a
+/// directory and `is_contents` is false, the first entry is placed inside it. Otherwise, the first
+/// entry is unpacked as `destination` itself.
 ///
 /// The container is not trusted: nothing is written outside that entry, or through a link.
 pub(super) fn unpack(reader: impl Read, destination: &Path, is_contents: bool) -> io::Result<()> {
     let mut archive = tar::Archive::new(reader);
-    // The user may name a link to a directory.
+    // The destination may be a symlink to a directory.
     let is_directory = destination.is_dir();
     let destination =
         &if is_directory { destination.canonicalize()? } else { destination.to_owned() };
-    // The name of the first entry, and where it goes.
+    // The name of the first entry, and its target path.
     let mut root: Option<(PathBuf, PathBuf)> = None;
     let mut directories = Vec::new();
     for entry in archive.entries()? {
@@ -64,7 +64,7 @@ pub(super) fn unpack(reader: impl Read, destination: &Path, is_contents: bool) -
                 return Err(io::ErrorKind::NotADirectory.into());
             }
             let target = if is_inside { destination.join(&name) } else { destination.clone() };
-            // A trailing slash would hide that the target is a link.
+            // Strip a trailing slash, which would hide that the target is a symlink.
             let target = target.components().collect();
             root = Some((name.clone(), target));
         }
@@ -101,11 +101,11 @@ pub(super) fn unpack(reader: impl Read, destination: &Path, is_contents: bool) -
             EntryType::Regular | EntryType::GNUSparse | EntryType::Symlink => {
                 drop(entry.unpack(path)?)
             }
-            // Devices and pipes.
+            // Skip devices and pipes.
             _ => {}
         }
     }
-    // Last, because a directory may be read-only.
+    // Set directory permissions last, because a directory may be read-only.
     for (path, mode) in directories.into_iter().rev() {
         fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o777))?;
     }

@@ -15,7 +15,7 @@ use super::{variables::variable, write_certificates};
 
 /// The name of the Docker context for the cluster.
 pub(super) const CONTEXT: &str = "smr";
-/// The context that stands for Docker's default socket.
+/// The context for Docker's default socket.
 pub(crate) const DEFAULT_CONTEXT: &str = "default";
 /// The field of our context's metadata that names the context it replaced.
 const PREVIOUS: &str = "PreviousContext";
@@ -23,7 +23,7 @@ const PREVIOUS: &str = "PreviousContext";
 const PS_FORMAT: &str = "table {{.ID}}\\t{{.Image}}\\t{{.Command}}\\t{{.RunningFor}}\\t{{.Status}}\\t{{.Ports}}\\t\
                          {{.Label \"io.smr.NODE\"}}\\t{{.Names}}";
 
-/// The directory, with the contents of its `config.json`.
+/// Docker's configuration directory, with the contents of its `config.json`.
 pub(crate) struct DockerConfig {
     dir: PathBuf,
     settings: Map<String, Value>,
@@ -52,7 +52,7 @@ impl DockerConfig {
             .map_or(Value::Null, Value::Object))
     }
 
-    /// Returns the context that was current before the cluster's; `None` unless `name` is that of the cluster.
+    /// If `name` is the cluster's context, returns the context that was current before it.
     pub(crate) fn replaced_by(&self, name: &str) -> Result<Option<String>, Error> {
         if name != CONTEXT {
             return Ok(None);
@@ -61,7 +61,7 @@ impl DockerConfig {
         else {
             return Ok(None);
         };
-        // The user may have removed it since.
+        // The user may have removed the previous context in the meantime.
         Ok(Some(if self.context(&previous)?.is_null() {
             DEFAULT_CONTEXT.to_owned()
         } else {
@@ -110,7 +110,8 @@ impl DockerConfig {
         Ok(previous)
     }
 
-    /// Undoes [`Self::select_cluster`], except what the user has changed since. Returns the current context.
+    /// Undoes [`Self::select_cluster`], but keeps the user's later changes. Returns the current
+    /// context.
     pub(super) fn remove_cluster(&mut self) -> Result<String, Error> {
         let before = self.settings.clone();
         let replaced = self.replaced_by(CONTEXT)?;
@@ -136,15 +137,17 @@ impl DockerConfig {
         self.dir.join("contexts").join(part).join(hex::encode(digest(&SHA256, name.as_bytes())))
     }
 
-    /// Replaces `config.json` atomically, because it holds registry logins. It may be a link into a
-    /// repository of dotfiles, so the target is replaced, with the same owner and mode.
+    /// Replaces `config.json` atomically, because it holds registry credentials. The file may be a
+    /// symlink into a dotfiles repository, so this replaces the target and keeps its owner and
+    /// mode.
     fn save(&self) -> Result<(), Error> {
         let path = self.dir.join("config.json");
         let path = fs::canonicalize(&path).unwrap_or(path);
         let old = fs::metadata(&path);
         write_private(&path, format!("{:#}\n", Value::Object(self.settings.clone())).as_bytes())?;
         let Ok(old) = old else { return Ok(()) };
-        // Only root may change the owner, and only root can have replaced another user's file.
+        // Ignore errors: only root can change the owner, but only root can have replaced another
+        // user's file.
         let _ = chown(&path, Some(old.uid()), Some(old.gid()));
         fs::set_permissions(&path, old.permissions())
             .map_err(|source| Error::Write { path, source })
@@ -160,7 +163,7 @@ fn read_object(path: &Path) -> Result<Option<Map<String, Value>>, Error> {
     match serde_json::from_str(&text) {
         Ok(Value::Object(object)) => Ok(Some(object)),
         _ if text.trim().is_empty() => Ok(None),
-        // The parser's message could quote a login.
+        // Omit the parser's message, which could quote credentials.
         _ => Err(Error::usage(
             format!("`{}` is not a JSON object", path.display()),
             "correct or remove the file",
@@ -183,7 +186,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Writes a configuration whose current context is one of the user's.
+    /// Writes a configuration whose current context is user-defined.
     pub(crate) fn with_own_context(dir: &Path, name: &str, host: &str) -> DockerConfig {
         let settings = json!({"auths": {"r.io": {"auth": "eDp5"}}, "currentContext": name});
         fs::write(dir.join("config.json"), settings.to_string()).unwrap();

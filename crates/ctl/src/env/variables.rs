@@ -4,7 +4,7 @@
 use smr_cli_runtime::args::EnvShell;
 
 const NAMES: [&str; 4] = ["DOCKER_HOST", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH", "DOCKER_CONTEXT"];
-/// Holds the value that `env` gave to `DOCKER_HOST`.
+/// The variable that records the value to which `env` set `DOCKER_HOST`.
 const MARKER: &str = "SMR_DOCKER_HOST";
 
 /// Reads an environment variable.
@@ -12,7 +12,7 @@ pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// A variable and its new value; `None` unsets it.
 type Change = (String, Option<String>);
 
-/// Returns an environment variable. For Docker, an empty one is not set.
+/// Reads an environment variable. Like Docker, treats an empty variable as unset.
 pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }

@@ -17,7 +17,7 @@ pub struct Evacuation {
 }
 
 impl Evacuation {
-    /// Starts tracking those of `replicas` that are on `node`.
+    /// Starts tracking the replicas that are on `node`.
     pub(crate) fn new(node: u64, replicas: impl IntoIterator<Item = ReplicaStatus>) -> Self {
         let on_it = replicas.into_iter().filter(|replica| replica.node_id == node);
         let replicas = on_it.map(|replica| (replica_id(&replica), replica)).collect();
@@ -97,7 +97,7 @@ impl Evacuation {
     }
 }
 
-/// Formats as ` (3 replicas moved, 1 stays, 1 without a place)`.
+/// Formats as ` (3 replicas moved, 1 stays, 1 unschedulable)`.
 impl fmt::Display for Evacuation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (staying, unschedulable) = (self.staying().len(), self.unscheduled().len());

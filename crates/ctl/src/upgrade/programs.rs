@@ -17,7 +17,7 @@ use smr_client::MAX_PROGRAM_BYTES;
 pub struct Program {
     /// The file it was read from: the binary itself or a release archive.
     pub source: PathBuf,
-    /// Its architecture, as [`elf_machine`] names it.
+    /// Its architecture, as returned by [`elf_machine`].
     pub machine: &'static str,
     /// Its contents.
     pub bytes: Bytes,
@@ -31,8 +31,8 @@ impl std::fmt::Debug for Program {
     }
 }
 
-/// Returns the architecture of a 64-bit ELF file from its first 20 bytes, as `uname -m` and
-/// `ProgramInfo::machine` name it. Returns `None` for any other file or architecture.
+/// Returns the architecture of a 64-bit ELF file from its first 20 bytes, using the names of
+/// `uname -m` and `ProgramInfo::machine`. Returns `None` for any other file or architecture.
 pub fn elf_machine(head: &[u8]) -> Option<&'static str> {
     // The magic number, 64 bits, little-endian.
     if !head.starts_with(b"\x7fELF\x02\x01") {
@@ -48,9 +48,9 @@ pub fn elf_machine(head: &[u8]) -> Option<&'static str> {
 
 /// Reads the binaries in `paths`, at most one per architecture.
 ///
-/// A path is a binary, a release archive (`smr-VERSION-linux-ARCH.tar.gz`) or a directory. In a
-/// directory, only binaries and archives named `smr` or `smr-*` count, and `smr-*/smr`, which is an
-/// unpacked archive. Two different binaries for one architecture are an error.
+/// Each path is a binary, a release archive (`smr-VERSION-linux-ARCH.tar.gz`) or a directory. A
+/// directory is searched for binaries and archives named `smr` or `smr-*`, and for unpacked
+/// archives (`smr-*/smr`). Two different binaries for one architecture are an error.
 pub fn find_programs(paths: &[PathBuf]) -> Result<Vec<Program>, Error> {
     let mut programs = Vec::new();
     for path in paths {
@@ -148,12 +148,12 @@ fn unpack(reader: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
             break;
         }
     }
-    // Damage shows only in gzip's checksum, which comes last.
+    // Read to the end, so that gzip's trailing checksum detects corruption.
     io::copy(archive.into_inner(), &mut io::sink())?;
     Ok(found)
 }
 
-/// Reads at most one byte more than a binary may have.
+/// Reads up to one byte more than the size limit, so that the caller can detect an oversized file.
 fn read_limited(reader: &mut dyn Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     reader.take(MAX_PROGRAM_BYTES as u64 + 1).read_to_end(&mut bytes)?;
@@ -180,7 +180,7 @@ mod tests {
         tar.into_inner().unwrap().finish().unwrap()
     }
 
-    /// Writes the files, and searches `paths` among them.
+    /// Writes the files to a temporary directory, then searches `paths` in it.
     fn find(files: &[(&str, Vec<u8>)], paths: &[&str]) -> Result<Vec<Program>, String> {
         let root = tempfile::tempdir().unwrap();
         for (name, contents) in files {

@@ -1,4 +1,4 @@
-//! What the driver remembers between calls, to save requests to the engine.
+//! The driver's caches, which avoid repeated requests to the engine.
 
 use std::{collections::HashMap, sync::Mutex};
 

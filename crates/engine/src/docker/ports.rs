@@ -1,9 +1,9 @@
-//! Reads the ports of a container as statuses report them.
+//! Converts the engine's port lists to the format of replica statuses.
 
 use bollard::models::{PortMap, PortSummary};
 use smr_model::PublishedPort;
 
-/// Returns the ports of a list entry.
+/// Returns the ports of an entry in the engine's container list.
 pub(super) fn listed_ports(ports: Option<&[PortSummary]>) -> Vec<PublishedPort> {
     let port = |port: &PortSummary| PublishedPort {
         container: port.private_port,
@@ -36,8 +36,8 @@ pub(super) fn inspected_ports(map: Option<&PortMap>) -> Vec<PublishedPort> {
     normalize(ports)
 }
 
-/// Sorts ports, the published ones first. The engine's order is random, and a status is written
-/// whenever it differs. A port on all addresses, which is listed per IP version, appears once.
+/// Sorts ports, with published ports first. The engine's order is random, and every difference
+/// causes a status write. Also merges the IPv4 and IPv6 entries of a port bound to all addresses.
 fn normalize(mut ports: Vec<PublishedPort>) -> Vec<PublishedPort> {
     let on_ipv4 = ports.iter().filter(|it| it.address == "0.0.0.0");
     let on_ipv4: std::collections::BTreeSet<_> =

@@ -1,5 +1,5 @@
-//! Passes raw requests to the engine. Each gets its own connection, because many are streams or
-//! upgrades that could not return it to a pool.
+//! Forwards raw requests to the engine. Each request gets its own connection, because many are
+//! streams or upgrades whose connection could not be returned to a pool.
 
 use futures_util::{
     FutureExt as _, StreamExt as _,
@@ -42,8 +42,8 @@ impl Connection {
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
         *request.uri_mut() =
             with_supported_version(target, api.min_version, api.version).parse()?;
-        // With HTTP/1.1 every log line is a chunk of its own, which costs both sides more than its
-        // bytes. HTTP/1.0 has no chunks.
+        // With HTTP/1.1, every log line is a separate chunk, and the overhead per chunk dominates
+        // on both sides. HTTP/1.0 has no chunked encoding.
         let is_plain =
             matches!(self.endpoint, Endpoint::Unix(_)) && request.uri().path().ends_with("/logs");
         *request.version_mut() = if is_plain { Version::HTTP_10 } else { Version::HTTP_11 };
@@ -65,7 +65,7 @@ impl Connection {
             Either::Right(((), response)) => response.await?,
         };
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            // The connection ends by handing its socket to the response.
+            // Drive the connection to completion, which passes its socket to the upgrade.
             if !futures_util::future::FusedFuture::is_terminated(&connection) {
                 connection.await;
             }

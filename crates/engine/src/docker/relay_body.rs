@@ -1,8 +1,8 @@
 //! The body of a relayed response.
 //!
-//! An engine sends each log line as its own chunk, and passing on a chunk costs far more than its
-//! bytes. So the body drives its connection itself, instead of waking another task for each chunk,
-//! and merges the chunks that arrive in quick succession.
+//! An engine sends each log line as a separate chunk, and the overhead per chunk dominates the cost
+//! of forwarding. The body therefore polls its connection itself, instead of waking another task
+//! for each chunk, and merges chunks that arrive in quick succession.
 
 use std::{
     pin::Pin,
@@ -15,19 +15,19 @@ use futures_util::future::{BoxFuture, Fuse};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::{Instant, Sleep};
 
-/// After a chunk has been passed on, the next ones are merged for this long.
+/// How long to keep merging further chunks after one has been forwarded.
 const MERGE_WINDOW: Duration = Duration::from_millis(1);
-/// A chunk of this size is passed on at once.
+/// Merged data is forwarded immediately once it reaches this size.
 const CHUNK_BYTES: usize = 128 << 10;
 
-/// Dropping it closes the connection.
+/// A response body that merges small chunks. Dropping it closes the connection.
 pub(super) struct MergedBody {
     connection: Fuse<BoxFuture<'static, ()>>,
     body: Incoming,
     merged: BytesMut,
     window: Pin<Box<Sleep>>,
     has_ended: bool,
-    /// The error that follows the merged bytes.
+    /// The error to return after the merged bytes.
     error: Option<hyper::Error>,
 }
 

@@ -1,8 +1,8 @@
 //! The files on the host that hold the secrets of containers.
 //!
 //! Each container has a directory, `<root>/smr-secrets-<unique>/`, with one file per secret, named
-//! by its position. A bind mount follows the inode, so the file of a running container is changed in
-//! place and never replaced.
+//! by the secret's index. A bind mount refers to an inode, so the file of a running container is
+//! modified in place and never replaced.
 
 use std::{
     fs::{self, DirBuilder, File, Permissions},
@@ -18,15 +18,16 @@ use smr_model::{ContainerFile, SecretFile};
 
 /// The `statfs` types of tmpfs and ramfs.
 const MEMORY_FILE_SYSTEMS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
-/// The mode of new directories. The files have any owner and mode, so only this protects them.
+/// The mode of new directories. Secret files can have any owner and mode, so only the directory's
+/// mode protects them.
 const PRIVATE: u32 = 0o700;
 
-/// Creates a directory that only this user can enter, or restricts an existing one to that.
+/// Creates a directory that only the current user can access, or restricts an existing directory.
 pub(super) fn create_private(dir: &Path) -> io::Result<()> {
     create_own(dir, |_| PRIVATE)
 }
 
-/// Like [`create_private`], but others keep their right to read an existing directory. It may be
+/// Like [`create_private`], but other users keep read access to an existing directory. It may be
 /// `/run/secrets`, which other programs use too.
 pub(super) fn create_parent(dir: &Path) -> io::Result<()> {
     create_own(dir, |mode| mode & 0o7755)
@@ -49,7 +50,7 @@ pub(super) fn is_in_memory(dir: &Path) -> io::Result<bool> {
     Ok(MEMORY_FILE_SYSTEMS.contains(&(rustix::fs::statfs(dir)?.f_type as u32)))
 }
 
-/// Returns the path of the secret at this position.
+/// Returns the path of the secret with this index.
 pub(super) fn path(dir: &Path, index: usize) -> PathBuf {
     dir.join(index.to_string())
 }
@@ -60,12 +61,12 @@ fn signal_marker(dir: &Path, index: usize) -> PathBuf {
     dir.join(format!("{index}.signal"))
 }
 
-/// Writes the files of a container that is not running. Each appears complete or not at all.
+/// Writes the files of a container that is not running. New files are created atomically.
 pub(super) fn write_all(dir: &Path, secrets: &[SecretFile]) -> io::Result<()> {
     create_private(dir)?;
     for (index, secret) in secrets.iter().enumerate() {
         let (path, draft) = (path(dir, index), dir.join("draft"));
-        // Another client may be starting the container, so an existing file keeps its inode.
+        // Another client may be starting the container, so keep the inode of an existing file.
         match File::options().write(true).open(&path) {
             Ok(file) => fill(&file, &secret.file)?,
             Err(error) => {
@@ -83,16 +84,16 @@ pub(super) fn write_all(dir: &Path, secrets: &[SecretFile]) -> io::Result<()> {
     clear_signals(dir, secrets)
 }
 
-/// Updates the files of a running container. Returns the signals that it must get; call
-/// [`clear_signals`] once they are sent. Fails if a file is missing, because the container would not
-/// see a new one.
+/// Updates the files of a running container. Returns the signals to send to it; call
+/// [`clear_signals`] after sending them. Fails if a file is missing, because the container's mount
+/// would not show a recreated file.
 pub(super) fn rewrite<'s>(dir: &Path, secrets: &'s [SecretFile]) -> io::Result<Vec<&'s str>> {
     let mut signals = Vec::new();
     for (index, secret) in secrets.iter().enumerate().filter(|(_, it)| it.is_rewritten) {
         let (path, marker) = (path(dir, index), signal_marker(dir, index));
         if fs::read(&path)? != *secret.file.bytes() {
             File::create(&marker)?;
-            // A node that is not root needs the right to write, even to its own file.
+            // Unless the node runs as root, it needs write permission even for its own file.
             fs::set_permissions(&path, Permissions::from_mode(mode(&secret.file) | 0o200))?;
             fill(&File::options().write(true).open(&path)?, &secret.file)?;
         }
@@ -104,7 +105,7 @@ pub(super) fn rewrite<'s>(dir: &Path, secrets: &'s [SecretFile]) -> io::Result<V
     Ok(signals)
 }
 
-/// Records that the container knows the current content of its files.
+/// Removes the markers for pending signals, once the container is up to date with its files.
 pub(super) fn clear_signals(dir: &Path, secrets: &[SecretFile]) -> io::Result<()> {
     (0..secrets.len()).try_for_each(|index| match fs::remove_file(signal_marker(dir, index)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -112,14 +113,14 @@ pub(super) fn clear_signals(dir: &Path, secrets: &[SecretFile]) -> io::Result<()
     })
 }
 
-/// Returns the mode without the set-id bits, which have no use on a secret and which the systemd
-/// unit forbids.
+/// Returns the mode without the setuid and setgid bits. A secret has no use for them, and the
+/// systemd unit forbids them.
 fn mode(secret: &ContainerFile) -> u32 {
     secret.mode & 0o777
 }
 
-/// Sets content, owner and mode. The file is never truncated first, so that no reader finds it empty,
-/// and space is reserved first, so that a full file system leaves the old content.
+/// Sets the content, owner and mode. Does not truncate before writing, so that no reader sees an
+/// empty file. Reserves space first, so that the old content survives a full file system.
 fn fill(file: &File, secret: &ContainerFile) -> io::Result<()> {
     let bytes = secret.bytes();
     let len = bytes.len() as u64;
@@ -129,7 +130,7 @@ fn fill(file: &File, secret: &ContainerFile) -> io::Result<()> {
     }
     file.write_all_at(&bytes, 0)?;
     file.set_len(len)?;
-    // The user of a rootless engine is root in its containers.
+    // With a rootless engine, the current user already maps to root in containers.
     if geteuid().is_root() || (secret.uid, secret.gid) != (0, 0) {
         fchown(file, Some(secret.uid), Some(secret.gid))?;
     }

@@ -17,9 +17,9 @@ use smr_model::{EngineSpec, Mount, MountKind, SecretFile};
 use super::{DockerEngine, client::Endpoint, failure::OperationContext, file_volume, secret_files};
 use crate::error::Error;
 
-/// On a container, the label with the path of its directory.
+/// The container label that holds the path of the container's secrets directory.
 pub(super) const SECRETS_LABEL: &str = "smr.secrets";
-/// Name prefix of the directories of containers.
+/// The name prefix of each container's secrets directory.
 const DIR_PREFIX: &str = "smr-secrets-";
 
 /// This node's directory for secrets.
@@ -27,7 +27,7 @@ const DIR_PREFIX: &str = "smr-secrets-";
 pub(super) struct SecretStore {
     /// `<shared>/secrets/<cluster>-<node>`, so that nodes on one machine have separate directories.
     root: Option<PathBuf>,
-    /// Held during every change of files.
+    /// The directories in use. The lock is held while files are changed.
     users: Mutex<Users>,
 }
 
@@ -35,12 +35,12 @@ pub(super) struct SecretStore {
 #[derive(Debug, Default)]
 struct Users {
     by_container: HashMap<String, PathBuf>,
-    /// Those of containers that are being created.
+    /// The directories of containers that are being created.
     reserved: HashSet<PathBuf>,
 }
 
-/// The directory of a container that is being created. Unless [`keep_for`](Self::keep_for) is called,
-/// it is removed when this is dropped.
+/// The directory of a container that is being created. Dropping the reservation removes the
+/// directory, unless [`keep_for`](Self::keep_for) has assigned it to a container.
 pub(super) struct Reservation<'a> {
     store: &'a SecretStore,
     dir: PathBuf,
@@ -79,8 +79,8 @@ fn remove(dir: &Path) {
 }
 
 impl Users {
-    /// Removes a directory unless a container has it. An image that was committed from a container
-    /// passes its label on, so several may name the same one.
+    /// Removes a directory unless a container uses it. Several containers can refer to the same
+    /// directory, because an image that was committed from a container inherits its label.
     fn remove_if_unused(&self, dir: &Path) {
         if !self.by_container.values().any(|used| used == dir) {
             remove(dir);
@@ -118,7 +118,8 @@ impl SecretStore {
         }
     }
 
-    /// Returns the directory that a label names. Images have labels too, so any other path is ignored.
+    /// Returns the directory in a label, or `None` if it is not one of this store's directories.
+    /// The label may come from an image, so it can contain any path.
     fn dir_of(&self, label: Option<&String>) -> Option<PathBuf> {
         let dir = Path::new(label?);
         let is_ours = dir.parent() == Some(self.root.as_deref()?)
@@ -141,7 +142,7 @@ impl SecretStore {
         }
     }
 
-    /// Removes the directories that no container has.
+    /// Removes the directories that no container uses.
     fn remove_leftovers(&self) {
         let Some(entries) = self.root.as_ref().and_then(|root| fs::read_dir(root).ok()) else {
             return;
@@ -174,7 +175,8 @@ impl Reservation<'_> {
         spec
     }
 
-    /// Gives the directory to the container that was created, or explains why the engine did not find it.
+    /// Assigns the directory to the newly created container. If the engine could not find the
+    /// directory, returns an error that explains why.
     pub(super) fn keep_for(self, created: Result<String, Error>) -> Result<String, Error> {
         match created {
             Ok(id) => {
@@ -200,8 +202,8 @@ impl Drop for Reservation<'_> {
 }
 
 impl DockerEngine {
-    /// Keeps the secrets of containers in the directory `secrets` next to `socket`, the socket of the
-    /// cluster's Docker API. A node in a container shares that directory with its host.
+    /// Stores container secrets in the directory `secrets` next to `socket`, the socket of the
+    /// cluster's Docker API. A node that runs in a container shares that directory with its host.
     pub fn with_secrets_beside(mut self, socket: &Path) -> Self {
         let name = format!("{}-{}", self.owner.cluster, self.owner.node);
         let socket = std::path::absolute(socket).ok();
@@ -285,7 +287,7 @@ impl DockerEngine {
         let mut unlisted: Vec<String> = self.secrets.users().by_container.keys().cloned().collect();
         unlisted.retain(|id| !listed.contains(id.as_str()));
         for id in unlisted {
-            // A container that was created after `all` was listed is missing from it too.
+            // Inspect first: the container may have been created after `all` was listed.
             if matches!(self.inspect_container(&id).await, Ok(None)) {
                 self.secrets.remove_of(&id);
             }

@@ -48,8 +48,8 @@ impl DockerEngine {
         let version = connection.api().await?.version.max(ApiVersion::MANY_NETWORKS);
         let mut wanted = network_plan(spec, version).at_creation;
         let mut joined = found.network_settings.and_then(|it| it.networks).unwrap_or_default();
-        // Whether a container is on the default bridge was decided at its creation. Its published
-        // ports may depend on it.
+        // Leave the default networks as they were at creation. The container's published ports may
+        // depend on the default bridge.
         for networks in [&mut wanted, &mut joined] {
             networks.retain(|name, _| !matches!(name.as_str(), "bridge" | "host" | "none"));
         }
@@ -95,7 +95,7 @@ fn aliases<'a>(settings: &'a EndpointSettings, implicit: &[String]) -> BTreeSet<
 }
 
 /// Returns the request that changes the limits from `current` to `wanted`, if they differ. The
-/// engine reads 0 as "unchanged", so most limits cannot be removed.
+/// engine treats 0 as "unchanged", so most limits cannot be removed.
 fn changed_limits(
     current: &HostConfig,
     wanted: HostConfig,
@@ -108,7 +108,8 @@ fn changed_limits(
         (current, wanted) => Ok(wanted.filter(|wanted| *wanted != current)),
     };
     let memory = change("memory", current.memory, wanted.memory)?;
-    // At creation the engine allows as much swap as memory. It refuses a limit above that sum.
+    // By default, the engine limits memory plus swap to twice the memory limit. It rejects a new
+    // memory limit above that total, so update both.
     let swap = wanted.memory_swap.or(memory.map(|memory| memory.saturating_mul(2)));
     let is_swap_changed = swap != current.memory_swap
         && (current.memory_swap != Some(-1) || wanted.memory_swap.is_some());

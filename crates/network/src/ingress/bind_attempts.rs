@@ -10,17 +10,17 @@ use tokio::time::Instant;
 /// on the host would lose its port during a restart.
 const FREE_TIME: Duration = Duration::from_secs(15);
 
-/// Programs that bind ports on behalf of this node, and release them for good.
+/// The engine's programs, which bind ports on behalf of this node and do not reclaim them later.
 const ENGINE_PROGRAMS: [&str; 2] = ["docker-proxy", "dockerd"];
 
-/// The ports whose last attempt failed.
+/// The ports whose last bind attempt failed.
 #[derive(Default)]
 pub(super) struct BindAttempts(BTreeMap<HostPort, Failure>);
 
 struct Failure {
     /// Kept between attempts, because finding the holder reads the descriptors of every process.
     reason: String,
-    /// Whether the port belongs to a program that may come back for it.
+    /// Whether the port belongs to an unrelated program, which may bind it again after a restart.
     is_foreign: bool,
     is_reported: bool,
     last_seen: Instant,
@@ -51,7 +51,7 @@ impl BindAttempts {
         }
     }
 
-    /// Returns whether another program has the port, once per conflict.
+    /// Returns `true` once per conflict if another program holds the port.
     pub(super) fn take_new_conflict(&mut self, port: HostPort) -> bool {
         let failure = self.0.get_mut(&port).filter(|failure| failure.is_foreign);
         failure.is_some_and(|failure| !std::mem::replace(&mut failure.is_reported, true))

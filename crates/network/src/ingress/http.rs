@@ -24,8 +24,8 @@ use super::{
 };
 use crate::{NetworkContext, overlay::error_chain};
 
-/// How long open requests may continue when the node stops. New clients wait meanwhile, and are
-/// refused after ten seconds, so the next process must start well before that.
+/// How long open requests may continue when the node stops. New clients wait during this time and
+/// are refused after ten seconds, so the next process must start well before that.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(4);
 /// How long the result of inspecting the host's firewall is reused.
 const FIREWALL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -146,7 +146,7 @@ impl HttpServer {
     }
 
     /// Returns a message for each firewall that blocks a port of the proxy. Unlike published ports,
-    /// these are sockets of the host, so its input rules apply.
+    /// these ports are served by host sockets, so the host's input rules apply.
     async fn firewall_problems(&mut self) -> Vec<String> {
         if let Some((at, problems)) = &self.firewall_problems
             && at.elapsed() < FIREWALL_CHECK_INTERVAL

@@ -1,9 +1,9 @@
 //! Publishes ports on this node.
 //!
-//! Kernel rules take a port away from whichever program listens on it, even from `sshd`. So the node
-//! first binds the port with a relay socket, and translates its clients only if that succeeds. The
-//! socket also keeps other programs from taking the port, and serves the clients that the kernel
-//! cannot forward.
+//! Kernel rules divert a port's traffic from any program that listens on it, even `sshd`. The node
+//! therefore first binds the port with a relay socket, and installs the NAT rules only if that
+//! succeeds. The socket also keeps other programs from taking the port, and serves the clients that
+//! the kernel cannot forward.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
@@ -24,7 +24,7 @@ pub(super) struct PublishedPorts {
     /// Each relay with the plan that it serves.
     relays: BTreeMap<HostPort, (Relay, Option<PortPlan>)>,
     attempts: BindAttempts,
-    /// The last plan for the kernel.
+    /// The last routing configuration for the kernel.
     routing: PortRouting,
     /// The dead nodes whose connections have been reset.
     dead: BTreeSet<u64>,
@@ -70,7 +70,7 @@ impl PublishedPorts {
         self.routing = routing;
         match self.ensure_rules().await {
             Ok(warnings) => status.problems.extend(warnings),
-            // A node without the privileges has no rules to remove either.
+            // A node that lacks the privileges cannot have created rules that need removing.
             Err(_) if plan.objects.is_empty() => {}
             Err(error) => {
                 status.add_temporary_problem(format!(
@@ -124,16 +124,16 @@ impl PublishedPorts {
         Ok(outcome.warnings.iter().map(ToString::to_string).collect())
     }
 
-    /// Makes new clients of this process's TCP sockets wait for the next process: those of
-    /// `proxy_ports`, and of the ports that only the relay serves. Returns whether there are any.
+    /// Pauses `proxy_ports` and the TCP ports that only the relay serves, so that new clients wait
+    /// for the next process. Returns whether any port was paused.
     pub(super) async fn pause(&mut self, proxy_ports: BTreeSet<HostPort>) -> bool {
         let relayed = self.relays.keys().filter(|port| !self.routing.ports.contains_key(port));
         self.routing.paused = relayed.copied().chain(proxy_ports).collect();
         !self.routing.paused.is_empty() && self.ensure_rules().await.is_ok()
     }
 
-    /// Resets the clients that this node forwarded to nodes that have just died, so that they
-    /// reconnect instead of waiting for a timeout.
+    /// Resets the connections that this node forwarded to nodes that have just died, so that
+    /// clients reconnect instead of waiting for a timeout.
     pub(super) fn reset_connections_to(&mut self, dead: BTreeSet<u64>) {
         let known = std::mem::replace(&mut self.dead, dead);
         let Ok(rules) = &self.rules else { return };
@@ -150,7 +150,7 @@ impl PublishedPorts {
         }
     }
 
-    /// Waits until the host no longer matches the last plan.
+    /// Waits until the host's rules no longer match the last plan.
     pub(super) async fn wait_for_drift(&mut self) {
         let Ok(rules) = &mut self.rules else { return std::future::pending().await };
         if let Err(error) = rules.wait_for_drift().await {

@@ -73,7 +73,7 @@ pub(super) struct CertificateCache {
 }
 
 impl CertificateCache {
-    /// Gives the proxy these certificates and challenges.
+    /// Installs these certificates and challenge responses in the proxy.
     pub(super) fn update(&mut self, served: &Served, proxy: &Proxy) {
         let mut known = std::mem::take(&mut self.parsed);
         for (host, stored) in &served.hosts {
@@ -101,7 +101,7 @@ fn parse_certificate(host: &str, stored: &Result<Pem, String>) -> Certificate {
         }
         Err(_) => {}
     }
-    // Anyone can read this text, and the real reason may name nodes, files or a private CA.
+    // This text is public, and the real reason may reveal nodes, files or a private CA.
     Certificate::Pending("`smrctl get routes` shows why.".to_owned())
 }
 

@@ -1,5 +1,5 @@
-//! Tracks the host ports that users publish on this node in either mode, so that the overlay and the
-//! resolver can move away from them.
+//! Tracks the host ports that users publish on this node, in host or ingress mode, so that the
+//! overlay and the resolver can switch to other ports.
 
 use smr_agent::HostPorts;
 use smr_control::Control;
@@ -12,10 +12,11 @@ use tokio::sync::watch;
 pub(crate) struct TakenPorts(watch::Sender<HostPorts>);
 
 impl TakenPorts {
-    /// Reads the ports at once, so that the overlay does not start on one only to move again.
+    /// Reads the ports immediately, so that the overlay does not start on a port that it must
+    /// vacate.
     pub(crate) fn new(control: &Control, docker_ports: &HostPorts) -> Self {
         let mut exposures = Exposures::default();
-        // After an error, the first update has the ingress ports.
+        // If this read fails, the first update adds the ingress ports.
         let _ = smr_control::read(control.store(), &mut exposures);
         let taken = Self(watch::Sender::default());
         taken.update(&exposures, docker_ports);

@@ -1,4 +1,4 @@
-//! Connects Docker's API to its two ways in: the Unix socket and the port of the control API.
+//! Serves Docker's API on its two endpoints: the Unix socket and the port of the control API.
 
 use std::{io, os::unix::net::UnixListener, path::Path};
 
@@ -9,7 +9,7 @@ use smr_control::{Actor, RelayBody};
 use smr_docker_api::{DockerApi, SocketFile, SocketServer};
 use smr_server::DockerHandler;
 
-/// Docker's API as the control API's server sees it.
+/// Adapts Docker's API to the server of the control API.
 pub(super) struct OnControlPort(pub(super) DockerApi);
 
 impl DockerHandler for OnControlPort {
@@ -31,7 +31,7 @@ impl DockerHandler for OnControlPort {
 /// clients wait in its backlog.
 pub(super) type Socket = Option<(SocketFile, UnixListener)>;
 
-/// Serves the socket. The node is useful without it, so a failure is only logged.
+/// Starts serving on the socket. The node works without the socket, so a failure is only logged.
 pub(super) fn start_socket(
     config: &Config,
     api: DockerApi,

@@ -1,5 +1,5 @@
-//! The addresses that `init` and `join` open the node on. They replace defaults of the
-//! configuration, never what `smr.toml` or a flag has changed.
+//! The addresses that `init` and `join` make the node listen on and advertise. They override only
+//! default values, never those set in `smr.toml` or by a flag.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -9,10 +9,10 @@ use smr_config::{Config, Host};
 use smr_swarm_spec::node::{host_of, membership::NodeOptions};
 use tokio::net::{UdpSocket, lookup_host};
 
-/// Documentation addresses, which only a default route leads to.
+/// Addresses reserved for documentation, which match only the default route.
 const ELSEWHERE: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];
 
-/// Where the node is reachable.
+/// The node's advertised and listen addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Addresses {
     /// The address that other nodes connect to.
@@ -22,7 +22,7 @@ pub(super) struct Addresses {
 }
 
 /// Chooses the addresses for a request. `manager` is the `host:port` of the cluster to join.
-/// Returns `None` if the configuration has an address and the request names none.
+/// Returns `None` if the request specifies no address and the configured address is usable.
 pub(super) async fn choose(
     base: &Config,
     options: &NodeOptions,
@@ -40,7 +40,7 @@ pub(super) async fn choose(
         }
         (None, None) => {
             let targets = manager.as_ref().map_or(&ELSEWHERE[..], std::slice::from_ref);
-            // The client recognizes these words and adds advice.
+            // The Docker CLI matches this exact message and appends a hint.
             source_address(targets, None)
                 .await
                 .context("could not choose an IP address to advertise")?
@@ -70,7 +70,7 @@ pub(super) fn apply(mut config: Config, addresses: Option<Addresses>) -> Config 
         (&mut config.cluster.listen, defaults.cluster.listen),
     ] {
         if *list == default {
-            // A wildcard includes loopback, and `[::]` also that of IPv4.
+            // A wildcard address includes loopback, and `[::]` also includes IPv4 loopback.
             let is_included = |it: IpAddr| ip.is_unspecified() && (ip.is_ipv6() || it.is_ipv4());
             list.retain(|it| it.ip() != ip && !is_included(it.ip()));
             list.insert(0, SocketAddr::new(ip, default[0].port()));
@@ -87,7 +87,7 @@ pub(super) fn apply(mut config: Config, addresses: Option<Addresses>) -> Config 
     config
 }
 
-/// Returns the key of a listener that other hosts cannot reach.
+/// Returns the configuration key of a listener that is bound only to loopback, if any.
 fn closed_key(config: &Config) -> Option<&'static str> {
     let lists = [("api.listen", &config.api.listen), ("cluster.listen", &config.cluster.listen)];
     lists.iter().find(|(_, list)| list.iter().all(|it| it.ip().is_loopback())).map(|it| it.0)
@@ -98,7 +98,7 @@ fn is_loopback(address: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Returns the IP address that the text is, or that the interface with this name has.
+/// Parses `host` as an IP address, or else returns the address of the interface with that name.
 async fn resolve(host: &str) -> anyhow::Result<IpAddr> {
     match host.parse() {
         Ok(ip) => Ok(ip),

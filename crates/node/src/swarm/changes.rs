@@ -1,5 +1,5 @@
-//! The steps of `init`, `join` and `leave` that are taken while the node still runs. Each ends by
-//! writing what the next start will find.
+//! The steps of `init`, `join` and `leave` that run before the node's components stop. Each command
+//! ends by writing the state for the next start.
 
 use std::time::Duration;
 
@@ -26,12 +26,12 @@ use crate::join::join_through;
 
 /// How long unresponsive managers are retried while a user waits.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node that leaves waits to learn of its removal, if the response was lost.
+/// How long a leaving node waits to learn of its removal, if the response was lost.
 const REMOVAL_WAIT: Duration = Duration::from_secs(2);
-/// How often it asks for its removal.
+/// How many times a leaving node retries its removal request.
 const REMOVAL_ATTEMPTS: usize = 3;
 
-/// Prepares a change. After an error, the node continues as it is.
+/// Prepares a change. After an error, the node keeps running with its current state.
 pub(super) async fn prepare(
     base: &Config,
     control: &Control,
@@ -69,11 +69,12 @@ async fn join(
     check_unused(control)?;
     let endpoint = |api: &String| Context::new("join", api, token.credentials().bundle());
     let endpoints: Vec<Context> = endpoints.iter().map(endpoint).collect::<Result<_, _>>()?;
-    // The key in the staging directory outlives a failure, so that a retry gets the same id.
+    // The key in the staging directory survives a failure, so that a retry gets the same node id.
     let mut next = addresses::apply(base.clone(), addresses);
     next.data.dir = base.data.dir.join(exchange::STAGING);
     next.cluster.join_timeout = base.cluster.join_timeout.min(ADMISSION_TIMEOUT);
-    // Swarm's users know nodes by their host names. Unlike names of members, those may be taken.
+    // Swarm users identify nodes by host name, so try that first. Member names must be unique, so
+    // let the cluster choose a name if the host name is rejected.
     next.node.is_named = true;
     let mut joined = join_through(&next, &endpoints).await;
     let code = joined.as_ref().err().and_then(|it| it.downcast_ref::<smr_client::Error>()?.code());
@@ -88,7 +89,7 @@ async fn join(
     exchange::commit(&base.data.dir, &next.data.dir)
 }
 
-/// Fails if a request that was queued first has made the node part of a swarm.
+/// Fails if an earlier request in the queue has already made the node part of a swarm.
 fn check_inactive(control: &Control) -> anyhow::Result<()> {
     anyhow::ensure!(!control.admin().is_swarm_active()?, "This node is already part of a swarm");
     Ok(())
@@ -126,7 +127,7 @@ async fn leave(base: &Config, control: &Control, force: bool, actor: &Actor) -> 
     } else if control.members()?.len() == 1 {
         return leave_as_last(base, control, actor).await;
     } else {
-        // With this file, a removed node becomes a single one, also if it crashes before the end.
+        // If this file exists, a removed node restarts as a single node, even after a crash here.
         SwarmFile::update(&base.data.dir, &|_| {})?;
         remove_self(control, actor).await?;
     }
@@ -135,7 +136,8 @@ async fn leave(base: &Config, control: &Control, force: bool, actor: &Actor) -> 
 
 async fn remove_self(control: &Control, actor: &Actor) -> anyhow::Result<()> {
     let (admin, id, name) = (control.admin(), control.node_id(), control.node_name());
-    // If `smrctl` formed the cluster, this keeps the swarm active for a last member.
+    // If `smrctl` formed the cluster, it has no swarm record. Create one, so that the swarm stays
+    // active when only one member remains.
     admin.put_swarm(SwarmRecord::default(), 0, actor, Timestamp::now()).await?;
     let role = control.member(id)?.context("this node is not a member")?.role;
     let set_role = async |role| {
@@ -157,8 +159,8 @@ async fn remove_self(control: &Control, actor: &Actor) -> anyhow::Result<()> {
         match admin.remove_node(name, true, actor, Timestamp::now(), None).await {
             Ok(_) => return Ok(()),
             Err(_) if control.is_removed(id) => return Ok(()),
-            // The others refuse a removed node at once, maybe before they have responded. It is then
-            // stopped, which drops this future.
+            // The other nodes reject a removed node immediately, so the response may be lost. This
+            // node then shuts down, which drops this future.
             Err(_) if attempts.next().is_some() => tokio::time::sleep(REMOVAL_WAIT).await,
             Err(error) => {
                 let _ = set_role(role).await;
@@ -168,11 +170,11 @@ async fn remove_self(control: &Control, actor: &Actor) -> anyhow::Result<()> {
     }
 }
 
-/// Ends the swarm. As in Docker, only services, secrets, configs and the networks of stacks go with
-/// it: a node that has anything else keeps its state.
+/// Ends the swarm. As in Docker, this deletes only services, secrets, configs and stack networks. A
+/// node that has any other objects keeps its state.
 async fn leave_as_last(base: &Config, control: &Control, actor: &Actor) -> anyhow::Result<()> {
     let snapshot = control.objects().await?;
-    // A new state has a new CA, which would lock users out.
+    // Resetting the state creates a new CA, which would lock out these users.
     let has_users = !control.admin().users_with_certificates(Timestamp::now())?.is_empty();
     let (mut of_swarm, mut has_other) = (Vec::new(), has_users || !snapshot.unreadable.is_empty());
     for definition in snapshot.objects.iter().map(|it| &it.definition) {
@@ -196,7 +198,7 @@ async fn leave_as_last(base: &Config, control: &Control, actor: &Actor) -> anyho
     SwarmFile::update(&base.data.dir, &|file| file.addresses = None)
 }
 
-/// Returns whether this is the network that every cluster has.
+/// Returns whether the key is that of the built-in cluster network.
 fn is_built_in(key: &ObjectKey) -> bool {
     *key == ObjectKey::new(Kind::Network, CLUSTER_GROUP, CLUSTER)
 }

@@ -1,8 +1,8 @@
 //! Replaces the state in the data directory with that of another identity. The old state is moved
 //! to `until-<time>` and never deleted.
 //!
-//! The data directory may be a mount point, so its entries are moved one by one. To survive a
-//! crash, the name of the directory with the new state tells how far the exchange has got:
+//! The data directory may be a mount point, so its entries are moved one by one. For crash
+//! recovery, the name of the directory that holds the new state records the progress:
 //!
 //! | name | meaning |
 //! | --- | --- |
@@ -26,7 +26,7 @@ use crate::{former_membership, identity::founder_record};
 pub(super) const STAGING: &str = "next";
 const READY: &str = "next.ready";
 const MOVING: &str = "next.moving";
-/// The entries that belong to an identity. Others, such as the lock and the log, stay.
+/// The entries that belong to an identity. Other entries, such as the lock and the log, stay.
 const STATE: [&str; 11] = [
     "node.json",
     "pki",
@@ -42,10 +42,10 @@ const STATE: [&str; 11] = [
 ];
 /// Timeout for removing the containers of a previous identity.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Delay before that is tried again.
+/// The delay before a failed cleanup is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Makes the state in `new` the one that the next start uses.
+/// Commits the state in `new`, so that the next start uses it.
 pub(super) fn commit(data: &Path, new: &Path) -> anyhow::Result<()> {
     anyhow::ensure!(NodeRecord::load(new)?.is_some(), "`{}` has no node", new.display());
     let mut leftovers = SwarmFile::load(data)?.unwrap_or_default().leftovers;
@@ -55,10 +55,10 @@ pub(super) fn commit(data: &Path, new: &Path) -> anyhow::Result<()> {
     rename(new, &data.join(READY))
 }
 
-/// Makes the next start that of a new single node.
+/// Commits a fresh state, so that the node next starts as a new single-node cluster.
 pub(super) fn commit_single_node(config: &Config) -> anyhow::Result<()> {
     let staging = config.data.dir.join(STAGING);
-    // It holds at most the keys of a join that was never committed.
+    // An existing staging directory holds at most the keys of an uncommitted join.
     if staging.exists() {
         fs::remove_dir_all(&staging)?;
     }
@@ -68,13 +68,13 @@ pub(super) fn commit_single_node(config: &Config) -> anyhow::Result<()> {
     commit(&config.data.dir, &staging)
 }
 
-/// Carries out a committed exchange, or the rest of one. The node's components must be stopped.
+/// Performs or resumes a committed exchange. The node's components must be stopped.
 pub(super) fn complete(config: &Config) -> anyhow::Result<()> {
     let data = &config.data.dir;
     let (ready, moving) = (data.join(READY), data.join(MOVING));
     if ready.exists() {
         let file = SwarmFile::load(&ready)?.context("the node's next state is incomplete")?;
-        // The node may get another name. Its new context becomes active only if this one is gone.
+        // The node's name may change. Remove its old context so that the new one becomes active.
         if let Some(record) = NodeRecord::load(data)? {
             let _ = ContextStore::open(&config.contexts.dir).remove(&record.name);
         }
@@ -86,7 +86,7 @@ pub(super) fn complete(config: &Config) -> anyhow::Result<()> {
     }
     if moving.exists() {
         move_state(&moving, data)?;
-        // Only temporary files of interrupted writes can be left.
+        // Only temporary files from interrupted writes can remain here.
         fs::remove_dir_all(&moving)?;
         fs::File::open(data)?.sync_all()?;
     }
@@ -94,7 +94,7 @@ pub(super) fn complete(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Removes the containers and networks of previous identities, and the overlay. Volumes are kept.
-/// What the engine fails to remove is left to [`clean_up_later`].
+/// [`clean_up_later`] retries any removals that fail.
 pub(super) async fn clean_up(config: &Config) -> anyhow::Result<()> {
     let data = &config.data.dir;
     let Some(mut file) = SwarmFile::load(data)?.filter(|it| !it.leftovers.is_empty()) else {
@@ -123,8 +123,8 @@ pub(super) async fn clean_up(config: &Config) -> anyhow::Result<()> {
     file.save(data)
 }
 
-/// Retries what [`clean_up`] has left. It does not write the file, which a request may be changing;
-/// the next start finds the work done.
+/// Retries the removals that failed in [`clean_up`]. Does not update the swarm file, because a
+/// request may be changing it concurrently. The next start updates the file.
 pub(crate) async fn clean_up_later(config: Config) {
     let file = SwarmFile::load(&config.data.dir).ok().flatten().unwrap_or_default();
     for leftover in file.leftovers {
@@ -166,7 +166,7 @@ fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    /// Returns a node of cluster `old` that is about to become a single node.
+    /// Returns the configuration of a node in cluster `old` that is about to become a single node.
     fn committed(dir: &Path) -> Config {
         let host = smr_config::Host { hostname: "n".to_owned(), home: dir.to_owned() };
         let mut config = Config::defaults(&host);

@@ -17,17 +17,17 @@ pub(crate) const SWARM_FILE: &str = "swarm.json";
 pub(super) struct SwarmFile {
     /// The addresses that replace the defaults of the configuration.
     pub(super) addresses: Option<Addresses>,
-    /// What to undo if the node fails to start.
+    /// The change to roll back if the node fails to start.
     pub(super) trial: Option<Trial>,
-    /// Whether the node has left a cluster and was not told `init` since.
+    /// Whether the node has left a cluster and has not run `init` or `join` since.
     pub(super) has_left: bool,
-    /// The subdirectory with the state that this one has replaced.
+    /// The subdirectory that holds the previous state.
     pub(super) previous: String,
     /// The cluster and node ids of previous identities whose containers may still exist.
     pub(super) leftovers: Vec<(String, u64)>,
 }
 
-/// A change that the node has not been ready with yet.
+/// A provisional change, which becomes final once the node has started and is ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Trial {

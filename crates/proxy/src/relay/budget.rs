@@ -1,4 +1,4 @@
-//! Limits the connections or sessions of all relays together, in total and for each client.
+//! Limits the connections or sessions across all relays, both in total and per client.
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
@@ -23,7 +23,7 @@ pub(super) enum Exhausted {
     Total,
 }
 
-/// Counts as one connection or session.
+/// A permit for one connection or session, released on drop.
 pub(super) struct Permit {
     budget: Arc<Budget>,
     key: IpAddr,
@@ -34,7 +34,8 @@ impl Budget {
         Arc::new(Self { max_total, max_per_client, usage: Mutex::default() })
     }
 
-    /// Loopback has no limit of its own, because all local programs share that address.
+    /// Acquires a permit. Loopback is exempt from the per-client limit, because all local programs
+    /// share that address.
     pub(super) fn acquire(self: &Arc<Self>, client: IpAddr) -> Result<Permit, Exhausted> {
         let key = smr_listener::limit_key(client);
         let mut usage = self.usage.lock();

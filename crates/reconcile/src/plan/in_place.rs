@@ -1,4 +1,4 @@
-//! Changes of a kept container that need no new one: its name, networks and limits.
+//! In-place updates of a kept container: changes to its name, networks and limits.
 
 use smr_model::EngineSpec;
 
@@ -9,7 +9,8 @@ use super::{
 };
 use crate::backoff::{fnv1a, retry_delay};
 
-/// Returns the spec without what is changed in place. Its digest identifies a kept container.
+/// Returns the spec without the fields that can be updated in place. The digest of the result
+/// identifies a kept container.
 pub fn fixed_part(spec: &EngineSpec) -> EngineSpec {
     let mut fixed = spec.clone();
     (fixed.name, fixed.networks) = Default::default();

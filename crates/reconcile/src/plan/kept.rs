@@ -1,9 +1,9 @@
 //! Planning for replicas that keep their container (`keepContainer`).
 //!
-//! A short command can start and exit between two looks at the engine, even while smr is down. So a
-//! run is identified by the start time that the engine reports, not by the container's state. A
-//! start time that the status does not have yet proves that the pending start was carried out, and
-//! [`Action::Resume`] checks the same before it starts anything.
+//! A short command can start and exit between two polls of the engine, or while smr is down. A run
+//! is therefore identified by the start time that the engine reports, not by the container's state.
+//! A start time that is not yet in the status proves that the pending start has happened.
+//! [`Action::Resume`] performs the same check before it starts a container.
 
 use std::sync::Arc;
 
@@ -24,11 +24,11 @@ use crate::{observed_container::ObservedContainer, role::Role};
 pub struct KeptReplica {
     /// The requested starts and stops.
     pub state: RunState,
-    /// Whether the first start needs a request.
+    /// Whether the first start requires an explicit request.
     pub is_manual: bool,
     /// The generation of the last restart of all replicas.
     pub restart: u64,
-    /// Set if the replica has moved to another node: the name that its container has there.
+    /// If the replica has moved to another node, the name of its container on that node.
     pub moved_as: Option<String>,
 }
 
@@ -59,21 +59,21 @@ impl Replica {
         (run.starts, run.restart) = (Some(kept.state.starts), kept.restart);
         run.start_error.clear();
         let status = &mut self.status;
-        // `smrctl restart` waits for another token.
+        // `smrctl restart` waits for this token to change.
         status.restart_token = format!("start {}", kept.state.starts);
         (status.quick_deaths, status.restart_attempts, status.retry_at) = (0, None, None);
     }
 }
 
 impl Planner<'_> {
-    /// Confirms that the container will not be restarted, even while an action is in progress.
+    /// Records whether the current run is the last. Applies even while an action is in progress.
     pub(super) fn note_last_run(&mut self) {
         if let Some(intent) = self.replica.kept().map(|kept| kept.state.intent) {
             self.replica.run_mut().is_last = intent != RunIntent::Run;
         }
     }
 
-    /// Returns whether a request or a change waits for the probe in progress.
+    /// Returns whether the probe in progress is delaying a request or a change.
     pub(super) fn probe_delays_kept(&self, desired: &DesiredReplica, kept: &KeptReplica) -> bool {
         let is_changed =
             self.replica.status.run.iter().any(|run| run.generation != desired.generation);
@@ -111,7 +111,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Records a run that the status does not have yet, even if smr did not start it.
+    /// Records a run that is not yet in the status, even if smr did not start it.
     fn note_start(&mut self, kept: &KeptReplica, target: Option<&Arc<RenderedTarget>>) {
         let Some(main) = &self.replica.main else { return };
         let is_outdated = target.is_some_and(|target| target.main_hash != main.spec_hash);
@@ -143,7 +143,7 @@ impl Planner<'_> {
         if !self.replica.run_mut().is_up || main.as_ref().is_some_and(|main| main.is_running()) {
             return;
         }
-        // A container that was removed while it ran was killed.
+        // Treat a container that was removed while running as killed.
         let main = main.unwrap_or_else(|| ObservedContainer {
             state: EngineState::Exited,
             exit_code: Some(SIGKILL_EXIT_CODE),
@@ -155,7 +155,7 @@ impl Planner<'_> {
             self.enter(ReplicaState::Restarting, None);
         } else {
             let Some(target) = target else { return };
-            // Not even a reboot runs such a command again.
+            // With `restart: never`, the command is not run again even after a reboot.
             self.replica.memory.exit_excused &= target.rendered.restart != RestartPolicy::Never;
             self.record_exit(target, &main);
         }
@@ -168,8 +168,8 @@ impl Planner<'_> {
         (run.exits, run.exit_code) = (run.exits + 1, main.exit_code.unwrap_or(SIGKILL_EXIT_CODE));
     }
 
-    /// Ends a start request that the engine refused, as Docker does. Without `manualStart` the
-    /// definition asks for a running replica, so the start is retried.
+    /// Fails a start request that the engine refused, as Docker does. Without `manualStart`, the
+    /// definition requires a running replica, so the start is retried instead.
     fn note_refused_start(&mut self, kept: &KeptReplica) {
         let Some(error) = self.replica.memory.start_refused.take() else { return };
         if !kept.is_manual || kept.state.starts == 0 || !self.replica.has_pending_start() {
@@ -221,7 +221,7 @@ impl Planner<'_> {
         }
         let run = self.replica.run_mut();
         if is_outdated && (run.is_active() || !kept.is_manual) {
-            // The next container takes over the start.
+            // Leave the start pending for the next container.
             run.starts = None;
         }
         let must_start = run.is_restart_due || self.replica.has_pending_start();
@@ -291,7 +291,7 @@ impl Planner<'_> {
         self.replica.memory.problem = None;
         self.replica.status.ready = false;
         let run = self.replica.run_mut();
-        // If the replica comes back, its start is pending again.
+        // If the replica returns to this node, its start is pending again.
         (run.is_left_behind, run.starts, run.started_at) = (true, None, main.started_at);
         (run.is_up, run.is_restart_due) = (false, false);
         if main.is_running() {
@@ -303,12 +303,12 @@ impl Planner<'_> {
             return;
         }
         self.enter(ReplicaState::Stopped, Some(reason.clone()));
-        // Follow renames, or the old name could not be used again on this node.
+        // Apply renames, so that the old name can be reused on this node.
         self.apply_settings(main.id, name, None, format!("name {name}"));
     }
 
-    /// Keeps a stopped container that was left behind out of the status. The next node would wait for
-    /// its removal.
+    /// Omits from the status a stopped container whose replica has moved away. Otherwise, the
+    /// replica's new node would wait for the container's removal.
     pub(super) fn hide_left_behind(&mut self) {
         let Replica { status, .. } = &mut *self.replica;
         if status.state == ReplicaState::Stopped && status.run.iter().any(|run| run.is_left_behind)

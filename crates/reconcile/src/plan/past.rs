@@ -1,8 +1,8 @@
 //! Records how a replica's containers ended.
 //!
-//! The status describes only the current container, and the cause of an exit is gone as soon as the
-//! next one starts. So each container has a draft of its record, which moves to the status when the
-//! container is removed.
+//! The status describes only the current container, so the cause of an exit is lost as soon as the
+//! next container starts. Each container therefore has a draft record, which is added to the status
+//! when the container is removed.
 
 use smr_model::{ContainerEnd, EngineState, PastContainer, ReplicaState};
 

@@ -35,7 +35,7 @@ pub struct DesiredReplica {
     pub kept: Option<KeptReplica>,
     /// The state of its dependencies.
     pub dependencies: DependencyState,
-    /// `<group>.<name>` of its dependencies, for tables.
+    /// The `<group>.<name>` of each dependency, for display in tables.
     pub dependency_names: Vec<String>,
 }
 
@@ -74,7 +74,7 @@ pub struct PlannerState {
     pub(crate) check_at: Option<Timestamp>,
     /// Id of the container whose readiness probes succeeded.
     pub(crate) ready_id: Option<String>,
-    /// Id of a container that the engine reports as unhealthy before it became ready, and the
+    /// Id of a container that the engine reported as unhealthy before it became ready, and the
     /// reason.
     pub(crate) unhealthy: Option<(String, Reason)>,
     /// Number of consecutive liveness failures.
@@ -92,7 +92,8 @@ pub struct PlannerState {
     pub(crate) was_planned: bool,
     /// Digest of the spec that is replacing the running container.
     pub(crate) replacing_hash: String,
-    /// How often the previous container was restarted, and the earliest time for the next restart.
+    /// The number of restarts of the previous container, and the earliest time for the next
+    /// restart.
     pub(crate) previous_restarts: (u32, Option<Timestamp>),
     /// Id of a previous container that failed to restart.
     pub(crate) previous_restart_failed: Option<String>,
@@ -111,9 +112,9 @@ pub struct PlannerState {
     pub(crate) start_refused: Option<Reason>,
     /// Digest of the settings that are being applied in place.
     pub(crate) updating: String,
-    /// How often that has failed, and when to retry.
+    /// The number of failed in-place updates, and when to retry.
     pub(crate) update_retry: Option<(u32, Timestamp)>,
-    /// What is known about the end of each container that still exists.
+    /// Draft records of how each container ended, kept until the container is removed.
     pub(crate) drafts: Vec<smr_model::PastContainer>,
 }
 

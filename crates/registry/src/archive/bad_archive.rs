@@ -11,19 +11,19 @@ pub enum BadArchive {
     /// A path escapes the target directory.
     #[error("invalid file path: `{path}` points outside the pack")]
     Outside {
-        /// Its path.
+        /// The entry's path.
         path: String,
     },
     /// An entry is a link, device or other special file.
     #[error("`{path}` in the pack is neither a file nor a directory")]
     NotAFile {
-        /// Its path.
+        /// The entry's path.
         path: String,
     },
     /// Two files have the same path.
     #[error("`{path}` is in the pack twice")]
     Duplicate {
-        /// Its path.
+        /// The duplicate path.
         path: String,
     },
     /// The archive has too many files.

@@ -19,9 +19,9 @@ use tokio_util::{io::StreamReader, task::AbortOnDropHandle};
 
 /// The maximum size of the request body that precedes the input.
 const MAX_BODY_BYTES: usize = 1 << 20;
-/// The most output that is read at once.
+/// The maximum number of output bytes per read.
 const READ_BYTES: usize = 64 << 10;
-/// The time that a container has to accept a connection.
+/// The timeout for connecting to a container.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -30,7 +30,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 type Input = Box<dyn tokio::io::AsyncBufRead + Send + Unpin>;
 
-/// Opens the tunnel that a request asks for. If the engine does not upgrade, returns its response.
+/// Opens the requested tunnel. If the engine does not upgrade the connection, returns the engine's
+/// response.
 pub(super) async fn open(
     engine: &dyn ContainerEngine,
     request: Request<RelayBody>,
@@ -73,7 +74,7 @@ async fn connect(engine: &dyn ContainerEngine, target: &str) -> Result<TcpStream
     let container = engine.inspect(id).await?;
     let container = container.filter(|it| it.is_running() && engine.owner().owns(&it.labels));
     let container = container.ok_or("the container is not running")?;
-    // Without this rule, a container that has no network would stand for the node itself.
+    // Require a container address. Falling back to loopback would expose the node's own ports.
     let address = container.addresses.get("bridge").or(container.addresses.values().next());
     let address = address.ok_or("the container has no IP address of its own")?;
     let connection = TcpStream::connect((*address, port.parse()?));
@@ -87,9 +88,9 @@ async fn connect(engine: &dyn ContainerEngine, target: &str) -> Result<TcpStream
 /// connection, whether or not the input has ended.
 fn join(connection: Box<dyn Connection>, mut input: Input) -> RelayBody {
     let (reader, mut writer) = tokio::io::split(connection);
-    // In a task, so that the input continues while the client does not read.
+    // Write in a separate task, so that input keeps flowing while the client is not reading.
     let writing = AbortOnDropHandle::new(tokio::spawn(async move {
-        // A process may close its input and continue to write.
+        // Ignore write errors: a process may close its input and still produce output.
         let _ = tokio::io::copy_buf(&mut input, &mut writer).await;
         let _ = writer.shutdown().await;
     }));

@@ -1,6 +1,6 @@
 //! The replica that `placement.replaces` refers to.
 //!
-//! Compose creates a container's successor before it removes the container. For that moment both want
+//! Compose creates a replacement container before it removes the old one. In between, both request
 //! the same host ports and memory, although they never run at the same time.
 
 use super::{
@@ -11,16 +11,16 @@ use super::{
 /// The first replica of the replaced object, and what it reserves.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Replaced {
-    /// Position of its object.
+    /// The index of the replica's object.
     pub(super) workload: u32,
-    /// Position of its node.
+    /// The index of the replica's node.
     pub(super) node: u32,
     cpu_millis: u64,
     memory: u64,
 }
 
 impl Replaced {
-    /// Returns what the object at position `at` replaces, if that has a node.
+    /// Returns the replica that the object at index `at` replaces, if it is assigned to a node.
     pub(super) fn find(workloads: &WorkloadTable, at: u32, entry: &WorkloadEntry) -> Option<Self> {
         let name = Some(&entry.workload.rules.replaces).filter(|name| !name.is_empty())?;
         let workload = workloads.find(&entry.workload.group, name).filter(|other| *other != at)?;

@@ -1,8 +1,8 @@
-//! Probes the cluster's ports of a host that is about to join.
+//! Probes the cluster ports on a host that is about to join.
 //!
-//! The route makes a node connect to addresses that the caller names, so it does as little as
-//! possible: the ports are fixed, nothing from the request is sent, and what is read is only
-//! compared with the nonce.
+//! The route makes a node connect to addresses that the caller chooses, so it does as little as
+//! possible: the ports are fixed, no data from the request is sent, and the reply is only compared
+//! with the nonce.
 
 use std::{
     io,
@@ -28,7 +28,7 @@ use crate::{
     respond::{Failure, json},
 };
 
-/// The ports on which `smrmgr prepare` listens, and whether they are UDP.
+/// The ports on which `smrmgr prepare` listens, each with whether it is a UDP port.
 const PORTS: [(u16, bool); 3] = [(1443, false), (9212, false), (51820, true)];
 const MAX_ADDRESSES: usize = 16;
 const NONCE_BYTES: usize = 32;
@@ -36,7 +36,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A datagram may be lost, so several are sent within the timeout.
 const DATAGRAMS: u32 = 3;
 
-/// Limits the requests that probe at the same time; further ones wait.
+/// Limits the number of concurrent probe requests; further requests wait.
 static PROBING: Semaphore = Semaphore::const_new(8);
 
 pub(super) async fn reach(

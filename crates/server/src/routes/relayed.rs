@@ -1,4 +1,4 @@
-//! Requests that go to the engine of a replica's node without being decoded: logs, files and ports.
+//! Requests that are relayed undecoded to the engine on a replica's node: logs, files and ports.
 
 use axum::{
     body::Body,
@@ -32,7 +32,7 @@ const VERSION: &str = "/v1.44";
 const MAX_JSON_BYTES: usize = 4 << 20;
 pub(super) const TAR: &str = "application/x-tar";
 
-/// A replica's container, and the user who asks about it.
+/// A replica's container, and the user who makes the request.
 struct Target<'a> {
     api: &'a Api,
     actor: Actor,
@@ -79,8 +79,8 @@ async fn read_json(body: RelayBody) -> Value {
     serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default()
 }
 
-/// Returns the engine's log, which has the format of the control API already. Returns `None` if the
-/// log needs decoding, or if the relay fails, as it does to an older member.
+/// Relays the engine's log, which is already in the control API's format. Returns `None` if the log
+/// needs decoding or if the relay fails, for example because the member runs an older version.
 pub(super) async fn logs(
     api: &Api,
     caller: &Caller,
@@ -93,7 +93,7 @@ pub(super) async fn logs(
     }
     let target = Target { api, actor: caller.actor(), status };
     let details = target.send(target.request(Method::GET, "json"), Body::empty()).await.ok()?;
-    // The output of a terminal has no frames.
+    // The output of a container with a TTY is not framed.
     if read_json(details).await["Config"]["Tty"] != false {
         return None;
     }
@@ -151,8 +151,8 @@ async fn archive(
     target.send(target.request(method, &endpoint), body).await
 }
 
-/// Returns a body that fails when the caller loses access or the server stops, so that a part of an
-/// archive is not taken for all of it.
+/// Returns a body that fails when the caller loses access or the server stops, so that a truncated
+/// archive is not mistaken for a complete one.
 fn until_ended(api: &Api, caller: Caller, chunks: RelayChunks) -> Body {
     let state = (chunks, Box::pin(api.stream_end(caller).reason()));
     Body::from_stream(stream::try_unfold(state, |(mut chunks, mut ended)| async move {

@@ -1,5 +1,5 @@
-//! The addresses of an engine's bridge network. As in Docker, a container gets the lowest free one
-//! when it starts, so a rule that outlives its container soon leads to another.
+//! The addresses of an engine's bridge network. As in Docker, a starting container gets the lowest
+//! free address, so a rule that outlives its container soon points to a different container.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,14 +14,15 @@ const FIRST: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 2);
 #[derive(Debug, Default)]
 pub(crate) struct Bridge {
     taken: BTreeSet<Ipv4Addr>,
-    /// Addresses of containers that exited, which stay taken until the agent could have noticed.
+    /// The addresses of exited containers. They stay reserved until the agent could notice the
+    /// exit.
     unused: Vec<Ipv4Addr>,
-    /// All addresses of the last container that had each address.
+    /// For each bridge address, the full set of addresses of the last container that held it.
     pub(crate) last_holders: BTreeMap<Ipv4Addr, Addresses>,
 }
 
 impl Bridge {
-    /// Gives a container an address, unless it has one.
+    /// Assigns an address to a container, unless it already has one.
     pub(super) fn connect(&mut self, container: &mut Container) {
         if container.bridge_address.is_some() {
             return;

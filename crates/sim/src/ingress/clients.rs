@@ -1,7 +1,7 @@
-//! Clients from outside, which connect to ingress ports and routes through random nodes.
+//! External clients, which connect to ingress ports and routes through random nodes.
 //!
-//! A connection follows the plans of its entry node and of its target node in one instant. It
-//! crosses partitions too, because the overlay can relay it around a link that consensus has lost.
+//! A connection is routed instantly, using the plans of its entry node and its target node. It also
+//! crosses partitions, because the overlay can relay traffic around a link that Raft has lost.
 
 use std::{
     collections::BTreeSet,
@@ -31,15 +31,15 @@ const RANDOM_STREAM: u64 = 0x696e_6772_6573_7321;
 /// The number of connections to ingress ports and routes, by outcome.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ConnectionCounts {
-    /// Those that reached a ready container.
+    /// Connections that reached a ready container.
     pub served: u64,
-    /// The served ones that went to a port and were forwarded to another node.
+    /// Served connections to a port that were forwarded to another node.
     pub forwarded_by_port: u64,
-    /// The served ones that went to a route and were forwarded to another node.
+    /// Served connections to a route that were forwarded to another node.
     pub forwarded_by_route: u64,
-    /// The served ones whose container was withdrawn but had not received its signal.
+    /// Served connections whose container was withdrawn but had not received its stop signal.
     pub served_while_draining: u64,
-    /// Those that were lost because of a fault.
+    /// Connections that were lost because of a fault.
     pub excused: u64,
 }
 
@@ -56,9 +56,9 @@ impl Clients {
     }
 }
 
-/// A connection that its entry node has sent on.
+/// A connection that its entry node has forwarded.
 pub(super) struct Connection<'a> {
-    /// The name of the object that the client wants.
+    /// The name of the object that the client connects to.
     pub(super) object: &'a str,
     /// The replica that the proxy chose; `None` for a port.
     pub(super) replica: Option<&'a ReplicaKey>,
@@ -69,7 +69,7 @@ pub(super) struct Connection<'a> {
 }
 
 impl Connection<'_> {
-    /// Returns the containers on the target that the entry node counted on.
+    /// Returns the containers on the target node that the entry node considered ready.
     pub(super) fn expected(&self) -> impl Iterator<Item = &Expected> {
         self.entry.ingress.expected.iter().filter(|it| {
             let is_replica = self.replica.is_none_or(|replica| it.replica == *replica);
@@ -78,12 +78,12 @@ impl Connection<'_> {
     }
 }
 
-/// The end of a connection.
+/// The outcome of a connection.
 enum Outcome {
     Served {
         is_draining: bool,
     },
-    /// A fault explains why it was not served.
+    /// The connection was not served, but a fault explains why.
     Excused,
 }
 
@@ -120,8 +120,8 @@ impl World {
         }
     }
 
-    /// Follows the kernel's rules. Returns `None` if the entry node knows no replica: it drops the
-    /// packet, and the client retries.
+    /// Routes a connection by the kernel's rules. Returns `None` if the entry node knows no
+    /// replica, in which case it drops the packet and the client retries.
     fn connect_to_port<'a>(
         &'a self,
         entry: &'a Node,
@@ -140,7 +140,8 @@ impl World {
         Some(Connection { object, replica: None, entry, target, address })
     }
 
-    /// Follows the proxy. Returns `None` if it is not running or knows no replica.
+    /// Routes a connection through the proxy. Returns `None` if the proxy is down or has no
+    /// backend.
     fn connect_to_route<'a>(
         &'a self,
         entry: &'a Node,
@@ -212,8 +213,8 @@ impl World {
         Ok(Outcome::Served { is_draining })
     }
 
-    /// Checks that, once settled, every member sends clients to exactly the serving replicas.
-    /// Otherwise a plan without any targets would pass.
+    /// Checks that every member of a settled cluster routes clients to exactly the serving
+    /// replicas. Without this check, a plan with no targets would pass.
     pub(crate) fn wrong_backends(&self, mirror: &Mirror) -> Option<Failure> {
         let mut serving = BTreeSet::new();
         for (key, by_node) in &mirror.statuses {

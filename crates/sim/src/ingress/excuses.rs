@@ -1,22 +1,24 @@
-//! The faults that excuse a lost connection. Nothing excuses one that reaches the wrong object.
+//! The faults that excuse a lost connection. Reaching the wrong object is never excused.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{Expected, clients::Connection};
 use crate::{engine::Addresses, time::Ms, world::World};
 
-/// How long all nodes may take to notice, without any other fault, that a container has died or was
-/// withdrawn. It is not `smr_ingress::DRAIN_TIME`, so that shortening that fails the checks.
+/// How long nodes may take to notice that a container has died or was withdrawn, if there is no
+/// other fault. Independent of `smr_ingress::DRAIN_TIME`, so that the checks fail if the drain time
+/// is made too short.
 const NOTICE_TIME: Ms = 3000;
 
 /// How a container stopped serving.
 #[derive(Debug, Default)]
 pub(super) struct Departure {
-    /// When it exited without being told to.
+    /// When the container exited unexpectedly.
     pub(super) died_at: Option<Ms>,
-    /// When its node stopped sending its own clients to it.
+    /// When the container's node stopped routing its own clients to it.
     pub(super) withdrawn_at: Option<Ms>,
-    /// Once it has its signal: the ID and boot number of each node that had confirmed the withdrawal.
+    /// The ID and boot number of each node that had confirmed the withdrawal when the stop signal
+    /// was sent; `None` before the signal.
     pub(super) notified: Option<BTreeSet<(u64, u64)>>,
 }
 
@@ -31,8 +33,8 @@ impl World {
         if reached.is_some_and(|it| self.is_departure_excused(connection, it)) {
             return true;
         }
-        // Otherwise the target had nothing better only if every container is excused that the
-        // entry node counted on.
+        // Otherwise, the loss is excused only if every container that the entry node expected on
+        // the target has an excuse.
         let mut meant = connection.expected().peekable();
         // The client's next attempt succeeds once the target has caught up.
         let is_unknown = |it: &Expected| address.is_none() && target.ingress.revision < it.revision;
@@ -61,7 +63,7 @@ impl World {
         if !is_unnoticed && !is_in_transit {
             return false;
         }
-        // A restart of the target ends its drains, which it keeps only in memory.
+        // Drains are kept only in memory, so a restart of the target node ends them.
         let is_drain_over = |at: Ms| !is_recent(at) || at <= target.ingress.planning_since;
         let missed_barrier = |notified: &BTreeSet<_>| !notified.contains(&(entry.id, entry.boot));
         departure.died_at.is_some()
