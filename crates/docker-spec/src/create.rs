@@ -1,10 +1,10 @@
 //! Converts the request of `docker create` to a `containers` definition.
 //!
-//! [`ContainerRequest::parse`] converts what needs no knowledge of the cluster, and lists the image,
-//! networks, volumes and containers that the request names. The caller looks these up, passes them
-//! back, and ends with [`ContainerRequest::to_definition`].
+//! [`ContainerRequest::parse`] converts the fields that need no knowledge of the cluster, and lists
+//! the image, networks, volumes and containers that the request refers to. The caller looks these
+//! up, passes the results back, and finally calls [`ContainerRequest::to_definition`].
 //!
-//! No field is dropped silently: it acts, is refused, or is named in a warning.
+//! No field is dropped silently: each one takes effect, is rejected, or causes a warning.
 
 mod fields;
 mod mounts;
@@ -38,10 +38,10 @@ fn invalid<T>(message: impl Into<String>) -> Result<T> {
     Err(InvalidRequest(message.into()))
 }
 
-/// A request for a container, partly converted.
+/// A partly converted `docker create` request.
 #[derive(Debug, Clone, Default)]
 pub struct ContainerRequest {
-    /// The image as the client named it.
+    /// The image reference as the client sent it.
     pub image: String,
     /// The networks to pass to [`join`](Self::join), the primary one first.
     pub networks: Vec<RequestedNetwork>,
@@ -51,52 +51,53 @@ pub struct ContainerRequest {
     pub references: Vec<Reference>,
     /// The images to pass to [`prefer_image`](Self::prefer_image).
     pub image_affinities: Vec<Reference>,
-    /// What was accepted but has no effect.
+    /// Warnings about settings that were accepted but have no effect.
     pub warnings: Vec<String>,
     /// The specification so far, without its placement.
     pub spec: ContainersSpec,
     placement: Placement,
-    /// The request as it is stored.
+    /// The request body as JSON, to be stored in an annotation.
     text: String,
-    /// Whether a rule of the user, or another container, decides the node.
+    /// Whether a hard placement rule or a dependency on another container determines the node.
     has_required_node: bool,
-    /// Whether a user is waiting for the output of a container that does not outlive the command.
+    /// Whether this is a one-off command whose output the client waits for, as in
+    /// `docker run --rm`.
     is_one_off: bool,
     /// Whether the health check has only timings, and takes its command from the image.
     inherits_health_command: bool,
 }
 
-/// Another container, or an image, that a request names.
+/// A reference in a request to another container or to an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
-    /// Its name or id.
+    /// The name or id of the container or image.
     pub target: String,
     purpose: Purpose,
 }
 
-/// What a request wants of another container.
+/// Why a request refers to another container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Purpose {
-    /// Its network namespace.
+    /// To share its network namespace.
     Network,
-    /// Its PID namespace.
+    /// To share its PID namespace.
     Pid,
-    /// Its IPC namespace.
+    /// To share its IPC namespace.
     Ipc,
-    /// To reach it under another name.
+    /// To reach it under an alias (`--link`).
     Link { alias: String },
-    /// Its mounts.
+    /// To inherit its mounts (`--volumes-from`).
     Volumes { read_only: bool },
-    /// To run on its node, or not to.
+    /// To run on the same node, or with `anti` on a different node.
     Affinity { anti: bool, soft: bool },
 }
 
-/// A container that a [`Reference`] names.
+/// The container that a [`Reference`] resolves to.
 #[derive(Debug, Clone)]
 pub struct Neighbor<'a> {
     /// Its name on its engine.
     pub name: &'a str,
-    /// Its object, if that has no other replica.
+    /// The key of its object, if the container is that object's only replica.
     pub object: Option<ObjectKey>,
     /// Its node; 0 if it has none.
     pub node: u64,
@@ -130,7 +131,8 @@ impl ContainerRequest {
         Ok(request)
     }
 
-    /// Sets the image. `reference` is its name or full id, `config` its `Config`, and `nodes` have it.
+    /// Sets the image. `reference` is its name or full id, `config` is its `Config`, and `nodes`
+    /// are the nodes that have it.
     pub fn set_image(&mut self, reference: &str, config: &Value, nodes: &[u64]) -> Result {
         let (name, digest) = reference.split_once('@').unwrap_or((reference, ""));
         let (image, tag) = match name.rsplit_once(':') {
@@ -139,14 +141,15 @@ impl ContainerRequest {
         };
         self.spec.image = image.to_owned();
         self.spec.tag = if digest.is_empty() { tag } else { digest }.to_owned();
-        // No other node can pull an id, and copying an image takes longer than most commands run.
+        // Prefer the nodes that have the image: an image cannot be pulled by id, and copying it
+        // takes longer than most one-off commands run.
         if self.is_one_off || image == "sha256" {
             self.restrict_to(nodes, false, true);
         }
         self.inherit_health_command(config)
     }
 
-    /// Completes a reference with the container that it names, or `None` if there is none.
+    /// Resolves a reference. `found` is the referenced container, or `None` if it does not exist.
     pub fn resolve(&mut self, reference: &Reference, found: Option<&Neighbor<'_>>) -> Result {
         let target = &reference.target;
         let neighbor = match (found, &reference.purpose) {
@@ -155,7 +158,8 @@ impl ContainerRequest {
                 return Ok(());
             }
             (Some(neighbor), _) => neighbor,
-            // On a network of the user's, Docker resolves a link when it is used.
+            // On a user-defined network, Docker resolves links lazily, so the target need not exist
+            // yet.
             (None, Purpose::Link { alias }) if self.has_user_network() => {
                 self.link(target, alias);
                 return Ok(());
@@ -168,7 +172,8 @@ impl ContainerRequest {
             (None, _) => return invalid(format!("No such container: {target}")),
         };
         let mode = format!("container:{}", neighbor.name);
-        // Compose links to every container of a service, and these may be on several nodes.
+        // Compose links to every container of a service. These may be on different nodes, so its
+        // links only express a preference for a node.
         let mut is_soft = false;
         match &reference.purpose {
             Purpose::Network => self.spec.network_mode = mode,
@@ -185,8 +190,8 @@ impl ContainerRequest {
         Ok(())
     }
 
-    /// Returns the definition. `client_node` is the node whose paths, devices and loopback address the
-    /// request means.
+    /// Returns the definition. Host paths, devices and loopback addresses in the request refer to
+    /// the node `client_node`.
     pub fn to_definition(&self, id: &str, name: &str, client_node: u64) -> Result<Definition> {
         let mut spec = self.spec.clone();
         name.clone_into(&mut spec.engine_name);

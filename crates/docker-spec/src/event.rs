@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{Filters, InvalidRequest};
 
-/// The keys of the filters.
+/// The accepted filter keys.
 pub const FILTERS: &[&str] = &[
     "config",
     "container",
@@ -25,7 +25,7 @@ pub const FILTERS: &[&str] = &[
     "volume",
 ];
 
-/// The attribute with the name of the node.
+/// The event attribute that holds the node's name.
 pub const NODE_NAME: &str = "node.name";
 
 /// Something that happened to a container, network or volume.
@@ -37,9 +37,9 @@ pub struct Event {
     pub action: String,
     /// The id of the container or network, or the name of the volume.
     pub id: String,
-    /// Its name, labels and details.
+    /// The name and labels of the container, network or volume, and details of the action.
     pub attributes: BTreeMap<String, String>,
-    /// When it happened.
+    /// When the event occurred.
     pub time: Timestamp,
 }
 
@@ -73,7 +73,7 @@ impl Event {
         if self.kind == "network" { "swarm" } else { "local" }
     }
 
-    /// Returns whether it passes the filters.
+    /// Returns whether the event matches the filters.
     pub fn matches(&self, filters: &Filters) -> bool {
         let is_named =
             |value: &str| self.id.starts_with(value) || self.attribute("name").starts_with(value);
@@ -102,7 +102,7 @@ impl Event {
             "time": self.time.as_second(),
             "timeNano": i64::try_from(self.time.as_nanosecond()).unwrap_or_default(),
         });
-        // Compose and older tools read these.
+        // Compose and older tools still read these deprecated fields.
         if self.kind == "container" {
             event["status"] = self.action.as_str().into();
             event["id"] = self.id.as_str().into();
@@ -117,7 +117,7 @@ pub fn parse_time(text: &str) -> Result<Option<Timestamp>, InvalidRequest> {
     let parse = || {
         let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
         let nanos = format!("{fraction:0<9.9}").parse::<u32>().ok()?;
-        // Engines count nanoseconds in 64 bits.
+        // Engines store times as 64-bit nanoseconds. Limiting the seconds to `u32` avoids overflow.
         Timestamp::new(seconds.parse::<u32>().ok()?.into(), nanos.try_into().ok()?).ok()
     };
     let invalid = || InvalidRequest(format!("invalid time `{text}`: expected seconds since 1970"));
@@ -129,8 +129,8 @@ pub fn format_time(time: Timestamp) -> String {
     format!("{}.{:09}", time.as_second(), time.subsec_nanosecond())
 }
 
-/// Returns whether an engine's `exec_create: <command>` is a run of this probe. The probe's
-/// templates may have any value, so it is compared only up to the first one.
+/// Returns whether an engine's `exec_create: <command>` event is a run of this probe. A template
+/// can render to any value, so the command is compared only up to the probe's first template.
 pub fn is_probe(action: &str, probe: &[String]) -> bool {
     let command = action.split_once(": ").map_or("", |(_, command)| command);
     let probe = probe.join(" ");

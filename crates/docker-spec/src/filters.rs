@@ -10,7 +10,7 @@ use crate::InvalidRequest;
 /// against every container.
 const MAX_VALUES: usize = 1000;
 
-/// Filter values by key. An item must match every key, and one value of each key.
+/// The values of each filter key. An item must match at least one value of every key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filters(BTreeMap<String, Vec<String>>);
 
@@ -58,8 +58,8 @@ impl Filters {
         values.is_empty() || values.iter().any(|value| test(value))
     }
 
-    /// Returns whether the labels satisfy every `label` filter (`key` or `key=value`), and not all
-    /// of the `label!` filters of a prune.
+    /// Returns whether the labels match every `label` filter (`key` or `key=value`) and are not
+    /// excluded. A prune request excludes an item that matches all of its `label!` filters.
     pub fn matches_labels(&self, labels: &BTreeMap<String, String>) -> bool {
         let has = |filter: &String| match filter.split_once('=') {
             Some((key, value)) => labels.get(key).is_some_and(|found| found == value),

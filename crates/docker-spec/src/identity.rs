@@ -1,8 +1,9 @@
-//! Which objects the containers, networks and volumes of Docker clients are.
+//! Maps Docker containers, networks and volumes to cluster objects.
 //!
-//! A Docker name can change and may have characters that object names do not allow. So an object is
-//! named after its id, and the Docker name is its `engineName`. The id is chosen by the cluster,
-//! not by an engine, so that it survives a move to another node.
+//! A Docker name can change and may contain characters that object names do not allow. A
+//! container's object is therefore named after the container's id, and the Docker name is stored as
+//! `engineName`. The cluster assigns the id, not an engine, so that the id survives a move to
+//! another node.
 
 use serde_json::Value;
 pub use smr_model::docker_names::{GROUP, is_container_key};
@@ -32,7 +33,7 @@ pub fn docker_request(definition: &Definition) -> Option<Value> {
     serde_json::from_str(definition.meta.annotations.get(annotations::DOCKER_REQUEST)?).ok()
 }
 
-/// Returns whether the text has 64 lower-case hex digits.
+/// Returns whether the text consists of exactly 64 lower-case hex digits.
 pub fn is_full_id(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
 }

@@ -1,4 +1,4 @@
-//! The images of all engines as one image store. Start reading at [`Catalog`].
+//! Presents the images of all engines as one image store. Start reading at [`Catalog`].
 
 mod base_images;
 mod buildkit;

@@ -1,7 +1,7 @@
 //! Converts between the JSON of Docker's API and the cluster's definitions and statuses.
 //!
-//! Start reading at [`identity`], which says which object a Docker container is. This crate does no
-//! I/O; routes and streams are in `smr-docker-api`.
+//! Start reading at [`identity`], which maps Docker containers to cluster objects. This crate does
+//! no I/O; routes and streams are in `smr-docker-api`.
 
 pub mod create;
 pub mod event;

@@ -42,12 +42,13 @@ pub fn signal_number(text: &str) -> Result<u8, InvalidRequest> {
     number.ok_or_else(|| InvalidRequest(format!("invalid signal: {text}")))
 }
 
-/// Returns whether a signal asks the container to end, so that it must not be restarted.
+/// Returns whether a signal is meant to stop the container, in which case the container must not be
+/// restarted.
 pub fn ends_container(signal: u8, spec: &ContainersSpec) -> bool {
     matches!(signal, 2 | SIGKILL | 15) || signal_number(&spec.stop_signal) == Ok(signal)
 }
 
-/// Reads the `signal` and `t` of a stop or restart.
+/// Reads the `signal` and `t` (timeout) parameters of a stop or restart request.
 pub fn stop_options(query: &Query) -> Result<StopOptions, InvalidRequest> {
     let signal = Some(query.text("signal")).filter(|it| !it.is_empty()).map(signal_number);
     let timeout = Some(query.text("t")).filter(|it| !it.is_empty()).map(|text| {
@@ -93,7 +94,7 @@ pub fn apply_update(request: &Value, spec: &mut ContainersSpec) -> Result<(), In
     if let Some(cpus) = request["CpusetCpus"].as_str().filter(|it| !it.is_empty()) {
         cpus.clone_into(&mut options.cpuset);
     }
-    // Here "unchanged" is `null`, and 0 means no limit.
+    // For this field, `null` means "unchanged" and 0 means no limit.
     if let Some(limit) = request["PidsLimit"].as_i64() {
         options.pids_limit = u64::try_from(limit).ok().filter(|it| *it > 0).map(count);
     }

@@ -15,13 +15,14 @@ use crate::{
     resource::{self, string_map},
 };
 
-/// Docker's default network, which stands for the cluster's.
+/// The name of Docker's default network, which maps to the cluster's default network.
 pub const BRIDGE: &str = "bridge";
 
 /// The networks that every engine has, with their drivers.
 pub const PREDEFINED: [(&str, &str); 3] = [(BRIDGE, "bridge"), ("host", "host"), ("none", "null")];
 
-/// The network through which Swarm routes published ports. Here it is only listed.
+/// The network through which Swarm routes published ports. In this cluster it appears in listings
+/// but carries no traffic.
 pub const INGRESS: &str = "ingress";
 
 /// The name of the cluster's default network in definitions.
@@ -30,17 +31,17 @@ pub const CLUSTER: &str = "cluster";
 /// A network as Docker clients see it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkDetails {
-    /// The driver that was asked for.
+    /// The requested driver.
     pub driver: String,
-    /// The driver options that were asked for.
+    /// The requested driver options.
     pub options: BTreeMap<String, String>,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Whether traffic cannot leave it.
+    /// Whether the network is isolated from external networks (`--internal`).
     pub is_internal: bool,
-    /// Whether it connects containers of different nodes.
+    /// Whether it connects containers on different nodes.
     pub spans_nodes: bool,
-    /// Whether it is reported as open to containers other than those of services.
+    /// Whether it is reported as `Attachable`, meaning that standalone containers may join it.
     pub is_attachable: bool,
     /// Whether every engine has it.
     pub is_predefined: bool,
@@ -135,8 +136,9 @@ impl NetworkDetails {
         })
     }
 
-    /// Returns `swarm` for a network that spans nodes, otherwise `local`. Stacks accept only the former,
-    /// so an overlay network has it even in a cluster without an overlay.
+    /// Returns `swarm` for a network that spans nodes, otherwise `local`. Stacks accept only
+    /// `swarm` scope, so a network with the `overlay` driver reports it even if the cluster has no
+    /// overlay.
     pub fn scope(&self) -> &'static str {
         if self.spans_nodes || self.driver == OVERLAY { "swarm" } else { "local" }
     }

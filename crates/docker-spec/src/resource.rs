@@ -1,4 +1,4 @@
-//! What the networks and volumes of Docker clients have in common.
+//! Helpers shared by Docker networks and volumes.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use smr_model::{Definition, Meta, ObjectKey, Spec, annotations};
 
 use crate::{Filters, InvalidRequest, identity::docker_request};
 
-/// The maximum length of a name. A volume's name is a file name on its node.
+/// The maximum length of a name. A volume's name is used as a file name on its node.
 const MAX_NAME_LEN: usize = 255;
 /// The maximum size of a stored request.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
-/// The maximum size of a compiled filter.
+/// The maximum size of a filter's compiled regular expression.
 const MAX_REGEX_BYTES: usize = 64 << 10;
 
-/// Reads an object of strings. Anything else is empty.
+/// Reads a JSON object of strings. Any other JSON value yields an empty map.
 pub fn string_map(value: &Value) -> BTreeMap<String, String> {
     let pairs = value.as_object().into_iter().flatten();
     pairs.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
@@ -47,7 +47,7 @@ pub fn until_filter(filters: &Filters, now: Timestamp) -> Result<Timestamp, Inva
     })
 }
 
-/// Returns whether a filter value is the text, or a regular expression that is found in it.
+/// Returns whether `pattern` occurs in `text`, either literally or as a regular expression.
 pub(crate) fn is_match(pattern: &str, text: &str) -> bool {
     if text.contains(pattern) {
         return true;
@@ -67,7 +67,8 @@ pub(crate) fn check_name(kind: &str, name: &str) -> Result<(), InvalidRequest> {
     Ok(())
 }
 
-/// Builds an object. The labels stay in the request, because `meta.labels` has reserved keys.
+/// Builds the definition of a network or volume. Its labels are kept only in the stored request,
+/// because some keys are reserved in `meta.labels`.
 pub(crate) fn definition(
     key: ObjectKey,
     spec: Spec,

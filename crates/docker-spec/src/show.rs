@@ -1,7 +1,8 @@
-//! Shows replicas and nodes as the containers and the engine of Docker's API.
+//! Presents replicas as Docker containers, and the cluster's nodes as a single Docker engine.
 //!
-//! An engine has templates rendered into variables and labels, so its values may be secrets. These
-//! therefore come from the definition and from the image, never from the engine's container.
+//! The variables and labels of an engine's container contain rendered templates, so they may
+//! contain secrets. Responses therefore take variables and labels from the definition and the
+//! image, never from the engine's container.
 
 mod filter;
 mod info;
@@ -30,7 +31,7 @@ pub use self::{
 };
 use crate::identity::docker_id;
 
-/// A replica with everything that responses about it are built from.
+/// A replica and all the data needed to build API responses about it.
 pub struct ContainerView<'a> {
     /// The id that clients see.
     pub id: &'a str,
@@ -42,7 +43,7 @@ pub struct ContainerView<'a> {
     pub spec: &'a ContainersSpec,
     /// The replica's status.
     pub status: &'a ReplicaStatus,
-    /// The id that clients know its image by; empty while it has no container.
+    /// The image id that clients see; empty while the replica has no container.
     pub image_id: &'a str,
     /// When it was created.
     pub created: Timestamp,
@@ -63,14 +64,14 @@ pub struct JoinedNetwork<'a> {
     pub id: &'a str,
     /// The name that clients see.
     pub name: &'a str,
-    /// The name on the container's engine.
+    /// The network's name on the container's engine.
     pub engine_name: &'a str,
-    /// The container's additional names on it.
+    /// The container's aliases on this network.
     pub aliases: &'a [String],
 }
 
-/// The parts of a stored `docker create` request that lists show. Parsing only these keeps a list of
-/// thousands of containers fast.
+/// The fields of a stored `docker create` request that `docker ps` shows. Parsing only these fields
+/// keeps listing thousands of containers fast.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RequestSummary {
@@ -86,7 +87,7 @@ impl RequestSummary {
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
 
-    /// Replaces the labels.
+    /// Replaces the labels, unless `labels` is `None`.
     pub fn with_labels(self, labels: Option<BTreeMap<String, String>>) -> Self {
         Self { labels: labels.or(self.labels), ..self }
     }
@@ -96,7 +97,7 @@ impl RequestSummary {
         self.image.clone().unwrap_or_else(|| spec.image_reference())
     }
 
-    /// Returns the user's labels, with templates as they were written.
+    /// Returns the user's labels, with templates left unrendered.
     pub fn labels(
         &self,
         definition: &Definition,
@@ -123,7 +124,7 @@ impl ContainerView<'_> {
         self.request.labels(self.definition, self.spec)
     }
 
-    /// Returns an entrypoint or command of the definition.
+    /// Returns the definition's entrypoint or command for display, masked for viewers.
     fn arguments(&self, list: &[String]) -> Vec<String> {
         let shown = |word: &String| if self.is_masked { MASK.to_owned() } else { word.clone() };
         if is_emptied(list) { Vec::new() } else { list.iter().map(shown).collect() }
@@ -153,7 +154,7 @@ impl ContainerView<'_> {
         }
     }
 
-    /// Adds the ports that every node publishes, which the engine knows only as exposed.
+    /// Adds the ingress ports. Every node publishes them, but the engine sees them only as exposed.
     fn with_ingress_ports(&self, mut ports: Vec<PublishedPort>) -> Vec<PublishedPort> {
         if !self.state().is_running() {
             return ports;
@@ -200,7 +201,8 @@ fn object(fields: Vec<(&str, Value)>) -> Value {
     Value::Object(fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
 }
 
-/// Sets fields of an object. Any other value becomes an object first.
+/// Sets fields of a JSON object. If `target` is not an object, replaces it with an empty object
+/// first.
 fn set(target: &mut Value, fields: Vec<(&str, Value)>) {
     if !target.is_object() {
         *target = object(Vec::new());

@@ -7,14 +7,14 @@ use std::fmt;
 pub struct ApiVersion(pub u16);
 
 impl ApiVersion {
-    /// The announced version: the lowest that every Docker client accepts. Later ones make Compose
-    /// compare digests that differ between the two image stores.
+    /// The advertised version: the lowest that every Docker client accepts. With later versions,
+    /// Compose compares digests that differ between the classic and containerd image stores.
     pub const CURRENT: Self = Self(44);
     /// The oldest accepted version.
     pub const OLDEST: Self = Self(24);
 
-    /// Splits `/v1.41/info` into the version and `/info`. A path without a version, or with a later
-    /// one, means the current version.
+    /// Splits `/v1.41/info` into the version and `/info`. A missing or newer version is treated as
+    /// the current version.
     pub fn split_path(path: &str) -> (Self, &str) {
         let versioned = path.strip_prefix("/v1.").and_then(|rest| {
             let (minor, rest) = rest.split_at(rest.find('/')?);

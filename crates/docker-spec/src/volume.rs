@@ -16,15 +16,15 @@ use crate::{
     resource,
 };
 
-/// The label by which Docker marks a volume whose name it chose.
+/// The label with which Docker marks an anonymous volume.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
-/// A volume of the cluster, by its name on the engines.
+/// A volume of the cluster. Volumes with the same name on different engines count as one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volume {
-    /// Its object, if a Docker client created it.
+    /// Its `volume` object, if a Docker client created that object.
     pub object: Option<ObjectKey>,
-    /// Another `volume` object that defines it.
+    /// Its `volume` object, if that object was not created by a Docker client.
     pub defined_by: Option<ObjectKey>,
     /// Its driver; empty for `local`.
     pub driver: String,
@@ -32,7 +32,7 @@ pub struct Volume {
     pub options: BTreeMap<String, String>,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// When its object was created or it was first used, if that is known.
+    /// When its object was created, or else when the volume was first used; `None` if unknown.
     pub created: Option<Timestamp>,
     /// The nodes that have it.
     pub nodes: BTreeSet<u64>,
@@ -40,11 +40,11 @@ pub struct Volume {
     pub users: BTreeSet<ObjectKey>,
     /// Whether it exists because an image declares it.
     pub is_image_declared: bool,
-    /// Whether a replica that no Docker client created has written to it.
+    /// Whether it has been used by a replica other than a standalone Docker container.
     pub has_replica_data: bool,
 }
 
-/// Converts a request for a volume.
+/// Converts a request to create a volume into a `volume` definition.
 pub fn to_definition(
     name: &str,
     driver: &str,
@@ -104,7 +104,8 @@ pub fn collect(
             let volume = volumes.entry(located.source.clone()).or_default();
             volume.nodes.insert(located.node);
             volume.created = volume.created.or(Some(located.since));
-            // `docker rm` records the volumes that it leaves behind as ordinary ones.
+            // `docker rm` records the image-declared volumes that it leaves behind as ordinary
+            // volumes, so also recognize them by their generated names.
             volume.is_image_declared |= located.kind == VolumeOrigin::Image
                 || located.source.starts_with(&format!("{}.", replica.generated_name()));
             volume.has_replica_data |= !is_container_key(&replica.object());
@@ -128,12 +129,13 @@ pub fn collect(
 }
 
 impl Volume {
-    /// Returns whether no user chose its name.
+    /// Returns whether the volume's name was generated rather than chosen by a user.
     pub fn is_anonymous(&self, name: &str) -> bool {
         self.is_image_declared || is_full_id(name)
     }
 
-    /// Returns whether a prune may remove it: it is unused, and only Docker clients have used it.
+    /// Returns whether a prune may remove the volume: it is unused, and only Docker clients have
+    /// ever used it.
     pub fn is_prunable(&self) -> bool {
         self.users.is_empty()
             && self.defined_by.is_none()
@@ -145,7 +147,7 @@ impl Volume {
         if self.driver.is_empty() { "local" } else { &self.driver }
     }
 
-    /// Returns whether it passes the filters `name`, `driver` and `label`.
+    /// Returns whether the volume matches the `name`, `driver` and `label` filters.
     pub fn matches(&self, name: &str, filters: &Filters) -> bool {
         filters.matches("name", |pattern| resource::is_match(pattern, name))
             && filters.matches("driver", |it| it == self.driver_name())

@@ -1,4 +1,4 @@
-//! Reads a JSON object as Docker does: keys ignore case, and `null` is the zero value.
+//! Reads a JSON object as Docker does: keys are case-insensitive, and `null` is the zero value.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ const MAX_WARNINGS: usize = 16;
 
 /// The fields of an object that have not been read yet.
 pub(super) struct Fields<'a> {
-    /// The path of the object for messages, with a final dot.
+    /// The object's path with a trailing dot, for use in messages.
     prefix: String,
     fields: Vec<(&'a str, &'a Value)>,
 }
@@ -41,7 +41,7 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// Takes a field as it is.
+    /// Removes a field and returns its raw value, or `null` if it is absent.
     pub(super) fn value(&mut self, key: &str) -> &'a Value {
         let position = self.fields.iter().position(|(name, _)| name.eq_ignore_ascii_case(key));
         position.map_or(&Value::Null, |position| self.fields.remove(position).1)
@@ -79,7 +79,7 @@ impl<'a> Fields<'a> {
         Ok(self.optional_number(key)?.unwrap_or(0))
     }
 
-    /// Takes an amount, for which zero means none.
+    /// Takes a non-negative integer. Zero means unset and is returned as `None`.
     pub(super) fn amount(&mut self, key: &str) -> Result<Option<u64>> {
         match u64::try_from(self.number(key)?) {
             Ok(amount) => Ok(Some(amount).filter(|amount| *amount > 0)),
@@ -87,7 +87,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Takes a list of strings, or a single string in its place. `None` is `null`.
+    /// Takes a list of strings; a single string counts as a list. Returns `None` for `null`.
     pub(super) fn optional_list(&mut self, key: &str) -> Result<Option<Vec<String>>> {
         let items = match self.value(key) {
             Value::Null => return Ok(None),
@@ -109,7 +109,7 @@ impl<'a> Fields<'a> {
         Self::new(&format!("{}{key}", self.prefix), value)
     }
 
-    /// Takes an object whose keys are data.
+    /// Takes the entries of an object that is used as a map.
     pub(super) fn entries(&mut self, key: &str) -> Result<Vec<(&'a str, &'a Value)>> {
         // PHP and Lua encode an empty object as an empty list.
         match self.value(key) {

@@ -7,13 +7,13 @@ use smr_model::spec::{Volume, VolumeType};
 
 use super::{ContainerRequest, Fields, Neighbor, Purpose, Reference, Result, invalid};
 
-/// The maximum number of volumes that a request may name. Each may need a write.
+/// The maximum number of volumes in a request. Each may need a write to the store.
 const MAX_VOLUMES: usize = 256;
 
 /// A volume that a request mounts. The settings apply only if it does not exist yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RequestedVolume {
-    /// Its name; empty if one is to be generated.
+    /// Its name; empty if the name is to be generated.
     pub name: String,
     /// Its driver; empty for the default.
     pub driver: String,
@@ -21,7 +21,7 @@ pub struct RequestedVolume {
     pub options: BTreeMap<String, String>,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Its position in the specification.
+    /// The index of its mount in `spec.volumes`.
     index: usize,
 }
 
@@ -185,24 +185,24 @@ impl ContainerRequest {
     fn add_volume(&mut self, mount: Volume, volume: RequestedVolume) -> Result {
         let is_plain = Volume { mount_point: String::new(), ..mount.clone() } == Volume::default();
         let mount_point = self.free_mount_point(&mount.mount_point)?;
-        // An anonymous volume needs an object only for its settings.
+        // An anonymous volume needs a `volume` object only if it has settings.
         if is_plain && volume == RequestedVolume::default() {
             self.spec.engine.anonymous_volumes.push(mount_point);
             return Ok(());
         }
-        // `mount` replaces the name once one has been generated.
+        // A placeholder, which `Self::mount` replaces with the generated name.
         let name = if volume.name.is_empty() { "anonymous" } else { &volume.name }.to_owned();
         self.volumes.push(RequestedVolume { index: self.spec.volumes.len(), ..volume });
         self.spec.volumes.push(Volume { kind: VolumeType::Volume, name, mount_point, ..mount });
         Ok(())
     }
 
-    /// Sets the name under which a volume exists.
+    /// Sets the actual name of a requested volume, once the volume exists.
     pub fn mount(&mut self, volume: &RequestedVolume, name: String) {
         self.spec.volumes[volume.index].name = name;
     }
 
-    /// Adds the mounts of another container, except where the request has its own.
+    /// Adds the mounts of another container, except at paths where the request has its own mount.
     pub(super) fn inherit_mounts(&mut self, neighbor: &Neighbor<'_>, read_only: bool) -> Result {
         for other in neighbor.mounts {
             let path = clean_path(&other.destination);
@@ -228,7 +228,8 @@ impl ContainerRequest {
             || self.spec.engine.anonymous_volumes.iter().any(|anonymous| anonymous == path)
     }
 
-    /// Returns the cleaned path, if something can be mounted there.
+    /// Returns the normalized path. Fails if it is invalid or in use, or if there are too many
+    /// mounts.
     fn free_mount_point(&self, path: &str) -> Result<String> {
         /// Bounds the time that the search for duplicates takes.
         const MAX_MOUNTS: usize = 1024;

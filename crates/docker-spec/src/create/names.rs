@@ -16,8 +16,8 @@ const ANIMALS: &str = "\
     leopard llama lynx magpie manatee marmot marten moose narwhal newt ocelot oriole osprey otter panda pelican \
     plover puffin quail raven robin salmon seal sparrow stork swan tapir tern toucan walrus wombat wren zebra";
 
-/// Returns a name such as `brisk_otter` for the container with this id. Later attempts, after a name
-/// was taken, give other names with a number.
+/// Returns a name such as `brisk_otter` for the container with this id. If the name is taken, retry
+/// with a higher `attempt`, which yields a different name with a numeric suffix.
 pub fn generated_name(id: &str, attempt: usize) -> String {
     let number = |position: usize| {
         let start = (attempt * 3 + position) * 3 % 60;
@@ -30,7 +30,7 @@ pub fn generated_name(id: &str, attempt: usize) -> String {
     format!("{}_{}{suffix}", word(ADJECTIVES, 0), word(ANIMALS, 1))
 }
 
-/// Returns a requested name without its optional slash, if Docker accepts it.
+/// Checks a name against Docker's rules and returns it without its optional leading slash.
 pub fn check_name(requested: &str) -> Result<&str> {
     match requested.strip_prefix('/').unwrap_or(requested) {
         name if is_container_name(name) => Ok(name),
@@ -40,8 +40,8 @@ pub fn check_name(requested: &str) -> Result<&str> {
     }
 }
 
-/// Returns the short id in a name of the form `<short id>_<name>`, which Compose gives to the successor
-/// of a container until it has removed that.
+/// Returns the short id in a name of the form `<short id>_<name>`. When Compose recreates a
+/// container, the replacement has such a name until the old container has been removed.
 pub fn replaced_id(name: &str) -> Option<&str> {
     let (id, _) = name.split_once('_')?;
     (id.len() == 12 && id.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(id)

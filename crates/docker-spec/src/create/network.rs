@@ -9,10 +9,11 @@ use smr_model::{
 use super::{ContainerRequest, Fields, Purpose, Reference, Result, invalid};
 use crate::{identity::short_id, network::BRIDGE};
 
-/// The maximum number of networks and of other containers that a request may name. Each is a lookup.
+/// The maximum number of networks, and of other containers, that a request may refer to. Each needs
+/// a lookup.
 const MAX_LOOKUPS: usize = 60;
 
-/// A network that a request names.
+/// A network that a request refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestedNetwork {
     /// Its name or id.
@@ -24,7 +25,7 @@ fn is_default(network: &str) -> bool {
     matches!(network, "" | "default" | BRIDGE)
 }
 
-/// Sets the host name that Docker would choose.
+/// Sets Docker's default host name, unless the request has set a host name.
 pub(super) fn default_hostname(spec: &mut ContainersSpec, id: &str) {
     if spec.engine.hostname.is_empty() {
         let name = if spec.network_mode == "host" { "(( .node ))" } else { short_id(id) };
@@ -60,7 +61,8 @@ impl ContainerRequest {
                      container's name"
                 ));
             }
-            // A client that copies the settings of another container also sends what its engine chose.
+            // A client that copies another container's settings also sends these engine-assigned
+            // fields. Ignore them without a warning.
             for key in
                 ["NetworkID", "EndpointID", "Gateway", "IPAddress", "IPPrefixLen", "DNSNames"]
             {
@@ -85,7 +87,7 @@ impl ContainerRequest {
             self.networks.insert(0, RequestedNetwork { name, aliases: Vec::new() });
         }
         for link in links {
-            // The engine's own form is `/db:/web/alias`.
+            // A link is `db`, `db:alias` or, as the engine reports it, `/db:/web/alias`.
             let (target, alias) = link.split_once(':').unwrap_or((&link, &link));
             let purpose =
                 Purpose::Link { alias: alias.rsplit('/').next().unwrap_or(alias).to_owned() };
@@ -156,7 +158,7 @@ impl ContainerRequest {
         Ok(())
     }
 
-    /// Adds a network, given how definitions refer to it.
+    /// Connects the container to a requested network, which the caller has resolved to `network`.
     pub fn join(&mut self, requested: &RequestedNetwork, network: NetworkRef) -> Result {
         let spec = &mut self.spec;
         let is_mode = network.group.is_empty() && matches!(network.name.as_str(), "host" | "none");
@@ -164,7 +166,8 @@ impl ContainerRequest {
             spec.network_mode.clone_from(&network.name);
         }
         if is_mode && spec.network_mode == network.name {
-            // The scheduler would reserve the container's ports on the host, where Docker does not.
+            // Docker ignores ports in host mode. Drop them, or the scheduler would reserve them on
+            // the host.
             if spec.network_mode == "host" && spec.ports.drain(..).any(|it| !it.host.is_empty()) {
                 let warning = "Published ports are discarded when using host network mode";
                 self.warnings.push(warning.to_owned());

@@ -1,7 +1,7 @@
-//! Where a container runs: the rules of classic Swarm, and what follows from the other options.
+//! The placement of a container: classic Swarm's rules, and the rules that other options imply.
 //!
-//! `docker run` has no flag for placement, so rules arrive as variables (`-e constraint:disk==ssd`) or
-//! as labels.
+//! `docker run` has no flag for placement, so rules are passed as environment variables
+//! (`-e constraint:disk==ssd`) or as labels.
 
 use std::net::IpAddr;
 
@@ -81,7 +81,7 @@ fn host_paths(spec: &ContainersSpec) -> impl Iterator<Item = &str> {
 
 impl ContainerRequest {
     pub(super) fn read_rules(&mut self, rules: &[Rule]) -> Result {
-        /// Half of what a definition may have, which leaves room for the rules that are added.
+        /// Half of the limit for a definition, which leaves room for the implied rules.
         const MAX_RULES: usize = 32;
         if rules.len() > MAX_RULES {
             return invalid(format!("a container can have at most {MAX_RULES} placement rules"));
@@ -175,8 +175,8 @@ impl ContainerRequest {
         }
     }
 
-    /// Completes an affinity to an image with the nodes that have it. Returns whether any node can
-    /// satisfy it.
+    /// Resolves an image affinity, given the nodes that have the image. Returns whether any node
+    /// can satisfy the affinity.
     pub fn prefer_image(&mut self, affinity: &Reference, nodes: &[u64]) -> bool {
         let Purpose::Affinity { anti, soft } = affinity.purpose else { return true };
         self.restrict_to(nodes, anti, soft);
@@ -184,17 +184,18 @@ impl ContainerRequest {
         anti || soft || !nodes.is_empty()
     }
 
-    /// Requires the node that will have the data of a volume.
+    /// Pins the container to a node, such as the node that will hold a volume's data.
     pub fn require_node(&mut self, node: u64) {
         self.restrict_to(&[node], false, false);
     }
 
-    /// Adds a constraint for or against these nodes, unless there are none.
+    /// Adds a constraint that selects these nodes, or with `anti` excludes them. Does nothing if
+    /// `nodes` is empty.
     pub(super) fn restrict_to(&mut self, nodes: &[u64], anti: bool, soft: bool) {
         let mut ids: Vec<String> = nodes.iter().map(u64::to_string).collect();
         ids.sort_unstable();
-        // One form for any number of nodes, so that rules that exclude each other reach the scheduler,
-        // which explains them.
+        // Use a regular expression even for a single node. Contradictory rules then pass validation
+        // and reach the scheduler, which explains why no node fits.
         let operator = if anti { "!=" } else { "==" };
         let rule = format!("node.id{operator}{}/^({})$/", marks(false, soft), ids.join("|"));
         if !nodes.is_empty() && !self.placement.constraints.contains(&rule) {
@@ -202,8 +203,9 @@ impl ContainerRequest {
         }
     }
 
-    /// Makes this the successor of the container whose object has this name and specification.
-    /// Returns whether they mount a common host path, whose data is on the node of that container.
+    /// Marks this container as the replacement for `object`, whose specification is `previous`.
+    /// Returns whether both mount the same host path, whose data is then on the old container's
+    /// node.
     pub fn replace(&mut self, object: &str, previous: &ContainersSpec) -> bool {
         object.clone_into(&mut self.placement.replaces);
         host_paths(&self.spec).any(|path| host_paths(previous).any(|other| other == path))
@@ -215,10 +217,11 @@ impl ContainerRequest {
 
     pub(super) fn final_placement(&self, client_node: u64) -> Placement {
         let (spec, mut placement) = (&self.spec, self.placement.clone());
-        // The limits in a Compose file often add up to more than a machine has, and Docker runs it.
+        // The limits in a Compose file often add up to more than a machine has. Docker runs such a
+        // project anyway, so do not reserve its limits.
         placement.reserve_limits = self.compose_project().is_none();
         let has_limits = spec.cpus.is_some() || spec.memory.is_some();
-        // Packing containers that reserve nothing would put all of them on one node.
+        // Bin-packing containers that reserve nothing would put all of them on one node.
         if spec.memory_reservation.is_none() && !(placement.reserve_limits && has_limits) {
             placement.strategy = Some(Strategy::Spread);
         }
@@ -236,7 +239,7 @@ impl ContainerRequest {
         }
         match address {
             _ if needs_client_node => placement.constraints.push(format!("node.id=={client_node}")),
-            // A preference, because a node does not report all its addresses.
+            // Only a preference, because a node may have addresses that it does not report.
             Some(address) if !address.is_loopback() => {
                 placement.constraints.push(format!("node.ip==~{address}"));
             }

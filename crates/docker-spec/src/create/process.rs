@@ -13,7 +13,7 @@ use super::{ContainerRequest, Fields, Result, invalid, mounts::clean_path};
 
 /// Stands for Docker's stop timeout of -1, which waits forever.
 const NO_STOP_TIMEOUT: Duration = Duration::from_hours(365 * 24);
-/// The shell of a `CMD-SHELL` health check, unless the image names another.
+/// The shell of a `CMD-SHELL` health check, unless the image sets its own `Shell`.
 const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
 
 impl ContainerRequest {
@@ -22,7 +22,7 @@ impl ContainerRequest {
         for variable in config.list("Env")? {
             match (super::placement::rule_in_variable(&variable), variable.split_once('=')) {
                 (Some(rule), _) => rules.push(rule),
-                // Written plainly, this value would mean "keep the stored one".
+                // Escape the mask, which would otherwise mean "keep the stored value".
                 (None, Some((name, MASK))) => {
                     self.spec.envs.push(format!("{}=(( \"{MASK}\" ))", escape_template(name)));
                 }
@@ -31,8 +31,8 @@ impl ContainerRequest {
         }
         for (key, value) in config.map("Labels")? {
             rules.extend(super::placement::rules_in_label(&key, &value)?);
-            // The engine's container cannot have the labels that mark ownership. Clients still get
-            // them back, from the stored request.
+            // The cluster's ownership labels are reserved, so they are not passed to the engine.
+            // Clients still see them, because responses use the stored request.
             if !key.is_empty() && key != "managed" && !key.starts_with("smr.") {
                 self.spec.labels.insert(key, escape_template(&value));
             }
@@ -76,7 +76,8 @@ impl ContainerRequest {
         let mut log = host.object("LogConfig")?;
         let logging = Logging { driver: log.text("Type")?, options: log.map("Config")? };
         spec.logging = Some(logging).filter(|logging| *logging != Logging::default());
-        // The client writes this file, and these describe the image or the client's own streams.
+        // Ignored without a warning: the client writes the id file itself, and the other fields
+        // describe the image or the client's own streams.
         host.value("ContainerIDFile");
         for key in ["AttachStdin", "AttachStderr", "ArgsEscaped"] {
             config.value(key);
@@ -122,13 +123,13 @@ impl ContainerRequest {
         if spec.remove_when_done && spec.restart != RestartPolicy::Never {
             return invalid("can't create 'AutoRemove' container with restart policy");
         }
-        // Compose asks to attach to all its containers.
+        // Compose sets `AttachStdout` on all its containers, so for those the label decides.
         let is_attached = config.flag("AttachStdout")?;
         self.is_one_off = match spec.labels.get("com.docker.compose.oneoff") {
             Some(is_one_off) if is_compose => is_one_off.eq_ignore_ascii_case("true"),
             _ => is_attached && (spec.remove_when_done || spec.engine.stdin_once),
         };
-        // Its client would not see the second run.
+        // Do not reschedule a one-off command: its client would not see the second run.
         if self.is_one_off && spec.reschedule == Reschedule::default() {
             spec.reschedule = Reschedule::Never;
         }
@@ -147,7 +148,7 @@ impl ContainerRequest {
             ..Healthcheck::default()
         };
         check.retries = fields.amount("Retries")?.map(|it| u32::try_from(it).unwrap_or(u32::MAX));
-        // The command keeps its first word until the image, which names the shell, is known.
+        // The leading `CMD` or `CMD-SHELL` stays until `set_image` provides the image's shell.
         check.command = fields.list("Test")?;
         self.inherits_health_command = check.command.is_empty();
         self.spec.healthcheck = Some(check).filter(|check| *check != Healthcheck::default());

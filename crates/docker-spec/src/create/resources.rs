@@ -57,7 +57,7 @@ impl ContainerRequest {
             let value = host.value(key);
             let is_set = match *key {
                 "MemorySwappiness" => !value.is_null() && value != -1,
-                // An empty list removes the engine's default paths.
+                // An empty list is significant here: it clears the engine's default paths.
                 "MaskedPaths" | "ReadonlyPaths" => !value.is_null(),
                 _ => !is_unset(value),
             };

@@ -1,8 +1,9 @@
 //! Finds the base images of a build in the bytes that its client uploads.
 //!
-//! The Dockerfile passes as plain text, in a tar archive or in a BuildKit session, before the engine
-//! resolves `FROM`. Searching for that word needs neither format. A false match is harmless: it
-//! matters only if the cluster has an image of that name, which is then copied without need.
+//! The client uploads the Dockerfile as plain text, in a tar archive or a BuildKit session, before
+//! the engine resolves `FROM`. Searching the raw bytes for that keyword avoids parsing either
+//! format. A false match is harmless: at worst, an image of that name is copied to the node
+//! unnecessarily.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
@@ -10,7 +11,7 @@ use regex::bytes::Regex;
 
 use super::{familiar_name, is_tag, progress::MAX_TAGS};
 
-/// The bytes kept from the previous chunk, for an instruction that spans two.
+/// How many bytes of the previous chunk are kept, to find an instruction that spans two chunks.
 const OVERLAP: usize = 512;
 
 static INSTRUCTION: LazyLock<Regex> = LazyLock::new(|| {
@@ -26,14 +27,14 @@ pub struct BaseImages {
 }
 
 impl BaseImages {
-    /// Reads the next bytes and returns the references that are new in them.
+    /// Scans the next chunk and returns the image references that have not been seen before.
     pub fn read(&mut self, bytes: &[u8]) -> Vec<String> {
         self.tail.extend_from_slice(bytes);
         let mut found = Vec::new();
         for instruction in INSTRUCTION.captures_iter(&self.tail) {
             let name = String::from_utf8_lossy(&instruction[1]);
             let name = if is_tag(&name) { familiar_name(&name) } else { name.into_owned() };
-            // `--from=0` names a stage, not the start of an id.
+            // Skip bare hex digits: `--from=0` refers to a build stage, not to an image id prefix.
             if name.contains(':') && self.seen.len() < MAX_TAGS && self.seen.insert(name.clone()) {
                 found.push(name);
             }

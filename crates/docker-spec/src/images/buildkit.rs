@@ -1,22 +1,25 @@
-//! Finds out which tags a BuildKit client builds, from its connection to the engine.
+//! Detects the tags that a BuildKit client builds by observing its connection to the engine.
 //!
-//! `docker buildx` exits as soon as the engine answers its `Solve` call, so the tags must be
-//! recorded before that answer is passed on. The connection is gRPC over HTTP/2. Only frame headers
-//! and the first message of each call are read, so no header decompression is needed: a `Solve`
-//! request is known by its image exporter, and only a successful call has a DATA frame in its answer.
+//! `docker buildx` exits as soon as the engine responds to its `Solve` call, and the user's next
+//! command may use the new tags. They must therefore be recorded before the response is forwarded.
+//!
+//! The connection is gRPC over HTTP/2. Only frame headers and the first message of each call are
+//! read, so no header decompression is needed: a `Solve` request is recognized by its image
+//! exporter, and only the response to a successful call has a DATA frame.
 
 use std::collections::HashMap;
 
 use super::progress::MAX_TAGS;
 
-/// The length of the greeting that an HTTP/2 client sends before its first frame.
+/// The length of the HTTP/2 connection preface, which a client sends before its first frame.
 const PREFACE_BYTES: usize = 24;
 const FRAME_HEADER_BYTES: usize = 9;
-/// The length of the flag and the size in front of a gRPC message.
+/// The length of a gRPC message's prefix: the compression flag and the message size.
 const MESSAGE_HEADER_BYTES: usize = 5;
-/// The limit for unfinished requests in one connection, which is also gRPC's for a single message.
+/// The maximum total size of the incomplete requests that are buffered for one connection. It
+/// equals BuildKit's size limit for a single gRPC message.
 const MAX_BUFFERED_BYTES: usize = 16 << 20;
-/// The maximum number of open calls that are followed.
+/// The maximum number of open calls that are tracked.
 const MAX_CALLS: usize = 1024;
 
 const DATA: u8 = 0;
@@ -36,12 +39,13 @@ struct Frame {
 struct Frames {
     header: Vec<u8>,
     current: Option<Frame>,
-    /// The bytes left of the current frame, or of the preface.
+    /// The number of unread bytes in the current frame or in the connection preface.
     remaining: usize,
 }
 
 impl Frames {
-    /// Calls `visit` at the start of each frame without bytes, and then for each part of its payload.
+    /// Calls `visit` with an empty slice at the start of each frame, then with each chunk of the
+    /// frame's payload.
     fn read(&mut self, mut bytes: &[u8], visit: &mut dyn FnMut(Frame, &[u8])) {
         while !bytes.is_empty() {
             let wanted = if self.remaining > 0 {
@@ -78,9 +82,9 @@ fn big_endian(bytes: &[u8]) -> u32 {
 pub struct BuildkitCalls {
     client: Frames,
     engine: Frames,
-    /// The start of the first message of each call, until it is complete.
+    /// The incomplete first message of each call, by stream id.
     requests: HashMap<u32, Vec<u8>>,
-    /// The tags of unanswered `Solve` calls.
+    /// The tags of pending `Solve` calls, by stream id.
     builds: HashMap<u32, Vec<String>>,
 }
 
@@ -119,8 +123,8 @@ impl BuildkitCalls {
         });
     }
 
-    /// Reads bytes that the engine sends, and returns the tags of the builds that they report as
-    /// successful.
+    /// Reads bytes that the engine sends. Returns the tags of the builds whose success these bytes
+    /// report.
     pub fn read_engine(&mut self, bytes: &[u8]) -> Vec<String> {
         let Self { engine, requests, builds, .. } = self;
         let mut built = Vec::new();
@@ -136,8 +140,8 @@ impl BuildkitCalls {
     }
 }
 
-/// Returns the image names in a `SolveRequest`. Older clients send one exporter in fields 3 and 4,
-/// newer ones also a list in field 13.
+/// Returns the image names in a `SolveRequest`. Older clients send a single exporter in fields 3
+/// and 4; newer clients also send a list of exporters in field 13.
 fn exported_tags(request: &[u8]) -> Option<Vec<String>> {
     let listed = fields(request, 13).map(|exporter| (exporter, 1, 2));
     let mut tags = Vec::new();

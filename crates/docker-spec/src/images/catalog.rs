@@ -1,8 +1,9 @@
 //! Merges the image lists of all engines.
 //!
-//! Engines disagree in two ways. A tag can point to different images: then the cluster's record of
-//! the tag decides, or else the node with the lowest id. And the two image stores give one image
-//! different ids: then a shared registry digest or the internal tag of a copy shows that it is one.
+//! Engines can disagree in two ways. First, a tag can point to different images on different
+//! engines. The cluster's record of the tag then decides or, without a record, the node with the
+//! lowest id. Second, Docker's classic and containerd image stores give the same image different
+//! ids. A shared registry digest, or the internal tag of a copy, then identifies them as one image.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -21,7 +22,7 @@ pub struct EngineImage {
     pub id: String,
     /// Its tags, without internal ones.
     pub tags: Vec<String>,
-    /// The internal tags of a copy.
+    /// The hidden tags that record the original id of an image copied from another node.
     pub internal_tags: Vec<String>,
     /// Its `repository@digest` references.
     pub repo_digests: Vec<String>,
@@ -45,7 +46,8 @@ impl EngineImage {
         Self { node, id, tags, internal_tags, repo_digests, json }
     }
 
-    /// Returns the digest by which the image was copied here, if that is not its id.
+    /// Returns the digest under which the image was copied to this engine, if it differs from the
+    /// image's id here.
     fn original_id(&self) -> Option<String> {
         self.internal_tags
             .iter()
@@ -54,18 +56,19 @@ impl EngineImage {
             .min()
     }
 
-    /// Returns whether it came from an engine that knows it by another id.
+    /// Returns whether the image was copied from an engine on which it has a different id.
     pub fn is_copy(&self) -> bool {
         self.original_id().is_some()
     }
 
-    /// Returns the id that clients see if this engine decides what a tag means.
+    /// Returns the id that clients see if this engine's image is chosen to represent a tag.
     pub fn cluster_id(&self) -> String {
         self.original_id().unwrap_or_else(|| self.id.clone())
     }
 
-    /// Orders the engines that have a tag without a record. The lowest decides; a copy comes last,
-    /// so that making one changes no id.
+    /// Returns the sort key that decides which engine's image an unrecorded tag refers to; the
+    /// lowest wins. Copies sort last, so that copying an image never changes the id that clients
+    /// see.
     pub fn rank(&self) -> (bool, u64) {
         (self.is_copy(), self.node)
     }
@@ -89,20 +92,20 @@ impl EngineImage {
 pub struct TaggedImage {
     /// The id that clients see.
     pub id: String,
-    /// The digest in the registry if it was pulled, otherwise empty.
+    /// The image's registry digest if the image was pulled, otherwise empty.
     pub registry_digest: String,
 }
 
 /// An image as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Image {
-    /// The id, which is the same on whichever node is asked.
+    /// The image's id, which is the same regardless of the node that a client connects to.
     pub id: String,
-    /// The tags that mean this image.
+    /// The tags that refer to this image.
     pub tags: Vec<String>,
-    /// The nodes that have it, or run their own image under one of its tags.
+    /// The nodes that have this image, or a different image under one of its unrecorded tags.
     pub nodes: BTreeSet<u64>,
-    /// Equal for images with the same content.
+    /// A group number, shared by all images with the same content.
     pub(super) group: usize,
 }
 
@@ -115,8 +118,8 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Merges the images of all engines. `records` has the recorded tags by familiar name. A recorded
-    /// tag whose image no engine has does not exist.
+    /// Merges the images of all engines. `records` holds the recorded tags by familiar name. A
+    /// recorded tag is omitted if no engine has its image.
     pub fn new(mut found: Vec<EngineImage>, records: &BTreeMap<String, TaggedImage>) -> Self {
         found.sort_by_key(EngineImage::rank);
         let group_of = group_by_digest(&found);
@@ -203,7 +206,8 @@ impl Catalog {
     }
 }
 
-/// Gives the same number to all digests of images that share one, directly or through others.
+/// Maps each digest to a group number. Images that share a digest, directly or transitively, are in
+/// the same group.
 fn group_by_digest(images: &[EngineImage]) -> HashMap<String, usize> {
     let mut parents: Vec<usize> = (0..images.len()).collect();
     let root = |parents: &[usize], mut index: usize| {

@@ -1,4 +1,4 @@
-//! What `docker commit` must keep out of an image.
+//! Keeps secrets and the cluster's ownership labels out of images created by `docker commit`.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,9 @@ use smr_model::spec::ContainersSpec;
 
 use super::list::is_ownership_label;
 
-/// Returns whether a container's variables or labels may hold values of other objects or of
-/// `configuration`. Engines copy both into a committed image, partly where no override reaches.
+/// Returns whether a container's variables or labels may contain values rendered from other objects
+/// or from `configuration`, which may be secrets. Engines copy variables and labels into a
+/// committed image, including into fields that the commit request cannot override.
 pub fn has_rendered_values(spec: &ContainersSpec, meta_labels: &BTreeMap<String, String>) -> bool {
     let has_variables = !spec.configuration.is_empty() || !spec.configurations.is_empty();
     let texts = spec.envs.iter().chain(spec.labels.values()).chain(meta_labels.values());
@@ -16,8 +17,8 @@ pub fn has_rendered_values(spec: &ContainersSpec, meta_labels: &BTreeMap<String,
     templates.any(|template| has_variables || template.contains("lookup"))
 }
 
-/// Returns the configuration for a commit with the cluster's labels cleared. A container that is
-/// run from the image would otherwise inherit them, and be taken for a replica.
+/// Returns the configuration for a commit with the cluster's labels cleared. A container created
+/// from the image would otherwise inherit the labels and be mistaken for a replica.
 pub fn without_ownership(mut config: Value, container_labels: &Value) -> Value {
     if !config.is_object() {
         config = json!({});

@@ -1,4 +1,4 @@
-//! The header `X-Registry-Auth`.
+//! Encodes and decodes the `X-Registry-Auth` header.
 
 use base64::{
     Engine as _,
@@ -7,16 +7,17 @@ use base64::{
 use serde_json::{Value, json};
 use smr_model::RegistryAuth;
 
-/// The maximum length of a header that is read. Cloud tokens have a few kilobytes.
+/// The maximum length of a header that is decoded. Tokens of cloud registries are a few kilobytes.
 const MAX_HEADER_BYTES: usize = 16 << 10;
 
-/// Returns the credentials in a header as a value for `registryAuth`. `None` means that it has no
-/// password, and `Some("")` that it has only a token, which `registryAuth` cannot hold.
+/// Converts a header to a value for `registryAuth`. Returns `None` if the header has no
+/// credentials. Returns `Some("")` if `registryAuth` cannot hold them: the header has only a token,
+/// or is too long.
 pub fn registry_auth(header: &str) -> Option<String> {
     if header.len() > MAX_HEADER_BYTES {
         return Some(String::new());
     }
-    // Clients differ in alphabet and padding.
+    // Clients use either base64 alphabet, with or without padding.
     let header = header.trim_end_matches('=').replace('+', "-").replace('/', "_");
     let fields: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
     let text = |name: &str| {

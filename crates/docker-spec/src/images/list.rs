@@ -32,8 +32,9 @@ impl Catalog {
         self.holders(image)[0].json["Created"].as_i64().unwrap_or(0)
     }
 
-    /// Returns whether no engine has a tag for the image. One that has lost its tag only in the
-    /// cluster is not dangling, because the user of that engine may still want it.
+    /// Returns whether the image has no tag, either in the cluster or on any engine. An image that
+    /// is still tagged on some engine is not dangling, because that engine's user may still want
+    /// it.
     pub(super) fn is_dangling(&self, image: &Image) -> bool {
         image.tags.is_empty() && self.holders(image).iter().all(|it| it.tags.is_empty())
     }
@@ -116,7 +117,8 @@ impl Catalog {
         row
     }
 
-    /// Gives an engine's inspection of an image the id and the names that it has in the cluster.
+    /// Rewrites an engine's `inspect` response with the image's cluster-wide id, tags and digests.
+    /// Masks variable values and commands unless `shows_values` is set.
     pub fn inspection(&self, image: &Image, mut json: Value, shows_values: bool) -> Value {
         if !json.is_object() {
             return json;
@@ -124,7 +126,8 @@ impl Catalog {
         json["Id"] = json!(image.id);
         json["RepoTags"] = json!(image.tags);
         json["RepoDigests"] = json!(self.repo_digests(image));
-        // A commit stores the variables and the command of its container, which viewers may not see.
+        // A committed image contains its container's variables and command, which viewers must not
+        // see.
         for field in ["Config", "ContainerConfig"] {
             let Some(config) = json.get_mut(field) else { continue };
             hide_cleared_labels(config);
@@ -146,8 +149,8 @@ impl Catalog {
         json
     }
 
-    /// Gives the steps in an engine's history of an image the ids and tags that they have in the
-    /// cluster.
+    /// Rewrites an engine's `history` response with cluster-wide ids and tags. Masks the commands
+    /// unless `shows_values` is set.
     pub fn history(&self, image: &Image, mut steps: Value, shows_values: bool) -> Value {
         for (index, step) in steps.as_array_mut().into_iter().flatten().enumerate() {
             // The command of a step includes variables and build arguments.
@@ -166,12 +169,13 @@ impl Catalog {
     }
 }
 
-/// Returns whether a label marks a container as the cluster's.
+/// Returns whether a label marks a container as managed by the cluster.
 pub(super) fn is_ownership_label(name: &str) -> bool {
     name == "managed" || name.starts_with("smr.")
 }
 
-/// A commit cannot remove the cluster's labels, so it clears them.
+/// Removes ownership labels with empty values. A commit cannot delete the cluster's labels, so it
+/// sets them to the empty string instead.
 fn hide_cleared_labels(holder: &mut Value) {
     if let Some(labels) = holder.get_mut("Labels").and_then(Value::as_object_mut) {
         labels.retain(|name, value| !(is_ownership_label(name) && value == ""));

@@ -2,22 +2,22 @@
 
 use serde_json::{Value, json};
 
-/// The maximum length of a line that is read. Longer ones are output of a build.
+/// The maximum length of a line that is parsed. Longer lines are build output.
 const MAX_LINE_BYTES: usize = 256 << 10;
 /// The maximum number of tags that one operation records.
 pub(super) const MAX_TAGS: usize = 1000;
 
-/// What the messages of an operation have said so far.
+/// The results that an operation's messages have reported so far.
 #[derive(Debug, Default)]
 pub struct Progress {
     line: Vec<u8>,
-    /// Whether a message was an error. The status of the response is 200 regardless.
+    /// Whether any message reported an error. The HTTP status is 200 even then.
     pub has_failed: bool,
-    /// The tags of a load. The API reports them only as text.
+    /// The tags of the loaded images. The API reports them only in message text.
     pub loaded: Vec<String>,
     /// The id of a loaded image that has no tag.
     pub loaded_id: Option<String>,
-    /// The tags of a pull, without their repository.
+    /// The pulled tags, without their repository.
     pub pulled: Vec<String>,
 }
 
@@ -33,7 +33,8 @@ impl Progress {
         }
     }
 
-    /// Reads the last line, which may lack its line break.
+    /// Processes the buffered line. Call this at the end of the response too, because the last line
+    /// may lack a line break.
     pub fn end_line(&mut self) {
         let line = std::mem::take(&mut self.line);
         self.has_failed |= line.starts_with(br#"{"error"#);

@@ -7,7 +7,7 @@ use crate::InvalidRequest;
 /// The repository for internal tags of images that have no name.
 pub(super) const UNNAMED_REPOSITORY: &str = "smr.invalid/image";
 
-/// Rejects a reference that would change the meaning of a request path.
+/// Rejects a reference that is unsafe to put in a URL path, such as one that contains `..` or `?`.
 pub fn check_reference(reference: &str) -> Result<(), InvalidRequest> {
     let is_valid = reference.len() <= 512
         && reference.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -38,19 +38,20 @@ pub fn join_tag(name: &str, tag: &str) -> String {
     }
 }
 
-/// Returns whether a reference can only be a tag, and neither a digest nor the start of an id.
+/// Returns whether a reference is unambiguously a tag, rather than a digest or an id prefix.
 pub fn is_tag(reference: &str) -> bool {
     !reference.contains('@') && id_prefix(reference).is_none()
 }
 
-/// Returns the digits of a reference that may be the start of an id.
+/// Returns the hex digits of a reference if it could be an image id prefix.
 pub(super) fn id_prefix(reference: &str) -> Option<&str> {
     let digits = reference.strip_prefix("sha256:").unwrap_or(reference);
     let is_hex = digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     (is_hex && (1..=64).contains(&digits.len())).then_some(digits)
 }
 
-/// Returns a hidden tag that keeps an image on an engine and says which id it has in the cluster.
+/// Returns a hidden tag that stops an engine from deleting an image, and records the image's id in
+/// the cluster.
 pub fn internal_name(id: &str) -> String {
     format!("{UNNAMED_REPOSITORY}:{}", id.replace(':', "-"))
 }

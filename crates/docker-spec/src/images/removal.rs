@@ -14,9 +14,9 @@ use crate::{
 pub struct ImageUse {
     /// A digest or id if the exact image is known, otherwise a tag.
     pub image: String,
-    /// The user, such as `container 4f2a1b9c0d3e`.
+    /// Describes the container or object for error messages, such as `container 4f2a1b9c0d3e`.
     pub user: String,
-    /// Whether it is a running container.
+    /// Whether the image is used by a running container.
     pub is_running: bool,
 }
 
@@ -27,7 +27,8 @@ pub struct EngineRemoval {
     pub node: u64,
     /// The image's id on that engine.
     pub id: String,
-    /// A tag to add first. An engine deletes an image together with its last tag.
+    /// A tag to add first if the image must be kept, because an engine deletes an image when its
+    /// last tag is removed.
     pub keep_as: Option<String>,
     /// The tags, digest references and id to delete, in this order.
     pub names: Vec<String>,
@@ -36,13 +37,13 @@ pub struct EngineRemoval {
 /// The removal of a tag or an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Removal {
-    /// The tags that disappear.
+    /// The tags that are removed.
     pub untagged: Vec<String>,
     /// The id, if the image itself is deleted.
     pub deleted: Option<String>,
-    /// The changes that achieve it.
+    /// The changes to make on each engine.
     pub engines: Vec<EngineRemoval>,
-    /// The size of what is deleted, on all nodes, including layers that other images share.
+    /// The total size of the deleted image on all nodes, including layers shared with other images.
     pub bytes: u64,
 }
 
@@ -51,7 +52,7 @@ fn short(id: &str) -> &str {
 }
 
 impl Catalog {
-    /// Returns a user of the image, preferring a running one.
+    /// Returns a use of the image, preferring a running container.
     fn user_of<'u>(&self, image: &Image, uses: &'u [ImageUse]) -> Option<&'u ImageUse> {
         let digests: Vec<String> =
             self.holders(image).iter().flat_map(EngineImage::digests).collect();
@@ -65,7 +66,8 @@ impl Catalog {
         self.images().iter().filter(move |it| it.group == group).flat_map(|it| &it.tags)
     }
 
-    /// Plans the removal of `reference`, which names `image`. An error is the message of a conflict.
+    /// Plans the removal of `reference`, which resolves to `image`. On a conflict, fails with
+    /// Docker's error message.
     pub fn removal(
         &self,
         reference: &str,
@@ -101,8 +103,8 @@ impl Catalog {
         Err(format!("conflict: unable to delete {id} {refusal}"))
     }
 
-    /// Removes a tag from every engine, also where it points to an earlier image, which would
-    /// otherwise take its place.
+    /// Plans the removal of a tag from every engine. This includes engines on which the tag points
+    /// to an older image; otherwise the tag would reappear with that image.
     fn untagging(&self, tag: &String, image: &Image, uses: &[ImageUse]) -> Removal {
         let mut removal = Removal { untagged: vec![tag.clone()], ..Removal::default() };
         for (group, holders) in &self.groups {
@@ -147,7 +149,7 @@ impl Catalog {
         Removal { untagged, deleted: Some(image.id.clone()), engines, bytes }
     }
 
-    /// Plans `POST /images/prune`. `uses` must include the containers that are not the cluster's.
+    /// Plans `POST /images/prune`. `uses` must include containers that the cluster does not manage.
     pub fn pruning(
         &self,
         query: &Query,
@@ -157,7 +159,8 @@ impl Catalog {
         let filters = query.filters(&["dangling", "label", "label!", "until"])?;
         let (dangling, until) = (flag_filter(&filters, "dangling")?, until_filter(&filters, now)?);
         let mut images: Vec<&Image> = self.images().iter().collect();
-        // An engine refuses to delete an image before those that were built from it.
+        // Delete the newest first: an engine refuses to delete an image that still has child
+        // images.
         images.sort_by_key(|image| (std::cmp::Reverse(self.created(image)), image.group));
         images.dedup_by_key(|image| image.group);
         images.retain(|image| {
@@ -184,7 +187,8 @@ mod tests {
         vec![ImageUse { image: image.to_owned(), user: "container c".to_owned(), is_running }]
     }
 
-    /// Node 2 has only one of the tags of `a`, and node 3 an earlier `web:1`.
+    /// Returns a catalog in which node 2 has only one of image `a`'s tags, and `web:1` on node 3 is
+    /// an older image.
     fn example() -> Catalog {
         let images = [
             on(1, 'a', &["web:1", "other:1"]),
@@ -196,7 +200,7 @@ mod tests {
         catalog(&images, &[("web:1", 'a')])
     }
 
-    /// Returns the changes as `node kept? names`.
+    /// Returns each engine's changes as `NODE [kept] NAMES`.
     fn plan(reference: &str, force: bool, uses: &[ImageUse]) -> Result<Vec<String>, String> {
         let catalog = example();
         let image = catalog.find(reference).unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! Which containers `docker ps` lists.
+//! The filters of `docker ps`.
 
 use std::ops::RangeInclusive;
 
@@ -30,7 +30,7 @@ const KEYS: &[&str] = &[
 /// The maximum size of a compiled `name` filter.
 const MAX_REGEX_BYTES: usize = 256 << 10;
 
-/// A container's place in the list: its creation time and its id.
+/// A container's sort key in the list: its creation time and its id.
 pub type Position = (Timestamp, String);
 
 /// The parameters of a list request.
@@ -40,9 +40,9 @@ pub struct ListFilter {
     includes_stopped: bool,
     /// The maximum number of containers.
     pub limit: usize,
-    /// The containers that `before` names; the caller resolves them.
+    /// The positions of the containers in the `before` filter. The caller fills this in.
     pub before: Vec<Position>,
-    /// The same for `since`.
+    /// The positions of the containers in the `since` filter. The caller fills this in.
     pub since: Vec<Position>,
 }
 
@@ -61,7 +61,7 @@ impl ListFilter {
                 text.parse::<i64>().map_err(|_| InvalidRequest(format!("invalid limit: {text}")))?
             }
         };
-        // As in Docker, an invalid expression matches nothing.
+        // As in Docker, an invalid regular expression matches nothing.
         let names = filters.values("name").iter();
         let names =
             names.filter_map(|it| RegexBuilder::new(it).size_limit(MAX_REGEX_BYTES).build().ok());
@@ -82,7 +82,8 @@ impl ListFilter {
         self.filters.values(key)
     }
 
-    /// Returns whether containers in this state can match. It needs no view, so it is cheap.
+    /// Returns whether containers in this state can match. This is a cheap check to run before
+    /// building a `ContainerView`.
     pub fn matches_state(&self, state: ContainerState) -> bool {
         (self.includes_stopped || state.is_running())
             && self.filters.matches("status", |value| value == state.as_str())

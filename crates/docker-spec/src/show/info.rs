@@ -28,13 +28,13 @@ const FEATURES: [&str; 9] = [
 pub struct NodeSummary {
     /// What the node reports about itself.
     pub status: NodeStatus,
-    /// The IP address at which its published ports are reachable; empty if it is not known.
+    /// The IP address at which the node's published ports are reachable; empty if unknown.
     pub address: String,
     /// Labels of the engine, overridden by those of the node.
     pub labels: BTreeMap<String, String>,
     /// Why the node is down, if it is.
     pub failure: Option<String>,
-    /// Whether it accepts new containers.
+    /// Whether the node accepts new containers.
     pub availability: Availability,
 }
 
@@ -57,12 +57,12 @@ impl NodeSummary {
         }
     }
 
-    /// Returns whether its engine can be asked.
+    /// Returns whether the node is up and its engine is ready for requests.
     pub fn is_ready(&self) -> bool {
         self.failure.is_none() && self.status.engine_ready
     }
 
-    /// Returns the `Node` of a container, with the fields of classic Swarm.
+    /// Returns the `Node` field of a container's `inspect` response, in classic Swarm's format.
     pub(super) fn to_json(&self) -> Value {
         object(vec![
             ("ID", self.status.id.to_string().into()),
@@ -118,7 +118,7 @@ impl NodeSummary {
     }
 }
 
-/// Numbers of containers, and what they reserve.
+/// Container counts and reserved resources.
 #[derive(Debug, Clone, Copy, Default)]
 struct Load {
     total: u64,
@@ -136,7 +136,8 @@ impl Load {
             ContainerState::Paused => self.paused += 1,
             state => self.running += u64::from(state.is_running()),
         }
-        // As for the scheduler, a kept container reserves nothing while it is stopped.
+        // A stopped container with `keepContainer` reserves nothing. The scheduler counts the same
+        // way.
         if spec.keep_container && state == ContainerState::Exited && status.state.is_inactive() {
             return;
         }
@@ -148,8 +149,9 @@ impl Load {
     }
 }
 
-/// Returns the body of `info`. `info` is the response of the asked node's engine, or null. Its
-/// drivers and plugins are kept, because builders act on them.
+/// Returns the body of `GET /info`. `asked` is the node that received the request, and `info` is
+/// its engine's response, or null. The engine's drivers and plugins are kept, because build clients
+/// depend on them.
 pub fn cluster_info(
     mut info: Value,
     cluster_id: &str,
@@ -192,7 +194,7 @@ pub fn cluster_info(
             rows.into_iter().map(|(key, value)| Value::from(vec![key, value])).collect(),
         ),
         ("Swarm", swarm),
-        // Docker 28 no longer detects these and reports false.
+        // Docker 28 no longer detects these and reports false, which makes older clients warn.
         ("BridgeNfIptables", true.into()),
         ("BridgeNfIp6tables", true.into()),
     ];
@@ -221,9 +223,9 @@ pub fn cluster_info(
     info
 }
 
-/// Returns the body of `version`. `version` is the response of the asked node's engine, or null.
-/// `Version` stays the engine's, because libraries compare it with the Docker releases that they
-/// support.
+/// Returns the body of `GET /version`. `version` is the response of the engine on the node that
+/// received the request, or null. The engine's `Version` field is kept, because libraries compare
+/// it with the Docker releases that they support.
 pub fn cluster_version(mut version: Value, smr_version: &str, engine_version: &str) -> Value {
     let api = || {
         vec![

@@ -13,12 +13,13 @@ use super::{
 };
 use crate::identity::{docker_id, docker_request, short_id};
 
-/// Docker's time for "never".
+/// Go's zero time, which Docker uses for "never".
 const NEVER: &str = "0001-01-01T00:00:00Z";
 /// The exit code that Docker reports for a container that was lost with its host.
 const LOST_EXIT_CODE: i64 = 255;
 
-/// Keys of `HostConfig` that the engine gets in another form. Clients expect what they sent.
+/// Keys of `HostConfig` that are converted before they reach the engine. Responses take them from
+/// the stored request, because clients expect to read back what they sent.
 const HOST_CONFIG_AS_SENT: &[&str] = &[
     "AutoRemove",
     "Binds",
@@ -48,7 +49,8 @@ const HOST_CONFIG_MODES: [&str; 3] = ["NetworkMode", "IpcMode", "PidMode"];
 /// Returns the body of `containers/ID/json`.
 ///
 /// `reported` is the engine's response, or null if there is no container or its engine does not
-/// respond; the last status replaces it then. `image` is the `Config` of the image, or null.
+/// respond. In that case, the response is built from the last known status. `image` is the `Config`
+/// of the image, or null.
 pub fn inspect(view: &ContainerView<'_>, reported: Value, image: &Value) -> Value {
     let request = docker_id(view.definition).and_then(|_| docker_request(view.definition));
     let request = request.unwrap_or_default();
@@ -86,7 +88,7 @@ pub fn inspect(view: &ContainerView<'_>, reported: Value, image: &Value) -> Valu
     response
 }
 
-/// Builds the parts that only an engine would know from the status and the definition.
+/// Builds a substitute for the engine's response from the status and the definition.
 fn from_status(view: &ContainerView<'_>, request: &Value) -> Value {
     let (status, spec, state) = (view.status, view.spec, view.state());
     let time = |time: Option<Timestamp>| time.map_or(NEVER.to_owned(), |it| it.to_string()).into();
@@ -145,7 +147,8 @@ fn from_status(view: &ContainerView<'_>, request: &Value) -> Value {
     ])
 }
 
-/// Returns the entrypoint and the command. As in Docker, a new entrypoint discards the image's command.
+/// Returns the entrypoint and the command. As in Docker, overriding the entrypoint discards the
+/// image's command.
 fn process(view: &ContainerView<'_>, image: &Value) -> (Vec<String>, Vec<String>) {
     let (entrypoint, args) = (&view.spec.entrypoint, &view.spec.args);
     let keeps_command = args.is_empty() && (entrypoint.is_empty() || is_emptied(entrypoint));
@@ -186,7 +189,7 @@ fn adjust_config(view: &ContainerView<'_>, config: &mut Value, request: &Value, 
         fields.push((key, (request[key] == true).into()));
     }
     set(config, fields);
-    // The engine gets anonymous volumes as mounts.
+    // Anonymous volumes are passed to the engine as mounts, so restore `Volumes` from the request.
     for (path, options) in request["Volumes"].as_object().into_iter().flatten() {
         set(&mut config["Volumes"], vec![(path, options.clone())]);
     }
@@ -198,7 +201,7 @@ fn adjust_config(view: &ContainerView<'_>, config: &mut Value, request: &Value, 
     }
 }
 
-/// Returns the definition's variables, followed by those of the image that it does not override.
+/// Returns the definition's variables, followed by the image's variables that are not overridden.
 fn variables(view: &ContainerView<'_>, image: &Value) -> Vec<String> {
     let name = |variable: &'_ str| variable.split('=').next().unwrap_or_default().to_owned();
     let mut all: Vec<String> = view.spec.envs.iter().map(|it| unescape(it)).collect();
@@ -234,8 +237,8 @@ fn health_command(view: &ContainerView<'_>, request: &Value, image: &Value) -> V
 }
 
 fn adjust_state(view: &ContainerView<'_>, state: &mut Value) {
-    // The cluster restarts containers, so the engine sees only an exit. Compose stops following the
-    // log of a container that is neither running nor restarting.
+    // The cluster restarts containers itself, so the engine reports only `exited`. Report
+    // `restarting` instead, or Compose would stop following the container's log.
     if state["Status"] == "exited" && view.state() == ContainerState::Restarting {
         let fields = vec![
             ("Status", "restarting".into()),
@@ -303,7 +306,8 @@ fn adjust_network_settings(view: &ContainerView<'_>, settings: &mut Value, is_re
     for network in &view.networks {
         let reported = settings["Networks"][network.engine_name].clone();
         let mut endpoint = list::endpoint(view, network, reported);
-        // The engine's aliases are names that the cluster's resolver needs.
+        // The engine's aliases include internal names for the cluster's resolver, so report the
+        // user's aliases instead.
         let is_named = !matches!(network.name, "bridge" | "host" | "none");
         let mut names = vec![view.name.to_owned()];
         names.extend(network.aliases.iter().filter(|it| *it != view.name).cloned());
@@ -312,7 +316,7 @@ fn adjust_network_settings(view: &ContainerView<'_>, settings: &mut Value, is_re
         endpoint["DNSNames"] = if is_named { names.into() } else { Value::Null };
         networks[network.name] = endpoint;
     }
-    // These describe the default network, and many scripts read the address from there.
+    // These top-level fields describe the default network. Many scripts read `IPAddress` from here.
     let default = &networks["bridge"];
     let mut fields = Vec::from(
         ["EndpointID", "Gateway", "IPAddress", "MacAddress"]

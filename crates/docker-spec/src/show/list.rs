@@ -6,8 +6,8 @@ use smr_model::{MountedPath, PublishedPort};
 
 use super::{ContainerView, JoinedNetwork, object, set, set_defaults, status_text, text_map};
 
-/// The label that names a container's node. Clients title a column with the last part of a label's
-/// name, which gives `NODE`.
+/// The label that holds the name of a container's node. Clients use the last part of a label's key
+/// as the column heading, which here is `NODE`.
 pub const NODE_LABEL: &str = "io.smr.NODE";
 
 /// Returns a container's entry in `containers/json`.
@@ -76,8 +76,9 @@ pub(super) fn mount(mount: &MountedPath) -> Value {
 }
 
 /// Returns a container's settings on a network. `settings` is what the engine reported, or null.
-/// Each engine has its own id for the network, and Compose recreates a container whose id differs
-/// from that of the cluster's network.
+///
+/// Each engine has its own id for the network. The cluster's id is reported instead, because
+/// Compose recreates a container whose `NetworkID` differs from the id of the network.
 pub(super) fn endpoint(
     view: &ContainerView<'_>,
     network: &JoinedNetwork<'_>,

@@ -8,9 +8,9 @@ use smr_model::{EngineState, ReplicaState, ReplicaStatus};
 pub enum ContainerState {
     /// Never started.
     Created,
-    /// Waiting for a node, or for its node to create it. A single engine has no such state.
+    /// Waiting to be scheduled, or to be created on its node. Docker itself has no such state.
     Pending,
-    /// The main process runs.
+    /// The main process is running.
     Running,
     /// Frozen.
     Paused,

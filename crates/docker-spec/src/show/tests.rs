@@ -18,7 +18,7 @@ struct Sample {
 }
 
 impl Sample {
-    /// Returns a running replica. With a request, it is a container of `docker run`.
+    /// Returns a running replica. If `request` is given, it is a container created by `docker run`.
     fn new(spec: Value, request: Option<Value>) -> Self {
         let id = "ab".repeat(32);
         let mut meta = json!({"group": "docker", "name": "web"});
