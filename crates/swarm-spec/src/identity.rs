@@ -1,6 +1,6 @@
-//! Which objects the services, secrets and configs of Swarm clients are.
+//! Maps Swarm services, secrets and configs to cluster objects.
 //!
-//! Objects from definition files are visible too, under names and ids that are derived from them.
+//! Swarm clients also see objects from definition files, under derived names and ids.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// The key that holds the content of a secret or config that a Swarm client created.
 pub const DATA_KEY: &str = "data";
 
-/// Returns the key for a new object. The service `app_web` of the stack `app` is `containers/app/web`;
-/// anything outside a stack is in the group `docker`.
+/// Returns the key for a new object. The service `app_web` of the stack `app` is
+/// `containers/app/web`; anything outside a stack is in the group `docker`.
 pub fn object_key(kind: Kind, name: &str, labels: &BTreeMap<String, String>) -> ObjectKey {
     let in_stack = labels.get(STACK_LABEL).and_then(|stack| {
         let rest = name.strip_prefix(stack)?.strip_prefix('_')?;
@@ -26,13 +26,14 @@ pub fn object_key(kind: Kind, name: &str, labels: &BTreeMap<String, String>) -> 
     });
     let (group, name) = in_stack.unwrap_or((GROUP, name));
     match kind {
-        // Together with a replica's index, they must fit in 63 characters.
+        // The group, the name and a replica's index must together fit in a 63-character DNS label.
         Kind::Containers => ObjectKey::new(kind, host_label(group, 22), host_label(name, 34)),
         _ => ObjectKey::new(kind, object_name(group), object_name(name)),
     }
 }
 
-/// Returns a name if it is valid in a host name and short enough, and otherwise one derived from it.
+/// Returns `name` if it is a valid DNS label of at most `max_len` characters. Otherwise returns a
+/// sanitized, shortened form with a hash suffix.
 fn host_label(name: &str, max_len: usize) -> String {
     const HASH_LEN: usize = 6;
     let convert = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
@@ -72,7 +73,7 @@ pub fn request(definition: &Definition) -> Option<Value> {
 }
 
 /// Returns the labels of the service, secret or config itself. An object from a definition file
-/// belongs to the stack that is named like its group.
+/// belongs to the stack with the same name as its group.
 pub fn labels(definition: &Definition) -> BTreeMap<String, String> {
     if let Some(mut request) = request(definition) {
         return request
@@ -81,7 +82,8 @@ pub fn labels(definition: &Definition) -> BTreeMap<String, String> {
             .unwrap_or_default();
     }
     let mut labels = definition.meta.labels.clone();
-    // An imported object has no request. In the group `docker`, it belongs to no stack.
+    // An imported object may have no stored request, so its stack is derived from its group too.
+    // The group `docker` means that it belongs to no stack.
     if !is_from_client(definition) || definition.meta.group != GROUP {
         labels.entry(STACK_LABEL.to_owned()).or_insert_with(|| definition.meta.group.clone());
     }

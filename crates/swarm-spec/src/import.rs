@@ -28,7 +28,7 @@ use crate::{
 
 /// The maximum size of a secret in Swarm.
 pub const MAX_SECRET_BYTES: u64 = 500 << 10;
-/// The label in which `docker stack deploy` notes the image before it resolves the tag.
+/// The label in which `docker stack deploy` records the image before it resolves the tag.
 const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// The lists that a Swarm manager returns.
@@ -46,7 +46,7 @@ pub struct Swarm {
     pub configs: Vec<Value>,
     /// `GET /secrets`.
     pub secrets: Vec<Value>,
-    /// The values of secrets by id, which no API returns.
+    /// The value of each secret, by id. Swarm's API does not return these values.
     pub secret_values: BTreeMap<String, Vec<u8>>,
 }
 
@@ -55,17 +55,18 @@ pub struct Swarm {
 pub struct Imported {
     /// The text of each file, by name.
     pub files: BTreeMap<String, String>,
-    /// The same for jobs, which run again when they are applied.
+    /// The text of each job's file, by name. Jobs are kept apart because applying a job runs it
+    /// again.
     pub jobs: BTreeMap<String, String>,
-    /// What the user has to do or to know.
+    /// Instructions and warnings for the user.
     pub notes: Vec<String>,
-    /// The objects that have no definition, and why.
+    /// An error message for each object that could not be converted.
     pub errors: Vec<String>,
 }
 
 impl Swarm {
-    /// Returns the networks of services that are missing from the list. `host` and `bridge` have a
-    /// second id in a swarm, which only a lookup resolves.
+    /// Returns the ids of networks that services use but `GET /networks` did not list. In a swarm,
+    /// `host` and `bridge` have a second id, which can only be resolved by inspecting it.
     pub fn unlisted_networks(&self) -> BTreeSet<String> {
         let attached =
             self.services.iter().flat_map(|it| items(&it["Spec"]["TaskTemplate"]["Networks"]));
@@ -75,8 +76,8 @@ impl Swarm {
         unknown.map(str::to_owned).collect()
     }
 
-    /// Returns the files in which the engine keeps the secrets of its running tasks, by the id of the
-    /// secret. `info` is that engine's `GET /info`.
+    /// Returns the paths of the files in which an engine keeps the secrets of its running tasks, by
+    /// secret id. `info` is that engine's response to `GET /info`.
     pub fn local_secret_files(&self, info: &Value) -> BTreeMap<String, String> {
         let root = text(&info["DockerRootDir"]);
         let mut files = BTreeMap::new();
@@ -132,7 +133,7 @@ fn node_name(node: &Value) -> String {
     text(&node["Description"]["Hostname"]).to_ascii_lowercase()
 }
 
-/// Converts everything. An object that cannot be converted does not stop the others.
+/// Converts all objects. If an object cannot be converted, records the error and continues.
 pub fn convert(swarm: &Swarm) -> Imported {
     let mut imported = Imported::default();
     for node in &swarm.nodes {
@@ -166,7 +167,7 @@ pub fn convert(swarm: &Swarm) -> Imported {
     imported
 }
 
-/// The notes about one object, or why it has no definition.
+/// The notes about one object, or the error that prevented its conversion.
 type Outcome = Result<Vec<String>, InvalidRequest>;
 
 impl Imported {
@@ -181,7 +182,7 @@ impl Imported {
     fn append(&mut self, file: &str, definition: &Definition) {
         let (text, document) =
             (self.files.entry(file.to_owned()).or_default(), to_yaml(definition));
-        // Several services can mount one volume.
+        // Several services can mount the same volume, so skip duplicate definitions.
         if !text.contains(&document) {
             text.push_str(if text.is_empty() { "" } else { "---\n" });
             text.push_str(&document);
@@ -189,7 +190,8 @@ impl Imported {
     }
 
     fn add_network(&mut self, network: &Value) -> Outcome {
-        // Every network has a subnet, and most were chosen by Swarm, so none is worth a warning.
+        // Omit `IPAM`, which would cause a warning for every network. Most subnets were chosen by
+        // Swarm, not by the user.
         let fields = ["Name", "Driver", "Internal", "Attachable", "EnableIPv6", "Labels"];
         let mut request = Value::Object(
             fields.map(|key| (key.to_owned(), network[key].clone())).into_iter().collect(),
@@ -213,7 +215,8 @@ impl Imported {
     fn add_data(&mut self, kind: Kind, object: &Value, swarm: &Swarm) -> Outcome {
         let (id, mut spec) = (text(&object["ID"]), object["Spec"].clone());
         if kind == Kind::Secret {
-            // A placeholder could be applied by mistake. Without the object, its services wait.
+            // Write no definition if the value is unknown, because a placeholder value could be
+            // applied by mistake. Services that need the secret wait until the user creates it.
             let Some(value) = swarm.secret_values.get(id) else {
                 let labels = string_map(&spec["Labels"]);
                 let label =
@@ -235,7 +238,7 @@ impl Imported {
 
     fn add_service(&mut self, service: &Value, swarm: &Swarm) -> Outcome {
         let (id, mut spec) = (text(&service["ID"]), service["Spec"].clone());
-        // Clients know the ports that Swarm has chosen.
+        // Keep the ports that Swarm assigned, because the service's clients already use them.
         if !items(&spec["EndpointSpec"]["Ports"]).is_empty()
             && !items(&service["Endpoint"]["Ports"]).is_empty()
         {
@@ -252,7 +255,7 @@ impl Imported {
                 &it.labels,
                 &docker_id(&it.name),
             )?;
-            // Replicas find the driver of a volume only in an object of their own group.
+            // A replica looks for its volume's driver only in `volume` objects of its own group.
             if definition.meta.group != GROUP {
                 (object.meta.group, object.meta.name) =
                     (definition.meta.group.clone(), it.name.clone());
@@ -266,8 +269,9 @@ impl Imported {
             let slots = data_location::nodes_by_slot(swarm, id);
             notes.extend(data_location::keep_with_data(containers, &volumes, &slots)?);
         }
-        // The definition lacks mount options and the original names of secrets, which later
-        // `docker service update` calls need.
+        // Keep the stored spec if there are mounts, secrets or configs. The definition lacks mount
+        // options and the original names of secrets, which later `docker service update` calls
+        // need.
         let container = &spec["TaskTemplate"]["ContainerSpec"];
         if ["Mounts", "Secrets", "Configs"].iter().all(|it| items(&container[it]).is_empty()) {
             drop_plain_request(&mut definition);
@@ -286,7 +290,8 @@ impl Imported {
     }
 }
 
-/// Removes the annotation with the spec, unless it has labels that the definition cannot hold.
+/// Removes the annotation that stores the Swarm spec, unless the spec has labels that the
+/// definition cannot hold.
 fn drop_plain_request(definition: &mut Definition) {
     let is_implied = |(key, value): (&String, &String)| {
         key == STACK_IMAGE_LABEL || (key == STACK_LABEL && *value == definition.meta.group)
@@ -296,7 +301,7 @@ fn drop_plain_request(definition: &mut Definition) {
     }
 }
 
-/// Derives an id of 64 hex digits.
+/// Derives a Docker id of 64 hex digits from `key`.
 fn docker_id(key: &str) -> String {
     let digits = |part: u8| swarm_id(&format!("{part}/{key}")).into_bytes();
     let digits =

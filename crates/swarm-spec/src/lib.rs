@@ -1,7 +1,7 @@
 //! Converts between the JSON of Swarm's API and the cluster's definitions and statuses.
 //!
-//! Start reading at [`identity`], which says which object a service, secret or config is. This
-//! crate does no I/O; routes are in `smr-docker-api`.
+//! Start reading at [`identity`], which maps Swarm services, secrets and configs to cluster
+//! objects. This crate does no I/O; routes are in `smr-docker-api`.
 
 pub mod identity;
 pub mod import;

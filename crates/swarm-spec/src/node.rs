@@ -22,15 +22,17 @@ pub use tls_info::tls_info;
 /// The keys that `docker node ls --filter` takes.
 pub const FILTERS: &[&str] = &["id", "label", "membership", "name", "node.label", "role"];
 
-/// The port in the addresses of managers. Nothing listens on it: a join token has the real one.
+/// The port reported in manager addresses. Nothing listens on it; the join token contains the real
+/// port.
 pub const SWARM_PORT: u16 = 2377;
 
-/// Why a request is not carried out.
+/// Why a request is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
-    /// The request is wrong.
+    /// The request is invalid.
     Invalid(String),
-    /// Swarm would accept it. The text says what to use instead.
+    /// Swarm would accept the request, but this cluster does not support it. The text suggests an
+    /// alternative.
     Unsupported(String),
 }
 
@@ -40,20 +42,20 @@ impl From<InvalidRequest> for Refusal {
     }
 }
 
-/// The records of a member.
+/// The stored records of one cluster member.
 #[derive(Debug, Clone)]
 pub struct Node {
-    /// Its membership.
+    /// The node's membership record.
     pub member: Member,
-    /// What it reports about itself; `None` until it has started.
+    /// The status that the node reports; `None` until it has started.
     pub status: Option<NodeStatus>,
-    /// What administrators have set.
+    /// The settings made by administrators.
     pub settings: NodeSettings,
-    /// What the leader has found.
+    /// The node's health as observed by the leader.
     pub health: Option<NodeHealth>,
     /// The revision of the last change to `member` or `settings`.
     pub version: u64,
-    /// Whether it is the leader.
+    /// Whether the node is the leader.
     pub is_leader: bool,
 }
 
@@ -62,9 +64,9 @@ pub struct Node {
 pub struct NodeSpec {
     /// All labels that administrators have set.
     pub labels: BTreeMap<String, String>,
-    /// Whether it is a manager.
+    /// Whether the node is a manager or a worker.
     pub role: NodeRole,
-    /// Whether it takes tasks.
+    /// Whether the node accepts tasks.
     pub availability: Availability,
 }
 
@@ -74,7 +76,7 @@ impl Node {
         swarm_node_id(&self.member.name)
     }
 
-    /// Returns whether it is a manager.
+    /// Returns whether the node is a manager.
     pub fn is_manager(&self) -> bool {
         self.member.role == NodeRole::Voter
     }
@@ -88,7 +90,7 @@ impl Node {
         }
     }
 
-    /// Returns whether it passes the filters of a list request.
+    /// Returns whether the node matches the filters of a list request.
     pub fn matches(&self, filters: &Filters) -> bool {
         let has_label = |filter: &String| match filter.split_once('=') {
             Some((key, value)) => self.settings.labels.get(key).is_some_and(|it| it == value),
@@ -161,7 +163,7 @@ impl Node {
 }
 
 impl NodeSpec {
-    /// Reads the body of an update of the node with this name.
+    /// Parses the body of a node update request. `name` is the node's current name.
     pub fn parse(spec: &Value, name: &str) -> Result<Self, Refusal> {
         if !["", name].contains(&text(&spec["Name"])) {
             return Err(Refusal::Unsupported(
@@ -235,7 +237,7 @@ fn manager_address(member: &Member) -> String {
     with_port(host_of(&member.peer), SWARM_PORT)
 }
 
-/// Returns the fields that every object of Swarm has.
+/// Returns the fields common to all Swarm objects.
 fn header(id: String, version: u64, created: Timestamp, updated: Option<Timestamp>) -> Value {
     object(vec![
         ("ID", id.into()),

@@ -14,7 +14,7 @@ use smr_model::{
 use crate::identity::{self, DATA_KEY};
 
 const MAX_NAME_LEN: usize = 64;
-/// Swarm's limits, which the content must stay below.
+/// Swarm's size limits. The content must be strictly smaller.
 const SECRET_BYTES: usize = 500 << 10;
 const CONFIG_BYTES: usize = 1000 << 10;
 /// The maximum size of content that is stored as text. Escaping in JSON may double it.
@@ -45,7 +45,8 @@ pub fn to_definition(kind: Kind, spec: &Value, id: &str) -> Result<Definition, I
     Ok(Definition { prefix: key.prefix, meta, spec })
 }
 
-/// Returns a client's secret or config with the labels of `spec`, and with its content if it has any.
+/// Applies an update to a secret or config that a Swarm client created. Replaces the labels, and
+/// also the content if `spec` has `Data`.
 pub fn updated(current: &Definition, spec: &Value) -> Result<Definition, InvalidRequest> {
     let (kind, name) = (current.kind(), identity::name(current));
     if spec["Name"] != name.as_str() {
@@ -58,7 +59,8 @@ pub fn updated(current: &Definition, spec: &Value) -> Result<Definition, Invalid
         && !spec["Data"].is_null()
     {
         let bytes = decode(spec)?;
-        // The same bytes under the other of `data` and `binaryData` would start a rollout.
+        // Leave unchanged content alone: moving the same bytes between `data` and `binaryData`
+        // would start a rollout.
         if content(data).as_ref() != Some(&bytes) {
             set_content(kind, data, bytes)?;
         }
@@ -66,7 +68,8 @@ pub fn updated(current: &Definition, spec: &Value) -> Result<Definition, Invalid
     Ok(next)
 }
 
-/// Returns the `SecretSpec` or `ConfigSpec` that clients see. Only the latter has the content.
+/// Returns the `SecretSpec` or `ConfigSpec` that clients see. Only a `ConfigSpec` includes the
+/// content.
 pub fn current_spec(definition: &Definition) -> Value {
     let mut spec =
         json!({ "Name": identity::name(definition), "Labels": identity::labels(definition) });
@@ -134,7 +137,8 @@ fn check_supported(kind: Kind, spec: &Value) -> Result<(), InvalidRequest> {
     Err(InvalidRequest(message))
 }
 
-/// Returns the part of a spec that is stored without encryption.
+/// Returns the name and labels of a spec as JSON. They are stored unencrypted in an annotation, so
+/// the content is left out.
 fn request(name: &str, spec: &Value) -> Result<String, InvalidRequest> {
     let text = json!({ "Name": name, "Labels": string_map(&spec["Labels"]) }).to_string();
     if text.len() > MAX_REQUEST_BYTES {
@@ -147,7 +151,7 @@ fn request(name: &str, spec: &Value) -> Result<String, InvalidRequest> {
 fn decode(spec: &Value) -> Result<Vec<u8>, InvalidRequest> {
     let bytes = match &spec["Data"] {
         Value::Null => Some(Vec::new()),
-        // Go's decoder skips line breaks, and scripts send the output of `base64`.
+        // Scripts send the line-wrapped output of `base64`, and Go's decoder accepts line breaks.
         Value::String(text) => STANDARD.decode(text.replace(['\r', '\n'], "")).ok(),
         _ => None,
     };
@@ -172,7 +176,8 @@ fn set_content(kind: Kind, spec: &mut DataSpec, bytes: Vec<u8>) -> Result<(), In
         let message = format!("{noun} data must be larger than 0 and less than {limit} bytes");
         return Err(invalid_argument(&message));
     }
-    // As text, the mask would stand for the stored value, and `((` would begin a template.
+    // Some text must be stored as binary: the mask would mean "keep the stored value", and in a
+    // config `((` would begin a template.
     let is_plain = |text: &&str| {
         text.len() <= MAX_TEXT_BYTES
             && *text != MASK

@@ -1,8 +1,8 @@
 //! Services: converts between Swarm's `ServiceSpec` and `containers` definitions.
 //!
-//! [`to_definition`] makes a new service, and keeps the spec in an annotation. [`current_spec`] returns
-//! what clients see, and [`updated`] applies only the differences between that and a new spec, so that
-//! whatever a spec cannot express survives.
+//! [`to_definition`] converts a new service and stores its spec in an annotation. [`current_spec`]
+//! returns the spec that clients see. [`updated`] applies only the differences between that spec
+//! and a new one, which preserves settings that a spec cannot express.
 
 mod container;
 mod describe;
@@ -37,16 +37,16 @@ use crate::identity;
 
 type Result<T = ()> = std::result::Result<T, InvalidRequest>;
 
-/// The prefix of the container labels that make a change replace containers.
+/// The prefix of the internal container labels that are changed to force containers to be replaced.
 const OWN_LABELS: &str = "io.smr.swarm.";
 /// The container label that holds `ForceUpdate`.
 const FORCE_LABEL: &str = "io.smr.swarm.force-update";
 /// The maximum length of a service's name.
 const MAX_NAME_LEN: usize = 63;
 
-/// What a conversion needs to know about the cluster.
+/// The cluster lookups that a conversion needs.
 pub trait Names {
-    /// Finds a network by id or name. Returns its id, and how definitions refer to it.
+    /// Finds a network by id or name. Returns its id and the reference to use in definitions.
     fn network(&self, reference: &str) -> Option<(String, NetworkRef)>;
 
     /// Finds a `secret` or `resource` object by its Swarm id. Also returns the key of its content.
@@ -55,12 +55,13 @@ pub trait Names {
     /// Returns the name of the node with this Swarm id.
     fn node(&self, id: &str) -> Option<String>;
 
-    /// Returns the other services that publish each port.
+    /// Returns the ports that other services publish, each with its owner.
     fn published_ports(&self) -> BTreeMap<(u16, Protocol), PortOwner> {
         BTreeMap::new()
     }
 
-    /// Returns the `Config` of an image, or null. It matters only if [`inherits_health_command`].
+    /// Returns the `Config` of an image, or null. Needed only if [`inherits_health_command`] is
+    /// true.
     fn image_config(&self, _image: &str) -> &Value {
         &Value::Null
     }
@@ -105,8 +106,9 @@ pub fn to_definition(
     Ok((definition, warnings))
 }
 
-/// Returns the named volumes of a spec that have, or may have, settings: those with a fixed name, and
-/// each slot's if the name has `{{.Task.Slot}}` and the mount names a driver or options.
+/// Returns the named volumes of a spec with their settings. A volume with a fixed name is always
+/// included. A volume whose name contains `{{.Task.Slot}}` is included once per slot, but only if
+/// its mount sets a driver or options.
 pub fn volumes(spec: &Value, id: &str) -> Result<Vec<RequestedVolume>> {
     let names = describe::NoLookups(&ContainersSpec::default());
     Ok(Conversion::run(&normalize(spec, &names)?, id, &names)?.volumes)
@@ -121,10 +123,11 @@ struct Conversion<'a> {
     spec: ContainersSpec,
     volumes: Vec<RequestedVolume>,
     warnings: Vec<String>,
-    /// These do not end the conversion: an update may keep what a new service would be refused for,
-    /// such as a constraint from a definition file that Swarm's syntax lacks.
+    /// Errors that do not abort the conversion. An update may keep a setting that would be rejected
+    /// in a new service, such as a constraint from a definition file that Swarm's syntax cannot
+    /// express.
     errors: Vec<String>,
-    /// The size of what templates have produced so far.
+    /// The total size of the template output so far.
     expanded_bytes: usize,
 }
 
@@ -194,7 +197,7 @@ fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Reads a number for which zero means none.
+/// Reads a non-negative integer. Zero means unset and is returned as `None`.
 fn amount(value: &Value) -> Option<u64> {
     value.as_u64().filter(|number| *number > 0)
 }

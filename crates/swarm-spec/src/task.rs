@@ -1,8 +1,8 @@
 //! The tasks of a service. A task is one attempt to run a replica, with at most one container.
 //!
-//! Nothing is stored for tasks: they are derived from the replica's status. The containers that a
-//! replica has had on a node are numbered, and a task's id is made from that number, so it is the
-//! same while the task is pending, while it runs and after it has ended.
+//! Tasks are not stored; they are derived from the replica's status. A replica's successive
+//! containers on a node are numbered, and a task's id is derived from that number. The id therefore
+//! stays the same while the task is pending, while it runs and after it has ended.
 
 mod json;
 pub mod logs;
@@ -25,15 +25,15 @@ const PREVIOUS_SERVES: &str = "PreviousServes";
 /// The observed or desired state of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TaskState {
-    /// It has no node.
+    /// The task has not been assigned to a node.
     Pending,
     /// Its node has not reported it yet.
     Assigned,
-    /// It waits on its node.
+    /// Its node has accepted it but has not begun to start it.
     Accepted,
-    /// Its image is being pulled, or its init container runs.
+    /// Its image is being pulled, or its init container is running.
     Preparing,
-    /// It waits for the restart delay, or for its predecessor to stop.
+    /// It is waiting for the restart delay to pass, or for its predecessor to stop.
     Ready,
     /// Its container is not ready yet.
     Starting,
@@ -45,7 +45,7 @@ pub enum TaskState {
     Shutdown,
     /// Its container exited with an error, or failed a check.
     Failed,
-    /// The engine did not create or start its container.
+    /// The engine failed to create or start its container.
     Rejected,
     /// Its replica is being removed.
     Remove,
@@ -74,11 +74,11 @@ impl TaskState {
 /// How a status relates to the replica's assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Placement {
-    /// The assigned node reported it.
+    /// The assigned node reported the status.
     Reported,
-    /// It was derived from the assignment, because no node has reported yet.
+    /// The status was derived from the assignment, because no node has reported yet.
     Unreported,
-    /// The replica has moved away from the node that reported it.
+    /// The replica has moved away from the node that reported the status.
     Moved,
     /// The replica is being removed.
     Removed,
@@ -89,38 +89,39 @@ pub enum Placement {
 pub struct Task<'a> {
     /// The id that clients see.
     pub id: String,
-    /// The status that it was derived from.
+    /// The replica status that the task was derived from.
     pub status: &'a ReplicaStatus,
-    /// The generation that it runs.
+    /// The generation of the definition that the task runs.
     pub generation: u64,
-    /// Whether a new container replaces it. Its generation is then inferred from the rollout.
+    /// Whether the task is being replaced in an update. If so, `generation` is inferred from the
+    /// rollout.
     pub is_replaced: bool,
-    /// What it does.
+    /// The observed state.
     pub state: TaskState,
-    /// What it should do.
+    /// The desired state.
     pub desired: TaskState,
-    /// The id of its container; empty if it has none, or if the status does not tell.
+    /// The id of the task's container; empty if there is none or the status does not report it.
     pub container_id: &'a str,
-    /// Its position among the tasks of the replica on its node.
+    /// The task's sequence number among the replica's tasks on this node.
     pub number: u32,
     created: Timestamp,
     since: Timestamp,
     exit_code: Option<i64>,
-    /// The reason for its state.
+    /// The reason for the task's state.
     message: &'a str,
-    /// Whether that reason is a problem.
+    /// Whether `message` describes a problem, which is reported as the task's error.
     has_problem: bool,
 }
 
-/// Returns the id of the task that a status describes, whose container is the one in the status.
+/// Returns the id of the task that owns the container in `status`, or else of the newest task.
 pub fn current_id(uid: &str, status: &ReplicaStatus) -> String {
     let tasks = replica_tasks(uid, status, Placement::Reported, None);
     let found = tasks.iter().find(|it| it.container_id == status.container_id);
     found.or(tasks.first()).map(|it| it.id.clone()).unwrap_or_default()
 }
 
-/// Returns the slot of a replica; 0 for a global service. The progress bar of a replicated job
-/// expects slots from 0 and would never finish otherwise.
+/// Returns the slot of a replica; 0 for a global service. The slots of a replicated job start at 0,
+/// because the client's progress bar would otherwise never finish.
 pub fn slot(spec: &ContainersSpec, index: u32) -> u32 {
     match spec.max_concurrent {
         _ if spec.is_global() => 0,
@@ -129,7 +130,7 @@ pub fn slot(spec: &ContainersSpec, index: u32) -> u32 {
     }
 }
 
-/// Returns the name of a task. Swarm puts the node in place of slot 0.
+/// Returns the name of a task. As in Swarm, the node id takes the place of the slot if that is 0.
 pub fn task_name(service: &str, slot: u32, node: &str, id: &str) -> String {
     match slot {
         0 => format!("{service}.{}.{id}", node_id(node)),
@@ -137,7 +138,7 @@ pub fn task_name(service: &str, slot: u32, node: &str, id: &str) -> String {
     }
 }
 
-/// Returns the id of the node with this name; empty for no node.
+/// Returns the id of the node with this name; empty if the name is empty.
 pub fn node_id(name: &str) -> String {
     if name.is_empty() { String::new() } else { swarm_node_id(name) }
 }
@@ -150,7 +151,7 @@ fn is_backwards(rollout: &Rollout) -> bool {
     matches!(rollout.state, RolloutState::RollingBack | RolloutState::RolledBack)
 }
 
-/// Returns the tasks in a status of a replica of the object `uid`, newest first.
+/// Derives a replica's tasks from its status, newest first. `uid` identifies the replica's object.
 pub fn replica_tasks<'a>(
     uid: &str,
     status: &'a ReplicaStatus,
@@ -175,8 +176,8 @@ pub fn replica_tasks<'a>(
         _ => {}
     }
     tasks.push(current);
-    // Clients order the tasks of a slot by their creation, which is not recorded. A task begins
-    // with the last change of its predecessor.
+    // Clients order the tasks of a slot by creation time, which is not recorded. Use the time of
+    // the predecessor's last change instead.
     let mut created = tasks[0].since;
     for task in &mut tasks {
         (task.id, task.created) = (task_id(uid, status, task.number), created);
@@ -188,12 +189,14 @@ pub fn replica_tasks<'a>(
 }
 
 impl<'a> Task<'a> {
-    /// Returns the id that the task has once a container that the status does not show is removed.
+    /// Returns the id that the task would have with the next sequence number. At the end of a
+    /// start-first update, the status omits the container that is stopping, so its successor has
+    /// the lower number until that container is removed.
     pub fn next_id(&self, uid: &str) -> String {
         task_id(uid, self.status, self.number.saturating_add(1))
     }
 
-    /// Returns whether its container exists and has been started, so that it can have logs.
+    /// Returns whether the task's container exists and has been started, so that it can have logs.
     pub fn has_output(&self) -> bool {
         !self.container_id.is_empty()
             && self.container_id == self.status.container_id
@@ -242,8 +245,9 @@ impl<'a> Task<'a> {
             }
             S::Init => (T::Preparing, T::Running),
             S::Start if status.image_state == ImageState::Pulling => (T::Preparing, T::Running),
-            // The status has the new generation as soon as the node sees it. From then on, an
-            // outdated container is no longer `ready`, whatever the state says.
+            // The status reports the new generation as soon as the node sees it, even while the
+            // outdated container still runs. That container is not `ready`, so checking `ready`
+            // avoids reporting it as a running task of the new generation.
             S::Running if status.ready || status.node_down => (T::Running, T::Running),
             S::Start | S::ReadinessCheck | S::ReadinessReady | S::ReadinessFailed | S::Running => {
                 (T::Starting, T::Running)
@@ -283,8 +287,8 @@ impl<'a> Task<'a> {
         }
     }
 
-    /// While a replica is being updated, its status describes two tasks. Returns the one with the
-    /// outdated container, and makes this one its successor.
+    /// While a replica is being updated, its status describes two tasks. Returns the task with the
+    /// outdated container, and turns `self` into its successor.
     fn split_off_replaced(&mut self, rollout: Option<&Rollout>) -> Option<Self> {
         use ReplicaState as S;
         let status = self.status;
@@ -327,8 +331,8 @@ impl<'a> Task<'a> {
         Some(replaced)
     }
 
-    /// A container that has exited stays until the restart delay is over. Returns its task, and
-    /// makes this one the next attempt.
+    /// An exited container is kept until the restart delay has passed. Returns that container's
+    /// task, and turns `self` into the next attempt.
     fn split_off_ended(&mut self) -> Option<Self> {
         let will_restart = matches!(self.status.state, ReplicaState::Dead | ReplicaState::Backoff);
         if !will_restart || self.state == TaskState::Ready {

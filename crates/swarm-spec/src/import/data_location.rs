@@ -1,8 +1,9 @@
 //! Makes the replicas of an imported service start where Swarm's tasks left their data.
 //!
-//! A volume that exists once is marked `external`: the leader finds its node, and the replica waits
-//! if no node has it. The leader cannot search for host directories, or for a name that several nodes
-//! use for different volumes. Such a service is constrained to the nodes that its tasks ran on.
+//! A volume that exists on only one node is marked `external`: the leader finds that node, and the
+//! replica waits if no node has the volume. The leader cannot locate host directories, or a volume
+//! whose name several nodes use for different data. A service with such mounts is constrained to
+//! the nodes that its tasks ran on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +28,8 @@ pub(super) fn nodes_by_slot(swarm: &Swarm, service: &str) -> BTreeMap<u64, Strin
     located.flatten().collect()
 }
 
-/// Changes the mounts and the placement, and returns notes for the user. `with_options` are the
-/// volumes that have a driver or options.
+/// Adjusts the mounts and the placement so that replicas start where their data is. Returns notes
+/// for the user. `with_options` lists the volumes that have a driver or options.
 pub(super) fn keep_with_data(
     spec: &mut ContainersSpec,
     with_options: &[RequestedVolume],
@@ -49,12 +50,12 @@ pub(super) fn keep_with_data(
     let is_distributed = count > 1 && nodes.len() > 1;
     let (mut notes, mut has_slot_volumes, mut has_node_volumes) = (Vec::new(), false, false);
     let mut needs_constraint = false;
-    // Data of one slot that the leader cannot search for.
+    // Whether any mount has per-slot data that the leader cannot locate.
     let mut has_unfindable_slots = false;
     for mount in &mut spec.volumes {
         let name = mount.name.clone();
         let is_per_slot = name.contains(".index");
-        // The options of a volume for each slot are listed under the expanded names.
+        // A per-slot volume is listed under its expanded names, so match it by prefix.
         let prefix = name.split("((").next().unwrap_or_default();
         let options = with_options
             .iter()
@@ -73,7 +74,7 @@ pub(super) fn keep_with_data(
                     "volume `{name}` is a host directory; apply the service on the node that has it"
                 ));
             }
-            // Each task has had a new one.
+            // Every task gets a new volume, so there is no data to preserve.
             _ if name.contains(".taskId") => {}
             _ if name.contains("(( .node") => {
                 (needs_constraint, has_unfindable_slots) =
@@ -124,7 +125,8 @@ pub(super) fn keep_with_data(
         // With `spread`, every one of these nodes gets a replica, which uses that node's volume.
         if has_node_volumes {
             placement.strategy = None;
-            // While a node is absent, its replicas must wait instead of using another node's volume.
+            // Limit the replicas per node: while a node is down, its replicas must wait instead of
+            // starting on another node with that node's volume.
             let on_node = |node: &&str| slots.values().filter(|it| it == node).count();
             let most = nodes
                 .iter()

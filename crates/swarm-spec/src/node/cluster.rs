@@ -1,4 +1,4 @@
-//! The swarm as a whole: `GET /swarm`, its part of `docker info`, and changes of its spec.
+//! The swarm as a whole: `GET /swarm`, the `Swarm` section of `docker info`, and spec updates.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,7 +14,7 @@ use super::{Refusal, header, host_of, manager_address, object, parse_labels, tex
 /// Maximum size of the swarm's labels, which every `docker info` returns.
 const MAX_LABEL_BYTES: usize = 16 << 10;
 
-/// The keys of the asked node's `smr.toml` that are part of the spec in Swarm.
+/// The settings in the local node's `smr.toml` that correspond to fields of Swarm's spec.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// `store.snapshot_every`
@@ -36,9 +36,9 @@ pub struct Settings {
 pub struct SwarmSpec {
     /// The swarm's labels.
     pub labels: BTreeMap<String, String>,
-    /// The most tasks to list for one slot; `None` for Swarm's default.
+    /// The maximum number of tasks to list per slot; `None` for Swarm's default.
     pub task_history: Option<i64>,
-    /// A counter that clients raise to rotate the CA.
+    /// A counter that clients increment to rotate the CA.
     pub force_rotate: u64,
 }
 
@@ -62,7 +62,8 @@ pub struct Swarm {
 }
 
 impl Settings {
-    /// Returns the section and field of the spec, the value, and the key that sets it.
+    /// Returns, for each setting, its section and field in the spec, its value, and its key in
+    /// `smr.toml`.
     fn fields(&self) -> [(&'static str, &'static str, u64, &'static str); 5] {
         let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX) as u64;
         let ticks = nanos(self.election_timeout) / nanos(self.heartbeat).max(1);
@@ -77,7 +78,7 @@ impl Settings {
 }
 
 impl SwarmSpec {
-    /// Reads the spec of `init` or `update`. Zero stands for a setting that is left as it is.
+    /// Parses the spec of an `init` or `update` request. Zero leaves a setting unchanged.
     pub fn parse(spec: &Value, settings: &Settings) -> Result<Self, Refusal> {
         for (section, field, value, key) in settings.fields() {
             if is_changed(&spec[section][field], value) {
@@ -156,7 +157,7 @@ impl Swarm {
         swarm
     }
 
-    /// Returns `Swarm` of `docker info` on the member `own`.
+    /// Returns the `Swarm` section of `docker info` for the member `own`.
     pub fn info(&self, settings: &Settings, own: &Member, members: &[Member]) -> Value {
         let describe = |it: &Member| {
             let id = swarm_node_id(&it.name);
@@ -178,7 +179,7 @@ impl Swarm {
     }
 }
 
-/// Returns the refusal of everything that concerns locked managers.
+/// Returns the error for any request that involves autolock, which is not supported.
 pub fn autolock() -> Refusal {
     Refusal::Unsupported(
         "nodes cannot be locked; to protect their keys at rest, put `data.dir` on an encrypted file system"

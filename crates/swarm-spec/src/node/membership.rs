@@ -26,7 +26,7 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// Reads them from a request.
+    /// Parses the options from an `init` or `join` request.
     pub fn parse(request: &Value) -> Result<Self, Refusal> {
         let (advertise, listen) =
             (own_host(request, "AdvertiseAddr")?, own_host(request, "ListenAddr")?);
@@ -51,7 +51,7 @@ impl NodeOptions {
     }
 }
 
-/// Reads what only `init` has.
+/// Parses the options that are specific to `init`.
 pub fn parse_init(request: &Value, settings: &Settings) -> Result<SwarmSpec, Refusal> {
     if request["ForceNewCluster"] == true {
         return Err(Refusal::Unsupported(
@@ -76,10 +76,12 @@ pub fn parse_init(request: &Value, settings: &Settings) -> Result<SwarmSpec, Ref
     SwarmSpec::parse(&request["Spec"], settings)
 }
 
-/// Returns the control APIs to ask for admission, in order. `known` are those in the token.
+/// Returns the control API endpoints to try when joining, in order. `known` lists the endpoints in
+/// the join token.
 ///
-/// The token's come first, because their hosts are in the managers' certificates. A host that only
-/// the request names may have joined since the token was created; it gets the token's port.
+/// The token's endpoints come first, because their hosts are in the managers' certificates. A host
+/// that appears only in the request may have joined after the token was created; it is tried on the
+/// port of the token's first endpoint.
 pub fn join_endpoints(request: &Value, known: &[String]) -> Result<Vec<String>, Refusal> {
     let named = request["RemoteAddrs"].as_array().into_iter().flatten();
     let named: Vec<&str> = named.map(|it| host_of(text(it))).collect();
@@ -97,7 +99,8 @@ pub fn join_endpoints(request: &Value, known: &[String]) -> Result<Vec<String>, 
     Ok(endpoints)
 }
 
-/// Reads an address of this node. Its port must be Swarm's default, which stands for ours.
+/// Returns the host of the address in `field`, which refers to this node. A port, if given, must be
+/// Swarm's default, which stands for the ports configured in `smr.toml`.
 fn own_host<'a>(request: &'a Value, field: &str) -> Result<Option<&'a str>, Refusal> {
     let address = text(&request[field]);
     let host = host_of(address);

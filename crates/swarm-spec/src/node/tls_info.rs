@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::object;
 
-/// Describes the trusted CAs, given as PEM with the one that signs first.
+/// Returns the `TLSInfo` for a PEM bundle of trusted CAs. The signing CA must come first.
 pub fn tls_info(pem: &str) -> Value {
     let lines = pem.lines().skip(1).take_while(|line| !line.starts_with('-'));
     let der = STANDARD.decode(lines.collect::<String>()).unwrap_or_default();
@@ -36,7 +36,7 @@ fn content(element: &[u8]) -> Option<&[u8]> {
     element.get(header..header + length)
 }
 
-/// Returns the lengths of the header and the content of a DER element of less than 64 KiB.
+/// Returns the header length and the content length of a DER element smaller than 64 KiB.
 fn lengths(element: &[u8]) -> Option<(usize, usize)> {
     match *element {
         [_, length @ ..=0x7f, ..] => Some((2, length.into())),

@@ -6,7 +6,8 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 const SWARM_PREFIX: &str = "SWMTKN-1-";
 const OWN_PREFIX: &str = "smrjoin1-";
 
-/// Converts a join token of the cluster with this CA hash. Returns `None` if it is not one.
+/// Converts one of the cluster's join tokens to Swarm's format. `ca_hash` is the hash of the
+/// cluster's CA. Returns `None` if either is malformed.
 pub fn to_swarm(token: &str, ca_hash: &str) -> Option<String> {
     let bytes = URL_SAFE_NO_PAD.decode(token.strip_prefix(OWN_PREFIX)?).ok()?;
     let digits = regroup(&bytes, 8, 5).into_iter();
@@ -14,7 +15,8 @@ pub fn to_swarm(token: &str, ca_hash: &str) -> Option<String> {
     Some(format!("{SWARM_PREFIX}{}-{secret}", ca_hash.get(..50)?))
 }
 
-/// Returns the cluster's own token. One from `smrctl token create` is returned as it is.
+/// Converts a token in Swarm's format to the cluster's format. A token from `smrctl token create`
+/// is returned unchanged.
 pub fn from_swarm(token: &str) -> Option<String> {
     if token.starts_with(OWN_PREFIX) {
         return Some(token.to_owned());

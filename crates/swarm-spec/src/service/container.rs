@@ -1,4 +1,4 @@
-//! The `ContainerSpec` of a service. Most of it is converted as a request of `docker create`.
+//! The `ContainerSpec` of a service. Most of it is converted by way of a `docker create` request.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
@@ -21,9 +21,10 @@ use super::{
     text,
 };
 
-/// The label of a service that says what a changed secret does: `rewrite`, or the name of a signal.
+/// The service label that selects what happens when a secret changes: `restart` (the default),
+/// `rewrite`, or the name of a signal to send after rewriting the file.
 const ON_CHANGE_LABEL: &str = "io.smr.secrets.on-change";
-/// The maximum number of volumes with settings. Each needs a write.
+/// The maximum number of volumes with settings. Each needs a write to the store.
 const MAX_VOLUMES: usize = 256;
 
 /// The fields of a `ContainerSpec`, with their names in Docker's `Config`.
@@ -39,7 +40,7 @@ const CONFIG_FIELDS: [(&str, &str); 9] = [
     ("Healthcheck", "Healthcheck"),
 ];
 
-/// Pointers into a `TaskSpec`, with their names in Docker's `HostConfig`.
+/// JSON pointers into a `TaskSpec`, with the corresponding keys in Docker's `HostConfig`.
 const HOST_FIELDS: [(&str, &str); 16] = [
     ("/ContainerSpec/Groups", "GroupAdd"),
     ("/ContainerSpec/Init", "Init"),
@@ -59,7 +60,8 @@ const HOST_FIELDS: [(&str, &str); 16] = [
     ("/Resources/MemorySwappiness", "MemorySwappiness"),
 ];
 
-/// Returns whether a normalized spec sets the timing of a health check whose command is the image's.
+/// Returns whether a normalized spec sets health check timings but inherits the check's command
+/// from the image.
 pub fn inherits_health_command(spec: &Value) -> bool {
     let check = &spec["TaskTemplate"]["ContainerSpec"]["Healthcheck"];
     let has_timing = check.as_object().is_some_and(|it| it.values().any(|it| amount(it).is_some()));
@@ -90,7 +92,7 @@ impl Conversion<'_> {
             let name = "healthy".to_owned();
             self.spec.readiness = vec![Probe { name, healthcheck: true, ..Probe::default() }];
         }
-        // A client that sends the default back must not cause new containers.
+        // Treat the default as unset, so that a client that sends it back does not cause a rollout.
         self.spec.stop_timeout =
             container["StopGracePeriod"].as_u64().filter(|it| *it != TEN_SECONDS).map(duration);
         self.spec.engine.hostname = self.field("the hostname", text(&container["Hostname"]));
@@ -103,7 +105,7 @@ impl Conversion<'_> {
         Ok(())
     }
 
-    /// Returns the body of `POST /containers/create` for the fields that mean the same there.
+    /// Builds a `POST /containers/create` body from the fields that have an equivalent there.
     fn create_request(&mut self) -> Value {
         let (task, container) = (self.task(), &self.task()["ContainerSpec"]);
         let mut body = object(&CONFIG_FIELDS.map(|(from, to)| (to, container[from].clone())));
@@ -138,12 +140,12 @@ impl Conversion<'_> {
         parsed.map_err(|why| self.refuse(format!("invalid template in {what}: {why}"))).ok()
     }
 
-    /// Translates a text for a field that is rendered for each replica.
+    /// Translates Go templates for a definition field that is rendered for each replica.
     fn field(&mut self, what: &str, text: &str) -> String {
         self.template(what, text).map_or_else(|| escape_template(text), |it| it.to_field())
     }
 
-    /// Expands a text for a field that is not rendered.
+    /// Expands Go templates to plain text, for a definition field that is not rendered.
     fn fixed(&mut self, what: &str, text: &str, slot: Option<u64>) -> String {
         let Some(template) = self.template(what, text) else { return text.to_owned() };
         template.to_text(slot).unwrap_or_else(|| {
@@ -155,10 +157,10 @@ impl Conversion<'_> {
 
     fn read_variables(&mut self, container: &Value) {
         for variable in items(&container["Env"]) {
-            // A name without a value is one that the client's environment lacked.
+            // The client sends a name without a value if the variable is unset in its environment.
             let Some((name, value)) = text(variable).split_once('=') else { continue };
             let value = match self.field(&format!("the variable {name:?}"), value) {
-                // Written plainly, this value would mean "keep the stored one".
+                // Escape the mask, which would otherwise mean "keep the stored value".
                 value if value == MASK => format!("(( \"{MASK}\" ))"),
                 value => value,
             };
@@ -168,7 +170,7 @@ impl Conversion<'_> {
 
     fn read_labels(&mut self, container: &Value) {
         for (key, value) in string_map(&container["Labels"]) {
-            // The engine's container cannot have the labels that mark ownership.
+            // The cluster's ownership labels and internal labels are reserved.
             let is_reserved =
                 key == "managed" || key.starts_with("smr.") || key.starts_with(OWN_LABELS);
             if !key.is_empty() && !is_reserved {
@@ -236,7 +238,8 @@ impl Conversion<'_> {
         }
     }
 
-    /// Expands the sources of mounts. `requested` has one entry for each mount of a volume, in order.
+    /// Expands the templates in mount sources. `requested` has one entry per volume mount, in
+    /// order.
     fn read_mounts(&mut self, container: &Value, requested: Vec<RequestedVolume>) {
         let mut binds = items(&container["Mounts"]).iter().filter(|it| it["Type"] == "bind");
         let mut requested = requested.into_iter();
@@ -349,7 +352,7 @@ impl Conversion<'_> {
             Some(Permissions { owner: number("UID"), group: number("GID"), permissions: mode });
         let mut mount =
             ResourceMount { mount_point, permissions, raw: true, ..ResourceMount::default() };
-        // A secret that was created again, as after an import, has another id.
+        // Fall back to the name: a secret that was recreated, as after an import, has a new id.
         match self.names.data(kind, id).or_else(|| self.names.data(kind, name)) {
             Some((object, key)) => {
                 (mount.group, mount.name, mount.key) = (object.group, object.name, key)

@@ -23,7 +23,8 @@ use super::{
 };
 use crate::identity;
 
-/// Knows only the nodes that the constraints of a specification name.
+/// A `Names` implementation without access to the cluster. It resolves only the nodes that the
+/// given specification's constraints name.
 pub(super) struct NoLookups<'a>(pub(super) &'a ContainersSpec);
 
 impl Names for NoLookups<'_> {
@@ -42,9 +43,9 @@ impl Names for NoLookups<'_> {
     }
 }
 
-/// Returns the service spec for a generation of a `containers` object. Uses the spec that a client sent,
-/// updated with later `smrctl` changes; if there is none, derives it from the definition. Masks possible
-/// passwords unless `reveal` is set.
+/// Returns the service spec for a generation of a `containers` object. This is the spec that a
+/// client sent, plus any later `smrctl` changes. If no client sent a spec, it is derived from the
+/// definition. Values that may be passwords are masked unless `reveal` is set.
 pub fn current_spec(definition: &Definition, reveal: bool) -> Value {
     let definition = &*without_rollback(definition);
     let Some(stored) = containers(definition) else { return Value::Null };
@@ -61,13 +62,15 @@ pub fn current_spec(definition: &Definition, reveal: bool) -> Value {
 }
 
 fn as_sent(definition: &Definition, stored: &ContainersSpec) -> Option<Value> {
-    // Anyone who may apply definitions can write the annotation.
+    // Validate the stored request again: any user who may apply definitions can write the
+    // annotation.
     let names = NoLookups(stored);
     let mut request = super::normalize(&identity::request(definition)?, &names).ok()?;
     let id = definition.meta.annotations.get(SWARM_ID)?;
     let mut sent = Conversion::run(&request, id, &names).ok()?.spec;
     keep_dynamic_ports(&mut sent, stored);
-    // These depend on lookups, so a difference does not mean that they were changed.
+    // These fields depend on cluster lookups, which are unavailable here. Copy them, so that they
+    // do not appear to have changed.
     sent.networks.clone_from(&stored.networks);
     sent.network_mode.clone_from(&stored.network_mode);
     sent.aliases.clone_from(&stored.aliases);
@@ -78,7 +81,8 @@ fn as_sent(definition: &Definition, stored: &ContainersSpec) -> Option<Value> {
     if sent != *stored {
         let (mode, mut after) = (super::mode(&request), describe(stored));
         let mut before = describe(&sent);
-        // A spec cannot tell a global service that is never restarted from a job.
+        // `describe` cannot distinguish a global job from a global service that is never restarted.
+        // If the derived mode differs from the request's mode, keep the request's.
         if [&before, &after].map(super::mode) != [mode; 2] {
             (before["Mode"], after["Mode"]) = (Value::Null, Value::Null);
         }
@@ -325,7 +329,8 @@ fn mounts(spec: &ContainersSpec) -> Vec<Value> {
         .collect()
 }
 
-/// Describes a secret or config. Its name stands for its id, which a definition does not have.
+/// Describes a mounted secret or config. A definition does not contain the id, so the name is
+/// reported as the id too.
 fn file(
     noun: &str,
     group: &str,

@@ -19,9 +19,9 @@ use smr_model::{
 use super::{Conversion, Names, Result, amount, containers, invalid, items, object, text};
 use crate::identity::object_key;
 
-/// The ports that are given to services that name none.
+/// The range from which a published port is assigned if a service does not specify one.
 const DYNAMIC_PORTS: RangeInclusive<u16> = 30000..=32767;
-/// The host port of a port that has not been given one yet.
+/// The placeholder for a host port that has not been assigned yet.
 const UNASSIGNED: &str = "0";
 /// The maximum number of ports in a spec.
 const MAX_PORTS: usize = 4096;
@@ -59,8 +59,8 @@ impl Conversion<'_> {
             }
             self.spec.networks.push(network);
         }
-        // Only the aliases of the object lead to its virtual address and have a `tasks.` name. They hold on
-        // all its networks, so an alias that some networks lack cannot be one.
+        // Only object-level aliases resolve to the virtual IP and get a `tasks.` name. They apply
+        // to all of the object's networks, so only aliases common to every network qualify.
         let mut shared: Option<BTreeSet<&str>> = None;
         for network in &self.spec.networks {
             let names = network.aliases.iter().map(String::as_str);
@@ -120,7 +120,7 @@ fn is_unassigned(port: &Port) -> bool {
     port.is_ingress() && port.host == UNASSIGNED
 }
 
-/// Returns the host ports that a specification names, each with whether every node publishes it.
+/// Returns the explicit host ports of a specification, each with whether it is an ingress port.
 pub fn fixed_ports(spec: &ContainersSpec) -> BTreeMap<(u16, Protocol), bool> {
     let mut found = BTreeMap::new();
     for port in &spec.ports {
@@ -132,7 +132,7 @@ pub fn fixed_ports(spec: &ContainersSpec) -> BTreeMap<(u16, Protocol), bool> {
     found
 }
 
-/// Gives the ports without a number those that they have in `stored`.
+/// Gives unassigned ports the dynamic port numbers that they already have in `stored`.
 pub(super) fn keep_dynamic_ports(spec: &mut ContainersSpec, stored: &ContainersSpec) {
     let is_dynamic =
         |it: &&Port| it.is_ingress() && it.host.parse().is_ok_and(|it| DYNAMIC_PORTS.contains(&it));
@@ -149,7 +149,8 @@ pub(super) fn keep_dynamic_ports(spec: &mut ContainersSpec, stored: &ContainersS
     }
 }
 
-/// Refuses ports that `stored` lacks and another service has, and assigns numbers to those without one.
+/// Rejects ports that are new since `stored` and conflict with another service's ports. Then
+/// assigns a free dynamic port to each unassigned port.
 pub(super) fn claim_ports(
     spec: &mut ContainersSpec,
     stored: &ContainersSpec,
@@ -160,7 +161,7 @@ pub(super) fn claim_ports(
     }
     let (own, before, others) = (fixed_ports(spec), fixed_ports(stored), names.published_ports());
     for (port, is_ingress) in own.iter().filter(|(port, mode)| before.get(port) != Some(mode)) {
-        // Two services can publish a port in host mode, on different nodes.
+        // Two services can publish the same port in host mode, on different nodes.
         if let Some(owner) = others.get(port).filter(|owner| *is_ingress || owner.is_ingress) {
             let how = if owner.is_ingress { "an ingress" } else { "a host-published" };
             let (port, name, id) = (port.0, &owner.name, &owner.id);
@@ -196,7 +197,7 @@ pub(super) fn describe_ports(spec: &ContainersSpec) -> Vec<Value> {
     described
 }
 
-/// Returns the `Endpoint` of a service. `addresses` are its virtual addresses, by the name of their network.
+/// Returns the `Endpoint` of a service. `addresses` holds its virtual IPs by network name.
 pub fn endpoint(
     definition: &Definition,
     spec: &Value,

@@ -33,7 +33,7 @@ impl Conversion<'_> {
             if !request["UpdateConfig"].is_null() {
                 self.refuse("jobs may not have an update config");
             }
-            // An update starts the job over, whatever becomes of its tasks.
+            // An update restarts the whole job at once, and continues even if tasks fail.
             self.spec.update = Some(UpdatePolicy {
                 parallelism: Some(0),
                 order: Some(UpdateOrder::StopFirst),
@@ -91,7 +91,8 @@ impl Conversion<'_> {
             parallelism: config["Parallelism"].as_u64().filter(|it| *it != 1).map(saturated),
             delay: amount(&config["Delay"]).map(duration),
             order,
-            // Clients send the default along with any other setting. Written out, it would delay each step.
+            // Clients send the default whenever any other update option is set. Treat it as unset,
+            // because an explicit `monitor` makes each step of a rollout wait.
             monitor: amount(&config["Monitor"]).filter(|it| *it != FIVE_SECONDS).map(duration),
             max_failure_ratio: config["MaxFailureRatio"].as_f64().filter(|it| *it != 0.0),
             on_failure,
@@ -112,7 +113,8 @@ impl Conversion<'_> {
         let descriptors =
             items(&rules["Preferences"]).iter().map(|it| &it["Spread"]["SpreadDescriptor"]);
         placement.spread_over = descriptors.map(|it| text(it).to_owned()).collect();
-        // Clients list every manifest of the image, including attestations, whose platform is `unknown`.
+        // Clients list every manifest of the image, including attestations, whose platform is
+        // `unknown`.
         for platform in items(&rules["Platforms"]).iter().filter(|it| it["OS"] != "unknown") {
             let parts = [text(&platform["OS"]), text(&platform["Architecture"])];
             placement.platforms.push(parts.join("/").trim_matches('/').to_owned());
@@ -134,14 +136,14 @@ impl Conversion<'_> {
             return rule.to_owned();
         };
         if key.eq_ignore_ascii_case("node.id") {
-            // An unknown id is no node's name either.
+            // An unknown id is used as the name. It matches no node either way.
             let name = self.names.node(&value.to_ascii_lowercase());
             return format!("node.name{operator}{}", name.as_deref().unwrap_or(value));
         }
         if !value.contains('*') && !value.starts_with('/') {
             return format!("{key}{operator}{value}");
         }
-        // Swarm has no wildcards and no regular expressions.
+        // Swarm has no wildcards or regular expressions, so escape the value to match it literally.
         let escape = |c: char| {
             if c.is_ascii_punctuation() { format!("\\x{:02x}", c as u8) } else { c.into() }
         };

@@ -1,14 +1,16 @@
 //! The types and defaults of a `ServiceSpec`.
 //!
-//! A spec is returned as it was sent, and one field of the wrong type would make every client fail to
-//! read the list of services. So all known fields are checked, including those without effect.
+//! A spec is returned as it was sent, so one field of the wrong type would make every client fail
+//! to decode the list of services. All known fields are therefore checked, even those without
+//! effect.
 
 use serde_json::{Map, Value};
 
 use super::{Names, Result, invalid, items, object, text};
 
-/// The fields of each type. `s` is a string, `b` a boolean, `f` a number, `i` a signed integer, `n` one
-/// that is not negative, `w` one of 32 bits, `m` a map of strings, and `*` makes a list.
+/// The fields of each type, as `Name:type`. `s` is a string, `b` a boolean, `f` a float, `i` a
+/// signed integer, `n` a non-negative integer, `w` an unsigned 32-bit integer, and `m` a map of
+/// strings. The prefix `*` means a list.
 const TYPES: &[(&str, &str)] = &[
     (
         "Service",
@@ -91,8 +93,8 @@ pub fn is_job(spec: &Value) -> bool {
     mode(spec).ends_with("-job")
 }
 
-/// Checks the types of a spec, and returns it as Swarm stores it: with keys in their proper case, ids for
-/// the names of networks, and the defaults that clients rely on.
+/// Checks the types in a spec and returns it as Swarm stores it: with keys in canonical case,
+/// network names replaced by ids, and the defaults that clients rely on.
 pub fn normalize(spec: &Value, names: &dyn Names) -> Result<Value> {
     let mut spec = checked(spec, "Service", "the spec")?;
     if !spec["TaskTemplate"]["ContainerSpec"].is_object() {
@@ -155,7 +157,7 @@ pub fn normalize(spec: &Value, names: &dyn Names) -> Result<Value> {
     Ok(spec)
 }
 
-/// Adds the defaults that `docker service inspect` asks for.
+/// Adds the defaults that `docker service inspect` requests with `insertDefaults`.
 pub fn insert_defaults(spec: &mut Value) {
     let task = &mut spec["TaskTemplate"];
     default(&mut task["ContainerSpec"]["StopGracePeriod"], TEN_SECONDS.into());
@@ -178,7 +180,7 @@ pub fn insert_defaults(spec: &mut Value) {
     }
 }
 
-/// Returns the items of a list without creating it.
+/// Returns the items of the list at `key`. Unlike indexing, this does not insert a missing key.
 pub(super) fn list_mut<'v>(parent: &'v mut Value, key: &str) -> &'v mut [Value] {
     parent.get_mut(key).and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
 }
@@ -189,7 +191,8 @@ fn default(field: &mut Value, value: Value) {
     }
 }
 
-/// Returns a copy of a value of this type. As in Go, keys ignore case and `null` is the zero value.
+/// Checks a value against the type `kind` and returns a copy with keys in canonical case. As in Go,
+/// keys are case-insensitive and `null` is the zero value.
 fn checked(value: &Value, kind: &str, name: &str) -> Result<Value> {
     let (is_valid, expected) = match (kind, value) {
         (_, Value::Null) => (true, ""),

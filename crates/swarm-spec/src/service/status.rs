@@ -1,4 +1,4 @@
-//! How far a service is: its `UpdateStatus` and `ServiceStatus`.
+//! The progress of a service: its `UpdateStatus` and `ServiceStatus`.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
@@ -10,11 +10,11 @@ use super::{
     update::is_rollback,
 };
 
-/// How long a rollback that replaces no container is reported as started. Older clients fail if it is
-/// complete before they have seen the tasks run.
+/// How long a rollback that replaces no container is reported as `rollback_started`. Older clients
+/// fail if the rollback completes before they have seen the tasks running.
 const ROLLBACK_TIME: SignedDuration = SignedDuration::from_secs(5);
 
-/// Returns whether the leader has given up the update to `definition`.
+/// Returns whether the leader has abandoned the update to `definition` in favor of a rollback.
 fn is_reverted(definition: &Definition, rollout: &Rollout) -> bool {
     let action = containers(definition).and_then(|spec| spec.update.as_ref()?.on_failure);
     match rollout.state {
@@ -26,19 +26,21 @@ fn is_reverted(definition: &Definition, rollout: &Rollout) -> bool {
     }
 }
 
-/// Returns the generation whose spec clients see. An automatic rollback leaves the failed definition
-/// stored, while replicas return to an earlier one.
+/// Returns the generation whose spec clients see. After an automatic rollback, the failed
+/// definition is still stored, but the replicas run an earlier generation.
 pub fn running_generation(stored: &Definition, generation: u64, rollout: Option<&Rollout>) -> u64 {
     rollout
         .filter(|it| it.to == generation && is_reverted(stored, it))
         .map_or(generation, |it| it.from)
 }
 
-/// Returns the `UpdateStatus` of the stored generation, which was written at `updated`, or null.
-/// `is_scaled` says that it differs from its predecessor only in what needs no rollout.
+/// Returns the `UpdateStatus` of the stored generation, or null if there is no update to report.
+/// `updated` is when that generation was written. `is_scaled` means that it differs from the
+/// previous generation only in fields that need no rollout.
 ///
-/// Clients poll as soon as they have sent an update, and stop at a final state. So the record of an earlier
-/// change must never be shown.
+/// Clients start polling as soon as they have sent an update, and stop at the first final state.
+/// The rollout record of an earlier generation is therefore ignored: clients would mistake its
+/// result for that of their own update.
 pub fn update_status(
     stored: &Definition,
     generation: u64,
@@ -103,14 +105,14 @@ fn status(
     ])
 }
 
-/// The numbers of a service's replicas.
+/// The replica counts of a service.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReplicaCounts {
-    /// Those that the leader wants.
+    /// Replicas that the leader has assigned, excluding those on a node that is down.
     pub assigned: u64,
-    /// Those that are ready on a node that is up.
+    /// Replicas that are ready on a node that is up.
     pub running: u64,
-    /// Those that have completed the current generation.
+    /// Replicas that have run to completion in the current generation.
     pub completed: u64,
 }
 

@@ -5,24 +5,25 @@ use smr_docker_spec::escape_template;
 
 use super::{shape::mode, text};
 
-/// The maximum size of what all templates of a spec produce. A template can repeat a long label many times.
+/// The maximum total output of a spec's templates. Without a limit, a small template could repeat a
+/// long label many times.
 const MAX_EXPANDED_BYTES: usize = 1 << 20;
 
 /// A piece of an expanded template.
 #[derive(Debug, Clone)]
 enum Segment {
     Text(String),
-    /// A variable of definitions, which differs between replicas.
+    /// A template variable of definitions, whose value differs between replicas.
     Variable(&'static str),
 }
 
-/// A text whose references to the service are replaced.
+/// A parsed template in which the `.Service` references are already expanded.
 #[derive(Debug, Default)]
 pub(super) struct Template(Vec<Segment>);
 
 impl Template {
-    /// Expands a text for the service with this spec and id. The error does not quote the text, which
-    /// may be a password. `bytes` counts what the templates of the spec have produced.
+    /// Parses a template for the service with this spec and id. The error does not quote the text,
+    /// which may be a password. `bytes` accumulates the output size of all the spec's templates.
     pub(super) fn parse(
         mut rest: &str,
         spec: &Value,
@@ -66,7 +67,7 @@ impl Template {
         }
     }
 
-    /// Returns the text for a field of a definition that is rendered.
+    /// Returns the template in definition syntax, for a field that is rendered for each replica.
     pub(super) fn to_field(&self) -> String {
         let mut field = String::new();
         for (index, part) in self.0.iter().enumerate() {
@@ -76,7 +77,8 @@ impl Template {
                     field.push_str(&escape_template(text))
                 }
                 Segment::Text(text) => {
-                    // These characters would change the meaning of the `((` that follows.
+                    // Quote any trailing `(` or `$`, which would change the meaning of the next
+                    // `((`.
                     let (plain, end) = text.split_at(text.trim_end_matches(['(', '$']).len());
                     field.push_str(&escape_template(plain));
                     if !end.is_empty() {
@@ -88,7 +90,8 @@ impl Template {
         field
     }
 
-    /// Returns the plain text, unless it depends on more than the given slot.
+    /// Returns the fully expanded text, or `None` if it needs any variable other than the given
+    /// slot.
     pub(super) fn to_text(&self, slot: Option<u64>) -> Option<String> {
         let plain = |part: &Segment| match part {
             Segment::Text(text) => Some(text.clone()),

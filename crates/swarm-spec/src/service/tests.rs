@@ -1,4 +1,4 @@
-//! Conversions of services, from specs as the `docker` command sends them.
+//! Tests of service conversion, with specs as the `docker` command sends them.
 
 use jiff::Timestamp;
 use serde_json::json;
@@ -30,7 +30,7 @@ impl Names for Cluster {
     }
 }
 
-/// Sets the value at a path with dots. `C` stands for the container's spec, and `T` for the task's.
+/// Sets the value at a dotted path. `C` stands for the container's spec, and `T` for the task's.
 fn set(spec: &mut Value, path: &str, value: Value) {
     let step = |at: &'_ str| match at {
         "C" => vec!["TaskTemplate".to_owned(), "ContainerSpec".to_owned()],
@@ -52,7 +52,7 @@ fn create(fields: &[(&str, Value)]) -> Definition {
     to_definition(&spec(fields), "sid", &Cluster).unwrap().0
 }
 
-/// Changes one field of what the client sees.
+/// Applies an update that changes one field of the spec that the client sees.
 fn change(running: &Definition, path: &str, value: Value) -> Result<Definition> {
     let mut spec = current_spec(running, true);
     set(&mut spec, path, value);

@@ -1,8 +1,8 @@
 //! Updates and rollbacks.
 //!
-//! A definition can hold more than a spec: routes that `smrctl` added, or everything of a definition file.
-//! An update therefore converts both the spec that the client saw and the one it sent, and applies only
-//! the difference to the definition.
+//! A definition can hold settings that a spec cannot express, such as routes added with `smrctl` or
+//! fields from a definition file. An update therefore converts both the spec that the client saw
+//! and the spec that it sent, and applies only the difference to the definition.
 
 use std::borrow::Cow;
 
@@ -23,24 +23,26 @@ use crate::identity::{self, STACK_LABEL};
 
 /// The container label that counts the runs of a job.
 const ITERATION_LABEL: &str = "io.smr.swarm.job-iteration";
-/// The container label that distinguishes a second attempt at an update from the one that was rolled back.
+/// The container label that distinguishes a second attempt at an update from the one that was
+/// rolled back.
 const ATTEMPT_LABEL: &str = "io.smr.swarm.attempt";
-/// The annotation of a requested rollback. A rollout follows the `update` policy, so the rollback's policy
-/// takes its place. The annotation holds the replaced policy and the generation, as JSON.
+/// The annotation that marks a manual rollback. A rollout always follows the `update` policy, so a
+/// rollback temporarily replaces that policy with the `rollback` policy. The annotation holds the
+/// replaced policy and the rollback's generation, as JSON.
 const ROLLBACK: &str = "io.smr.swarm.rollback";
 
-/// Returns how often a job has been started over.
+/// Returns how many times a job has been rerun.
 pub fn job_iteration(definition: &Definition) -> u64 {
     let label = containers(definition).and_then(|spec| spec.labels.get(ITERATION_LABEL));
     label.and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
-/// Returns whether replicas of one definition need no update for the other.
+/// Returns whether changing from one definition to the other needs no rollout.
 pub fn is_equivalent(one: &Definition, other: &Definition) -> bool {
     one == other || is_scale_only(one, other)
 }
 
-/// Returns Swarm's refusal if a normalized spec changes what no update can.
+/// Returns Swarm's error message if a normalized spec changes the service's name or mode.
 pub fn forbidden_change(running: &Definition, spec: &Value) -> Option<&'static str> {
     let current = current_spec(running, false);
     if current["Name"] != spec["Name"] {
@@ -49,8 +51,8 @@ pub fn forbidden_change(running: &Definition, spec: &Value) -> Option<&'static s
     (mode(&current) != mode(spec)).then_some("service mode change is not allowed")
 }
 
-/// Applies a client's spec to the definition that runs. Also returns warnings. `credentials` is a new value
-/// for `registryAuth`.
+/// Applies a client's spec to the running definition. Returns the new definition and any warnings.
+/// `credentials`, if given, replaces `registryAuth`.
 pub fn updated(
     running: &Definition,
     spec: &Value,
@@ -91,7 +93,7 @@ pub fn updated(
     claim_ports(&mut merged, stored, names)?;
     let mut definition = plain.clone().into_owned();
     if identity::is_from_client(running) {
-        // The check may have the command of the former image.
+        // The stored health check may have inherited its command from the previous image.
         if merged.image_reference() != stored.image_reference() {
             merged.healthcheck = after.spec.healthcheck;
         }
@@ -108,19 +110,21 @@ pub fn updated(
     }
     match credentials {
         Some(credentials) => credentials.clone_into(&mut merged.registry_auth),
-        // One registry must not get the password of another.
+        // Do not send the previous registry's password to a different registry.
         None if registry_of(&merged.image) != registry_of(&stored.image) => {
             merged.registry_auth.clear()
         }
         None => {}
     }
+    // An update reruns a job. An unchanged job in a stack is the exception, because
     // `docker stack deploy` sends every service, changed or not.
     if is_job(&sent) && (sent != seen || sent["Labels"][STACK_LABEL].is_null()) {
         let iteration = job_iteration(running).saturating_add(1);
         merged.labels.insert(ITERATION_LABEL.to_owned(), iteration.to_string());
     }
     edit(&mut definition, &|spec| spec.clone_from(&merged));
-    // Restoring the update policy would itself start a rollout.
+    // If this update needs no rollout, keep the rollback's policy in place: restoring the original
+    // update policy would itself start a rollout.
     if let Some(note) = running.meta.annotations.get(ROLLBACK)
         && is_equivalent(&plain, &definition)
     {
@@ -133,7 +137,8 @@ pub fn updated(
     Ok((definition, after.warnings))
 }
 
-/// Returns the definition that restores `previous` as the given generation, with its rollback policy.
+/// Returns the definition that restores `previous` as the given generation, with its rollback
+/// policy.
 pub fn rolled_back(
     running: &Definition,
     previous: &Definition,
@@ -153,7 +158,8 @@ pub fn rolled_back(
     Ok(definition)
 }
 
-/// Makes a definition differ from an equal one that was rolled back, so that it is rolled out again.
+/// Adds a label to a definition that was rolled back before, so that it counts as changed and is
+/// rolled out again.
 pub fn retried(definition: &mut Definition, generation: u64) {
     edit(definition, &|spec| {
         drop(spec.labels.insert(ATTEMPT_LABEL.to_owned(), generation.to_string()))
@@ -184,7 +190,8 @@ pub(super) fn without_rollback(definition: &Definition) -> Cow<'_, Definition> {
     Cow::Owned(plain)
 }
 
-/// `docker service update` sorts the mounts, whatever it changes. A new order would mean new containers.
+/// Restores the order of mounts that the client saw. `docker service update` always sorts the
+/// mounts, and a change of order alone would replace the containers.
 fn keep_mount_order(sent: &mut Value, seen: &Value) {
     let seen = items(&seen["TaskTemplate"]["ContainerSpec"]["Mounts"]);
     let position = |mount: &Value| seen.iter().position(|it| it["Target"] == mount["Target"]);
@@ -192,8 +199,9 @@ fn keep_mount_order(sent: &mut Value, seen: &Value) {
         .sort_by_cached_key(|mount| position(mount).unwrap_or(usize::MAX));
 }
 
-/// Applies the change from `before` to `after` to `stored`, of which `before` is a simplified copy. Null
-/// stands for an absent field. Fails with the name of a field whose details would be lost.
+/// Performs a three-way merge: applies the difference between `before` and `after` to `stored`.
+/// `before` is a simplified copy of `stored`, and null stands for an absent field. Fails with the
+/// name of a field whose details would be lost.
 fn merge(
     stored: &mut Value,
     before: &Value,
@@ -228,25 +236,28 @@ fn merge_list(
     after: &[Value],
     are_ports: bool,
 ) -> Option<Vec<Value>> {
-    /// Bounds the time that the searches take.
+    /// Bounds the running time of the quadratic searches below.
     const MAX_COMPARISONS: usize = 1 << 22;
     if before.len().max(stored.len()) * before.len().max(after.len()) > MAX_COMPARISONS {
         return None;
     }
     let added = || after.iter().filter(|item| !before.contains(item));
     let is_removed = |item: &Value| before.contains(item) && !after.contains(item);
-    // Clients see each port of a range, and none that is not published, so equal lengths prove nothing.
+    // Clients see a port range as separate ports and do not see unpublished ports, so lists of
+    // equal length may still not correspond item by item.
     let is_same_port = |(full, seen): (&Value, &Value)| {
         full["container"] == seen["container"] && full["host"] == seen["host"]
     };
     if stored.len() != before.len() || (are_ports && !stored.iter().zip(before).all(is_same_port)) {
-        // The items do not correspond, so one can be removed only if it is stored as the client saw it.
+        // The lists do not correspond, so an item can be removed only if it is stored exactly as
+        // the client saw it.
         let is_exact = before.iter().all(|item| !is_removed(item) || stored.contains(item));
         let kept = stored.iter().filter(|item| !is_removed(item));
         return is_exact
             .then(|| kept.chain(added().filter(|it| !stored.contains(it))).cloned().collect());
     }
-    // An item that is removed while another is added may have been edited, and would lose its details.
+    // A removal plus an addition may be an edit of one item. Fail if that would lose fields of the
+    // stored item that the client cannot see.
     let loses_details =
         |(full, seen): (&Value, &Value)| full.is_object() && full != seen && is_removed(seen);
     if added().next().is_some() && stored.iter().zip(before).any(loses_details) {

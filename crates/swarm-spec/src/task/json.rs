@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{Task, TaskState, node_id};
 
-/// The lowest exit code of a process that a signal ended.
+/// Exit codes from this value up mean that a signal terminated the process.
 const SIGNAL_EXIT_CODES: i64 = 128;
 
 /// A network of a service.
@@ -17,7 +17,7 @@ pub struct TaskNetwork {
     pub id: String,
     /// The name that clients see.
     pub name: String,
-    /// Its name in a replica's addresses.
+    /// Its name on the engine, which is the key in a replica's `addresses`.
     pub engine_name: String,
     /// Its driver.
     pub driver: String,
@@ -29,7 +29,7 @@ pub struct TaskNetwork {
     pub prefix_len: u8,
 }
 
-/// What the description of a task needs besides the task.
+/// The additional data needed to describe a task in JSON.
 #[derive(Debug, Clone, Copy)]
 pub struct TaskContext<'a> {
     /// The id of the service.
@@ -55,8 +55,8 @@ impl Task<'_> {
         if is_job && may_complete { TaskState::Complete } else { self.desired }
     }
 
-    /// Appends the task's description. `spec` is its `TaskTemplate` in JSON, which is most of the
-    /// text and the same for many tasks.
+    /// Appends the task's JSON to `out`. `spec` is its `TaskTemplate`, already serialized because
+    /// it makes up most of the output and is the same for many tasks.
     pub fn write_json(&self, context: &TaskContext<'_>, spec: &str, out: &mut Vec<u8>) {
         let index = |index: u64| object(vec![("Index", index.into())]);
         let mut fields = vec![
@@ -90,7 +90,8 @@ impl Task<'_> {
     /// Returns the problem that clients show beside the task; empty if there is none.
     pub(super) fn error(&self) -> String {
         match self.exit_code.filter(|code| *code != 0 && self.state == TaskState::Failed) {
-            // Scripts look for Swarm's words. Only the reason tells who sent a signal.
+            // Scripts match on Swarm's wording. After a signal, append the reason, because the exit
+            // code does not show who sent the signal.
             Some(code) if code < SIGNAL_EXIT_CODES || self.message.is_empty() => {
                 format!("task: non-zero exit ({code})")
             }
@@ -103,7 +104,7 @@ impl Task<'_> {
         }
     }
 
-    /// Returns whether the addresses and ports in the status are those of its container.
+    /// Returns whether the addresses and ports in the status belong to this task's container.
     fn is_live(&self) -> bool {
         self.has_output() && self.state <= TaskState::Running
     }

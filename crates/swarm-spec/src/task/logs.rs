@@ -1,11 +1,12 @@
 //! Converts the log stream of one container into its part of a service's log stream.
 //!
-//! The parts of all tasks are interleaved, and clients take each frame for one line with its own
-//! details. So the output consists of whole lines, however the input is chunked.
+//! The logs of all tasks are interleaved, and clients treat each frame as one line with its own
+//! details. The output therefore consists of whole lines, regardless of how the input is chunked.
 
 use jiff::Timestamp;
 
-/// Longer lines are split. Engines split at 16 KiB already, except in the output of a terminal.
+/// The length at which lines are split. Engines already split lines at 16 KiB, except in TTY
+/// output.
 const MAX_LINE_BYTES: usize = 64 << 10;
 /// The maximum size of an engine's frame.
 const MAX_FRAME_BYTES: usize = 4 << 20;
@@ -13,18 +14,18 @@ const HEADER_BYTES: usize = 8;
 const STDOUT: u8 = 1;
 const SYSTEM_ERROR: u8 = 3;
 
-/// The format of an engine's log stream, or of the one that a client gets.
+/// The format of a log stream, either from an engine or to a client.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LogFormat {
-    /// Plain bytes instead of frames.
+    /// Whether the stream is raw TTY output instead of multiplexed frames.
     pub is_terminal: bool,
-    /// Each line begins with its time.
+    /// Whether each line begins with a timestamp.
     pub has_timestamps: bool,
-    /// Then follow its attributes.
+    /// Whether each line has attributes (`--details`), which follow the timestamp.
     pub has_details: bool,
 }
 
-/// Returns the details by which clients find the task of a line.
+/// Returns the attributes from which clients identify the task that logged a line.
 pub fn task_details(node: &str, service: &str, task: &str) -> String {
     const PREFIX: &str = "com.docker.swarm";
     format!("{PREFIX}.node.id={node},{PREFIX}.service.id={service},{PREFIX}.task.id={task}")
@@ -35,11 +36,11 @@ pub fn task_details(node: &str, service: &str, task: &str) -> String {
 pub struct LogConverter {
     input: LogFormat,
     output: LogFormat,
-    /// The incomplete frame or line.
+    /// The buffered start of an incomplete frame or line.
     held: Vec<u8>,
     /// The time of the last line, if the input has timestamps.
     pub last_time: Option<Timestamp>,
-    /// Whether there was any line.
+    /// Whether any line has been written.
     pub has_written: bool,
 }
 
@@ -117,7 +118,8 @@ impl LogConverter {
                 out.push(b' ');
             }
             if self.output.has_details {
-                // Clients keep the last value of a key, so a label cannot pose as another task.
+                // The task's details go last. Clients keep the last value of a duplicate key, so a
+                // container's label cannot attribute the line to another task.
                 out.extend_from_slice(attributes);
                 out.extend((!attributes.is_empty()).then_some(b','));
                 out.extend_from_slice(details.as_bytes());
