@@ -69,7 +69,7 @@ pub enum Error {
         source: Cause,
     },
     /// A download returned an error status.
-    #[error("definition not found at specific URL: `{url}` returned {status}")]
+    #[error("cannot download the definition: `{url}` returned {status}")]
     DownloadStatus {
         /// The download URL.
         url: String,

@@ -175,7 +175,9 @@ impl RefusalFormatter<'_> {
                     format!("{} not run `{}`", does_or_do(singular), truncate(text))
                 }
             }
-            Refusal::AntiAffinity => format!("{} a replica with anti-affinity to it", does("run")),
+            Refusal::AntiAffinity => {
+                format!("{} a replica whose anti-affinity excludes this one", does("run"))
+            }
             Refusal::MaxPerNode => {
                 let limit = self.rules.max_per_node.unwrap_or_default();
                 format!("{has} reached the limit of {limit} per node")
