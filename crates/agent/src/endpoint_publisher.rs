@@ -11,7 +11,7 @@ use smr_model::{ReplicaKey, ReplicaStatus};
 use smr_reconcile::{Action, ActionKind};
 use tokio::sync::watch;
 
-use crate::reporter::Stored;
+use crate::reporter::StoredPosition;
 
 /// How long a stop waits for the withdrawal to be stored, which cannot happen without a quorum.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ pub trait DrainBarrier: Send + Sync {
 pub(crate) struct EndpointPublisher {
     endpoints: watch::Sender<Arc<LocalEndpoints>>,
     drain_barrier: Option<Arc<dyn DrainBarrier>>,
-    stored: watch::Sender<Stored>,
+    stored: watch::Sender<StoredPosition>,
     sequence: u64,
     /// By replica, the number of the last report that withdrew addresses, and those addresses.
     /// Clients may still be directed to them.
@@ -51,7 +51,7 @@ pub(crate) struct EndpointPublisher {
 /// A pending drain that a stop must wait for.
 pub(crate) struct Drain {
     drain_barrier: Arc<dyn DrainBarrier>,
-    stored: watch::Receiver<Stored>,
+    stored: watch::Receiver<StoredPosition>,
     withdrawn: Withdrawn,
 }
 
@@ -59,9 +59,12 @@ impl Drain {
     /// Waits until the container's addresses are no longer advertised.
     pub(crate) async fn wait(mut self) {
         let sequence = self.withdrawn.sequence;
-        let is_stored = self.stored.wait_for(|(stored, _)| *stored >= sequence);
+        let is_stored = self.stored.wait_for(|(last_sequence, _)| *last_sequence >= sequence);
         self.withdrawn.revision = match tokio::time::timeout(STORE_TIMEOUT, is_stored).await {
-            Ok(Ok(stored)) => Some(stored.1),
+            Ok(Ok(stored)) => {
+                let (_, revision) = *stored;
+                Some(revision)
+            }
             _ => None,
         };
         self.drain_barrier.drained(self.withdrawn).await;
@@ -73,7 +76,7 @@ impl EndpointPublisher {
     pub(crate) fn new<'a>(
         statuses: impl Iterator<Item = (&'a ReplicaKey, &'a ReplicaStatus)>,
         drain_barrier: Option<Arc<dyn DrainBarrier>>,
-        stored: watch::Sender<Stored>,
+        stored: watch::Sender<StoredPosition>,
     ) -> Self {
         let mut endpoints = LocalEndpoints::default();
         for (key, status) in statuses {

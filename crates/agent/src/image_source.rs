@@ -16,7 +16,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use smr_control::{Control, PushedImage, platform_arch, written_platforms};
+use smr_control::{Control, PushedImage, declared_platforms, platform_arch};
 use smr_engine::{Archive, ContainerEngine, Error, Progress, PullFailure, PullProgress};
 use smr_model::{
     ImageOffer, ImageQuery, ImageRequest, RegistryAuth, ReplicaKey, annotations, copy_name,
@@ -189,17 +189,18 @@ impl ImageSource {
         let failed = |error: Error| error_chain(&error);
         let machine = self.engine.info().await.map_err(failed)?.arch;
         let object = self.control.object(&needed.replica.object()).await.ok().flatten();
-        let written = object.as_ref().map_or(&[][..], |it| written_platforms(&it.definition));
+        let declared = object.as_ref().map_or(&[][..], |it| declared_platforms(&it.definition));
         let emulated =
             emulated_architectures(&self.control.node_architectures().unwrap_or_default());
-        let abilities = Abilities { machine: &machine, emulated: &emulated, written };
+        let abilities =
+            Abilities { machine: &machine, emulated: &emulated, declared_platforms: declared };
         'choose: while let Some(Choice { holders, warning }) =
             choose(image, &abilities.usable(&found), pushed)
         {
             let mut failures = Vec::new();
             for (holder, offer) in holders {
-                // An older node names no architecture, so it shows only in the copy. A foreign copy
-                // gets no tag, and yields its architecture.
+                // Older versions do not report an image's architecture, so check it after the copy.
+                // If this node cannot run it, leave it untagged and return the architecture.
                 let copied = async {
                     let id = self.copy_from(peers.as_ref(), &holder, &offer, progress).await?;
                     if offer.arch.is_empty()

@@ -12,7 +12,7 @@ use tokio::{
 };
 
 /// The sequence number of the last stored report, and the revision of the last stored status.
-pub(crate) type Stored = (u64, u64);
+pub(crate) type StoredPosition = (u64, u64);
 
 /// An input to the reporter.
 pub(crate) enum Item {
@@ -80,7 +80,7 @@ impl Reporter {
     pub(crate) fn start(
         control: Control,
         settled: watch::Sender<u64>,
-        stored: watch::Sender<Stored>,
+        stored: watch::Sender<StoredPosition>,
     ) -> (JoinHandle<()>, mpsc::UnboundedSender<Item>) {
         let (sender, mut inbox) = mpsc::unbounded_channel::<Item>();
         let task = tokio::spawn(async move {

@@ -157,7 +157,7 @@ impl Driver {
                     _ => Issuer::Internal,
                 }),
                 settings_revision: settings.revision,
-                has_request: sites.requests.contains(host),
+                has_renewal_request: sites.requests.contains(host),
                 timers: self.timers.get(host).copied().unwrap_or_default(),
             };
             let (step, due) = plan(loaded.map(|it| &it.site), &inputs, now);

@@ -16,7 +16,7 @@ pub(crate) struct Inputs {
     /// The CA to use; `None` if no route needs an issued certificate for the host.
     pub(crate) issuer: Option<Issuer>,
     pub(crate) settings_revision: Revision,
-    pub(crate) has_request: bool,
+    pub(crate) has_renewal_request: bool,
     pub(crate) timers: Timers,
 }
 
@@ -38,7 +38,7 @@ pub(crate) enum Step {
     Store(Box<HostRecord>),
     /// Delete the record and the renewal request.
     Delete,
-    /// Get a certificate from the web CA.
+    /// Get a certificate from the cluster's own CA for routes.
     Sign,
     /// Create or continue an order.
     Order,
@@ -60,21 +60,21 @@ pub(crate) fn plan(
     now: Timestamp,
 ) -> (Step, Timestamp) {
     let Some(issuer) = &inputs.issuer else { return plan_unused(stored, inputs, now) };
-    let site = match stored {
-        Some(site)
-            if site.issuer == *issuer
-                && site.settings_revision == inputs.settings_revision
-                && site.unused_since.is_none()
-                && !inputs.has_request =>
+    let record = match stored {
+        Some(record)
+            if record.issuer == *issuer
+                && record.settings_revision == inputs.settings_revision
+                && record.unused_since.is_none()
+                && !inputs.has_renewal_request =>
         {
-            site
+            record
         }
         _ => return (Step::Store(Box::new(restart(stored, issuer, inputs, now))), now),
     };
-    let current = site.current_certificate();
-    let is_urgent = site.is_renewal_requested || site.order.is_some();
+    let current = record.current_certificate();
+    let is_urgent = record.is_renewal_requested || record.order.is_some();
     let renewal = current.filter(|_| !is_urgent).map(|certificate| certificate.renewal.due());
-    let due = renewal.max(site.progress.next_try()).max(inputs.timers.next_order);
+    let due = renewal.max(record.progress.next_try()).max(inputs.timers.next_order);
     // Without a time, the step goes before all that have one.
     let due = due.unwrap_or(Timestamp::MIN);
     if *issuer == Issuer::Internal {
@@ -95,45 +95,47 @@ fn restart(
     inputs: &Inputs,
     now: Timestamp,
 ) -> HostRecord {
-    let mut site = stored.cloned().unwrap_or_default();
-    if site.issuer != *issuer {
-        site.progress.change_server(now);
-        site.order = None;
+    let mut record = stored.cloned().unwrap_or_default();
+    if record.issuer != *issuer {
+        record.progress.change_server(now);
+        record.order = None;
     }
     // Removing and applying a route again, as a broken pipeline might, must not skip the backoff.
-    if inputs.has_request || site.settings_revision != inputs.settings_revision {
-        site.progress.clear_backoff();
+    if inputs.has_renewal_request || record.settings_revision != inputs.settings_revision {
+        record.progress.clear_backoff();
     }
-    match (site.progress.next_try().filter(|next| *next > now), &mut site.problem) {
+    match (record.progress.next_try().filter(|next| *next > now), &mut record.problem) {
         (Some(next), Some(problem)) => problem.next_try = Some(next),
-        _ => site.problem = None,
+        _ => record.problem = None,
     }
     HostRecord {
         issuer: issuer.clone(),
         settings_revision: inputs.settings_revision,
-        is_renewal_requested: site.is_renewal_requested || inputs.has_request,
+        is_renewal_requested: record.is_renewal_requested || inputs.has_renewal_request,
         first_refusal: None,
         unused_since: None,
-        ..site
+        ..record
     }
 }
 
 fn plan_unused(stored: Option<&HostRecord>, inputs: &Inputs, now: Timestamp) -> (Step, Timestamp) {
-    let has_value = |site: &&HostRecord| {
-        site.certificate.is_some() || site.order.is_some() || site.progress != Progress::default()
+    let has_value = |record: &&HostRecord| {
+        record.certificate.is_some()
+            || record.order.is_some()
+            || record.progress != Progress::default()
     };
-    let Some(site) = stored.filter(has_value) else { return (Step::Delete, now) };
-    if let Some(since) = site.unused_since.filter(|_| !inputs.has_request) {
+    let Some(record) = stored.filter(has_value) else { return (Step::Delete, now) };
+    if let Some(since) = record.unused_since.filter(|_| !inputs.has_renewal_request) {
         return (Step::Delete, since.checked_add(KEEP_UNUSED).unwrap_or(Timestamp::MAX));
     }
-    let mut site = HostRecord {
+    let mut record = HostRecord {
         order: None,
         is_renewal_requested: false,
         unused_since: Some(now),
-        ..site.clone()
+        ..record.clone()
     };
-    site.progress.abandon(now);
-    (Step::Store(Box::new(site)), now)
+    record.progress.abandon(now);
+    (Step::Store(Box::new(record)), now)
 }
 
 #[cfg(test)]

@@ -119,6 +119,7 @@ impl ClusterAdmin<'_> {
         let members: Vec<Member> = found.kvs.iter().map(parse).collect::<Result<_, _>>()?;
         let compares = vec![prefix_unchanged(keyspace::MEMBERS, found.revision)];
         if let Some(old) = members.iter().find(|member| member.key_id == key_id) {
+            // The epoch counts the starts of a node.
             let has_started = old.epoch > 0;
             if has_started {
                 let (id, name) = (old.id, old.name.clone());

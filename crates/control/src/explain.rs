@@ -367,10 +367,10 @@ impl Control {
         }
         let before = view.objects.get(key).map(|it| it.inputs.generation_images(&it.definition));
         let is_global = containers(definition).is_some_and(ContainersSpec::is_global);
-        let needs_image = !is_global
+        let starts_new_image = !is_global
             && before.is_some_and(|it| it.differs_from(&inputs.generation_images(definition)));
         for replica in &mut replicas {
-            replica.needs_image = needs_image;
+            replica.starts_new_image = starts_new_image;
             replica.changed = true;
             replica.old_request = None;
         }

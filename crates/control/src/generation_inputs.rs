@@ -25,13 +25,13 @@ pub(crate) type Versions = BTreeMap<String, u64>;
 /// The inputs that distinguish generations of a `containers` object with equal definitions.
 ///
 /// Two generations have identical replicas if their definitions differ at most in the replica count
-/// and [`GenerationInputs::turn`] is equal. Records from older versions have empty inputs.
+/// and [`GenerationInputs::changed_at`] is equal. Records from older versions have empty inputs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GenerationInputs {
     /// The last generation at which an input other than the definition changed.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub turn: u64,
+    #[serde(rename = "turn", skip_serializing_if = "is_zero")]
+    pub changed_at: u64,
     /// The last generation that requested a restart of all replicas.
     #[serde(skip_serializing_if = "is_zero")]
     pub restart: u64,
@@ -39,7 +39,7 @@ pub struct GenerationInputs {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
     /// The platforms that the images are built for, by reference. They affect only placement, so
-    /// they never change [`GenerationInputs::turn`].
+    /// they never change [`GenerationInputs::changed_at`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub platforms: BTreeMap<String, Vec<String>>,
     /// Looked-up objects that changed with this generation, each with the version that earlier
@@ -85,8 +85,8 @@ impl GenerationInputs {
         let inputs_changed = pins != self.pins
             || images != self.images
             || impact.is_some_and(|impact| impact.needs_generation);
-        let turn = if inputs_changed { generation } else { self.turn };
-        Self { turn, restart: self.restart, images, platforms, until, pins }
+        let changed_at = if inputs_changed { generation } else { self.changed_at };
+        Self { changed_at, restart: self.restart, images, platforms, until, pins }
     }
 
     /// Returns these inputs with the digests and platforms of a definition's images, preferring
@@ -127,7 +127,7 @@ impl GenerationInputs {
     /// lookups.
     pub(crate) fn restarted(&self, generation: u64) -> Self {
         let (images, platforms) = (self.images.clone(), self.platforms.clone());
-        Self { turn: generation, restart: generation, images, platforms, ..Self::default() }
+        Self { changed_at: generation, restart: generation, images, platforms, ..Self::default() }
     }
 
     /// Returns the inputs of a generation that rolls back to the one with the inputs `target`. `versions` are
@@ -140,8 +140,8 @@ impl GenerationInputs {
     ) -> Self {
         let is_unchanged =
             self.restart == target.restart && self.pins == versions && self.images == target.images;
-        let turn = if is_unchanged { self.turn } else { generation };
-        Self { turn, until: Versions::new(), pins: versions, ..target.clone() }
+        let changed_at = if is_unchanged { self.changed_at } else { generation };
+        Self { changed_at, until: Versions::new(), pins: versions, ..target.clone() }
     }
 }
 
@@ -177,12 +177,12 @@ mod tests {
         assert_eq!(first.next(2, (&one, &more), None, None), first);
         let secret = concern(&[("s", 4)], true);
         let changed = first.next(3, (&more, &more), Some(&secret), None);
-        assert_eq!((changed.turn, &changed.until), (3, &versions(&[("s", 4)])));
-        // Later generations keep the turn, so they also differ from those before the secret
+        assert_eq!((changed.changed_at, &changed.until), (3, &versions(&[("s", 4)])));
+        // Later generations keep `changed_at`, so they also differ from those before the secret
         // changed.
         let next = changed.next(4, (&more, &one), None, None);
-        assert_eq!((next.turn, next.until.len()), (3, 0));
-        assert_eq!(changed.next(4, (&more, &other), None, None).turn, 3);
+        assert_eq!((next.changed_at, next.until.len()), (3, 0));
+        assert_eq!(changed.next(4, (&more, &other), None, None).changed_at, 3);
     }
 
     #[test]
@@ -194,26 +194,29 @@ mod tests {
             Some(&concern(&[("s", 4)], false)),
             None,
         );
-        assert_eq!((inputs.turn, inputs.until.len()), (0, 1));
+        assert_eq!((inputs.changed_at, inputs.until.len()), (0, 1));
     }
 
     #[test]
     fn a_rollback_pins_looked_up_values_until_more_than_the_count_changes() {
         let (one, more, other) = (definition(1, 1), definition(1, 3), definition(2, 1));
         let now = GenerationInputs {
-            turn: 2,
+            changed_at: 2,
             until: versions(&[("s", 1)]),
             ..GenerationInputs::default()
         };
         let back = now.rolled_back_to(3, &GenerationInputs::default(), versions(&[("s", 1)]));
-        assert_eq!((back.turn, &back.pins), (3, &versions(&[("s", 1)])));
+        assert_eq!((back.changed_at, &back.pins), (3, &versions(&[("s", 1)])));
         assert_eq!(back.next(4, (&one, &more), None, None).pins, back.pins);
         let changed = back.next(4, (&one, &other), None, None);
-        assert_eq!((changed.turn, changed.pins.len()), (4, 0));
+        assert_eq!((changed.changed_at, changed.pins.len()), (4, 0));
         let corrected = back.next(4, (&one, &one), Some(&concern(&[("s", 2)], true)), None);
-        assert_eq!((corrected.turn, corrected.pins.len()), (4, 0));
+        assert_eq!((corrected.changed_at, corrected.pins.len()), (4, 0));
         // Only the definition differs.
-        assert_eq!(now.rolled_back_to(3, &GenerationInputs::default(), Versions::new()).turn, 2);
+        assert_eq!(
+            now.rolled_back_to(3, &GenerationInputs::default(), Versions::new()).changed_at,
+            2
+        );
     }
 
     #[test]

@@ -138,7 +138,7 @@ fn summary(before: &DecryptedObject, after: &DecryptedObject) -> String {
     let objects = |versions: &Versions| {
         versions.keys().filter_map(|path| keyspace::parse_object(path)).collect::<Vec<_>>()
     };
-    if after.inputs.turn == after.generation {
+    if after.inputs.changed_at == after.generation {
         fields.extend(objects(&after.inputs.until).iter().map(ToString::to_string));
     }
     if after.inputs.pins != before.inputs.pins {

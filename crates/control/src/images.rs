@@ -28,7 +28,7 @@ use crate::{
     Control, Error,
     control::now,
     digests::{Digests, Resolved, images},
-    platforms::written_platforms,
+    platforms::declared_platforms,
     pushed_images::{is_from_docker, resolve_pushed},
     registries::Registries,
 };
@@ -97,7 +97,9 @@ impl Control {
             ResolvePolicy::OnApply | ResolvePolicy::IfChanged => policy == PullPolicy::Always,
         };
         let may_need_platforms = |it: &Definition| {
-            it.kind() == Kind::Containers && !is_from_docker(it) && written_platforms(it).is_empty()
+            it.kind() == Kind::Containers
+                && !is_from_docker(it)
+                && declared_platforms(it).is_empty()
         };
         let mut machines = BTreeSet::new();
         if registries.is_some() && definitions.iter().any(may_need_platforms) {

@@ -99,7 +99,7 @@ pub use network::{
 };
 pub use origin::ApplyOptions;
 pub use placement::{Assignments, Written, decode_assignment};
-pub use platforms::written_platforms;
+pub use platforms::declared_platforms;
 pub use pushed_images::PushedImage;
 pub use record::{DecryptedObject, Disclosure};
 pub use reflector::{Change, Reflector, read};

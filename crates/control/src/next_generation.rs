@@ -139,7 +139,7 @@ impl Control {
                 &target.inputs,
                 self.versions_kept(target)?,
             );
-            let is_same = target.definition == stored.definition && inputs.turn != generation;
+            let is_same = target.definition == stored.definition && inputs.changed_at != generation;
             if is_same || target.generation == stored.generation {
                 let generation = target.generation;
                 return Err(Error::SameDefinition { key: key.clone(), generation });

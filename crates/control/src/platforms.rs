@@ -76,7 +76,7 @@ impl GenerationInputs {
 }
 
 /// Returns a definition's `placement.platforms`.
-pub fn written_platforms(definition: &Definition) -> &[String] {
+pub fn declared_platforms(definition: &Definition) -> &[String] {
     match &definition.spec {
         Spec::Containers(spec, _) => spec.placement.as_ref().map_or(&[], |it| &it.platforms),
         _ => &[],
@@ -113,8 +113,8 @@ impl Control {
                 || stored.is_some_and(|it| !it.platforms.contains_key(image))
         };
         if resolved.platforms.keys().any(may_be_emulated) {
-            let machines = self.node_architectures()?;
-            let has_node = |it: &String| machines.iter().any(|machine| runs_natively(machine, it));
+            let architectures = self.node_architectures()?;
+            let has_node = |it: &String| architectures.iter().any(|arch| runs_natively(arch, it));
             resolved
                 .platforms
                 .retain(|image, list| !may_be_emulated(image) || list.iter().any(has_node));

@@ -116,7 +116,7 @@ impl DecryptedObject {
 
     /// Encrypts and serializes the object for storage.
     pub(crate) fn encode(&self, data_key: &DataKey) -> Result<Vec<u8>, Error> {
-        let begun = Some(self.start).filter(|begin| begin.generation == self.generation);
+        let start = Some(self.start).filter(|start| start.generation == self.generation);
         let mut record = StoredRecord {
             uid: self.uid.clone(),
             generation: self.generation,
@@ -125,7 +125,7 @@ impl DecryptedObject {
             home: self.home,
             by: self.updated_by.clone(),
             inputs: self.inputs.clone(),
-            begun: begun.map_or(0, |begin| begin.revision),
+            begun: start.map_or(0, |start| start.revision),
             masked: false,
             definition: to_value(&self.definition),
             sealed: None,

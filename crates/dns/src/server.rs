@@ -100,7 +100,7 @@ impl Server {
     /// After this returns, no ordinary UDP query is answered from the previous zone.
     pub fn set_zone(&self, zone: Zone) {
         let previous = self.handler.change(|view| std::mem::replace(&mut view.zone, zone));
-        // Drop the old zone outside the lock; freeing it is too slow to block queries for.
+        // Drop the old zone outside the lock, because freeing it is slow and would block queries.
         drop(previous);
     }
 

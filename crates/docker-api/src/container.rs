@@ -36,7 +36,7 @@ impl Container {
         let status = view.status;
         let Spec::Containers(spec, _) = &object.definition.spec else { return None };
         let name = match spec.engine_name.as_str() {
-            "" if identity::is_from_client(&object.definition) => {
+            "" if identity::is_from_swarm_client(&object.definition) => {
                 let (service, slot) =
                     (identity::name(&object.definition), task::slot(spec, status.key.index));
                 task::task_name(
@@ -94,7 +94,8 @@ impl Container {
     /// For a task of a service that a Swarm client created, returns its labels, including the
     /// `com.docker.swarm.*` labels that Swarm adds.
     pub(crate) fn task_labels(&self) -> Option<BTreeMap<String, String>> {
-        let definition = Some(&self.object.definition).filter(|it| identity::is_from_client(it))?;
+        let definition =
+            Some(&self.object.definition).filter(|it| identity::is_from_swarm_client(it))?;
         let mut labels = RequestSummary::default().labels(definition, self.spec());
         let added = [
             ("node.id", task::node_id(&self.status.node)),
@@ -261,7 +262,7 @@ fn select(mut containers: Vec<Container>, reference: &str) -> Result<Container, 
                 || it.name.rsplit_once('.').is_some_and(|(slot, id)| {
                     let rest = name
                         .strip_prefix(slot)
-                        .filter(|_| identity::is_from_client(&it.object.definition));
+                        .filter(|_| identity::is_from_swarm_client(&it.object.definition));
                     rest.is_some_and(|rest| {
                         rest.is_empty() || rest.strip_prefix('.') == id.get(..12)
                     })

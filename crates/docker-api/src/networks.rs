@@ -17,7 +17,7 @@ use smr_model::{
     EngineState, Kind, Spec, keyspace,
     spec::{NetworkRef, OVERLAY},
 };
-use smr_swarm_spec::identity::is_from_client;
+use smr_swarm_spec::identity::is_from_swarm_client;
 
 use crate::{
     DockerApi,
@@ -315,7 +315,7 @@ async fn delete(call: &Call, network: &Network) -> Result<(), Failure> {
             let users: Vec<_> = used.into_iter().flat_map(|(_, users)| users).collect();
             let services = call.api.swarm_objects(Kind::Containers).await?;
             let is_user = |it: &&SwarmObject| {
-                users.contains(&it.object.key()) && is_from_client(&it.object.definition)
+                users.contains(&it.object.key()) && is_from_swarm_client(&it.object.definition)
             };
             if let Some(service) = services.iter().find(is_user) {
                 return Err(Failure::invalid(format!(

@@ -56,7 +56,7 @@ fn describe(found: &SwarmObject) -> Value {
 /// several keys, and reapplying their definition file would undo the change.
 async fn find_changeable(kind: Kind, call: &Call, command: &str) -> Result<SwarmObject, Failure> {
     let found = call.api.find_swarm_object(kind, noun(kind), &call.name).await?;
-    if identity::is_from_client(&found.object.definition) {
+    if identity::is_from_swarm_client(&found.object.definition) {
         return Ok(found);
     }
     let (noun, name, key) = (noun(kind), found.name, found.object.key().short());

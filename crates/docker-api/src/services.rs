@@ -62,7 +62,7 @@ impl Generations {
         for generation in (1..stored.generation).rev() {
             let Some(earlier) = control.object_at(&key, generation).await? else { break };
             found.is_scaled |= generation + 1 == stored.generation
-                && earlier.inputs.turn == stored.inputs.turn
+                && earlier.inputs.changed_at == stored.inputs.changed_at
                 && service::is_equivalent(&earlier.definition, &stored.definition);
             if earlier.definition != stored.definition {
                 let note = stored.definition.meta.annotations.get(REPLACES);

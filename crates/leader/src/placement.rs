@@ -225,6 +225,6 @@ fn applied(object: DecryptedObject) -> AppliedObject {
         generation: object.generation,
         revision: object.revision,
         home: object.home,
-        inputs_generation: object.inputs.turn,
+        inputs_generation: object.inputs.changed_at,
     }
 }

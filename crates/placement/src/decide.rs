@@ -251,7 +251,7 @@ impl Controller {
                 creates_volumes,
                 done: assignment.node.is_some_and(|it| object.is_done(*index, it, generation)),
                 image_platforms: own_platforms(generation),
-                needs_image: object.needs_image(*index, assignment, generation),
+                starts_new_image: object.starts_new_image(*index, assignment, generation),
             });
         }
         // Replicas without an assignment are new, but may have existing data.

@@ -37,7 +37,12 @@ impl Object {
     }
 
     /// Returns whether the replica's node has yet to run the images of `generation`.
-    pub(crate) fn needs_image(&self, index: u32, assignment: &Assignment, generation: u64) -> bool {
+    pub(crate) fn starts_new_image(
+        &self,
+        index: u32,
+        assignment: &Assignment,
+        generation: u64,
+    ) -> bool {
         let status = assignment.node.and_then(|node| self.statuses.get(&index)?.get(&node));
         let is_refused = status.is_some_and(|it| it.is_wrong_platform);
         // A `global` replica cannot move. Removing it instead would let an image for the wrong

@@ -61,7 +61,7 @@ pub struct Replica {
     pub image_platforms: Option<Vec<String>>,
     /// Whether its node has yet to run its image: the rollout is giving it another one, or the node
     /// has refused it. Only then do the image's platforms move an assigned replica.
-    pub needs_image: bool,
+    pub starts_new_image: bool,
 }
 
 impl Workload {

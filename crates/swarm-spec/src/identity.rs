@@ -61,14 +61,17 @@ pub fn id(definition: &Definition, uid: &str) -> String {
 }
 
 /// Returns whether a Swarm client created the object.
-pub fn is_from_client(definition: &Definition) -> bool {
+pub fn is_from_swarm_client(definition: &Definition) -> bool {
     definition.meta.annotations.contains_key(SWARM_ID)
 }
 
 /// Returns the spec that a Swarm client last sent for the object.
 pub fn request(definition: &Definition) -> Option<Value> {
-    let text =
-        definition.meta.annotations.get(DOCKER_REQUEST).filter(|_| is_from_client(definition))?;
+    let text = definition
+        .meta
+        .annotations
+        .get(DOCKER_REQUEST)
+        .filter(|_| is_from_swarm_client(definition))?;
     serde_json::from_str(text).ok()
 }
 
@@ -84,7 +87,7 @@ pub fn labels(definition: &Definition) -> BTreeMap<String, String> {
     let mut labels = definition.meta.labels.clone();
     // An imported object may have no stored request, so its stack is derived from its group too.
     // The group `docker` means that it belongs to no stack.
-    if !is_from_client(definition) || definition.meta.group != GROUP {
+    if !is_from_swarm_client(definition) || definition.meta.group != GROUP {
         labels.entry(STACK_LABEL.to_owned()).or_insert_with(|| definition.meta.group.clone());
     }
     labels

@@ -30,16 +30,16 @@ pub(super) struct Abilities<'a> {
     /// The architectures that its kernel emulates.
     pub(super) emulated: &'a [&'a str],
     /// The object's `placement.platforms`.
-    pub(super) written: &'a [String],
+    pub(super) declared_platforms: &'a [String],
 }
 
-/// Returns the architectures that the kernel has an emulator for. `machines` are those of all nodes.
-pub(super) fn emulated_architectures(machines: &BTreeSet<String>) -> Vec<&'static str> {
+/// Returns the architectures that the kernel has an emulator for.
+pub(super) fn emulated_architectures(node_architectures: &BTreeSet<String>) -> Vec<&'static str> {
     let is_contained = || i32::try_from(std::process::id()).ok().and_then(container_of).is_some();
     if !Path::new("/proc/sys/fs/binfmt_misc/status").exists() && is_contained() {
         // A container does not see the host's emulators. An image that no node runs natively has no
         // better place, so let the engine try.
-        let has_node = |arch: &&str| machines.iter().any(|it| runs_natively(it, arch));
+        let has_node = |arch: &&str| node_architectures.iter().any(|it| runs_natively(it, arch));
         return EMULATORS.into_iter().map(|(arch, _)| arch).filter(|it| !has_node(it)).collect();
     }
     let is_enabled = |name: &str| {
@@ -52,12 +52,14 @@ pub(super) fn emulated_architectures(machines: &BTreeSet<String>) -> Vec<&'stati
 impl Abilities<'_> {
     /// Returns whether the node can run an image of this architecture, which is empty if unknown.
     pub(super) fn can_run(&self, arch: &str) -> bool {
-        // Platforms that put the object here although its image is for none of them mean that the
-        // node emulates it. If they do list it, the image has a variant for each, and this one is
-        // meant for other nodes.
+        // If `placement.platforms` lacks the image's architecture, the user relies on emulation. If
+        // it lists the architecture, this variant of the image is meant for other nodes.
         let is_listed = |platform: &String| platform.split('/').any(|it| platform_arch(it) == arch);
-        let is_demanded = !self.written.is_empty() && !self.written.iter().any(is_listed);
-        runs_natively(self.machine, arch) || self.emulated.contains(&arch) || is_demanded
+        let placement_implies_emulation =
+            !self.declared_platforms.is_empty() && !self.declared_platforms.iter().any(is_listed);
+        runs_natively(self.machine, arch)
+            || self.emulated.contains(&arch)
+            || placement_implies_emulation
     }
 
     /// Returns the offers to choose from: those that the node can run. One that needs emulation
@@ -80,7 +82,7 @@ pub(super) fn all(found: &Offers) -> impl Iterator<Item = &ImageOffer> {
     found.iter().flat_map(|(_, offers)| offers)
 }
 
-/// Sets the architecture of an image in the offers of older nodes, which name none.
+/// Sets the architecture of an image in the offers of nodes whose version does not report it.
 pub(super) fn fill_in(found: &mut Offers, digest: &str, arch: &str) {
     for offer in found.iter_mut().flat_map(|(_, offers)| offers) {
         if offer.arch.is_empty() && (offer.id == digest || offer.digest == digest) {
@@ -93,17 +95,18 @@ pub(super) fn fill_in(found: &mut Offers, digest: &str, arch: &str) {
 mod tests {
     use super::*;
 
-    const ARM: Abilities<'_> = Abilities { machine: "aarch64", emulated: &[], written: &[] };
+    const ARM: Abilities<'_> =
+        Abilities { machine: "aarch64", emulated: &[], declared_platforms: &[] };
 
     #[test]
-    fn a_foreign_image_needs_an_emulator_or_a_written_platform() {
+    fn a_foreign_image_needs_an_emulator_or_a_declared_platform() {
         assert!(ARM.can_run("arm64") && ARM.can_run("arm") && ARM.can_run(""));
         assert!(!ARM.can_run("amd64"));
         assert!(Abilities { emulated: &["amd64"], ..ARM }.can_run("amd64"));
         assert!(!Abilities { emulated: &["s390x"], ..ARM }.can_run("amd64"));
         let both = ["linux/arm64".to_owned(), "linux/x86_64".to_owned()];
-        assert!(Abilities { written: &both[..1], ..ARM }.can_run("amd64"));
-        assert!(!Abilities { written: &both, ..ARM }.can_run("amd64"));
+        assert!(Abilities { declared_platforms: &both[..1], ..ARM }.can_run("amd64"));
+        assert!(!Abilities { declared_platforms: &both, ..ARM }.can_run("amd64"));
     }
 
     #[test]

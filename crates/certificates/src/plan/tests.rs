@@ -15,7 +15,7 @@ fn acme(name: &str) -> Issuer {
 
 fn inputs() -> Inputs {
     let timers = Timers { next_window_check: Some(day(1000)), ..Timers::default() };
-    Inputs { issuer: Some(acme("a")), settings_revision: 0, has_request: false, timers }
+    Inputs { issuer: Some(acme("a")), settings_revision: 0, has_renewal_request: false, timers }
 }
 
 fn issued() -> HostRecord {
@@ -39,7 +39,7 @@ fn issued() -> HostRecord {
 /// Applies the `Store` step that must be planned, and returns the record and the step after it.
 fn stored(site: &HostRecord, inputs: &Inputs, now: Timestamp) -> (HostRecord, (Step, Timestamp)) {
     let (Step::Store(site), _) = plan(Some(site), inputs, now) else { panic!("nothing is stored") };
-    let next = plan(Some(&site), &Inputs { has_request: false, ..inputs.clone() }, now);
+    let next = plan(Some(&site), &Inputs { has_renewal_request: false, ..inputs.clone() }, now);
     (*site, next)
 }
 
@@ -68,9 +68,10 @@ fn settings_and_requests_end_the_backoff_but_applying_again_does_not() {
     assert_eq!(plan(Some(&failed), &inputs(), day(1)), paused);
     let (unused, _) = stored(&failed, &Inputs { issuer: None, ..inputs() }, day(1));
     assert_eq!(stored(&unused, &inputs(), day(1)).1, paused);
-    for inputs in
-        [Inputs { settings_revision: 7, ..inputs() }, Inputs { has_request: true, ..inputs() }]
-    {
+    for inputs in [
+        Inputs { settings_revision: 7, ..inputs() },
+        Inputs { has_renewal_request: true, ..inputs() },
+    ] {
         assert_eq!(stored(&failed, &inputs, day(1)).1, (Step::Order, Timestamp::MIN));
     }
 }
@@ -83,6 +84,9 @@ fn another_issuer_or_a_request_replaces_a_valid_certificate_but_other_settings_d
         next(Inputs { issuer: Some(Issuer::Internal), ..inputs() }),
         (Step::Sign, Timestamp::MIN)
     );
-    assert_eq!(next(Inputs { has_request: true, ..inputs() }), (Step::Order, Timestamp::MIN));
+    assert_eq!(
+        next(Inputs { has_renewal_request: true, ..inputs() }),
+        (Step::Order, Timestamp::MIN)
+    );
     assert_eq!(next(Inputs { settings_revision: 7, ..inputs() }), (Step::Order, day(60)));
 }

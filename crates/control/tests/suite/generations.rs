@@ -125,7 +125,7 @@ async fn undo_restores_the_previous_secret_until_it_changes_again() {
     assert_eq!(apply(&it, &web("web")).await.results[0].action, ApplyAction::Unchanged);
     apply(&it, &web("web").replace("replicas: 2", "replicas: 3")).await;
     assert_eq!(own(&it, "web", 4).await.as_deref(), Some("good"));
-    assert_eq!(mark(&it, "web").await.turn, 3);
+    assert_eq!(mark(&it, "web").await.changed_at, 3);
     assert_eq!(apply(&it, &secret("key", "better")).await.followers[0].generation, 5);
     assert_eq!(own(&it, "web", 5).await, None);
     assert_eq!(own(&it, "web", 4).await.as_deref(), Some("good"));
@@ -146,7 +146,7 @@ async fn restarting_an_object_is_a_generation_and_restarting_a_replica_is_not() 
     assert_eq!((one.generation, one.replicas.len()), (None, 1));
     // Later generations inherit the restart mark.
     apply(&it, &web("web").replace("replicas: 2", "replicas: 3")).await;
-    assert_eq!((mark(&it, "web").await.restart, mark(&it, "web").await.turn), (2, 2));
+    assert_eq!((mark(&it, "web").await.restart, mark(&it, "web").await.changed_at), (2, 2));
     let error = it.restart("g", "nothing", &kim()).await.unwrap_err();
     assert_eq!(error.code(), Code::NotFound);
 }
@@ -206,7 +206,7 @@ async fn a_moved_tag_is_a_change_on_apply_or_on_request() {
     let done = apply(&it, &pulled("Always")).await;
     assert_eq!((done.results[0].action, done.results[0].generation), (ApplyAction::Updated, 2));
     assert_eq!(done.results[0].changes[0].path, "image web:1");
-    assert_eq!(mark(&it, "web").await.turn, 2);
+    assert_eq!(mark(&it, "web").await.changed_at, 2);
 
     *registry.0.lock().unwrap() = None;
     let silent = apply(&it, &pulled("Always")).await;
@@ -236,7 +236,7 @@ async fn an_image_that_all_replicas_already_run_is_not_a_change() {
     it.report(Report { put: statuses.into(), ..Report::default() }).await.unwrap();
     assert_eq!(apply(&it, &pulled("Always")).await.results[0].action, ApplyAction::Unchanged);
     let after = mark(&it, "web").await;
-    assert_eq!((after.turn, after.images["web:1"].as_str()), (0, "sha256:1"));
+    assert_eq!((after.changed_at, after.images["web:1"].as_str()), (0, "sha256:1"));
 }
 
 #[tokio::test]
@@ -304,7 +304,7 @@ async fn a_mixed_cluster_learns_platforms_without_a_generation_or_a_digest() {
     let result = apply(&it, &pulled("IfNotPresent")).await.results.remove(0);
     assert_eq!((result.action, result.generation), (ApplyAction::Unchanged, 1));
     let inputs = mark(&it, "web").await;
-    assert_eq!((inputs.turn, inputs.images.len()), (0, 0));
+    assert_eq!((inputs.changed_at, inputs.images.len()), (0, 0));
     assert_eq!(platforms(&it, "web").await, "linux/arm64");
     let explained = it.explain_placement("g", "web").await.unwrap();
     assert!(explained.replicas.iter().all(|it| it.node_id == Some(2)), "{explained:?}");

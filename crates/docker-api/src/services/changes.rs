@@ -24,21 +24,21 @@ pub(super) async fn create(call: Call, body: RelayBody) -> Reply {
     let (request, id) = (read_json(body).await?, random_swarm_id()?);
     let _claims = CLAIMS.lock().await;
     call.control().linearizable().await?;
-    let mut names = Lookups::all(&call, &id).await?;
-    let mut spec = service::normalize(&request, &names).map_err(invalid_argument)?;
+    let mut lookups = Lookups::all(&call, &id).await?;
+    let mut spec = service::normalize(&request, &lookups).map_err(invalid_argument)?;
     if spec["Name"].as_str().is_none_or(str::is_empty) {
         let seed = random_id()?;
         let mut candidates = (0..8).map(|attempt| generated_name(&seed, attempt));
         spec["Name"] =
-            candidates.find(|name| names.services.iter().all(|it| it.name != *name)).into();
+            candidates.find(|name| lookups.services.iter().all(|it| it.name != *name)).into();
     }
     let name = spec["Name"].as_str().unwrap_or_default();
-    if names.services.iter().any(|it| it.name.eq_ignore_ascii_case(name)) {
+    if lookups.services.iter().any(|it| it.name.eq_ignore_ascii_case(name)) {
         return Err(name_conflict(&format!("service {name} already exists")));
     }
-    names.add_image(&call, &spec).await?;
+    lookups.add_image(&call, &spec).await?;
     let (mut definition, mut warnings) =
-        service::to_definition(&spec, &id, &names).map_err(invalid_argument)?;
+        service::to_definition(&spec, &id, &lookups).map_err(invalid_argument)?;
     if let Spec::Containers(spec, _) = &mut definition.spec {
         spec.registry_auth = call.service_credentials(&mut warnings).unwrap_or_default();
     }
@@ -77,7 +77,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
     }
     let generations = Generations::load(control, stored).await?;
     let running = &generations.restored.as_ref().unwrap_or(stored).definition;
-    let (mut names, mut warnings) = (Lookups::all(&call, &found.id).await?, Vec::new());
+    let (mut lookups, mut warnings) = (Lookups::all(&call, &found.id).await?, Vec::new());
     let mut definition = match call.query.text("rollback") {
         "previous" => {
             let missing = || {
@@ -87,24 +87,24 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
                 ))
             };
             let previous = generations.previous.as_ref().ok_or_else(missing)?;
-            service::rolled_back(running, &previous.definition, stored.generation + 1, &names)
+            service::rolled_back(running, &previous.definition, stored.generation + 1, &lookups)
                 .map_err(invalid_argument)?
         }
         "" | "none" => {
-            let spec = service::normalize(&request, &names).map_err(invalid_argument)?;
+            let spec = service::normalize(&request, &lookups).map_err(invalid_argument)?;
             if let Some(refusal) = service::forbidden_change(running, &spec) {
                 return Err(Failure::new(
                     StatusCode::NOT_IMPLEMENTED,
                     format!("rpc error: code = Unimplemented desc = {refusal}"),
                 ));
             }
-            names.add_image(&call, &spec).await?;
+            lookups.add_image(&call, &spec).await?;
             let credentials = call.service_credentials(&mut warnings);
             let (definition, more) =
-                service::updated(running, &spec, &found.id, credentials.as_deref(), &names)
+                service::updated(running, &spec, &found.id, credentials.as_deref(), &lookups)
                     .map_err(invalid_argument)?;
             warnings.extend(more);
-            if smr_swarm_spec::identity::is_from_client(running) {
+            if smr_swarm_spec::identity::is_from_swarm_client(running) {
                 call.create_service_volumes(&spec, &found.id, &definition).await?;
             }
             definition

@@ -81,7 +81,7 @@ impl ServiceTasks {
         read.generations.insert(object.generation, Arc::clone(&object));
         let wanted = Arc::clone(read.object_at(wanted));
         let needs_no_update = |it: &&Arc<DecryptedObject>| {
-            it.inputs.turn == wanted.inputs.turn
+            it.inputs.changed_at == wanted.inputs.changed_at
                 && is_equivalent(&it.definition, &wanted.definition)
         };
         read.up_to_date =

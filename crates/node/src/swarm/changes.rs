@@ -14,7 +14,7 @@ use smr_docker_api::{MembershipChange, MembershipRequest};
 use smr_docker_spec::{identity::docker_request, resource};
 use smr_model::{Kind, NodeRole, ObjectKey};
 use smr_pki::{Context, JoinToken};
-use smr_swarm_spec::identity::{STACK_LABEL, is_from_client};
+use smr_swarm_spec::identity::{STACK_LABEL, is_from_swarm_client};
 use smr_wire::{Code, NodePatch};
 
 use super::{
@@ -182,7 +182,7 @@ async fn leave_as_last(base: &Config, control: &Control, actor: &Actor) -> anyho
         let is_of_stack = is_network && resource::labels(definition).contains_key(STACK_LABEL);
         let is_overlay =
             is_network && docker_request(definition).is_some_and(|it| it["Driver"] == "overlay");
-        if is_from_client(definition) || is_of_stack {
+        if is_from_swarm_client(definition) || is_of_stack {
             of_swarm.push(definition.key());
         } else {
             has_other |= !is_overlay && !is_built_in(&definition.key());

@@ -1,7 +1,7 @@
 //! The filter for the platforms that an image is built for.
 //!
-//! Unlike a written rule, these platforms can become known while replicas run, and a node may run a
-//! foreign image by emulation. They therefore decide only where an image is newly started.
+//! Unlike `placement.platforms`, these platforms can become known while replicas run, and a node
+//! may emulate another architecture. They therefore decide only where an image is newly started.
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl WorkloadEntry {
         staying: bool,
     ) -> bool {
         self.is_image_for(nodes, Some(item), node)
-            || (staying && !item.needs_image)
+            || (staying && !item.starts_new_image)
             || item.data_on == Some(nodes.id(node))
     }
 
@@ -71,8 +71,9 @@ impl WorkloadEntry {
         match item {
             Some(item) => self.image_allows(nodes, item, node, item.node == Some(node)),
             None => {
+                // The index of a global replica is the id of its node.
                 self.is_image_for(nodes, None, node)
-                    || self.scaled_down_data.get(&(id as u32)) == Some(&id)
+                    || self.data_node_by_removed_index.get(&(id as u32)) == Some(&id)
             }
         }
     }
@@ -84,7 +85,7 @@ impl WorkloadEntry {
             return eligible;
         }
         let mut is_used = vec![false; nodes.loads.len()];
-        for node in self.items.iter().filter(|it| !it.needs_image).filter_map(|it| it.node) {
+        for node in self.items.iter().filter(|it| !it.starts_new_image).filter_map(|it| it.node) {
             is_used[node as usize] = true;
         }
         let is_target = |node: u32| is_used[node as usize] || self.is_image_for(nodes, None, node);

@@ -190,14 +190,14 @@ impl Scheduler {
             match before.next_if(|(item, _)| item.index == index) {
                 Some(kept) => items.push(kept),
                 None => {
-                    let data_on = entry.scaled_down_data.remove(&index);
+                    let data_on = entry.data_node_by_removed_index.remove(&index);
                     items.push((ReplicaEntry { index, data_on, ..ReplicaEntry::default() }, None));
                 }
             }
         }
         dropped.extend(before.map(|(item, _)| item));
         for item in dropped {
-            entry.scaled_down_data.extend(item.data_on.map(|node| (item.index, node)));
+            entry.data_node_by_removed_index.extend(item.data_on.map(|node| (item.index, node)));
             pass.changes.push(Change { key: entry.key(&item), decision: None });
         }
         let nodes: Vec<Option<u32>> = items.iter().map(|(_, node)| *node).collect();

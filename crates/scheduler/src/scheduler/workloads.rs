@@ -17,7 +17,7 @@ pub(super) struct WorkloadEntry {
     pub(super) workload: Workload,
     pub(super) items: Vec<ReplicaEntry>,
     /// Data locations of scaled-down replicas, by index, in case they are scaled up again.
-    pub(super) scaled_down_data: BTreeMap<u32, u64>,
+    pub(super) data_node_by_removed_index: BTreeMap<u32, u64>,
     /// The seed for the `random` strategy.
     pub(super) seed: u64,
 }
@@ -36,7 +36,7 @@ pub(super) struct ReplicaEntry {
     pub(super) makes: Vec<String>,
     pub(super) done: bool,
     pub(super) image_platforms: Option<Vec<String>>,
-    pub(super) needs_image: bool,
+    pub(super) starts_new_image: bool,
     /// The last decision.
     pub(super) decision: Option<Decision>,
 }
@@ -65,7 +65,7 @@ impl ReplicaEntry {
             creates_volumes: makes,
             done,
             image_platforms,
-            needs_image,
+            starts_new_image,
         } = replica;
         let item = Self {
             index,
@@ -78,7 +78,7 @@ impl ReplicaEntry {
             makes,
             done,
             image_platforms,
-            needs_image,
+            starts_new_image,
             decision: None,
         };
         (item, node)
@@ -175,7 +175,7 @@ impl WorkloadTable {
         self.slots[at as usize] = Some(WorkloadEntry {
             workload,
             items: Vec::new(),
-            scaled_down_data: BTreeMap::new(),
+            data_node_by_removed_index: BTreeMap::new(),
             seed,
         });
         at

@@ -54,7 +54,7 @@ fn written_platforms_override_those_of_the_image() {
 
 #[test]
 fn a_replica_moves_for_its_image_only_if_it_needs_the_image_and_has_no_data() {
-    let needy = Replica { needs_image: true, ..on(1, 1) };
+    let needy = Replica { starts_new_image: true, ..on(1, 1) };
     assert_eq!(place_amd64(&plain(), vec![needy.clone()]), "web-1 2");
     assert_eq!(place_amd64(&global(), vec![needy.clone()]), "web-2 2, web-3 3");
     let never = ContainersSpec { reschedule: Reschedule::Never, ..plain() };

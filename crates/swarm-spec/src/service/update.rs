@@ -92,7 +92,7 @@ pub fn updated(
     };
     claim_ports(&mut merged, stored, names)?;
     let mut definition = plain.clone().into_owned();
-    if identity::is_from_client(running) {
+    if identity::is_from_swarm_client(running) {
         // The stored health check may have inherited its command from the previous image.
         if merged.image_reference() != stored.image_reference() {
             merged.healthcheck = after.spec.healthcheck;
