@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    convert::{container_details, engine_problem, observed_container, problem},
+    convert::{action_error, container_details, engine_problem, observed_container},
     image_source::{ImageSource, NeededImage, is_image_id, local_name},
     network::NodeNetwork,
     past_logs::PastLogs,
@@ -116,7 +116,7 @@ impl Executor {
     ) -> Result<(), ActionError> {
         let signal = (!signal.is_empty()).then_some(signal);
         let stopping = acquire_permit(&self.stops).await?;
-        self.engine.stop(id, signal, timeout).await.map_err(|error| problem(&error))?;
+        self.engine.stop(id, signal, timeout).await.map_err(|error| action_error(&error))?;
         drop(stopping);
         let _turn = acquire_permit(&self.operations).await?;
         self.past_logs.save(self.engine.as_ref(), key, id).await;
@@ -125,7 +125,7 @@ impl Executor {
         } else {
             self.engine.remove(id).await
         };
-        removed.map_err(|error| problem(&error))
+        removed.map_err(|error| action_error(&error))
     }
 
     /// Creates a container of a replica with the node's network settings applied.
@@ -138,7 +138,7 @@ impl Executor {
         generation: u64,
     ) -> Result<ObservedContainer, ActionError> {
         let engine = self.engine.as_ref();
-        let failed = |error| problem(&error);
+        let failed = |error| action_error(&error);
         let _turn = acquire_permit(&self.operations).await?;
         let owner = engine.owner();
         let ownership = Ownership {
@@ -197,9 +197,9 @@ impl Executor {
             let found = self.engine.inspect(id).await.map_err(|error| ActionError {
                 // Without an answer, it is unknown whether the container was started.
                 kind: ActionErrorKind::Unavailable,
-                ..problem(&error)
+                ..action_error(&error)
             })?;
-            let gone = || problem(&smr_engine::Error::NotFound { what, source: None });
+            let gone = || action_error(&smr_engine::Error::NotFound { what, source: None });
             found.as_ref().map(observed_container).ok_or_else(gone)
         };
         let before = inspect().await?;
@@ -217,7 +217,7 @@ impl Executor {
         on_progress: Progress<'_>,
     ) -> Result<Outcome, ActionError> {
         let engine = self.engine.as_ref();
-        let failed = |error| problem(&error);
+        let failed = |error| action_error(&error);
         match action {
             Action::Pull { image, auth, from_registry, .. } => {
                 let _turn = acquire_permit(&self.pulls).await?;
@@ -268,7 +268,10 @@ impl Executor {
             Action::RenameOld { id, name, image } => {
                 let _turn = acquire_permit(&self.operations).await?;
                 if local_name(engine, &image).await.map_err(failed)?.is_none() {
-                    return Err(problem(&smr_engine::Error::ImageMissing { image, source: None }));
+                    return Err(action_error(&smr_engine::Error::ImageMissing {
+                        image,
+                        source: None,
+                    }));
                 }
                 engine.rename(&id, &name).await.map_err(failed)?;
                 Ok(Outcome::Done)

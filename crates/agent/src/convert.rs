@@ -41,7 +41,7 @@ pub(crate) fn health_text(health: Health) -> &'static str {
 }
 
 /// Converts an engine error. The message includes all causes, because it is shown in a status.
-pub(crate) fn problem(error: &Error) -> ActionError {
+pub(crate) fn action_error(error: &Error) -> ActionError {
     let (kind, code) = match error.class() {
         ErrorClass::Unavailable => (ActionErrorKind::Unavailable, "EngineUnavailable"),
         ErrorClass::NotFound => (ActionErrorKind::NotFound, "NotFound"),
@@ -68,9 +68,9 @@ pub(crate) fn problem(error: &Error) -> ActionError {
     problem
 }
 
-/// Like [`problem`], with only the engine's own message. Docker clients derive exit codes from it.
+/// Like [`action_error`], with only the engine's own message. Docker clients derive exit codes from it.
 pub(crate) fn engine_problem(error: &Error) -> ActionError {
-    let problem = problem(error);
+    let problem = action_error(error);
     match std::error::Error::source(error) {
         Some(source) if problem.kind != ActionErrorKind::Unavailable => {
             ActionError { message: error_chain(source), ..problem }

@@ -29,7 +29,7 @@ use self::{
     architecture::{Abilities, emulated_architectures, fill_in},
     choice::{Choice, choose},
 };
-use crate::convert::{error_chain, problem};
+use crate::convert::{action_error, error_chain};
 
 /// The repository for copies of images that were requested by id.
 const UNNAMED_REPOSITORY: &str = "smr.invalid/image";
@@ -106,7 +106,8 @@ impl ImageSource {
         progress: Progress<'_>,
     ) -> Result<(), ActionError> {
         let image = needed.image;
-        let existing = local_name(&*self.engine, image).await.map_err(|error| problem(&error))?;
+        let existing =
+            local_name(&*self.engine, image).await.map_err(|error| action_error(&error))?;
         // As on a single engine, a Docker client needs no login to run an image that is present.
         let is_from_docker = self.is_from_docker(needed.replica).await;
         let tagged = self.control.tagged_image(image).unwrap_or_else(|error| {
@@ -124,9 +125,9 @@ impl ImageSource {
                 // Do not try other nodes if this pull only checked for a newer version, or if the
                 // error rules it out.
                 Err(error) if existing.is_some() || !may_copy(&error) => {
-                    return Err(problem(&error));
+                    return Err(action_error(&error));
                 }
-                Err(error) => pull_error = Some(problem(&error)),
+                Err(error) => pull_error = Some(action_error(&error)),
             }
         }
         let mut wrong_platform = None;

@@ -25,7 +25,7 @@ use crate::{
     actions::Executor,
     container_routes::ContainerRoutes,
     control_loop::Message,
-    convert::{error_chain, problem},
+    convert::{action_error, error_chain},
 };
 
 /// Identifies this process's containers. Stored in the digest label.
@@ -155,13 +155,13 @@ impl Runner {
             self.run_action(key, Action::Claim { claims }).await?;
         }
         let session =
-            self.engine.attach(id, request.command.stdin).await.map_err(|it| problem(&it))?;
+            self.engine.attach(id, request.command.stdin).await.map_err(|it| action_error(&it))?;
         // Do not start if the user gave up, for example during a long pull: they assume the command
         // did not run.
         if request.reply.is_closed() {
             return Err(cancelled());
         }
-        self.engine.start(id).await.map_err(|it| problem(&it))?;
+        self.engine.start(id).await.map_err(|it| action_error(&it))?;
         if let Some(started) = self.executor.inspect(id).await {
             let addresses =
                 started.addresses.iter().map(|(network, ip)| (network.clone(), ip.to_string()));

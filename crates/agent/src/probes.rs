@@ -8,7 +8,7 @@ use smr_reconcile::{ActionError, ActionErrorKind, Outcome, Probe, ProbeCheck, Re
 use tokio::{net::TcpStream, time::Instant};
 
 use crate::{
-    convert::{error_chain, problem},
+    convert::{action_error, error_chain},
     health_output,
 };
 
@@ -40,7 +40,8 @@ pub(crate) async fn readiness(
 ) -> Outcome {
     // Only a Swarm client's service has this liveness probe. Its image may or may not have a health
     // check, and its unhealthy containers are replaced.
-    let is_supervised = replica.liveness.iter().any(|it| it.check == ProbeCheck::Healthcheck);
+    let has_healthcheck_liveness =
+        replica.liveness.iter().any(|it| it.check == ProbeCheck::Healthcheck);
     for probe in &replica.readiness {
         // `Duration::MAX` means no timeout and would overflow.
         let deadline = Instant::now() + probe.timeout.min(MAX_TIMEOUT);
@@ -54,7 +55,7 @@ pub(crate) async fn readiness(
             match attempt(engine, id, probe, remaining.min(ATTEMPT_TIMEOUT)).await {
                 Ok(()) => break,
                 Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
-                Err(ProbeError::NoHealthcheck) if is_supervised => break,
+                Err(ProbeError::NoHealthcheck) if has_healthcheck_liveness => break,
                 Err(ProbeError::NoHealthcheck) => {
                     let why = "neither the definition nor the image has a `healthcheck`".to_owned();
                     return failed(engine, "ReadinessFailed", "readiness", probe, why).await;
@@ -64,7 +65,7 @@ pub(crate) async fn readiness(
                     last_error = health_output::describe(&output, &replica.main);
                     // With an explicit timeout, keep waiting for a recovery instead.
                     if probe.timeout == Duration::MAX {
-                        let kind = if is_supervised {
+                        let kind = if has_healthcheck_liveness {
                             ActionErrorKind::CheckFailed
                         } else {
                             ActionErrorKind::Unhealthy
@@ -172,7 +173,7 @@ async fn run_command(
             ErrorClass::Unavailable | ErrorClass::NotFound | ErrorClass::Conflict => {
                 ProbeError::ContainerGone(ActionError {
                     kind: ActionErrorKind::NotFound,
-                    ..problem(&error)
+                    ..action_error(&error)
                 })
             }
             _ => ProbeError::Retry(error_chain(&error)),
@@ -207,7 +208,7 @@ async fn running_container(
     match engine.inspect(id).await {
         Ok(Some(container)) if container.is_running() => Ok(container),
         Ok(_) => Err(gone("the container is not running".to_owned())),
-        Err(error) => Err(ProbeError::ContainerGone(problem(&error))),
+        Err(error) => Err(ProbeError::ContainerGone(action_error(&error))),
     }
 }
 

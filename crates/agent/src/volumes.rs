@@ -10,7 +10,7 @@ use smr_reconcile::{
     ActionError, ActionErrorKind, DATA_ELSEWHERE, NOT_CLAIMED, Outcome, image_volume,
 };
 
-use crate::convert::{error_chain, problem};
+use crate::convert::{action_error, error_chain};
 
 /// Adds named mounts for image-declared and anonymous volume paths that have no mount yet.
 pub(crate) async fn mount_declared(
@@ -18,7 +18,7 @@ pub(crate) async fn mount_declared(
     key: &ReplicaKey,
     spec: &mut EngineSpec,
 ) -> Result<(), ActionError> {
-    let mut declared = engine.image_volumes(&spec.image).await.map_err(|it| problem(&it))?;
+    let mut declared = engine.image_volumes(&spec.image).await.map_err(|it| action_error(&it))?;
     declared.extend(spec.options.anonymous_volumes.iter().cloned());
     declared.sort_unstable();
     for target in declared {
@@ -44,7 +44,7 @@ pub(crate) async fn check_volumes_exist(
 ) -> Result<(), ActionError> {
     let known = spec.mounts.iter().filter(|it| it.must_exist && it.kind == MountKind::Volume);
     for mount in known {
-        if !engine.volume_exists(&mount.source).await.map_err(|it| problem(&it))? {
+        if !engine.volume_exists(&mount.source).await.map_err(|it| action_error(&it))? {
             let message = format!("volume `{}` no longer exists", mount.source);
             return Err(volume_missing(key, &message));
         }
@@ -60,7 +60,7 @@ pub(crate) fn creation_error(key: &ReplicaKey, spec: &EngineSpec, error: Error) 
         Error::NoDirectory { path, .. } if held_data => {
             volume_missing(key, &format!("`{path}` does not exist on this node"))
         }
-        _ => problem(&error),
+        _ => action_error(&error),
     }
 }
 
@@ -125,7 +125,8 @@ pub(crate) async fn discard(
     // Release the claims first, so that a recreated replica does not wait for volumes that are
     // being removed.
     let is_image_volume = |volume: &smr_model::LocatedVolume| volume.kind == VolumeOrigin::Image;
-    let released = control.release_volumes(key, is_image_volume, true).await;
+    let only_if_object_is_gone = true;
+    let released = control.release_volumes(key, is_image_volume, only_if_object_is_gone).await;
     if !released.map_err(|error| refused(error_chain(&error)))? {
         return Ok(Outcome::Done);
     }

@@ -57,7 +57,7 @@ pub async fn list_routes(control: &Control, now: Timestamp) -> Result<RouteList,
 /// Asks the leader to get a new certificate for `host` now, without waiting for the renewal time or
 /// the end of a backoff. The CA's rate limits still apply.
 pub async fn request_renewal(control: &Control, host: &str) -> Result<RouteRenewal, ApiError> {
-    control.linearizable().await?;
+    control.strict_barrier().await?;
     let host = host.to_ascii_lowercase();
     let source = HostCache::read(control)?.wanted().remove(host.as_str()).map(|(source, _)| source);
     match source {

@@ -72,7 +72,7 @@ pub async fn change_acme_settings(
     actor: &Actor,
 ) -> Result<AcmeSettings, ApiError> {
     for _ in 0..MAX_ATTEMPTS {
-        control.linearizable().await?;
+        control.strict_barrier().await?;
         let current = Settings::read(control, None)?;
         let public = patched(&current.stored.public, patch)?;
         let eab_key = match &patch.eab_key {

@@ -32,7 +32,7 @@ impl ClusterAdmin<'_> {
     /// Stores the CAs of a new cluster with encrypted keys. Returns `false` and changes nothing if
     /// the cluster already has CAs.
     pub async fn init_authorities(self, set: &AuthoritySet) -> Result<bool, Error> {
-        self.control.linearizable().await?;
+        self.control.strict_barrier().await?;
         let encrypted = self.encrypt_authorities(set)?;
         let txn = Txn::new()
             .when(Compare::absent(keyspace::AUTHORITIES))
@@ -90,7 +90,7 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<AuthoritiesInfo, Error> {
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let (set, seen) = self.authority_set()?;
             let info = self.describe_authorities(&set, now)?;
             let (next, kind, verb) = match request.action {

@@ -170,7 +170,7 @@ impl ClusterAdmin<'_> {
         }
         let subject = Subject::user(name, role)?;
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let (set, seen) = self.authority_set()?;
             let credentials = set.issue(&subject, lifetime, now)?;
             let record =
@@ -231,7 +231,7 @@ impl ClusterAdmin<'_> {
         let not_a_member = || ClusterError::NotAMember { name: caller.name.clone() };
         let id = caller.node_id.ok_or_else(not_a_member)?;
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let path = keyspace::member(id);
             let (member, seen) = self.control.record::<Member>(&path)?.ok_or_else(not_a_member)?;
             let is_other_key = !member.key_id.is_empty() && member.key_id != caller.key_id;
@@ -325,7 +325,7 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<RevokeResponse, Error> {
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let seen = self.control.revision();
             let mut records = self.certificate_records()?;
             let wanted = serial_or_name.to_ascii_lowercase();

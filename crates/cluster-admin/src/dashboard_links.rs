@@ -59,7 +59,7 @@ impl ClusterAdmin<'_> {
             let value = request.ttl_seconds.to_string();
             return Err(Error::Parameter { name: "ttlSeconds", value, allowed });
         }
-        self.control.linearizable().await?;
+        self.control.strict_barrier().await?;
         let url =
             resolve_link_target(&request.at, &self.node_dashboards()?, self.control.node_name())?;
         let end = now.checked_add(Duration::from_secs(request.ttl_seconds));
@@ -107,7 +107,7 @@ impl ClusterAdmin<'_> {
         let path = self.link_path(code);
         let page = self.control.data_key().fingerprint("dashboard page", page.as_bytes());
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let refused = |problem| Error::from(ClusterError::LinkRefused { problem });
             let found = self.control.record::<LinkRecord>(&path)?;
             let (record, seen) = found.ok_or_else(|| refused(LinkProblem::Unknown))?;

@@ -25,7 +25,7 @@ impl ClusterAdmin<'_> {
     ) -> Result<Member, Error> {
         let id = self.control.node_id();
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let seen = self.control.revision();
             let mut members: BTreeMap<u64, Member> =
                 self.control.records_by_id(keyspace::MEMBERS)?;

@@ -19,7 +19,7 @@ impl ClusterAdmin<'_> {
         self,
         registration: &MemberFacts,
     ) -> Result<Option<RegistrationRefused>, Error> {
-        self.control.linearizable().await?;
+        self.control.strict_barrier().await?;
         if let Some(rejection) = self.check_registration(registration)? {
             return Ok(Some(rejection));
         }

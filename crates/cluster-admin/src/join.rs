@@ -53,7 +53,7 @@ impl ClusterAdmin<'_> {
         check_request(request)?;
         let key_id = request_key_id(&request.request)?;
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let token = self.token_of(caller, now)?;
             let PendingMember { member, compares } =
                 self.pending_member(request, &key_id, token.as_ref(), now)?;

@@ -59,7 +59,7 @@ impl ClusterAdmin<'_> {
         check_labels(patch)?;
         patch.machine.as_ref().map_or(Ok(()), crate::machine_access::check)?;
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let revision = self.control.revision();
             let view = self.control.node_view(id_or_name)?;
             let (id, name) = (view.status.id, view.status.name);
@@ -131,7 +131,7 @@ impl ClusterAdmin<'_> {
         keep_serial: Option<&str>,
     ) -> Result<RemovedNode, Error> {
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let seen = self.control.revision();
             let member = self.control.find_member(id_or_name)?;
             self.check_other_voter(member.id, &member.name)?;

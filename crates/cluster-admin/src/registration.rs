@@ -119,7 +119,7 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<Registration, Error> {
         let id = self.control.node_id();
-        self.control.linearizable().await?;
+        self.control.strict_barrier().await?;
         if self.control.members()?.is_empty() {
             let member = facts.first_member(id, now);
             let mut txn = Txn::new()
@@ -165,7 +165,7 @@ impl ClusterAdmin<'_> {
     ) -> Result<Registration, Error> {
         let key = keyspace::member(id);
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             if let Some(rejection) = self.registration_error(id, facts)? {
                 return Ok(Registration::Refused(rejection));
             }

@@ -22,7 +22,7 @@ impl ClusterAdmin<'_> {
     ) -> Result<ClusterSettings, Error> {
         check(patch)?;
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let found = self.control.record::<ClusterSettings>(keyspace::CLUSTER_SETTINGS)?;
             let (old, seen) = found.unwrap_or_default();
             let new = patched(&old, patch);

@@ -93,7 +93,7 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<TokenCreated, Error> {
         check(request)?;
-        self.control.linearizable().await?;
+        self.control.strict_barrier().await?;
         let apis = if request.endpoints.is_empty() {
             self.api_endpoints()?
         } else {
@@ -151,7 +151,7 @@ impl ClusterAdmin<'_> {
     ) -> Result<TokenInfo, Error> {
         let path = keyspace::token(id);
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let found = self.control.record::<TokenRecord>(&path)?;
             let (record, seen) =
                 found.ok_or_else(|| ClusterError::NoToken { id: id.to_owned() })?;

@@ -128,7 +128,7 @@ impl Control {
             let hint = "send an object such as `{\"spec\": {\"replicas\": 2}}`";
             return Err(Error::invalid(key, "", "a patch must be a JSON object", hint));
         }
-        self.linearizable().await?;
+        self.strict_barrier().await?;
         let stored = self.object(key).await?.ok_or_else(|| Error::NoObject { key: key.clone() })?;
         let mut value = to_value(&stored.definition);
         json_patch::merge(&mut value, patch);

@@ -202,7 +202,7 @@ impl Control {
 
     /// Read barrier before a write: always waits until the local copy has everything committed
     /// before the call.
-    pub async fn linearizable(&self) -> Result<(), Error> {
+    pub async fn strict_barrier(&self) -> Result<(), Error> {
         match self.inner.store.barrier().await {
             Ok(_) => Ok(()),
             // Nothing was proposed yet, so the outcome is not in doubt.

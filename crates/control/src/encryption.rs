@@ -95,6 +95,6 @@ impl Control {
         let key = keyspace::parse_object(&kv.key)
             .or_else(|| keyspace::parse_history(&kv.key).map(|(key, _)| key));
         let Some(key) = key else { return Ok(None) };
-        StoredRecord::encrypted(kv, &key, &self.inner.data_key)
+        StoredRecord::encrypt_legacy(kv, &key, &self.inner.data_key)
     }
 }

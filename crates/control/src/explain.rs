@@ -15,7 +15,7 @@ use smr_model::{
 use smr_placement::{
     NODE_PREFIXES, Nodes, UnlocatedReplica, VolumeDirectory, VolumeNode, VolumePlacement,
 };
-use smr_reconcile::{has_named_volumes, pinning_volumes};
+use smr_reconcile::{has_named_volumes, without_abandoned_volumes};
 use smr_scheduler::{Cluster, Decision, Node, Replica, Request, Workload};
 use smr_state::{RangeQuery, Revision};
 use smr_wire::{
@@ -76,7 +76,7 @@ impl Control {
         let mut located = self.replica_volumes()?;
         let is_removed = |id: u64| nodes.iter().all(|it| it.id != id);
         for known in located.values_mut() {
-            if let Cow::Owned(binding) = pinning_volumes(known, is_removed) {
+            if let Cow::Owned(binding) = without_abandoned_volumes(known, is_removed) {
                 *known = binding;
             }
         }

@@ -120,7 +120,7 @@ impl Control {
         action: GitopsAction,
         actor: &Actor,
     ) -> Result<GitopsRequested, Error> {
-        self.linearizable().await?;
+        self.strict_barrier().await?;
         let key = ObjectKey::new(Kind::Gitops, group, name);
         let request = GitopsRequest { by: actor.name.clone(), time: now() };
         let value = serde_json::to_vec(&request).expect("a request always serializes to JSON");
@@ -141,7 +141,7 @@ impl Control {
         name: &str,
         actor: &Actor,
     ) -> Result<GitopsRequested, Error> {
-        self.linearizable().await?;
+        self.strict_barrier().await?;
         let key = ObjectKey::new(Kind::Gitops, group, name);
         if let Some(node) = self.older_node(RELEASED_APPLICATIONS)? {
             return Err(Error::OlderLeader { key: Box::new(key), node });

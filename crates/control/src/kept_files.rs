@@ -44,7 +44,7 @@ impl Control {
         let (prefix, object_path) = (prefix(&key), keyspace::object(&key));
         let plain = [archive.query.as_bytes(), b"\n", &archive.bytes].concat();
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
+            self.strict_barrier().await?;
             let current = self.object(&key).await?.filter(|it| it.uid == object.uid);
             let current = current.ok_or_else(|| Error::NoObject { key: key.clone() })?;
             let stored = store.list(&prefix)?;

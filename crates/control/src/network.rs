@@ -119,7 +119,7 @@ impl NetworkHandle<'_> {
 
     /// Creates the network configuration if there is none, and returns the one in effect.
     pub async fn init_network(self, wanted: &NetworkConfig) -> Result<NetworkConfig, Error> {
-        self.control.linearizable().await?;
+        self.control.strict_barrier().await?;
         if let Some(config) = self.state()?.config {
             return Ok(config);
         }
@@ -139,7 +139,7 @@ impl NetworkHandle<'_> {
         lease: &Lease,
     ) -> Result<SubnetKey, LeaseError> {
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let state = self.state()?;
             let own =
                 state.leases.iter().filter(|(_, it)| it.node() == Some(self.control.node_id()));

@@ -94,7 +94,7 @@ impl Control {
         name: &str,
         actor: &Actor,
     ) -> Result<RestartResponse, Error> {
-        self.linearizable().await?;
+        self.strict_barrier().await?;
         let key = ObjectKey::new(Kind::Containers, group, name);
         let stored = self.require_object(&key).await?;
         let owner = stored.definition.meta.owner.clone();
@@ -186,7 +186,7 @@ impl Control {
         next: impl Fn(&DecryptedObject) -> Result<DecryptedObject, Error>,
     ) -> Result<(Revision, u64), Error> {
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
+            self.strict_barrier().await?;
             let kv = self.inner.store.get(&keyspace::object(key))?;
             let kv = kv.ok_or_else(|| Error::NoObject { key: key.clone() })?;
             let stored = self.decode(&kv)?;

@@ -24,7 +24,7 @@ impl Control {
         let key = keyspace::volumes(self.node_id());
         for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
-                self.linearizable().await?;
+                self.strict_barrier().await?;
             }
             let stored = self.record::<NodeVolumes>(&key)?;
             let seen = stored.as_ref().map_or(0, |(_, seen)| *seen);
@@ -83,7 +83,7 @@ impl Control {
                 return Ok(());
             }
             conflicts += usize::from(!self.inner.store.txn(txn).await?.succeeded);
-            self.linearizable().await?;
+            self.strict_barrier().await?;
         }
         Err(Error::Contended { key: format!("volume {name}") })
     }

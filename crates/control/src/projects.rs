@@ -40,7 +40,7 @@ impl Control {
                     .when(unchanged(path.clone(), seen))
                     .then(Op::put(path.clone(), encode(&all)));
                 if !self.inner.store.txn(txn).await?.succeeded {
-                    self.linearizable().await?;
+                    self.strict_barrier().await?;
                     continue;
                 }
             }

@@ -132,7 +132,7 @@ impl Control {
             if dry_run {
                 self.barrier().await?
             } else {
-                self.linearizable().await?
+                self.strict_barrier().await?
             }
             self.check_new_fields(&definitions)?;
             let names = self.engine_names(&definitions)?;

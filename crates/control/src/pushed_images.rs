@@ -200,7 +200,7 @@ impl Control {
     /// Deletes a pushed or pulled tag, so that it resolves through its registry again. Returns whether it
     /// existed.
     pub async fn forget_pushed_image(&self, image: &str) -> Result<bool, Error> {
-        self.linearizable().await?;
+        self.strict_barrier().await?;
         let is_known = self.tagged_image(image)?.is_some();
         let txn =
             Txn::new().then(Op::delete(pushed_key(image))).then(Op::delete(pulled_key(image)));

@@ -199,7 +199,7 @@ impl StoredRecord {
 
     /// Returns the record fully encrypted, if an older version stored container variables in plain
     /// text. The generation and its start revision are preserved.
-    pub(crate) fn encrypted(
+    pub(crate) fn encrypt_legacy(
         kv: &KeyValue,
         key: &ObjectKey,
         data_key: &DataKey,

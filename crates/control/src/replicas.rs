@@ -100,7 +100,7 @@ impl Control {
         name: &str,
         actor: &Actor,
     ) -> Result<Option<RestartResponse>, Error> {
-        self.linearizable().await?;
+        self.strict_barrier().await?;
         let named = self.find_replica(group, name).await.ok().map(|status| status.key);
         let requested = || ObjectKey::new(Kind::Containers, group, name);
         let key = named.as_ref().map_or_else(requested, ReplicaKey::object);

@@ -76,7 +76,7 @@ impl Control {
             return self.undo(&key, to, actor).await;
         }
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
+            self.strict_barrier().await?;
             let object = self.require_object(&key).await?;
             let (mut rollout, seen) =
                 self.stored_rollout(&key)?.ok_or_else(|| Error::NoRollout { key: key.clone() })?;

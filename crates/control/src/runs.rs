@@ -72,7 +72,7 @@ impl Control {
             if self.commit_with_event(txn, event).await?.is_some() {
                 return Ok(after);
             }
-            self.linearizable().await?;
+            self.strict_barrier().await?;
         }
         Err(Error::Contended { key: key.to_string() })
     }
@@ -156,7 +156,7 @@ impl Control {
             if self.delete_with_volumes(&object, with_volumes, idle, actor).await? {
                 return Ok(true);
             }
-            self.linearizable().await?;
+            self.strict_barrier().await?;
         }
         Err(Error::Contended { key: key.to_string() })
     }

@@ -21,7 +21,7 @@ impl Control {
         actor: &Actor,
     ) -> Result<StopResponse, Error> {
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
+            self.strict_barrier().await?;
             let replica = self.find_replica(group, name).await.map(|status| status.key);
             let requested = ObjectKey::new(Kind::Containers, group, name);
             let key =

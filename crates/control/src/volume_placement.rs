@@ -39,7 +39,7 @@ impl Control {
     ) -> Result<VolumePlaced, Error> {
         let mut placed = BTreeMap::new();
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
+            self.strict_barrier().await?;
             let member = self.find_member(node)?;
             // Read the revisions first, so that a record that changes while the updates are
             // computed fails the compare.

@@ -57,7 +57,7 @@ impl Control {
         let key = keyspace::location(replica);
         for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
-                self.linearizable().await?;
+                self.strict_barrier().await?;
             }
             let (mut known, seen) = self.record::<ReplicaVolumes>(&key)?.unwrap_or_default();
             let read = |query: &RangeQuery| self.scan(query.clone());
@@ -120,7 +120,7 @@ impl Control {
             if self.inner.store.txn(txn).await?.succeeded {
                 return Ok(true);
             }
-            self.linearizable().await?;
+            self.strict_barrier().await?;
         }
         Err(Error::Contended { key })
     }
@@ -159,7 +159,7 @@ impl Control {
         source: Option<&str>,
         actor: &Actor,
     ) -> Result<VolumeForgotten, Error> {
-        self.linearizable().await?;
+        self.strict_barrier().await?;
         let names = self.node_names()?;
         let is_selected = |volume: &LocatedVolume| {
             source.is_none_or(|it| it == volume.source || it == volume.mount_point)
@@ -200,7 +200,7 @@ impl Control {
                     done = true;
                     break;
                 }
-                self.linearizable().await?;
+                self.strict_barrier().await?;
             }
             if !done && self.record::<ReplicaVolumes>(&key)?.is_some() {
                 return Err(Error::Contended { key });

@@ -157,7 +157,7 @@ impl Call {
     /// Finds the container in the path. A change must not be based on a stale copy, so without a
     /// quorum the request fails.
     async fn find_for_change(&self) -> Result<Container, Failure> {
-        self.control().linearizable().await?;
+        self.control().strict_barrier().await?;
         self.api.find_local_container(&self.name).await
     }
 

@@ -32,7 +32,7 @@ impl Progress {
         Self(Arc::new(watch::Sender::new(applied)))
     }
 
-    /// Records that no answer is older than this state any more.
+    /// Records the local endpoints version and the revision that this component has applied.
     pub(crate) fn set_applied(&self, local_version: u64, revision: u64) {
         self.0.send_replace(Applied { local_version, revision });
     }

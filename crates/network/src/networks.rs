@@ -92,7 +92,7 @@ impl IsolatedNetworks {
             match (control.network().state(), control.network().overlay_networks()) {
                 (Ok(state), Ok(networks)) => (state, networks),
                 (Err(error), _) | (_, Err(error)) => {
-                    tracing::warn!(%error, "networks with driver `overlay` cannot be read");
+                    tracing::warn!(%error, "failed to read the overlay networks");
                     return true;
                 }
             };

@@ -61,7 +61,7 @@ pub struct Controller {
     pub(crate) searching: BTreeMap<GroupName, Option<Timestamp>>,
     /// Objects with a replica that is about to create a volume, unless another replica creates it
     /// first.
-    pub(crate) creating: BTreeSet<GroupName>,
+    pub(crate) objects_creating_volumes: BTreeSet<GroupName>,
     /// Nodes that accept replicas.
     accepting: BTreeSet<u64>,
     /// Nodes that began to accept replicas in this term.
@@ -94,7 +94,7 @@ impl Controller {
             port_conflicts: PortConflicts::default(),
             volumes: VolumeDirectory::default(),
             searching: BTreeMap::new(),
-            creating: BTreeSet::new(),
+            objects_creating_volumes: BTreeSet::new(),
             accepting: BTreeSet::new(),
             new_nodes: BTreeSet::new(),
             revision: 0,
@@ -408,7 +408,7 @@ impl Controller {
             self.mark(name, Scope::Placement);
         }
         // This may be a volume that other replicas were about to create.
-        for object in std::mem::take(&mut self.creating) {
+        for object in std::mem::take(&mut self.objects_creating_volumes) {
             self.mark(object, Scope::Placement);
         }
     }

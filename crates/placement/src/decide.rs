@@ -10,7 +10,7 @@ use smr_model::{
     Assignment, Availability, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaVolumes,
     RolloutState, VolumeSearch,
 };
-use smr_reconcile::{has_named_volumes, pinning_volumes};
+use smr_reconcile::{has_named_volumes, without_abandoned_volumes};
 use smr_scheduler::{Replica, Request};
 
 use crate::{
@@ -48,7 +48,7 @@ struct GainedVolumes {
 }
 
 impl VolumeResults {
-    fn take(&mut self, index: u32, mut placement: VolumePlacement) -> VolumePlacement {
+    fn record(&mut self, index: u32, mut placement: VolumePlacement) -> VolumePlacement {
         self.searches.extend(placement.search.take().map(|search| (index, search)));
         self.unused.insert(index, std::mem::take(&mut placement.unused));
         self.wake_at = self.wake_at.into_iter().chain(placement.wake_at).min();
@@ -129,7 +129,7 @@ impl Controller {
     fn remove(&mut self, name: &GroupName, batch: &mut AssignmentBatch) {
         self.scheduler.remove_workload(&name.0, &name.1);
         self.searching.remove(name);
-        self.creating.remove(name);
+        self.objects_creating_volumes.remove(name);
         let Some(object) = self.objects.get_mut(name) else { return };
         object.is_rolling = false;
         if !object.assignments.is_empty() || object.rollout.is_some() {
@@ -206,7 +206,7 @@ impl Controller {
         name: &GroupName,
         assign: &BTreeMap<u32, u64>,
         new: u64,
-        mut found: VolumeResults,
+        mut results: VolumeResults,
         now: Timestamp,
     ) {
         let first = self.nodes.first_member();
@@ -227,7 +227,7 @@ impl Controller {
             let is_current = generation == current.generation;
             let old_request = (!is_current).then(|| object.request(generation).unwrap_or_default());
             let idle_request = assignment.node.and_then(|node| object.idle_request(*index, node));
-            let gained = found.gained.remove(index);
+            let gained = results.gained.remove(index);
             // If the new volumes are on another node, the replica must move rather than create
             // duplicates.
             let volumes_on = gained.as_ref().and_then(|it| it.node);
@@ -237,7 +237,7 @@ impl Controller {
                 None => self.find_volumes(name, *index, generation, false, now),
             };
             let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } =
-                found.take(*index, volumes);
+                results.record(*index, volumes);
             replicas.push(Replica {
                 index: *index,
                 node: assignment.node.filter(|_| !is_elsewhere),
@@ -257,14 +257,14 @@ impl Controller {
         // Replicas without an assignment are new, but may have existing data.
         let is_assigned =
             |index| object.assignments.get(&index).is_some_and(|(it, _)| it.uid == current.uid);
-        let mut others: BTreeSet<u32> = object.locations.keys().copied().collect();
+        let mut other_indexes: BTreeSet<u32> = object.locations.keys().copied().collect();
         // During a canary, new replicas get the previous generation, whose volumes may differ from
         // the current one's.
         let has_volumes = |generation| object.definition(generation).is_some_and(has_named_volumes);
         if has_volumes(new) || has_volumes(current.generation) {
-            others.extend(current.indexes(&self.nodes));
+            other_indexes.extend(current.indexes(&self.nodes));
         }
-        for index in others.into_iter().filter(|index| !is_assigned(*index)) {
+        for index in other_indexes.into_iter().filter(|index| !is_assigned(*index)) {
             let generation = assign.get(&index).copied().unwrap_or(new);
             let volumes = if current.wants(index) {
                 self.find_volumes(name, index, generation, false, now)
@@ -273,7 +273,7 @@ impl Controller {
                 VolumePlacement { data_on, ..VolumePlacement::default() }
             };
             let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } =
-                found.take(index, volumes);
+                results.record(index, volumes);
             if data_on.is_some() || blocked_reason.is_some() || !creates_volumes.is_empty() {
                 replicas.push(Replica {
                     index,
@@ -285,25 +285,25 @@ impl Controller {
                 });
             }
         }
-        found.unused.retain(|_, volumes| !volumes.is_empty());
-        if !found.unused.is_empty() || replicas.iter().any(|it| !it.creates_volumes.is_empty()) {
-            self.creating.insert(name.clone());
+        results.unused.retain(|_, volumes| !volumes.is_empty());
+        if !results.unused.is_empty() || replicas.iter().any(|it| !it.creates_volumes.is_empty()) {
+            self.objects_creating_volumes.insert(name.clone());
         } else {
-            self.creating.remove(name);
+            self.objects_creating_volumes.remove(name);
         }
         if let Some(workload) = current.workload(first) {
             let blocked = self.port_conflicts.nodes(name);
             let workload = workload.with_image_platforms(platforms.to_vec());
             self.scheduler.set_workload(workload.with_replicas(replicas).with_blocked(blocked));
         }
-        if found.searches.is_empty() {
+        if results.searches.is_empty() {
             self.searching.remove(name);
         } else {
-            self.searching.insert(name.clone(), found.wake_at);
+            self.searching.insert(name.clone(), results.wake_at);
         }
         if let Some(object) = self.objects.get_mut(name) {
-            (object.searches, object.blocked_reasons) = (found.searches, found.blocked_reasons);
-            object.unused_volumes = found.unused;
+            (object.searches, object.blocked_reasons) = (results.searches, results.blocked_reasons);
+            object.unused_volumes = results.unused;
         }
     }
 
@@ -315,8 +315,8 @@ impl Controller {
         assign: &mut BTreeMap<u32, u64>,
         now: Timestamp,
     ) -> VolumeResults {
-        let mut found = VolumeResults::default();
-        let Some(object) = self.objects.get(name) else { return found };
+        let mut results = VolumeResults::default();
+        let Some(object) = self.objects.get(name) else { return results };
         // Several replicas may gain the same shared volume at once. It is created where the first
         // of them runs. That replica may move in this same decision, so the others are not pinned
         // to the node; the scheduler places them wherever it goes.
@@ -329,19 +329,19 @@ impl Controller {
             // A replica that was assigned but never started may move to another node with this
             // change.
             let has_started = object.data_on(&self.nodes, index, generation).is_some();
-            let is_new = definitions.is_some_and(|(before, after)| {
+            let gains_volumes = definitions.is_some_and(|(before, after)| {
                 has_named_volumes(after)
                     && (self.volumes.gains_volumes(&key, before, after)
                         || (!has_started && self.volumes.has_unused(&key, after)))
             });
-            if !is_new || before.node.is_none() {
+            if !gains_volumes || before.node.is_none() {
                 continue;
             }
             let placement = self.find_volumes(name, index, generation, true, now);
             if let Some(reason) = placement.blocked_reason.clone() {
                 assign.remove(&index);
-                found.blocked_reasons.insert(index, reason);
-                found.take(index, placement);
+                results.blocked_reasons.insert(index, reason);
+                results.record(index, placement);
                 continue;
             }
             let mut node = placement.data_on;
@@ -357,19 +357,19 @@ impl Controller {
                 let creator = node.or(before.node);
                 creating.extend(created.filter_map(|volume| Some((volume, creator?))));
             }
-            found.gained.insert(index, GainedVolumes { placement, node });
+            results.gained.insert(index, GainedVolumes { placement, node });
         }
-        found
+        results
     }
 
-    /// Locates a replica's data and determines what must happen before it gets a node. `is_new`
-    /// marks an assigned replica that is gaining new volumes.
+    /// Locates a replica's data and determines what must happen before it gets a node.
+    /// `gains_volumes` marks an assigned replica that is gaining new volumes.
     fn find_volumes(
         &self,
         name: &GroupName,
         index: u32,
         generation: u64,
-        is_new: bool,
+        gains_volumes: bool,
         now: Timestamp,
     ) -> VolumePlacement {
         let found = self.objects.get(name).and_then(|it| Some((it, it.current()?)));
@@ -382,7 +382,8 @@ impl Controller {
         let assignment = object.assignments.get(&index).map(|(it, _)| it);
         let assignment = assignment.filter(|it| it.uid == current.uid);
         let can_stay = |node| self.nodes.node(node).is_some_and(|it| it.keeps_replicas());
-        let node = assignment.and_then(|it| it.node).filter(|node| !is_new && can_stay(*node));
+        let node =
+            assignment.and_then(|it| it.node).filter(|node| !gains_volumes && can_stay(*node));
         let nodes = self.nodes.volume_nodes();
         let unrecorded = self.volumes.unrecorded(&key, definition);
         let mut unused = object.assigned_unused_volumes(&self.nodes, index).to_vec();
@@ -528,8 +529,9 @@ impl Controller {
             }
             if let Some(to) = after.node
                 && let Some(known) = object.locations.get(&index)
-                && let Cow::Owned(kept) =
-                    pinning_volumes(known, |node| node != to && self.nodes.is_removed(node))
+                && let Cow::Owned(kept) = without_abandoned_volumes(known, |node| {
+                    node != to && self.nodes.is_removed(node)
+                })
             {
                 let stored_at = object.location_revisions.get(&index).copied().unwrap_or_default();
                 batch.put_location(&replica, &kept, stored_at);

@@ -8,7 +8,7 @@ use smr_model::{
     VolumeOrigin, VolumeSearch, is_in_place_change,
     spec::{ContainersSpec, Probe, UpdatePolicy},
 };
-use smr_reconcile::{data_on, has_named_volumes, pinning_volumes, shares_volumes};
+use smr_reconcile::{data_on, has_named_volumes, shares_volumes, without_abandoned_volumes};
 use smr_scheduler::{Request, Workload};
 use smr_state::Revision;
 
@@ -171,7 +171,7 @@ impl Object {
     pub(crate) fn data_on(&self, nodes: &Nodes, index: u32, generation: u64) -> Option<u64> {
         let definition = self.definition(generation)?;
         let known = self.locations.get(&index);
-        let known = known.map(|it| pinning_volumes(it, |node| nodes.is_removed(node)));
+        let known = known.map(|it| without_abandoned_volumes(it, |node| nodes.is_removed(node)));
         // Older versions wrote no location record, so fall back to the container's node. Skip this
         // if the replica is known not to have used its volumes: the container is then from a
         // previous definition or never started.

@@ -298,7 +298,7 @@ impl RolloutPass<'_> {
         let target = self.target();
         let changed = self.changed();
         let (mut waiting, mut monitored) = (0, 0);
-        let (mut settled, mut stuck) = (None, Vec::new());
+        let (mut settled_at, mut stuck) = (None, Vec::new());
         for (index, at, verdict) in &changed {
             match verdict {
                 // A replica that fails during a rollback gets time to recover. Until it does, no
@@ -313,10 +313,10 @@ impl RolloutPass<'_> {
                         stuck.push(format!("replica {index} {why}"));
                     }
                 }
-                Verdict::Healthy(since) => settled = settled.max(Some(*since)),
+                Verdict::Healthy(since) => settled_at = settled_at.max(Some(*since)),
                 Verdict::Monitoring(since, until) => {
                     monitored += 1;
-                    settled = settled.max(Some(*since));
+                    settled_at = settled_at.max(Some(*since));
                     self.wake(Some(*until));
                 }
                 Verdict::Waiting(until)
@@ -326,7 +326,7 @@ impl RolloutPass<'_> {
                     waiting += 1;
                     self.wake(*until);
                 }
-                Verdict::Waiting(_) | Verdict::Failed(_) => settled = settled.max(Some(*at)),
+                Verdict::Waiting(_) | Verdict::Failed(_) => settled_at = settled_at.max(Some(*at)),
                 Verdict::Skipped => {}
             }
         }
@@ -382,12 +382,12 @@ impl RolloutPass<'_> {
         }
         // Wait for the configured delay between batches.
         let pause = self.input.policy.delay.map_or(Duration::ZERO, |delay| delay.0);
-        if let Some(settled) = settled
+        if let Some(settled_at) = settled_at
             && slots.min(budget) > 0
             && !ready.is_empty()
-            && self.now < after(settled, pause)
+            && self.now < after(settled_at, pause)
         {
-            self.wake(Some(after(settled, pause)));
+            self.wake(Some(after(settled_at, pause)));
             return;
         }
         for index in ready.into_iter().take(slots.min(budget)) {

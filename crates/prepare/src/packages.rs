@@ -61,8 +61,8 @@ impl Family {
             Failure::new(
                 Code::Unsupported,
                 format!("the package manager of {} is not supported", system.name),
-                "install or upgrade Docker yourself, then run this command again; it knows the \
-                 families of Debian, Fedora, Red Hat, SUSE and Arch",
+                "install or upgrade Docker yourself, then run this command again; automatic \
+                 installation supports distributions based on Debian, Fedora, Red Hat, SUSE and Arch",
             )
         })
     }

@@ -59,6 +59,6 @@ pub use role::Role;
 pub use spread::local_indexes;
 pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};
 pub use volumes::{
-    VolumeLocations, VolumeSettings, data_on, image_volume, pinning_volume, pinning_volumes,
-    shares_volumes,
+    VolumeLocations, VolumeSettings, data_on, image_volume, pinning_volume, shares_volumes,
+    without_abandoned_volumes,
 };

@@ -77,9 +77,9 @@ pub fn pinning_volume<'v>(
     known.volumes.iter().filter(pins).max_by_key(|volume| volume.since)
 }
 
-/// Returns the volumes that pin a replica. An image-declared volume stops counting once its node is
-/// removed: the definition does not ask for it, so the replica starts elsewhere with an empty one.
-pub fn pinning_volumes(
+/// Drops the image-declared volumes of removed nodes. The definition does not ask for such a
+/// volume, so the replica starts elsewhere with an empty one.
+pub fn without_abandoned_volumes(
     known: &ReplicaVolumes,
     is_removed: impl Fn(u64) -> bool,
 ) -> Cow<'_, ReplicaVolumes> {

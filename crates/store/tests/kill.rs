@@ -137,7 +137,8 @@ async fn every_acknowledged_write_survives_kill_at_any_moment() {
 
 /// Simulates a power loss: unsynced data may be intact, stale, zeroed or missing.
 fn lose_power(dir: &Path) {
-    fs::write(dir.join("state.note"), "open another-run-of-the-system\n").unwrap();
+    // The marker says that the store was still open during an earlier boot.
+    fs::write(dir.join("state.note"), "open other-boot-id\n").unwrap();
     damage(&dir.join("state"));
     damage(&dir.join("state/history"));
 }

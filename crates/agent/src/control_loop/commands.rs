@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{ControlLoop, Message};
 use crate::{
-    convert::{error_chain, problem},
+    convert::{action_error, error_chain},
     infrastructure::Desired,
     one_offs,
     reporter::Item,
@@ -130,7 +130,7 @@ impl ControlLoop {
                 if let Some((id, secrets)) = secrets.filter(|(_, secrets)| !secrets.is_empty())
                     && let Err(error) = engine.write_secrets(&id, &secrets).await
                 {
-                    return Outcome::Failed(problem(&error));
+                    return Outcome::Failed(action_error(&error));
                 }
                 executor.run(&key, action, &report).await
             };

@@ -92,7 +92,7 @@ pub struct PrepareArgs {
     /// Read and delete a plan of `smrctl machine`, and print JSON lines
     #[arg(long, value_name = "FILE", conflicts_with_all = ["starts", "user", "docker_repository", "fix", "upgrade"])]
     pub plan: Option<PathBuf>,
-    /// Run as the background listener of a plan
+    /// Run as the background process that answers reachability probes
     #[arg(long, hide = true)]
     pub answer_probes: bool,
 }

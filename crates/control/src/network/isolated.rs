@@ -86,7 +86,7 @@ impl NetworkHandle<'_> {
     ) -> Result<SubnetKey, LeaseError> {
         let own_id = self.control.node_id();
         for _ in 0..MAX_ATTEMPTS {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
             let state = self.state()?;
             let networks = self.overlay_networks()?;
             let own = state

@@ -192,7 +192,7 @@ impl NetworkHandle<'_> {
         request: &KeyRotationRequest,
         actor: &Actor,
     ) -> Result<KeyRotation, Error> {
-        self.control.linearizable().await?;
+        self.control.strict_barrier().await?;
         let leases = self.state()?.leases;
         let with_key: BTreeSet<u64> = leases
             .values()

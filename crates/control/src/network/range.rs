@@ -49,7 +49,7 @@ impl NetworkHandle<'_> {
         range: Ipv4Net,
         subnet_len: Option<u8>,
     ) -> Result<RangeChangePlan, Error> {
-        self.control.linearizable().await?;
+        self.control.strict_barrier().await?;
         let state = self.state()?;
         let seen = self.control.store().get(CONFIG_KEY)?.map_or(0, |kv| kv.mod_revision);
         let Some(current) = state.config else { return Err(ClusterError::NoNetwork.into()) };

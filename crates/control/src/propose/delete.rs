@@ -45,7 +45,7 @@ impl Control {
         let mut owned = BTreeMap::new();
         let mut contended = None;
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
+            self.strict_barrier().await?;
             let mut steps = Vec::new();
             for key in &keys {
                 let path = keyspace::object(key);

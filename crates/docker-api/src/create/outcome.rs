@@ -60,7 +60,7 @@ impl DockerApi {
             || self.control.store().get(&keyspace::object(&key)).is_ok_and(|kv| kv.is_none());
         // The write may have been acknowledged before it reached the local copy.
         if is_absent() {
-            self.control.linearizable().await?;
+            self.control.strict_barrier().await?;
         }
         let start = Instant::now();
         let (mut deadline, mut is_pulling, mut last) =

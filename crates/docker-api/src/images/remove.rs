@@ -22,7 +22,7 @@ pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
     let (name, force) = (&call.name, call.query.flag("force"));
     check_reference(name)?;
     // Image usage and tag records must not be read from a stale copy.
-    call.control().linearizable().await?;
+    call.control().strict_barrier().await?;
     if is_tag(name) && !force {
         call.check_tag_is_unused(name).await?;
     }
@@ -42,7 +42,7 @@ pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
 }
 
 pub(super) async fn prune(call: Call, _: RelayBody) -> Reply {
-    call.control().linearizable().await?;
+    call.control().strict_barrier().await?;
     let (catalog, mut uses) = (call.catalog(false).await?, call.image_uses().await?);
     let containers = call.ask_all("/containers/json?all=1").await?;
     let on_engines = containers.values().filter_map(Value::as_array).flatten();

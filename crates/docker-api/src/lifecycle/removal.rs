@@ -50,7 +50,7 @@ pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
 pub(super) async fn prune(call: Call, _: RelayBody) -> Reply {
     let filters = call.query.filters(&["label", "label!", "until"])?;
     let until = until_filter(&filters, Timestamp::now())?;
-    call.control().linearizable().await?;
+    call.control().strict_barrier().await?;
     let mut containers = call.api.containers().await?;
     containers.retain(|it| {
         it.is_standalone()

@@ -23,7 +23,7 @@ static CLAIMS: Mutex<()> = Mutex::const_new(());
 pub(super) async fn create(call: Call, body: RelayBody) -> Reply {
     let (request, id) = (read_json(body).await?, random_swarm_id()?);
     let _claims = CLAIMS.lock().await;
-    call.control().linearizable().await?;
+    call.control().strict_barrier().await?;
     let mut lookups = Lookups::all(&call, &id).await?;
     let mut spec = service::normalize(&request, &lookups).map_err(invalid_argument)?;
     if spec["Name"].as_str().is_none_or(str::is_empty) {

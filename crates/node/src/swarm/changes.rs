@@ -114,7 +114,7 @@ fn check_unused(control: &Control) -> anyhow::Result<()> {
 }
 
 async fn leave(base: &Config, control: &Control, force: bool, actor: &Actor) -> anyhow::Result<()> {
-    if let Err(error) = control.linearizable().await {
+    if let Err(error) = control.strict_barrier().await {
         if control.store().status().voters.contains(&control.node_id()) {
             bail!(
                 "{error}; this manager is needed to regain the quorum: start the other managers, or stop this node \

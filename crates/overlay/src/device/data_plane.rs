@@ -195,7 +195,7 @@ impl DataPlane {
             state.endpoint = Some(from);
             self.emit(Event::Roamed { peer: peer.key, endpoint: from });
         }
-        if state.life.received(now, session) {
+        if state.liveness.received(now, session) {
             self.emit(Event::Alive { peer: peer.key });
         }
     }
@@ -210,7 +210,7 @@ impl State {
         let config = canonical_config(config);
         if self.config.endpoint != config.endpoint && config.endpoint.is_some() {
             self.endpoint = config.endpoint;
-            self.life.request_handshake();
+            self.liveness.request_handshake();
         }
         self.config = config;
         true

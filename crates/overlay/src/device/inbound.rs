@@ -183,7 +183,7 @@ impl Inbound {
                 let established = kind == HandshakeKind::Response;
                 let current = state.current.index == index;
                 state.handshake = Some(SystemTime::now());
-                state.life.sent_other(now);
+                state.liveness.sent_other(now);
                 plane.record_received(peer, &mut state, from, now, established && current);
                 if established {
                     state.flush_queue(now, &peer.traffic, |to, datagram| {
@@ -194,7 +194,7 @@ impl Inbound {
             // A cookie reply: retry soon, with the cookie.
             TunnResult::Done => {
                 peer.traffic.received(1, datagram.len() as u64);
-                state.life.request_handshake();
+                state.liveness.request_handshake();
             }
             _ => {
                 peer.traffic.dropped(1);

@@ -23,7 +23,7 @@ const MIN_OUTPUT_LEN: usize = 148;
 pub(super) struct Outbound {
     buffer: Box<[u8]>,
     length: usize,
-    segment: usize,
+    segment_len: usize,
     datagrams: usize,
     to: Option<SocketAddr>,
     /// The maximum number of datagrams in a batch.
@@ -36,7 +36,7 @@ impl Outbound {
             buffer: vec![0; MAX_UDP_PAYLOAD + MIN_OUTPUT_LEN + ENCRYPTION_OVERHEAD]
                 .into_boxed_slice(),
             length: 0,
-            segment: 0,
+            segment_len: 0,
             datagrams: 0,
             to: None,
             max_datagrams: segments.max(1),
@@ -82,7 +82,7 @@ impl Outbound {
             bytes += self.encrypt_packet(session, endpoint, packet, out);
             count += 1;
         }
-        state.life.sent_data(now);
+        state.liveness.sent_data(now);
         drop(state);
         peer.traffic.sent(count, bytes);
     }
@@ -98,12 +98,12 @@ impl Outbound {
         let length = packet.len() + ENCRYPTION_OVERHEAD;
         let fits = self.to == Some(endpoint)
             && self.datagrams < self.max_datagrams
-            && length <= self.segment
+            && length <= self.segment_len
             && self.length + length <= MAX_UDP_PAYLOAD;
         if !fits {
             self.flush(out);
             self.to = Some(endpoint);
-            self.segment = length;
+            self.segment_len = length;
         }
         let spare = &mut self.buffer[self.length..];
         match session.tunn.encapsulate(packet, spare) {
@@ -111,7 +111,7 @@ impl Outbound {
                 let length = datagram.len();
                 self.length += length;
                 self.datagrams += 1;
-                if length < self.segment {
+                if length < self.segment_len {
                     // Only the last datagram of a batch may be shorter.
                     self.flush(out);
                 }
@@ -126,11 +126,11 @@ impl Outbound {
         if let Some(to) = self.to.take()
             && self.length > 0
         {
-            out.send(to, &self.buffer[..self.length], self.segment);
+            out.send(to, &self.buffer[..self.length], self.segment_len);
         }
         self.length = 0;
         self.datagrams = 0;
-        self.segment = 0;
+        self.segment_len = 0;
     }
 }
 
@@ -149,7 +149,7 @@ fn queue_for_session(
         plane.drops.add(DropReason::QueueFull, evicted);
         peer.traffic.dropped(evicted);
     }
-    if state.life.is_handshaking() {
+    if state.liveness.is_handshaking() {
         return;
     }
     let mut message = [0; HANDSHAKE_BUFFER_LEN];

@@ -71,7 +71,7 @@ pub(super) struct State {
     pub(super) current: Session,
     /// The session under the node's other accepted key.
     pub(super) previous: Option<Session>,
-    pub(super) life: Liveness,
+    pub(super) liveness: Liveness,
     pub(super) handshake: Option<SystemTime>,
     queue: VecDeque<Vec<u8>>,
     queued_bytes: usize,
@@ -88,7 +88,7 @@ impl Peer {
                 endpoint: config.endpoint,
                 current,
                 previous: None,
-                life: Liveness::new(index),
+                liveness: Liveness::new(index),
                 handshake: None,
                 queue: VecDeque::new(),
                 queued_bytes: 0,
@@ -109,8 +109,8 @@ impl Peer {
             allowed_ips: networks.filter(|it| !is_transit_range(it)).copied().collect(),
             keepalive: state.config.keepalive,
             latest_handshake: state.handshake,
-            silent_for: state.life.silent_for(now),
-            alive: state.life.alive(),
+            silent_for: state.liveness.silent_for(now),
+            alive: state.liveness.alive(),
             rx_bytes: self.traffic.rx_bytes.load(Relaxed),
             tx_bytes: self.traffic.tx_bytes.load(Relaxed),
             rx_packets: self.traffic.rx_packets.load(Relaxed),
@@ -154,7 +154,7 @@ impl State {
             let session = session(&mut spare, current);
             spare.push(std::mem::replace(&mut self.current, session));
             if !self.current.is_ready() {
-                self.life.request_handshake();
+                self.liveness.request_handshake();
             }
         }
         self.previous = other.map(|other| session(&mut spare, other));
@@ -237,7 +237,7 @@ impl State {
                 send(endpoint, datagram);
             }
         }
-        self.life.sent_data(now);
+        self.liveness.sent_data(now);
     }
 
     /// Writes a handshake initiation. Returns its destination and length, or `None` if the endpoint
@@ -250,15 +250,15 @@ impl State {
         // While the peer does not reply, alternate between the last seen and the configured
         // endpoint.
         let endpoint = match self.config.endpoint {
-            Some(configured) if self.life.attempts() % 2 == 1 => configured,
+            Some(configured) if self.liveness.attempts() % 2 == 1 => configured,
             configured => self.endpoint.or(configured)?,
         };
-        if !self.life.may_initiate(now) {
+        if !self.liveness.may_initiate(now) {
             return None;
         }
         match self.current.tunn.format_handshake_initiation(out, true) {
             TunnResult::WriteToNetwork(message) => {
-                self.life.initiated(now);
+                self.liveness.initiated(now);
                 Some((endpoint, message.len()))
             }
             _ => None,

@@ -33,7 +33,7 @@ pub(super) fn tick(plane: &DataPlane, now: Instant, out: &mut impl DatagramSink)
 pub(super) fn kick(peer: &Arc<Peer>, now: Instant, out: &mut impl DatagramSink) -> bool {
     let mut message = [0; HANDSHAKE_BUFFER_LEN];
     let mut state = peer.state.lock();
-    state.life.request_handshake();
+    state.liveness.request_handshake();
     if state.endpoint.is_none() && state.config.endpoint.is_none() {
         return false;
     }
@@ -62,20 +62,20 @@ fn tick_peer(
         {
             peer.traffic.sent(1, datagram.len() as u64);
             if is_initiation(datagram) {
-                state.life.initiated(now);
+                state.liveness.initiated(now);
             } else {
-                state.life.sent_other(now);
+                state.liveness.sent_other(now);
             }
             out.send(endpoint, datagram, datagram.len());
         }
     }
     let ready = state.send_session().is_some();
-    if state.life.is_handshaking()
+    if state.liveness.is_handshaking()
         && let (.., Some(millis)) = state.current.tunn.stats()
     {
-        state.life.set_round_trip(Duration::from_millis(millis.into()));
+        state.liveness.set_round_trip(Duration::from_millis(millis.into()));
     }
-    match state.life.due(now, ready, state.has_queue(), state.config.keepalive) {
+    match state.liveness.due(now, ready, state.has_queue(), state.config.keepalive) {
         Due::Nothing => {}
         Due::Handshake => {
             if let Some((to, length)) = state.initiate(now, &mut message) {
@@ -91,19 +91,19 @@ fn tick_peer(
                 peer.traffic.sent(1, datagram.len() as u64);
                 out.send(to, datagram, datagram.len());
             }
-            state.life.sent_other(now);
+            state.liveness.sent_other(now);
         }
         Due::GiveUp => {
             let discarded = state.clear_queue();
             plane.drops.add(DropReason::QueueFull, discarded);
             peer.traffic.dropped(discarded);
-            state.life.give_up();
+            state.liveness.give_up();
         }
     }
-    if state.life.fell_silent() {
+    if state.liveness.fell_silent() {
         plane.emit(Event::Silent { peer: peer.key });
     }
-    state.life.is_fast_retry()
+    state.liveness.is_fast_retry()
 }
 
 fn is_initiation(datagram: &[u8]) -> bool {
