@@ -159,7 +159,10 @@ fn the_same_command_continues_after_a_cut_at_every_step() {
     laptop.write("cutting/ssh", include_str!("cutting_ssh.sh"));
 
     let first = run_with_cuts(&laptop, "smrctl machine add a --host root@10.77.0.1");
-    for point in ["part of the binary", "installing Docker", "smr.toml", "user create"] {
+    // After a dropped connection, the host finishes its task, so only its first step is cut.
+    // With `crash`, every step is.
+    for point in ["part of the binary", "installing /usr/local/bin/smr", "smr.toml", "user create"]
+    {
         assert!(first.contains(point), "no cut at `{point}`:\n{first}");
     }
     laptop.wait_for_nodes(&["a"]);

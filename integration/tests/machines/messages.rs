@@ -114,6 +114,16 @@ fn an_unfit_host_is_refused_before_anything_is_installed() {
         "error: on `root@10.77.0.1`: `/var/lib` has 1024 MB free, and a node needs 2000 MB\n\
          hint: free 976 MB there, or enlarge the disk",
     );
+    // The containers share the real clock, so it is the client's that is wrong.
+    let late = "LD_PRELOAD=/usr/lib/libfaketime.so FAKETIME=-3630 FAKETIME_DONT_FAKE_MONOTONIC=1";
+    assert_error(
+        laptop.run(&format!("{late} smrctl machine add a --host root@10.77.0.1")),
+        "error: on `root@10.77.0.1`: the host's clock is * minutes ahead of the client's\n\
+         hint: certificates need the right time; run `sudo timedatectl set-ntp true` where it is wrong",
+    );
+    host.sh("! command -v dockerd && ! command -v smr && ! ls -d /etc/smr").unwrap();
+
+    // Only the binary is installed before Docker is checked, because a hint says to run it.
     assert_error(
         add_with(&laptop, host, "install -D /bin/true /snap/bin/docker", "rm -r /snap"),
         "error: on `root@10.77.0.1`: Docker is installed as a snap, which cannot mount the host's directories\n\
@@ -132,14 +142,7 @@ fn an_unfit_host_is_refused_before_anything_is_installed() {
          hint: run `sudo smrmgr prepare --upgrade docker` on the host, or upgrade Docker's packages; that restarts its \
          containers",
     );
-    // The containers share the real clock, so it is the client's that is wrong.
-    let late = "LD_PRELOAD=/usr/lib/libfaketime.so FAKETIME=-3630 FAKETIME_DONT_FAKE_MONOTONIC=1";
-    assert_error(
-        laptop.run(&format!("{late} smrctl machine add a --host root@10.77.0.1")),
-        "error: on `root@10.77.0.1`: the host's clock is * minutes ahead of the client's\n\
-         hint: certificates need the right time; run `sudo timedatectl set-ntp true` where it is wrong",
-    );
-    host.sh("! command -v dockerd && ! command -v smr && ! ls -d /etc/smr").unwrap();
+    host.sh("! command -v dockerd && ! ls -d /etc/smr").unwrap();
 }
 
 #[test]
