@@ -57,6 +57,10 @@ pub(super) fn connect(context: &Context) -> Result<(), Error> {
     block_on(async { Ok(client.connect().await?) })
 }
 
+fn token_description(name: &str) -> String {
+    format!("machine add {name}")
+}
+
 impl Cluster {
     /// Returns the cluster of the current context; `None` if there is no context.
     pub(super) fn current(settings: &Settings) -> Result<Option<Self>, Error> {
@@ -165,16 +169,19 @@ impl Cluster {
         Ok(responses)
     }
 
-    /// Creates a single-use token, and revokes those that interrupted runs left for this machine.
-    pub(super) fn create_token(&self, name: &str, role: NodeRole) -> Result<TokenCreated, Error> {
-        let description = format!("machine add {name}");
+    /// Revokes the tokens that interrupted runs left for this machine.
+    pub(super) fn revoke_leftover_tokens(&self, name: &str) -> Result<(), Error> {
+        let description = token_description(name);
         let tokens = block_on(async { Ok(self.client()?.tokens().await?.items) })?;
-        for token in tokens
+        tokens
             .iter()
             .filter(|it| it.description == description && it.state == TokenState::Valid)
-        {
-            self.revoke_token(&token.id)?;
-        }
+            .try_for_each(|token| self.revoke_token(&token.id))
+    }
+
+    /// Creates a single-use token for this machine.
+    pub(super) fn create_token(&self, name: &str, role: NodeRole) -> Result<TokenCreated, Error> {
+        let description = token_description(name);
         let ttl_seconds = TOKEN_LIFETIME.as_secs();
         let request =
             TokenCreate { role, uses: 1, ttl_seconds, description, endpoints: Vec::new() };

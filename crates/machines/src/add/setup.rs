@@ -172,6 +172,7 @@ impl<'a> Setup<'a> {
         let mut has_changed = false;
         let facts = match cluster {
             Some(cluster) => {
+                cluster.revoke_leftover_tokens(&machine.name)?;
                 let node = cluster.node(&machine.name)?;
                 let facts = if facts.node.is_some() && node.as_ref().is_some_and(is_connected) {
                     reconfigure(cluster, &mut prepare, plan)?
