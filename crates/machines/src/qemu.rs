@@ -37,6 +37,9 @@ const GUEST: &str = "guest";
 /// The environment variable that forces emulation. With nested virtualization, KVM may accept a
 /// guest but never run it.
 const NO_KVM: &str = "SMR_NO_KVM";
+/// Succeeds unless cloud-init has started and not yet finished.
+const CLOUD_INIT_IS_DONE: &str =
+    "! test -e /run/cloud-init/status.json || test -e /run/cloud-init/result.json";
 /// Where distributions install the UEFI firmware for ARM.
 const ARM_FIRMWARE: [&str; 4] = [
     "/usr/share/qemu-efi-aarch64/QEMU_EFI.fd",
@@ -275,7 +278,8 @@ pub(crate) fn power_on(settings: &Settings, machine: &mut Machine) -> Result<(),
     Ok(())
 }
 
-/// Waits until a machine that is booting accepts a login.
+/// Waits until a booting machine accepts a login and cloud-init has finished. Until then,
+/// cloud-init may restart sshd, which would break the next connection.
 pub(crate) fn wait_for_ssh(
     settings: &Settings,
     machine: &Machine,
@@ -286,7 +290,13 @@ pub(crate) fn wait_for_ssh(
     batch.ssh_options.insert(0, "-oBatchMode=yes".to_owned());
     let attempt = &mut || {
         check_running(settings, machine)?;
-        Ok(Connection::open(settings, &batch).map(drop))
+        Ok(Connection::open(settings, &batch).and_then(|connection| {
+            let output = connection.run(CLOUD_INIT_IS_DONE, None, SHORT_TIMEOUT)?;
+            match output.code {
+                0 => Ok(()),
+                _ => Err(Error::machine("cloud-init has not finished", "")),
+            }
+        }))
     };
     poll(timeout, attempt).map_err(|err| {
         let hint = format!(
