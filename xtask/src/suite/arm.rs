@@ -29,6 +29,8 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
     // No documentation tests: this machine's `rustdoc` may not match the cross compiler.
     tests.args(["--tests", "--no-fail-fast"]);
     tests.args(PACKAGES.iter().flat_map(|package| ["--package", package]));
+    // Emulated Raft members miss their election timeouts when tests compete for the CPUs.
+    tests.env("RUST_TEST_THREADS", "1");
     tests.env("SMR_TEST_RUNNER", cross::EMULATOR);
     suite.step("tests on ARM64", tests);
     suite.end()
