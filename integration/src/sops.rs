@@ -5,10 +5,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use sha2::{Digest as _, Sha256, Sha512};
 
 /// The age key that decrypts these files.
-pub const SOPS_KEY: &str = include_str!("../../crates/sops/tests/files/ours.txt");
+pub const SOPS_KEY: &str = include_str!("../../crates/drivers/sops/tests/files/ours.txt");
 
 /// A file that the real `sops` encrypted for that key. `DATA_KEY` is its data key.
-const MADE: &str = include_str!("../../crates/sops/tests/files/some.yaml");
+const MADE: &str = include_str!("../../crates/drivers/sops/tests/files/some.yaml");
 const DATA_KEY: [u8; 32] = [
     40, 46, 187, 148, 179, 96, 27, 242, 129, 34, 9, 15, 27, 38, 162, 191, 9, 1, 118, 250, 96, 112,
     113, 10, 36, 220, 53, 88, 245, 22, 188, 127,

@@ -61,7 +61,7 @@ pub(crate) const GENERATED: &[Generated] = &[
     // Must follow the API description, from which it is generated.
     Generated {
         what: "types for the pages of the dashboard",
-        file: "crates/dashboard/types/api.d.ts",
+        file: "crates/frontends/dashboard/types/api.d.ts",
         package: "smr-dashboard",
         test: "the_types_of_the_pages_are_up_to_date",
         writer: Writer::Test,

@@ -48,7 +48,7 @@ const WORDS: &[(&str, &str)] = &[
 ];
 
 /// The only source that may read a file, namely the host's configuration.
-const READS_ONE_FILE: &str = "crates/config/src/config.rs";
+const READS_ONE_FILE: &str = "crates/types/config/src/config.rs";
 
 /// Reports side effects in the product code of pure crates.
 pub(super) fn problems(root: &Path) -> Vec<String> {

@@ -20,8 +20,8 @@ const SLEEPS: &[&str] = &["thread::sleep", "time::sleep", "park_timeout"];
 
 /// Test files that sleep on purpose, with the reason.
 const PAUSES: &[(&str, &str)] = &[
-    ("crates/server/tests/suite/cluster.rs", "the moment at which a certificate ends"),
-    ("crates/store/tests/suite/cluster/support.rs", "the delay of a simulated network"),
+    ("crates/frontends/server/tests/suite/cluster.rs", "the moment at which a certificate ends"),
+    ("crates/drivers/store/tests/suite/cluster/support.rs", "the delay of a simulated network"),
     ("integration/tests/writes.rs", "a client that was refused tries again a little later"),
 ];
 

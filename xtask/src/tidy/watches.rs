@@ -7,9 +7,9 @@ use super::{product, shown};
 /// Files that may watch the store directly: the reflector, and API frontends that forward every
 /// change.
 const WATCHERS: &[&str] = &[
-    "crates/control/src/reflector.rs",
-    "crates/control/src/stream.rs",
-    "crates/etcd/src/watch/watcher.rs",
+    "crates/cluster/control/src/reflector.rs",
+    "crates/cluster/control/src/stream.rs",
+    "crates/cluster/etcd/src/watch/watcher.rs",
 ];
 
 /// Patterns that indicate a direct watch.
