@@ -195,11 +195,12 @@ impl Executor {
             volumes::mount_declared(engine, key, service, &mut spec).await?;
         }
         volumes::check_volumes_exist(engine, key, &spec).await?;
-        self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
+        let first_seeds = self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
         let id = engine
             .create(&spec, &ownership)
             .await
             .map_err(|it| volumes::creation_error(key, &spec, it))?;
+        self.volume_seeds.record_copied(key, first_seeds).await;
         self.shares.check(&self.control, engine, key, &spec, &id).await?;
         if role == smr_engine::Role::Main {
             crate::kept_files::restore(&self.control, engine, key, &id).await?;

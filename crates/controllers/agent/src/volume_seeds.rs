@@ -41,6 +41,11 @@ pub struct VolumeSeeds {
 /// A replica's seeded files, by the volume's mount point.
 type Record = BTreeMap<String, SeededFiles>;
 
+/// The seeds that the engine copies when it creates the next container.
+#[derive(Debug, Default)]
+#[must_use]
+pub(crate) struct FirstSeeds(Record);
+
 impl VolumeSeeds {
     /// Opens the record directory, creating it if needed.
     ///
@@ -52,22 +57,29 @@ impl VolumeSeeds {
 
     /// Syncs a replica's existing volumes before its container is created, so that it starts with
     /// current files. A failure does not block the start; the sync is retried once the container
-    /// runs.
+    /// runs. Pass the result to [`Self::record_copied`] once the container exists.
     pub(crate) async fn sync_before_start(
         &self,
         engine: &dyn ContainerEngine,
         replica: &ReplicaKey,
         spec: &mut EngineSpec,
-    ) {
+    ) -> FirstSeeds {
+        let mut first = FirstSeeds::default();
         let Some(path) = self.files.path(replica).filter(|_| !spec.seeds.is_empty()) else {
-            return;
+            return first;
         };
-        let record = read(&path).await.unwrap_or_default();
+        let Ok(record) = read(&path).await else { return first };
         let mut known = BTreeSet::new();
-        for mount in &spec.mounts {
+        for (seed, mount) in seeded_mounts(spec) {
             let was_seeded = record.get(&mount.target).is_some_and(|it| it.volume == mount.source);
-            if was_seeded && matches!(engine.volume_exists(&mount.source).await, Ok(true)) {
+            let exists = match was_seeded {
+                true => engine.volume_exists(&mount.source).await.ok(),
+                false => Some(false),
+            };
+            if exists == Some(true) {
                 known.insert(mount.target.clone());
+            } else if exists == Some(false) {
+                first.0.insert(mount.target.clone(), SeededFiles::new(&mount.source, seed));
             }
         }
         let is_known = |mount: &Mount| known.contains(&mount.target);
@@ -78,6 +90,18 @@ impl VolumeSeeds {
         // before and is empty now was emptied by others, so leave it.
         for seed in spec.seeds.iter_mut().filter(|seed| known.contains(&seed.target)) {
             seed.files.clear();
+        }
+        first
+    }
+
+    /// Records the files that the engine copied when it created a container. The seed may change
+    /// before a container first runs, and these files would then look like the application's.
+    pub(crate) async fn record_copied(&self, replica: &ReplicaKey, first: FirstSeeds) {
+        let Some(path) = self.files.path(replica).filter(|_| !first.0.is_empty()) else { return };
+        let _turn = self.sync_lock.lock().await;
+        if let Ok(mut record) = read(&path).await {
+            record.extend(first.0);
+            write(&path, &record);
         }
     }
 
@@ -97,12 +121,10 @@ impl VolumeSeeds {
         let stored = read(&path).await?;
         let mut record = stored.clone();
         let mut warnings = Vec::new();
-        for seed in &spec.seeds {
-            let is_target =
-                |mount: &&Mount| mount.kind == MountKind::Volume && mount.target == seed.target;
-            let Some(mount) = spec.mounts.iter().find(is_target).filter(|it| selects(it)) else {
+        for (seed, mount) in seeded_mounts(spec) {
+            if !selects(mount) {
                 continue;
-            };
+            }
             let last = record.get(&seed.target).filter(|last| last.volume == mount.source).cloned();
             let Some(last) = last else {
                 record.insert(seed.target.clone(), SeededFiles::new(&mount.source, seed));
@@ -133,6 +155,17 @@ impl VolumeSeeds {
     pub(crate) fn retain<'a>(&self, replicas: impl Iterator<Item = &'a ReplicaKey>) {
         self.files.retain(replicas);
     }
+}
+
+/// Pairs each seed with the volume that it fills.
+fn seeded_mounts(spec: &EngineSpec) -> Vec<(&FileDirectory, &Mount)> {
+    let volumes = || spec.mounts.iter().filter(|mount| mount.kind == MountKind::Volume);
+    let pair = |seed| Some((seed, volumes().find(|mount| is_target(seed, mount))?));
+    spec.seeds.iter().filter_map(pair).collect()
+}
+
+fn is_target(seed: &FileDirectory, mount: &Mount) -> bool {
+    mount.target == seed.target
 }
 
 struct Volume<'a> {

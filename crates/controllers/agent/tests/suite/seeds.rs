@@ -1,6 +1,7 @@
 //! Seeded files are updated with their definitions, without recreating the container.
 
 use smr_agent::VolumeSeeds;
+use smr_engine::{ErrorClass, Operation};
 
 use crate::support::{DEADLINE, Node, containers};
 
@@ -43,4 +44,22 @@ async fn seeded_volume_files_follow_their_resource_across_a_restart() {
     until(&node, "index", Some("three")).await;
     assert_eq!(node.engine.volume_text("site", "settings").unwrap(), "mine");
     assert_eq!(node.id("shop-web-1"), id, "the container keeps running");
+}
+
+#[tokio::test]
+async fn a_seed_that_changes_before_the_first_successful_start_reaches_the_volume() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let mut node = Node::without_agent().await;
+    node.volume_seeds = VolumeSeeds::open(dir.path().join("seeds")).unwrap();
+    node.engine.fail(Operation::Start, 100, ErrorClass::Refused);
+    node.start_agent().await;
+    let volume =
+        "volumes: [{type: volume, name: site, mountPoint: /site, seed: pages, syncSeed: true}]";
+    node.apply(&pages("index: one")).await;
+    node.apply(&containers("web", "1", 1, volume)).await;
+    until(&node, "index", Some("one")).await;
+
+    node.apply(&pages("index: two")).await;
+    node.apply(&containers("web", "2", 1, volume)).await;
+    until(&node, "index", Some("two")).await;
 }
