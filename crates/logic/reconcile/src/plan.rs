@@ -70,6 +70,8 @@ pub fn plan(now: Timestamp, replica: &mut Replica) -> Plan {
 impl Planner<'_> {
     /// Copies the observed container state into the status.
     fn observe(&mut self) {
+        let shows_outdated_failure =
+            self.replica.status.state == ReplicaState::DaemonFailure && self.is_failure_outdated();
         let replica = &mut *self.replica;
         let status = &mut replica.status;
         match &replica.main {
@@ -109,7 +111,9 @@ impl Planner<'_> {
         match &desired.target {
             Ok(target) => {
                 // A terminal state keeps its generation until work on the next one starts.
-                if !status.state.is_attempt_outcome() || status.spec_hash == target.main_hash {
+                let is_outdated =
+                    status.state.is_attempt_outcome() && status.spec_hash != target.main_hash;
+                if !is_outdated && !shows_outdated_failure {
                     status.generation = desired.generation;
                 }
                 status.image.clone_from(&target.rendered.main.image);
@@ -119,6 +123,15 @@ impl Planner<'_> {
             Err(_) => status.generation = desired.generation,
         }
         self.mark_outdated();
+    }
+
+    /// Returns whether the last failed action was for a definition that has changed since. Its
+    /// error says nothing about the new one, and would end a wait or a rollout.
+    fn is_failure_outdated(&self) -> bool {
+        let failed = &self.replica.memory.failed_action_hash;
+        let desired = self.replica.wanted.as_ref().filter(|it| it.kept.is_none());
+        let target = desired.and_then(|it| it.target.as_ref().ok());
+        !failed.is_empty() && target.is_some_and(|it| it.main_hash != *failed)
     }
 
     fn note_awaited_peers(&mut self) {
@@ -192,6 +205,10 @@ impl Planner<'_> {
     /// Moves the failure of the last action into the status.
     fn show_problem(&mut self) {
         if let Some(problem) = self.replica.memory.problem.take() {
+            if self.is_failure_outdated() {
+                self.replica.status.retry_at = None;
+                return;
+            }
             // A missing prerequisite makes the replica pending, not failed.
             let state = match problem.code.as_str() {
                 MISSING_OBJECT | DATA_ELSEWHERE | NOT_CLAIMED => ReplicaState::Pending,

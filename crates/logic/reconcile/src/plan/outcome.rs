@@ -43,9 +43,9 @@ impl Replica {
 /// Records the `outcome` of the finished action of type `kind`. The caller must plan again
 /// afterwards.
 pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, outcome: Outcome) {
-    replica.busy = None;
+    let hash = replica.busy.take().map(|(_, hash)| hash).unwrap_or_default();
     match outcome {
-        Outcome::Failed(problem) => record_failure(now, replica, kind, problem),
+        Outcome::Failed(problem) => record_failure(now, replica, kind, problem, hash),
         Outcome::Created(container) => {
             replica.memory.image_missing = false;
             match kind {
@@ -141,7 +141,13 @@ fn record_success(now: Timestamp, replica: &mut Replica, kind: ActionKind) {
     }
 }
 
-fn record_failure(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: ActionError) {
+fn record_failure(
+    now: Timestamp,
+    replica: &mut Replica,
+    kind: ActionKind,
+    problem: ActionError,
+    hash: String,
+) {
     if kind == ActionKind::Update && problem.kind != ActionErrorKind::Cancelled {
         return replica.record_update(now, Some(problem));
     }
@@ -238,6 +244,7 @@ fn record_failure(now: Timestamp, replica: &mut Replica, kind: ActionKind, probl
             let delay = retry_delay(replica.memory.failures, &replica.status.key.generated_name());
             replica.status.retry_at = Some(now + to_signed(delay));
             replica.memory.problem = Some(reason);
+            replica.memory.failed_action_hash = hash;
         }
     }
 }

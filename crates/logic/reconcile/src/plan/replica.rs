@@ -71,6 +71,8 @@ pub struct PlannerState {
     pub(crate) failures: u32,
     /// The digest that `failures` refers to. A different digest is tried without delay.
     pub(crate) failed_hash: String,
+    /// The digest for which the last failed action was planned. Empty if it was for none.
+    pub(crate) failed_action_hash: String,
     /// Id of a container that failed to start. The engine may keep state that makes every further
     /// start fail, so the container is recreated.
     pub(crate) start_failed: Option<String>,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use smr_model::{EngineSpec, ImageState, ReplicaKey, ReplicaStatus, spec::UpdateOrder};
 
+mod corrections;
 mod delays;
 mod histories;
 mod kept;
