@@ -27,7 +27,7 @@ pub(crate) fn run(settings: &Settings, command: ConfigCommand) -> Outcome {
             printer.line(format_args!("{} is valid", file.display()))?;
         }
         ConfigCommand::Show(args) => {
-            let config = node::load(settings, &args.config)?;
+            let config = node::load(settings, &args.config)?.override_with(&[])?;
             let text = if args.defaults { config.render_defaults() } else { config.render() };
             printer.text(&text)?;
         }

@@ -40,15 +40,16 @@ pub(crate) fn start(settings: &Settings, args: &StartArgs, hooks: Hooks) -> Outc
 }
 
 /// Loads the configuration. An explicitly named file must exist; the default file is optional.
+/// Commands that start a node check the rules between keys once they have applied their flags.
 pub(crate) fn load(settings: &Settings, arg: &ConfigArg) -> Result<Config, Error> {
     let host = settings.host();
     let Some(path) = &arg.config else {
-        return match Config::load(&default_config_path(settings), &host) {
+        return match Config::load_partial(&default_config_path(settings), &host) {
             Err(err) if err.is_missing_file() => Ok(Config::defaults(&host)),
             loaded => Ok(loaded?),
         };
     };
-    Ok(Config::load(path, &host)?)
+    Ok(Config::load_partial(path, &host)?)
 }
 
 /// Returns the default configuration file: a non-root user's own if it exists, otherwise the
@@ -138,7 +139,7 @@ pub(crate) fn load_with_data(
         data_dir: data_dir.map(str::to_owned),
         ..OverrideArgs::default()
     })?;
-    Ok(load(settings, config)?.override_with(&overrides)?)
+    Ok(load(settings, config)?.override_partial(&overrides)?)
 }
 
 /// Runs `stop`.

@@ -1,6 +1,6 @@
 //! Edits keys in a user-maintained configuration file, preserving everything else.
 
-use crate::{Config, Host, Override, field::FIELDS};
+use crate::{Config, Host, Override, field::FIELDS, parse::Checks};
 
 impl Config {
     /// Returns `text` with the keys of `overrides` set to their values in this configuration.
@@ -16,8 +16,11 @@ impl Config {
         written.push('\n');
         // Line-based editing cannot handle multi-line values or other table syntax. Parse the
         // result again to detect any damage.
-        let before = Self::parse(text, "", host).ok()?.override_with(overrides).ok()?;
-        let after = Self::parse(&written, "", host).ok()?;
+        let before = Self::parse_with(text, "", host, Checks::Keys)
+            .ok()?
+            .override_partial(overrides)
+            .ok()?;
+        let after = Self::parse_with(&written, "", host, Checks::Keys).ok()?;
         (before.render() == after.render()).then_some(written)
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     host::Host,
     http::Http,
     network::{Dns, Etcd, Overlay},
-    parse::{self, Override},
+    parse::{self, Checks, Override},
     setting::{Origin, Settings},
 };
 
@@ -312,17 +312,40 @@ impl Config {
     /// # Errors
     /// All errors in the text, in order of position.
     pub fn parse(text: &str, file_name: &str, host: &Host) -> Result<Self, ConfigErrors> {
+        Self::parse_with(text, file_name, host, Checks::All)
+    }
+
+    pub(crate) fn parse_with(
+        text: &str,
+        file_name: &str,
+        host: &Host,
+        checks: Checks,
+    ) -> Result<Self, ConfigErrors> {
         let mut settings = Settings::defaults(host);
-        parse::file(text, file_name, &mut settings)?;
+        parse::file(text, file_name, &mut settings, checks)?;
         Ok(Self::from_settings(settings))
     }
 
-    /// Reads and parses a file; the only function of this crate that touches the file system.
+    /// Reads and parses a file.
     ///
     /// # Errors
     /// Those of [`Config::parse`], or one problem naming the path and why it cannot be read; see
     /// [`ConfigErrors::is_missing_file`].
     pub fn load(path: &Path, host: &Host) -> Result<Self, ConfigErrors> {
+        Self::read(path, host, Checks::All)
+    }
+
+    /// Reads a file that flags may complete. The rules between keys are left to
+    /// [`Config::override_with`], which sees both.
+    ///
+    /// # Errors
+    /// Those of [`Config::load`] that concern the file or a single key.
+    pub fn load_partial(path: &Path, host: &Host) -> Result<Self, ConfigErrors> {
+        Self::read(path, host, Checks::Keys)
+    }
+
+    /// The only function of this crate that touches the file system.
+    fn read(path: &Path, host: &Host, checks: Checks) -> Result<Self, ConfigErrors> {
         let name = path.display().to_string();
         let unreadable = |err: std::io::Error| ConfigErrors::unreadable(&name, &err);
         let file = std::fs::File::open(path).map_err(unreadable)?;
@@ -337,7 +360,7 @@ impl Config {
         }
         let text =
             smr_model::decode_text(bytes).map_err(|why| Problem::new(&name, why.to_string()))?;
-        Self::parse(&text, &name, host)
+        Self::parse_with(&text, &name, host, checks)
     }
 
     /// Returns the configuration with some keys replaced, validated like the file. If a key is
@@ -346,8 +369,21 @@ impl Config {
     /// # Errors
     /// All errors in the overrides, and any conflicts between them and the file.
     pub fn override_with(self, overrides: &[Override]) -> Result<Self, ConfigErrors> {
+        self.replace(overrides, Checks::All)
+    }
+
+    /// Replaces keys without checking the rules between keys, for commands that do not know the
+    /// other flags with which the node starts.
+    ///
+    /// # Errors
+    /// All errors in the overrides.
+    pub fn override_partial(self, overrides: &[Override]) -> Result<Self, ConfigErrors> {
+        self.replace(overrides, Checks::Keys)
+    }
+
+    fn replace(self, overrides: &[Override], checks: Checks) -> Result<Self, ConfigErrors> {
         let mut settings = self.settings;
-        parse::overrides(overrides, &mut settings)?;
+        parse::overrides(overrides, &mut settings, checks)?;
         Ok(Self::from_settings(settings))
     }
 

@@ -17,8 +17,31 @@ use crate::{
 /// The TOML parser's message for a duplicate key.
 const DUPLICATE_KEY_ERROR: &str = "duplicate key";
 
+/// What is validated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checks {
+    /// Each key on its own. Flags may still add what a rule between keys requires.
+    Keys,
+    /// Each key, and the rules between keys.
+    All,
+}
+
+impl Checks {
+    fn finish(self, settings: &Settings, mut problems: Vec<Problem>) -> Result<(), ConfigErrors> {
+        if self == Self::All {
+            cross_check::check(settings, &mut problems);
+        }
+        ConfigErrors::check(problems)
+    }
+}
+
 /// Parses a file and applies its keys to `settings`.
-pub(crate) fn file(text: &str, name: &str, settings: &mut Settings) -> Result<(), ConfigErrors> {
+pub(crate) fn file(
+    text: &str,
+    name: &str,
+    settings: &mut Settings,
+    checks: Checks,
+) -> Result<(), ConfigErrors> {
     let document = Document { text, name };
     let (table, errors) = DeTable::parse_recoverable(text);
     let mut problems: Vec<Problem> = errors.iter().map(|err| document.syntax(err)).collect();
@@ -27,14 +50,14 @@ pub(crate) fn file(text: &str, name: &str, settings: &mut Settings) -> Result<()
         return ConfigErrors::check(problems);
     }
     walk(&document, table.get_ref(), "", settings, &mut problems);
-    cross_check::check(settings, &mut problems);
-    ConfigErrors::check(problems)
+    checks.finish(settings, problems)
 }
 
 /// Applies individual overrides to `settings`.
 pub(crate) fn overrides(
     overrides: &[Override],
     settings: &mut Settings,
+    checks: Checks,
 ) -> Result<(), ConfigErrors> {
     let mut problems = Vec::new();
     for item in overrides {
@@ -65,8 +88,7 @@ pub(crate) fn overrides(
             })),
         }
     }
-    cross_check::check(settings, &mut problems);
-    ConfigErrors::check(problems)
+    checks.finish(settings, problems)
 }
 
 struct Document<'a> {

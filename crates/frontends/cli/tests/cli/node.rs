@@ -38,6 +38,19 @@ fn the_node_gets_the_configuration_with_flags_on_top() {
 }
 
 #[test]
+fn flags_can_supply_what_a_key_of_the_file_requires() {
+    let place = Sandbox::new();
+    place.file("smr.toml", "[cluster]\nrole = \"worker\"\n");
+    place.file("token", "x");
+    let [data, token] = ["data", "token"].map(|it| place.work().join(it).display().to_string());
+    let start = ["smr", "start", "--config", "smr.toml", "--name", "n-7", "--data-dir", &data];
+    let alone = place.run(&start);
+    assert!(alone.stderr.contains("set cluster.join or cluster.token_file"), "{}", alone.stderr);
+    let ran = place.run(&[&start[..], &["--token-file", &token]].concat());
+    assert_eq!(ran.stderr, "error: the node did not start\n  caused by: no node for `n-7`\n");
+}
+
+#[test]
 fn a_join_token_is_passed_by_file_and_removed_from_the_environment() {
     let place = Sandbox::new();
     let data = place.work().join("data");
