@@ -60,14 +60,7 @@ impl ErrorContext<'_> {
         let in_quotes = |c: char| hint(&format!("quote strings that begin with `{c}`"));
         match kind {
             ErrorKind::MappingValueNotAllowed => self.second_colon(),
-            ErrorKind::SimpleKeyExpected => match self.line(self.at).trim_start().strip_prefix('-')
-            {
-                Some(_) => (None, Some("a space is missing after `-`".to_owned()), String::new()),
-                None => match self.missing_colon(self.at) {
-                    Some((offset, message)) => (Some(offset), Some(message), String::new()),
-                    None => hint("write `KEY: VALUE`"),
-                },
-            },
+            ErrorKind::SimpleKeyExpected => self.not_a_key(),
             ErrorKind::UnclosedQuotedScalar
             | ErrorKind::InvalidQuotedScalarIndent
             | ErrorKind::DocumentIndicatorInQuotedScalar => {
@@ -90,13 +83,7 @@ impl ErrorContext<'_> {
             | ErrorKind::InvalidUnicodeEscape => {
                 hint("`\\` starts an escape sequence in double quotes; use single quotes")
             }
-            ErrorKind::UnknownAnchor | ErrorKind::MissingAnchorOrAliasName => {
-                if self.text[self.at..].starts_with('&') {
-                    hint("`&` starts a YAML anchor; quote the value")
-                } else {
-                    hint("`*` starts a YAML alias; quote the value")
-                }
-            }
+            ErrorKind::UnknownAnchor | ErrorKind::MissingAnchorOrAliasName => self.unknown_anchor(),
             ErrorKind::InvalidTagTerminator
             | ErrorKind::UndeclaredTagHandle
             | ErrorKind::MissingTagUri
@@ -118,6 +105,11 @@ impl ErrorContext<'_> {
             ErrorKind::TabNotAllowed
             | ErrorKind::TabInBlockIndentation
             | ErrorKind::TabInIndentation => hint("indent with spaces"),
+            // The parser reports the start of the value before the line with the tab.
+            ErrorKind::TabInPlainScalar => {
+                let message = "a tab indents this line".to_owned();
+                (self.next_tab_indent(), Some(message), "indent with spaces".to_owned())
+            }
             ErrorKind::ExpectedBlockMappingKey => {
                 let last_token = self.text.get(self.before.last.clone()).unwrap_or_default();
                 match last_token {
@@ -128,6 +120,50 @@ impl ErrorContext<'_> {
             }
             _ => hint(""),
         }
+    }
+
+    /// Diagnoses a line that is neither a key nor a list item.
+    fn not_a_key(&self) -> Diagnosis {
+        let line = self.line(self.at).trim();
+        let (offset, message) = if line.len() > 1 && line.bytes().all(|it| it == b'-') {
+            (None, "documents are separated by exactly three dashes, `---`".to_owned())
+        } else if line.starts_with('-') {
+            (None, "a space is missing after `-`".to_owned())
+        } else if let Some((offset, message)) = self.missing_colon(self.at) {
+            (Some(offset), message)
+        } else {
+            return (None, None, "write `KEY: VALUE`".to_owned());
+        };
+        (offset, Some(message), String::new())
+    }
+
+    /// Diagnoses an alias without an anchor. The text after `*` may be a password, so it is named
+    /// only if it also occurs as an anchor.
+    fn unknown_anchor(&self) -> Diagnosis {
+        let (before, rest) = self.text.split_at(self.at);
+        let Some(alias) = rest.strip_prefix('*') else {
+            return (None, None, "`&` starts a YAML anchor; quote the value".to_owned());
+        };
+        let ends_name = |c: char| c.is_whitespace() || ",[]{}".contains(c);
+        let name = alias.split(ends_name).next().unwrap_or_default();
+        let is_anchor = |word: &str| !name.is_empty() && word.strip_prefix('&') == Some(name);
+        let earlier = before.rfind("\n---").map_or("", |end| &before[..end]);
+        if !earlier.split(ends_name).any(is_anchor) {
+            return (None, None, "`*` starts a YAML alias; quote the value".to_owned());
+        }
+        let message = format!("the anchor `&{name}` is in another document");
+        (None, Some(message), "an anchor ends at `---`; repeat it in this document".to_owned())
+    }
+
+    /// Finds the first tab that indents text in a later line.
+    fn next_tab_indent(&self) -> Option<usize> {
+        let breaks = self.text[self.at..].match_indices(['\n', '\r']);
+        breaks.map(|(offset, _)| self.at + offset + 1).find_map(|start| {
+            let line = self.line(start);
+            let body = line.trim_start_matches(' ');
+            (body.starts_with('\t') && !body.trim().is_empty())
+                .then(|| start + line.len() - body.len())
+        })
     }
 
     /// Diagnoses a misplaced `: `. Either the preceding string needs quotes, or it continues from
