@@ -154,7 +154,7 @@ fn one_survivor_of_three_continues_with_all_data() {
     let three = &cluster[3];
     has_everything(three);
     for id in own {
-        assert!(container(three, "keep-").contains(&id), "what ran here goes on");
+        assert!(container(three, "keep-").contains(&id), "containers of this node keep running");
     }
     let nodes = three.ok(&["node", "ls"]).unwrap();
     assert!(nodes.contains("n3") && !nodes.contains("n1") && !nodes.contains("n2"), "{nodes}");
@@ -316,7 +316,7 @@ mod long {
         let one = &cluster[1];
         has_everything(one);
         for id in own {
-            assert!(container(one, "keep-").contains(&id), "what ran here goes on");
+            assert!(container(one, "keep-").contains(&id), "containers of this node keep running");
         }
         let nodes = one.ok(&["node", "ls"]).unwrap();
         assert!(nodes.contains("n1") && !nodes.contains("n2") && !nodes.contains("n3"), "{nodes}");
