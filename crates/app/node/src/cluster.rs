@@ -324,7 +324,17 @@ pub(crate) async fn become_sole_member(
     facts: &MemberFacts,
 ) -> anyhow::Result<()> {
     let actor = Actor::node(control.node_name());
-    control.admin().force_new_cluster(facts, &actor, Timestamp::now()).await?;
+    let now = Timestamp::now();
+    control.admin().force_new_cluster(facts, &actor, now).await?;
+    let certificates = control.admin().certificates(now).await.unwrap_or_default().items;
+    for it in certificates.iter().filter(|it| it.revoked == Some(now)) {
+        tracing::warn!(
+            serial = it.serial,
+            name = it.name,
+            reason = it.reason,
+            "certificate revoked"
+        );
+    }
     if let Some(record) = NodeRecord::load(&config.data.dir)? {
         NodeRecord { alone: false, ..record }.save(&config.data.dir)?;
     }

@@ -184,6 +184,7 @@ impl Identity {
         let contexts = ContextStore::open(dir);
         let admin = LocalAdmin {
             context: &self.record.name,
+            node: self.record.id,
             user: LOCAL_USER,
             api: &api,
             lifetime: self.config.certificates.user,
@@ -263,6 +264,7 @@ impl Identity {
         self.ensure_local_context(control, bound)?;
         // These records are for administrators and for tracking CA rotation.
         control.admin().record_certificate(credentials.identity(), now).await?;
+        crate::node_status::record_local(&self.config, control).await;
         control
             .admin()
             .report_trust(credentials.authorities(), &credentials.identity().serial)

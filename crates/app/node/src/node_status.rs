@@ -22,14 +22,20 @@ const MAX_EXTERNAL_NETWORKS: usize = 256;
 /// Interval for checking whether the local context's certificate was renewed.
 const POLL_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Records the certificate of the local admin context, so that it is listed and can be revoked.
-async fn record_local(config: &Config, control: &Control) -> anyhow::Result<()> {
-    let contexts = ContextStore::open(&config.contexts.dir);
-    if contexts.contains(control.node_name()) {
-        let credentials = contexts.get(control.node_name())?.credentials()?;
-        control.admin().record_local(&credentials, Timestamp::now()).await?;
+/// Records the certificate of the local admin context, so that it is listed. After a failure, the
+/// next poll tries again.
+pub(crate) async fn record_local(config: &Config, control: &Control) {
+    let recorded = async {
+        let contexts = ContextStore::open(&config.contexts.dir);
+        if contexts.contains(control.node_name()) {
+            let credentials = contexts.get(control.node_name())?.credentials()?;
+            control.admin().record_local(&credentials, Timestamp::now()).await?;
+        }
+        anyhow::Ok(())
+    };
+    if let Err(error) = recorded.await {
+        tracing::warn!(error = format!("{error:#}"), "failed to record the local context");
     }
-    Ok(())
 }
 
 /// The channel that publishes the current engine information.
@@ -178,9 +184,7 @@ pub(crate) async fn run(
         if let Err(error) = &stored {
             tracing::warn!(%error, "failed to store the node's status, retrying");
         }
-        if let Err(error) = record_local(&config, &control).await {
-            tracing::warn!(error = format!("{error:#}"), "failed to record the local context");
-        }
+        record_local(&config, &control).await;
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(POLL_INTERVAL) => {}

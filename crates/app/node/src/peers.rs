@@ -106,7 +106,7 @@ impl MembershipCache {
     /// Reloads everything from the local copy.
     pub(crate) fn refresh(&self, control: &Control) -> Result<(), smr_control::Error> {
         // Load revocations first: they need only keys, so a corrupt record cannot block them.
-        self.revoked.replace(control.admin().revoked_serials()?);
+        control.admin().load_revocations(&self.revoked)?;
         let records = control.members()?;
         // Read instances after the records: an instance that is newer than its epoch rejects only
         // older runs.

@@ -7,11 +7,13 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use smr_control::{
     Actor, ClusterError, Error,
-    cluster::{MAX_ATTEMPTS, encode, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, prefix_unchanged, unchanged},
     keyspace,
 };
 use smr_model::{Health, NodeHealth};
-use smr_pki::{Authority, AuthoritySet, Role, RotationPhase, SealedAuthorities, TrustBundle};
+use smr_pki::{
+    Authority, AuthoritySet, Role, RotationError, RotationPhase, SealedAuthorities, TrustBundle,
+};
 use smr_state::{Compare, Op, Revision, Txn};
 use smr_wire::{
     AuthoritiesInfo, AuthorityInfo, RotateAction, RotateRequest, RotationState, TrustInfo,
@@ -77,7 +79,8 @@ impl ClusterAdmin<'_> {
 
     /// Performs one step of a CA rotation. A new CA is valid for `lifetime`. Switching requires
     /// that every member trusts both CAs; finishing requires that every certificate still in use
-    /// was issued by the new one.
+    /// was issued by the new one. For [`RotateAction::Routes`] this only checks that it is allowed;
+    /// `smr-certificates` replaces those keys.
     ///
     /// # Errors
     /// [`ClusterError::Rotation`] for a step out of order; [`ClusterError::NotReloaded`] or
@@ -91,6 +94,7 @@ impl ClusterAdmin<'_> {
     ) -> Result<AuthoritiesInfo, Error> {
         for _ in 0..MAX_ATTEMPTS {
             self.control.strict_barrier().await?;
+            let revision = self.control.revision();
             let (set, seen) = self.authority_set()?;
             let info = self.describe_authorities(&set, now)?;
             let (next, kind, verb) = match request.action {
@@ -109,10 +113,17 @@ impl ClusterAdmin<'_> {
                     (next, "authorities_finished", "finished")
                 }
                 RotateAction::Cancel => (set.cancel()?, "authorities_cancelled", "cancelled"),
+                // The old CA must be gone first, or its holders could fetch the new keys.
+                RotateAction::Routes if set.phase() == RotationPhase::Stable => return Ok(info),
+                RotateAction::Routes => return Err(RotationError::InProgress.into()),
             };
-            let txn = Txn::new()
+            let mut txn = Txn::new()
                 .when(unchanged(keyspace::AUTHORITIES, seen))
                 .then(Op::put(keyspace::AUTHORITIES, self.encrypt_authorities(&next)?));
+            if request.action == RotateAction::Finish {
+                txn = txn.when(prefix_unchanged(keyspace::DASHBOARD_LINKS, revision));
+                txn.then.extend(self.plan_end_of_rotation(&next)?);
+            }
             let event = self.control.cluster_event(kind, "authorities", "cluster", verb, actor);
             if self.control.commit_with_event(txn, event).await?.is_some() {
                 return self.describe_authorities(&next, now);
@@ -190,6 +201,7 @@ impl ClusterAdmin<'_> {
             authorities: authorities.collect(),
             nodes: nodes.collect(),
             old_users: users.into_iter().collect(),
+            exposed_to: self.removed_holders(&signing)?,
         })
     }
 }

@@ -10,8 +10,10 @@ use smr_control::{
     keyspace,
 };
 use smr_model::Member;
-use smr_pki::{Credentials, ExposeSecret as _, Identity, Role, Subject, request_key_id};
-use smr_state::{Op, RangeQuery, Txn};
+use smr_pki::{
+    Credentials, ExposeSecret as _, Identity, Role, Subject, issuing_node, request_key_id,
+};
+use smr_state::{Compare, Op, RangeQuery, Txn};
 use smr_wire::{
     CertificateAnswer, CertificateInfo, CertificateList, CertificateRequest, JoinRequest,
     RevokeRequest, RevokeResponse, Secret, UserCreate, UserCreated,
@@ -52,6 +54,15 @@ pub(crate) struct Revocation {
     /// Node id, if it is a node certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<u64>,
+    /// Whether the machine that held the certificate was removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) with_machine: bool,
+}
+
+impl Revocation {
+    pub(crate) fn put(&self, serial: &str) -> Op {
+        Op::put(keyspace::revoked(serial), encode(self))
+    }
 }
 
 impl CertificateRecord {
@@ -72,16 +83,15 @@ impl CertificateRecord {
         Op::put(keyspace::certificate(&self.serial), encode(self))
     }
 
-    /// Returns the operation that revokes this certificate.
-    pub(crate) fn revoke(&self, by: &str, reason: &str, now: Timestamp) -> Op {
-        let revocation = Revocation {
+    pub(crate) fn revocation(&self, by: &str, reason: &str, now: Timestamp) -> Revocation {
+        Revocation {
             at: now,
             by: by.to_owned(),
             reason: reason.to_owned(),
             not_after: Some(self.not_after),
             node: self.node,
-        };
-        Op::put(keyspace::revoked(&self.serial), encode(&revocation))
+            with_machine: false,
+        }
     }
 
     pub(crate) fn info(self, revocation: Option<Revocation>, now: Timestamp) -> CertificateInfo {
@@ -146,8 +156,11 @@ impl ClusterAdmin<'_> {
             return Ok(());
         }
         let record = CertificateRecord::from_identity(identity, set.active().hash(), now);
-        let record = CertificateRecord { local: Some(self.control.node_id()), ..record };
-        self.control.store().txn(Txn::new().then(record.put())).await?;
+        let issuer = issuing_node(&identity.serial).unwrap_or(self.control.node_id());
+        let record = CertificateRecord { local: Some(issuer), ..record };
+        // A record that arrived after the removal would make the certificate valid again.
+        let txn = Txn::new().when(Compare::absent(keyspace::removed(issuer))).then(record.put());
+        self.control.store().txn(txn).await?;
         Ok(())
     }
 
@@ -363,14 +376,8 @@ impl ClusterAdmin<'_> {
                 if self.control.store().get(&keyspace::revoked(&record.serial))?.is_some() {
                     continue;
                 }
-                txn = txn.then(record.revoke(&actor.name, &request.reason, now));
-                let revocation = Revocation {
-                    at: now,
-                    by: actor.name.clone(),
-                    reason: request.reason.clone(),
-                    not_after: None,
-                    node: record.node,
-                };
+                let revocation = record.revocation(&actor.name, &request.reason, now);
+                txn = txn.then(revocation.put(&record.serial));
                 revoked.push(record.info(Some(revocation), now));
             }
             if revoked.is_empty() {
@@ -390,21 +397,11 @@ impl ClusterAdmin<'_> {
         Err(Error::Contended { key: "certificate list".to_owned() })
     }
 
-    /// Returns the revoked serial numbers from the local copy, for TLS verification. Call again
-    /// whenever a key under [`keyspace::REVOKED`] changes.
+    /// Returns the revoked serial numbers from the local copy.
     pub fn revoked_serials(self) -> Result<BTreeSet<String>, Error> {
         let found = self.control.scan(RangeQuery::prefix(keyspace::REVOKED).keys_only())?;
         let serial = |key: &str| key.strip_prefix(keyspace::REVOKED).map(str::to_owned);
         Ok(found.kvs.iter().filter_map(|kv| serial(&kv.key)).collect())
-    }
-
-    /// Returns whether a local admin certificate was revoked because the node that issued it was
-    /// removed.
-    pub fn is_revoked_with_issuer(self, serial: &str) -> Result<bool, Error> {
-        let is_revoked = self.control.store().get(&keyspace::revoked(serial))?.is_some();
-        let record = self.control.record::<CertificateRecord>(&keyspace::certificate(serial))?;
-        let issuer = record.and_then(|(record, _)| record.local);
-        Ok(is_revoked && issuer.is_some_and(|node| node != self.control.node_id()))
     }
 
     /// Returns the nodes with a revoked certificate, whose keys may be compromised. Reads the local

@@ -13,18 +13,20 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use smr_control::{
     Actor, ClusterError, Error, HostReservations, LinkProblem,
-    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, parse, prefix_unchanged, unchanged},
     keyspace,
 };
 use smr_model::NodeStatus;
 use smr_pki::{Identity, Pass, PassKey, Role, random_code};
-use smr_state::{Compare, Op, RangeQuery, Revision, Txn};
+use smr_state::{Op, RangeQuery, Revision, Txn};
 use smr_wire::{DashboardLink, DashboardLinkCreate, Secret};
 
 use crate::ClusterAdmin;
 
 /// Lifetime of a link.
 const LINK_LIFETIME: SignedDuration = SignedDuration::from_mins(5);
+/// Maximum number of unexpired links for each certificate.
+const MAX_LINKS: usize = 32;
 /// Allowed range of the session lifetime, in seconds.
 const SESSION_TTL_RANGE: std::ops::RangeInclusive<u64> = 60..=30 * 24 * 3600;
 
@@ -39,6 +41,10 @@ pub(crate) struct LinkRecord {
     /// response was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     used_by: Option<String>,
+    /// Whether this is the viewer's link for which an event was recorded. A viewer gets no further
+    /// event until the record is deleted, a day later, and so cannot displace the event history.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    mutes_events: bool,
 }
 
 impl ClusterAdmin<'_> {
@@ -46,7 +52,7 @@ impl ClusterAdmin<'_> {
     ///
     /// # Errors
     /// [`Error::Parameter`]; [`ClusterError::RoleTooHigh`]; [`ClusterError::NoDashboard`] or
-    /// [`ClusterError::NoNode`] for an invalid target.
+    /// [`ClusterError::NoNode`] for an invalid target; [`ClusterError::TooManyLinks`].
     pub async fn create_dashboard_link(
         self,
         request: &DashboardLinkCreate,
@@ -71,26 +77,62 @@ impl ClusterAdmin<'_> {
             until: end.unwrap_or(Timestamp::MAX).min(caller.not_after),
         };
         let expires = now.checked_add(LINK_LIFETIME).unwrap_or(Timestamp::MAX);
-        let record = LinkRecord { pass, expires, used_by: None };
-        let code = random_code();
-        let path = self.link_path(&code);
-        let txn = Txn::new()
-            .when(Compare::absent(path.as_str()))
-            .then(Op::put(path.as_str(), encode(&record)));
-        let actor = Actor { name: caller.name.clone(), role: caller.role };
-        let event = self.control.cluster_event(
-            "dashboard_link_created",
-            "dashboard",
-            &caller.name,
-            &format!("link for role {role} created"),
-            &actor,
-        );
-        if self.control.commit_with_event(txn, event).await?.is_none() {
-            return Err(Error::Contended { key: "dashboard link".to_owned() });
+        let (code, until) = (random_code(), pass.until);
+        self.store_link(&self.link_path(&code), pass, expires, caller, now).await?;
+        Ok(DashboardLink { url, code: Secret::new(code), expires, role: role.to_string(), until })
+    }
+
+    /// Stores a link if the caller's quota allows it, and deletes the caller's expired links.
+    async fn store_link(
+        self,
+        path: &str,
+        pass: Pass,
+        expires: Timestamp,
+        caller: &Identity,
+        now: Timestamp,
+    ) -> Result<(), Error> {
+        for _ in 0..MAX_ATTEMPTS {
+            let found = self.control.scan(RangeQuery::prefix(keyspace::DASHBOARD_LINKS))?;
+            let mut txn =
+                Txn::new().when(prefix_unchanged(keyspace::DASHBOARD_LINKS, found.revision));
+            let (mut unexpired, mut is_muted) = (0, false);
+            for kv in &found.kvs {
+                let link = parse::<LinkRecord>(kv).ok();
+                let Some(link) = link.filter(|it| it.pass.serial == caller.serial) else {
+                    continue;
+                };
+                is_muted |= link.mutes_events;
+                if now <= link.expires {
+                    unexpired += 1;
+                } else if !link.mutes_events {
+                    txn = txn.then(Op::delete(kv.key.as_str()));
+                }
+            }
+            if unexpired >= MAX_LINKS {
+                let name = caller.name.clone();
+                return Err(ClusterError::TooManyLinks { name, limit: MAX_LINKS }.into());
+            }
+            let mutes_events = !is_muted && !caller.role.covers(Role::Operator);
+            let record = LinkRecord { pass: pass.clone(), expires, used_by: None, mutes_events };
+            txn = txn.then(Op::put(path, encode(&record)));
+            let is_stored = if is_muted {
+                self.control.store().txn(txn).await?.succeeded
+            } else {
+                let event = self.control.cluster_event(
+                    "dashboard_link_created",
+                    "dashboard",
+                    &caller.name,
+                    &format!("link for role {} created", pass.role),
+                    &Actor { name: caller.name.clone(), role: caller.role },
+                );
+                self.control.commit_with_event(txn, event).await?.is_some()
+            };
+            if is_stored {
+                return Ok(());
+            }
+            self.control.strict_barrier().await?;
         }
-        let LinkRecord { pass, expires, .. } = record;
-        let role = pass.role.to_string();
-        Ok(DashboardLink { url, code: Secret::new(code), expires, role, until: pass.until })
+        Err(Error::Contended { key: "dashboard link".to_owned() })
     }
 
     /// Redeems a link, after which no other page can use it. `page` is a random id of the

@@ -16,7 +16,7 @@ use crate::{ClusterAdmin, MemberFacts};
 impl ClusterAdmin<'_> {
     /// Makes this node the only member, after a restore from backup or a permanent loss of quorum.
     /// All other members are marked as removed: they are rejected if they return, and their ids are
-    /// never reused. The cluster keeps its id, CAs and objects.
+    /// never reused. Their certificates are revoked. The cluster keeps its id, CAs and objects.
     pub async fn force_new_cluster(
         self,
         registration: &MemberFacts,
@@ -34,7 +34,7 @@ impl ClusterAdmin<'_> {
                 members.entry(id).or_insert_with(|| placeholder_member(status, now));
             }
             let old = members.remove(&id);
-            let member = registration.first_member(id, old.map_or(now, |old| old.joined));
+            let member = registration.first_member(id, old.as_ref().map_or(now, |old| old.joined));
             let mut txn = Txn::new()
                 .when(prefix_unchanged(keyspace::MEMBERS, seen))
                 .when(prefix_unchanged(keyspace::CERTIFICATES, seen))
@@ -49,7 +49,22 @@ impl ClusterAdmin<'_> {
                     .then(Op::put(keyspace::CLUSTER_ID, self.new_cluster_id()));
             }
             for lost in members.values() {
-                txn.then.extend(self.plan_removal(lost, actor, now)?.1);
+                txn.then.extend(self.plan_removal(lost, actor, None, now)?.1);
+            }
+            // Restored on another machine, the node takes over the id of a machine that is lost too.
+            if let Some(old) = old.filter(|it| !it.key_id.is_empty() && it.key_id != member.key_id)
+            {
+                let mut certificates = self.machine_certificates(&old, None, now)?;
+                // The id lives on, so its new key must not count as revoked.
+                for record in &mut certificates.node {
+                    record.node = None;
+                }
+                // The contexts of a cluster's only node may be all that its administrators have.
+                if members.is_empty() {
+                    certificates.local_admin.clear();
+                }
+                let reason = format!("node `{}` was restored with a new key", old.name);
+                txn.then.extend(certificates.revoke(actor, &reason, now));
             }
             let event = self.control.cluster_event(
                 "cluster_recovered",

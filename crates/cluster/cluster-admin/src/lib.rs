@@ -14,6 +14,7 @@ mod addresses;
 mod admin;
 mod authorities;
 mod certificates;
+mod credentials;
 mod dashboard_links;
 mod expiry;
 mod force_new_cluster;

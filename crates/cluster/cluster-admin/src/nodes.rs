@@ -9,10 +9,11 @@ use smr_control::{
     keyspace,
 };
 use smr_model::{Availability, Health, Member, NodeHealth, NodeRole, NodeSettings};
+use smr_pki::Identity;
 use smr_state::{Op, Revision, Txn};
 use smr_wire::{CertificateInfo, NodePatch, NodeView};
 
-use crate::{ClusterAdmin, certificates::CertificateRecord};
+use crate::{ClusterAdmin, certificates::CertificateRecord, credentials::Tombstone};
 
 /// Maximum number of labels that administrators can set on a node.
 const MAX_LABELS: usize = 64;
@@ -115,8 +116,8 @@ impl ClusterAdmin<'_> {
     }
 
     /// Permanently removes a node and deletes its records. Its id is never reused. Its certificates
-    /// are revoked, as are the local admin certificates it issued, except the one with serial
-    /// `keep_serial`, so that callers do not lock themselves out. The leader then reschedules its
+    /// are revoked, as are the local admin certificates it issued, except that of
+    /// `caller`, so that callers do not lock themselves out. The leader then reschedules its
     /// replicas and removes it from Raft.
     ///
     /// # Errors
@@ -128,7 +129,7 @@ impl ClusterAdmin<'_> {
         force: bool,
         actor: &Actor,
         now: Timestamp,
-        keep_serial: Option<&str>,
+        caller: Option<&Identity>,
     ) -> Result<RemovedNode, Error> {
         for _ in 0..MAX_ATTEMPTS {
             self.control.strict_barrier().await?;
@@ -143,36 +144,30 @@ impl ClusterAdmin<'_> {
             if is_ready && !force {
                 return Err(ClusterError::NodeReady { name: member.name }.into());
             }
-            let (removed, mut ops) = self.plan_removal(&member, actor, now)?;
-            let (revoked, kept) = self.local_admin_certificates(member.id, keep_serial, now)?;
-            let reason = format!("node `{}` was removed", member.name);
-            ops.extend(revoked.iter().map(|record| record.revoke(&actor.name, &reason, now)));
+            let (removed, ops) = self.plan_removal(&member, actor, caller, now)?;
             let mut txn = Txn::new()
                 .when(prefix_unchanged(keyspace::MEMBERS, seen))
                 .when(smr_state::Compare::exists(keyspace::member(member.id)))
+                .when(prefix_unchanged(keyspace::AUTHORITIES, seen))
                 .when(prefix_unchanged(keyspace::CERTIFICATES, seen));
             txn.then = ops;
             let event =
                 self.control.cluster_event("node_removed", "node", &member.name, "removed", actor);
             if self.control.commit_with_event(txn, event).await?.is_some() {
-                let info = |record: CertificateRecord| record.info(None, now);
-                return Ok(RemovedNode {
-                    member: removed,
-                    revoked: revoked.into_iter().map(info).collect(),
-                    kept: kept.map(info),
-                });
+                return Ok(removed);
             }
         }
         Err(Error::Contended { key: format!("node {id_or_name}") })
     }
 
-    /// Returns the tombstone and the operations that remove a member.
+    /// Returns the outcome of removing a member, and the operations that do it.
     pub(crate) fn plan_removal(
         self,
         member: &Member,
         actor: &Actor,
+        caller: Option<&Identity>,
         now: Timestamp,
-    ) -> Result<(RemovedMember, Vec<Op>), Error> {
+    ) -> Result<(RemovedNode, Vec<Op>), Error> {
         let id = member.id;
         let removed = RemovedMember {
             id,
@@ -181,7 +176,9 @@ impl ClusterAdmin<'_> {
             at: now,
             by: actor.name.clone(),
         };
-        let mut ops = vec![Op::put(keyspace::removed(id), encode(&removed))];
+        let authorities = self.trusted_authorities()?.map(|it| it.hashes()).unwrap_or_default();
+        let tombstone = Tombstone { member: removed, authorities };
+        let mut ops = vec![Op::put(keyspace::removed(id), encode(&tombstone))];
         let keys: [fn(u64) -> String; 9] = [
             keyspace::member,
             keyspace::health,
@@ -195,30 +192,15 @@ impl ClusterAdmin<'_> {
         ];
         ops.extend(keys.map(|key| Op::delete(key(id))));
         let reason = format!("node `{}` was removed", member.name);
-        let records = self.certificate_records()?.into_iter();
-        ops.extend(
-            records
-                .filter(|record| record.node == Some(id) && record.not_after >= now)
-                .map(|record| record.revoke(&actor.name, &reason, now)),
-        );
+        let certificates = self.machine_certificates(member, caller, now)?;
+        ops.extend(certificates.revoke(actor, &reason, now));
+        let info = |record: CertificateRecord| record.info(None, now);
+        let removed = RemovedNode {
+            member: tombstone.member,
+            revoked: certificates.local_admin.into_iter().map(info).collect(),
+            kept: certificates.kept.map(info),
+        };
         Ok((removed, ops))
-    }
-
-    /// Returns a node's valid local admin certificates, with the spared one separate.
-    fn local_admin_certificates(
-        self,
-        id: u64,
-        keep_serial: Option<&str>,
-        now: Timestamp,
-    ) -> Result<(Vec<CertificateRecord>, Option<CertificateRecord>), Error> {
-        let revoked = self.revoked_serials()?;
-        let mut records = self.certificate_records()?;
-        records.retain(|record| {
-            record.local == Some(id) && record.not_after >= now && !revoked.contains(&record.serial)
-        });
-        let kept = records.iter().position(|record| Some(record.serial.as_str()) == keep_serial);
-        let kept = kept.map(|index| records.remove(index));
-        Ok((records, kept))
     }
 
     /// Fails unless another member can vote in place of this one. It may be a learner: of two members

@@ -177,11 +177,12 @@ impl ClusterAdmin<'_> {
                 reason: format!("join token `{id}` was deleted"),
                 not_after: Some(record.expires),
                 node: None,
+                with_machine: false,
             };
             let txn = Txn::new()
                 .when(unchanged(path.as_str(), seen))
                 .then(Op::delete(path.as_str()))
-                .then(Op::put(keyspace::revoked(&record.serial), encode(&revocation)));
+                .then(revocation.put(&record.serial));
             let event = self.control.cluster_event("token_deleted", "token", id, "deleted", actor);
             if self.control.commit_with_event(txn, event).await?.is_some() {
                 return Ok(record.info(now));

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use smr_acme::Account;
-use smr_control::{Error, keyspace};
+use smr_acme::{Account, Server};
+use smr_control::{Control, Error, keyspace};
 use smr_state::{Op, Revision, Txn};
 use tokio::sync::Mutex;
 
@@ -17,11 +17,15 @@ use crate::{
 
 /// The value under `keyspace::acme_account`.
 #[derive(Serialize, Deserialize)]
-struct StoredAccount {
+#[serde(rename_all = "camelCase")]
+pub(crate) struct StoredAccount {
     directory: String,
     /// The contact address that is registered with the CA.
     email: String,
     credentials: Encrypted,
+    /// Whether the key must be replaced before the account is used again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) needs_new_key: bool,
 }
 
 /// The open accounts by key, each with the settings revision at which it was opened. The lock also
@@ -30,7 +34,7 @@ struct StoredAccount {
 pub(crate) struct Accounts(Mutex<BTreeMap<String, (Revision, Account)>>);
 
 impl Accounts {
-    /// Opens or creates the account at `directory`, and updates its contact address.
+    /// Opens or creates the account at `directory`, and updates its key and contact address.
     pub(crate) async fn get(
         &self,
         term: &Term,
@@ -39,21 +43,19 @@ impl Accounts {
     ) -> Result<Account, Failure> {
         let (control, key) = (&term.options.control, key(term, settings, directory));
         let mut open = self.0.lock().await;
-        if let Some((_, account)) = open.get(&key).filter(|(it, _)| *it == settings.revision) {
+        let (stored, revision) = record::read::<StoredAccount>(control, &key)?;
+        if let Some((_, account)) = open.get(&key).filter(|(it, _)| *it == settings.revision)
+            && stored.as_ref().is_some_and(|it| !it.needs_new_key)
+        {
             return Ok(account.clone());
         }
         let (server, email) = (settings.server(directory)?, &settings.stored.public.email);
-        let (stored, revision) = record::read::<StoredAccount>(control, &key)?;
-        let (account, changed) = match stored {
-            Some(stored) => {
-                let credentials = stored.credentials.decrypt(control, &key)?;
-                let account = Account::open(&server, credentials.expose()).await?;
-                let has_changed = stored.email != *email;
-                if has_changed {
-                    account.set_email(email).await?;
-                }
-                (account, has_changed.then_some(stored.credentials))
-            }
+        let existing = match stored {
+            Some(stored) => reopen(control, &key, &server, stored, email).await?,
+            None => None,
+        };
+        let (account, changed) = match existing {
+            Some(existing) => existing,
             None => {
                 let external = settings.external_account(control)?;
                 let (account, credentials) =
@@ -67,6 +69,7 @@ impl Accounts {
                 directory: directory.to_owned(),
                 email: email.clone(),
                 credentials,
+                needs_new_key: false,
             };
             let txn = record::if_unchanged(&key, revision).then(record::put(&key, &stored));
             record::commit(control, term.number, &key, txn).await?;
@@ -88,6 +91,38 @@ impl Accounts {
         open.remove(&key);
         let txn = Txn::new().then(Op::delete(&key));
         record::commit(&term.options.control, term.number, &key, txn).await.map(drop)
+    }
+}
+
+/// Opens a stored account, and also returns its credentials if the record must be written again.
+/// Returns `None` if the account needs a new key and the CA refuses one: it may not support that, or
+/// the stored key may have been replaced already, by a leader that crashed or by a thief.
+async fn reopen(
+    control: &Control,
+    key: &str,
+    server: &Server,
+    stored: StoredAccount,
+    email: &str,
+) -> Result<Option<(Account, Option<Encrypted>)>, Failure> {
+    let credentials = stored.credentials.decrypt(control, key)?;
+    let mut account = Account::open(server, credentials.expose()).await?;
+    let has_new_email = stored.email != email;
+    let updated = async {
+        if has_new_email {
+            account.set_email(email).await?;
+        }
+        if stored.needs_new_key { account.replace_key().await.map(Some) } else { Ok(None) }
+    };
+    let updated: Result<_, smr_acme::Error> = updated.await;
+    match updated {
+        Ok(Some(new)) => Ok(Some((account, Some(Encrypted::new(control, key, &new)?)))),
+        Ok(None) => Ok(Some((account, has_new_email.then_some(stored.credentials)))),
+        Err(error) if stored.needs_new_key && !error.is_transient() => {
+            let is_closed = account.deactivate().await.is_ok();
+            tracing::warn!(%error, is_closed, "cannot replace the ACME account's key, creating a new account");
+            Ok(None)
+        }
+        Err(error) => Err(error.into()),
     }
 }
 

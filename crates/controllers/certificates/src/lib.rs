@@ -27,6 +27,7 @@ mod interim;
 mod job;
 mod plan;
 mod record;
+mod rotation;
 mod served;
 mod settings;
 mod site;
@@ -36,6 +37,7 @@ mod web_authority;
 
 pub use api::{certificate_statuses, list_routes, request_renewal, web_root};
 pub use controller::{Controller, Options, Surroundings};
+pub use rotation::replace_route_keys;
 pub use served::{Pem, Served, watch_served};
 pub use settings::{acme_settings, change_acme_settings};
 pub use smr_acme::LETS_ENCRYPT;

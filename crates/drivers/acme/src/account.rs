@@ -48,6 +48,18 @@ impl Account {
         Ok(Self(server.account_builder().from_credentials(credentials).await?))
     }
 
+    /// Gives the account a new key, after which the CA rejects the old one. Returns the new
+    /// credentials.
+    pub async fn replace_key(&mut self) -> Result<Zeroizing<String>, Error> {
+        let credentials = self.0.update_key().await?;
+        Ok(Zeroizing::new(serde_json::to_string(&credentials).expect("credentials are plain data")))
+    }
+
+    /// Closes the account permanently.
+    pub async fn deactivate(self) -> Result<(), Error> {
+        Ok(self.0.deactivate().await?)
+    }
+
     /// Replaces the account's contact address; an empty one removes it.
     pub async fn set_email(&self, email: &str) -> Result<(), Error> {
         let contact = contact(email);

@@ -17,6 +17,7 @@ use crate::{
     files::{ensure_private_dir, quoted, read_private, write_private, write_public},
     identity,
     key::{certificate_to_pem, certificates_from_pem},
+    serial::serial_issued_by,
     subject::ORGANISATION,
     trust::sha256_hex,
 };
@@ -257,7 +258,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name = subject.distinguished_name();
         params.subject_alt_names = subject.alternative_names()?;
-        params.serial_number = Some(SerialNumber::from(random_serial()?));
+        params.serial_number = Some(SerialNumber::from(serial_issued_by(subject.issuing_node)?));
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];

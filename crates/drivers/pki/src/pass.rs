@@ -16,10 +16,12 @@ use ring::{
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::{AuthoritySet, Identity, Role};
+use crate::{AuthoritySet, Identity, Role, RotationPhase};
 
 /// The HKDF context of the key.
 const HKDF_CONTEXT: &[u8] = b"smr browser pass v1";
+/// The same, between the last two steps of a CA rotation.
+const SWITCHED_HKDF_CONTEXT: &[u8] = b"smr browser pass v1, switched";
 /// Maximum length of a pass.
 const MAX_PASS_LEN: usize = 2048;
 
@@ -28,11 +30,11 @@ const MAX_PASS_LEN: usize = 2048;
 pub struct PassKey(hmac::Key);
 
 impl PassKey {
-    fn derive(secret: &[u8]) -> Self {
+    fn derive(secret: &[u8], context: &[u8]) -> Self {
         let mut key = Zeroizing::new([0; 32]);
         hkdf::Salt::new(hkdf::HKDF_SHA256, &[])
             .extract(secret)
-            .expand(&[HKDF_CONTEXT], hkdf::HKDF_SHA256)
+            .expand(&[context], hkdf::HKDF_SHA256)
             .and_then(|okm| okm.fill(&mut *key))
             .expect("32 bytes is within the output limit of HKDF-SHA256");
         Self(hmac::Key::new(hmac::HMAC_SHA256, &*key))
@@ -46,9 +48,12 @@ impl fmt::Debug for PassKey {
 }
 
 impl AuthoritySet {
-    /// Returns the pass key, which changes with the active CA.
+    /// Returns the pass key, which changes with the active CA, and again when the old CA is no longer
+    /// trusted: until then, a certificate forged with the old CA can still get a pass.
     pub fn pass_key(&self) -> PassKey {
-        PassKey::derive(self.active().key().der())
+        let is_switched = self.phase() == RotationPhase::Switched;
+        let context = if is_switched { SWITCHED_HKDF_CONTEXT } else { HKDF_CONTEXT };
+        PassKey::derive(self.active().key().der(), context)
     }
 }
 
@@ -147,6 +152,9 @@ mod tests {
         let begun = set.begin(authority()).unwrap();
         assert!(Pass::read(&text, &begun.pass_key()).is_some());
         assert_eq!(Pass::read(&text, &begun.switch().unwrap().pass_key()), None);
+        let switched = begun.switch().unwrap();
+        let text = pass().sign(&switched.pass_key());
+        assert_eq!(Pass::read(&text, &switched.finish().unwrap().pass_key()), None);
     }
 
     #[test]

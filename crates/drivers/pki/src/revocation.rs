@@ -6,12 +6,22 @@ use std::{
     sync::{Arc, PoisonError, RwLock},
 };
 
+use crate::issuing_node;
+
 /// The serial numbers of revoked certificates. Clones share one list, so a revocation applies to
 /// every TLS configuration that holds a clone, from the next handshake on. Open connections are not
 /// closed: check [`RevocationList::is_revoked`] with [`crate::Identity::serial`] on each request.
 #[derive(Clone, Default)]
 pub struct RevocationList {
     serials: Arc<RwLock<Arc<BTreeSet<String>>>>,
+    issuers: Arc<RwLock<RemovedIssuers>>,
+}
+
+/// The removed nodes, and the serial numbers of their local admin certificates that are recorded.
+#[derive(Default)]
+struct RemovedIssuers {
+    nodes: BTreeSet<u64>,
+    recorded: BTreeSet<String>,
 }
 
 impl RevocationList {
@@ -26,6 +36,13 @@ impl RevocationList {
         *self.serials.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(serials);
     }
 
+    /// Revokes the local admin certificates that `nodes` issued, except those in `recorded`, for
+    /// which the list of serial numbers decides.
+    pub fn replace_removed_issuers(&self, nodes: BTreeSet<u64>, recorded: BTreeSet<String>) {
+        *self.issuers.write().unwrap_or_else(PoisonError::into_inner) =
+            RemovedIssuers { nodes, recorded };
+    }
+
     /// Adds one serial number.
     pub fn revoke(&self, serial: &str) {
         let mut serials = self.serials.write().unwrap_or_else(PoisonError::into_inner);
@@ -35,6 +52,10 @@ impl RevocationList {
     /// Returns whether the certificate with this serial number (lowercase hex) is revoked.
     pub fn is_revoked(&self, serial: &str) -> bool {
         self.current().contains(serial)
+            || issuing_node(serial).is_some_and(|node| {
+                let issuers = self.issuers.read().unwrap_or_else(PoisonError::into_inner);
+                issuers.nodes.contains(&node) && !issuers.recorded.contains(serial)
+            })
     }
 
     /// Returns the number of revoked certificates.

@@ -19,6 +19,8 @@ pub struct Subject {
     name: String,
     role: Role,
     node_id: Option<u64>,
+    /// For a local admin certificate: the node that issues it.
+    pub(crate) issuing_node: Option<u64>,
     domains: Vec<String>,
     ips: Vec<IpAddr>,
 }
@@ -60,6 +62,7 @@ impl Subject {
             name: name.to_owned(),
             role: Role::Node,
             node_id: None,
+            issuing_node: None,
             domains: all_domains,
             ips: all_ips,
         })
@@ -78,6 +81,7 @@ impl Subject {
             name: name.to_owned(),
             role,
             node_id: None,
+            issuing_node: None,
             domains: Vec::new(),
             ips: Vec::new(),
         })

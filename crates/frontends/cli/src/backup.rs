@@ -18,7 +18,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_config::Config;
-use smr_pki::{ExposeSecret as _, KdfCosts, KeyLock, SecretString};
+use smr_pki::{ExposeSecret as _, KdfCosts, KeyLock, Remedy, SecretString};
 use smr_wire::BackupInfo;
 
 use super::{DONE, Outcome, block_on, node};
@@ -163,7 +163,18 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
         "when it starts, the node will be the only member of the cluster; previous members are removed and must \
          rejoin with empty data directories",
     );
+    note_revocations(settings, "the other members in the backup");
+    settings.printer.note("note: repeat any revocation or CA rotation that came after the backup");
     Ok(DONE)
+}
+
+/// Lists what the node revokes of `members` when it starts alone, and what their machines keep.
+fn note_revocations(settings: &Settings, members: &str) {
+    settings.printer.note(format_args!(
+        "the start revokes these credentials of {members}: {}; `smrctl cert ls` then lists the certificates",
+        Remedy::Removal.credential_names()
+    ));
+    settings.printer.note(Remedy::Removal.remaining_note());
 }
 
 /// Fails if the node's cluster still works. The restored node would treat all other members as

@@ -172,6 +172,7 @@ async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
     settings.printer.note(
         "note: the node ID is never reused; to rejoin the machine, empty its data directory first",
     );
+    settings.printer.note(smr_pki::Remedy::Removal.remaining_note());
     Ok(DONE)
 }
 

@@ -126,6 +126,9 @@ pub enum RotateAction {
     Finish,
     /// Discard the new CA. Possible only before the switch.
     Cancel,
+    /// Replace the web CA, and the keys of ACME accounts and of the certificates of routes. Possible
+    /// only while no rotation is in progress.
+    Routes,
 }
 
 /// A request to perform a [`RotateAction`].
@@ -196,4 +199,7 @@ pub struct AuthoritiesInfo {
     /// Users with certificates that were not issued by the signing CA.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub old_users: Vec<String>,
+    /// Names of removed nodes whose machines have the key of the signing CA.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exposed_to: Vec<String>,
 }

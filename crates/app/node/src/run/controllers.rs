@@ -1,8 +1,9 @@
 //! Starts the controllers that work while this node is the leader.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use smr_alerts::Alerting;
+use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
 use smr_control::Control;
 use smr_gitops::Gitops;
@@ -13,6 +14,9 @@ use crate::{
     probe::Pings,
     repository, route_certificates,
 };
+
+/// Interval for deleting expired tokens, links and certificates.
+const EXPIRY_INTERVAL: Duration = Duration::from_mins(15);
 
 /// The leader's controllers from other crates. The APIs use them too, so they are created first.
 pub(super) struct Controllers {
@@ -54,11 +58,17 @@ impl Controllers {
             Box::pin(async move { alerting.run(term).await })
         });
         let certificates = route_certificates::controller(config, control, &peer_network.peers);
+        let handle = control.clone();
+        let expiry: smr_leader::Controller = Arc::new(move |_| {
+            let control = handle.clone();
+            Box::pin(async move { control.admin().run_expiry(EXPIRY_INTERVAL).await })
+        });
         Leader::start(smr_leader::Options {
             controllers: vec![
                 ("gitops", controller),
                 ("alerts", alerts),
                 ("certificates", certificates),
+                ("expiry", expiry),
             ],
             control: control.clone(),
             pings: Arc::new(Pings {

@@ -143,6 +143,16 @@ pub enum ClusterError {
         /// The requested role.
         wanted: Role,
     },
+    /// The caller has reached its quota of dashboard links.
+    #[error(
+        "`{name}` has created {limit} dashboard links in the last 5 minutes, which is the limit"
+    )]
+    TooManyLinks {
+        /// Name in the certificate.
+        name: String,
+        /// The quota.
+        limit: usize,
+    },
     /// The dashboard link was rejected.
     #[error("this link {problem}")]
     LinkRefused {
@@ -230,6 +240,7 @@ impl ClusterError {
             | Self::NoNetwork
             | Self::OldCertificates { .. }
             | Self::NoDashboard { .. }
+            | Self::TooManyLinks { .. }
             | Self::NodeReady { .. }
             | Self::LastVoter { .. }
             | Self::VoterNeeded { .. } => Code::Conflict,
@@ -329,6 +340,7 @@ impl ClusterError {
                 "set `dashboard.listen` in its `smr.toml` and restart it, or use {}",
                 others.join(" or ")
             ),
+            Self::TooManyLinks { .. } => "use one of them, or try again in 5 minutes".into(),
             Self::RoleTooHigh { .. } => "request your own role or a lower one".into(),
             Self::LinkRefused { .. } => {
                 "create a new link with `smrctl dashboard --at`".into()

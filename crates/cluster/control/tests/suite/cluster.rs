@@ -15,7 +15,7 @@ use smr_wire::{
 };
 
 /// Adds a second member and registers it as started.
-async fn second(it: &Fixture) -> (Control, Machine) {
+pub(crate) async fn second(it: &Fixture) -> (Control, Machine) {
     let two = machine(Some("two"), "192.0.2.2");
     join(it, &two, &admin()).await.unwrap();
     let options = Options { node_id: 2, node_name: "two".to_owned() };
@@ -138,8 +138,9 @@ async fn node_removal_revokes_its_admin_certificates_except_the_callers() {
     for credentials in [&own, &other] {
         second.admin().record_local(credentials, now()).await.unwrap();
     }
+    let caller = Some(own.identity());
+    let removed = it.admin().remove_node("two", true, &kim(), now(), caller).await.unwrap();
     let (own, other) = (own.identity().serial.as_str(), other.identity().serial.as_str());
-    let removed = it.admin().remove_node("two", true, &kim(), now(), Some(own)).await.unwrap();
     let revoked: Vec<&str> = removed.revoked.iter().map(|it| it.serial.as_str()).collect();
     assert_eq!((revoked, removed.kept.unwrap().serial.as_str()), (vec![other], own));
     let refused = it.admin().revoked_serials().unwrap();
@@ -218,9 +219,9 @@ async fn certificates_are_listed_and_revoked() {
     it.admin().revoke(&unknown, &why, &kim(), now()).await.unwrap();
     assert_eq!(it.admin().revoked_serials().unwrap().len(), 3);
 
-    // Records are deleted a day after expiry; the unknown serial is kept.
-    assert_eq!(it.admin().delete_expired(at(24)).await.unwrap(), 0);
-    assert_eq!(it.admin().delete_expired(at(24 * 40)).await.unwrap(), 4);
+    // Revoked certificates are deleted 90 days after expiry; the unknown serial is kept.
+    assert_eq!(it.admin().delete_expired(at(24 * 90)).await.unwrap(), 0);
+    assert_eq!(it.admin().delete_expired(at(24 * 121)).await.unwrap(), 4);
     assert_eq!(it.admin().revoked_serials().unwrap(), [unknown].into());
     let wanted = UserCreate { name: "bob".into(), role: "viewer".into(), ttl_seconds: Some(60) };
     let made = it.admin().create_user(&wanted, DAY, &kim(), now()).await.unwrap();

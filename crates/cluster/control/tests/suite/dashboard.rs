@@ -89,3 +89,28 @@ async fn a_browser_session_has_no_more_rights_than_its_user() {
     let link = it.admin().create_dashboard_link(&month, &viewer, at(999)).await.unwrap();
     assert_eq!(link.until, viewer.not_after);
 }
+
+#[tokio::test]
+async fn a_viewer_has_a_quota_of_links_and_adds_one_event_a_day() {
+    let it = founded().await;
+    serve(&it, "https://node-1.example.com:8443").await;
+    let (ann, request) = (identity("ann", Role::Viewer), wanted("viewer", 60));
+    let events = async || {
+        let all = it.events(&smr_wire::EventQuery::default()).await.unwrap().items;
+        all.iter().filter(|event| event.kind == "dashboard_link_created").count()
+    };
+    for hour in 0..2 {
+        for _ in 0..32 {
+            it.admin().create_dashboard_link(&request, &ann, at(hour)).await.unwrap();
+        }
+        let error = it.admin().create_dashboard_link(&request, &ann, at(hour)).await.unwrap_err();
+        assert_eq!(error.code(), Code::Conflict, "{error}");
+    }
+    let stored = it.store().list(smr_control::keyspace::DASHBOARD_LINKS).unwrap().kvs.len();
+    assert_eq!((stored, events().await), (33, 1));
+    let bob = smr_pki::Identity { serial: "0b".to_owned(), ..identity("bob", Role::Viewer) };
+    it.admin().create_dashboard_link(&request, &bob, at(1)).await.unwrap();
+    it.admin().delete_expired(at(25)).await.unwrap();
+    it.admin().create_dashboard_link(&request, &ann, at(25)).await.unwrap();
+    assert_eq!(events().await, 3);
+}

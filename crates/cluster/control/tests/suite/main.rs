@@ -4,6 +4,7 @@
 
 mod cluster;
 mod combined_watch;
+mod credentials;
 mod dashboard;
 mod explain;
 mod generations;

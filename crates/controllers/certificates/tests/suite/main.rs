@@ -3,4 +3,5 @@
 
 mod acme;
 mod local;
+mod rotation;
 mod support;

@@ -8,13 +8,15 @@ use std::{
 use jiff::Timestamp;
 
 use super::normalize_url;
-use crate::{Authority, Context, ContextError, ContextStore, Role, Subject};
+use crate::{Authority, Context, ContextError, ContextStore, Role, Subject, issuing_node};
 
 /// Settings of the local admin context.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalAdmin<'a> {
     /// Name of the context.
     pub context: &'a str,
+    /// Id of the node, whose removal revokes the certificate.
+    pub node: u64,
     /// Name in the certificate.
     pub user: &'a str,
     /// The API address on this host; see [`local_api`].
@@ -44,14 +46,15 @@ pub fn generate_local_admin(
     admin: LocalAdmin<'_>,
     now: Timestamp,
 ) -> Result<Context, ContextError> {
-    let subject = Subject::user(admin.user, Role::Admin)?;
+    let mut subject = Subject::user(admin.user, Role::Admin)?;
+    subject.issuing_node = Some(admin.node);
     let credentials = authority.issue(&subject, admin.lifetime, now)?;
     Context::new(admin.context, admin.api, credentials.bundle())
 }
 
 /// Ensures that `store` has a usable local admin context, and returns whether it wrote one. An
-/// existing context is kept if it was issued by `authority`, has this address and is not due for
-/// renewal.
+/// existing context is kept if it was issued by `authority`, not by another node, has this address
+/// and is not due for renewal.
 ///
 /// The context becomes active if no other is. When first created, it also replaces an active
 /// context left over from a previous cluster on this host.
@@ -113,6 +116,7 @@ fn is_usable(
     normalize_url(admin.api).is_ok_and(|url| context.api_url() == url)
         && identity.name == admin.user
         && identity.role == Role::Admin
+        && issuing_node(&identity.serial).is_none_or(|node| node == admin.node)
         && credentials.is_issued_by(authority, now)
         && !credentials.is_due(authority, now)
 }

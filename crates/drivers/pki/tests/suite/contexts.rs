@@ -154,8 +154,13 @@ fn the_local_admin_context_is_created_kept_and_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let store = ContextStore::open(dir.path());
     let authority = Authority::create(DAY * 100, start()).unwrap();
-    let admin =
-        LocalAdmin { context: "default", user: "admin", api: "localhost:1443", lifetime: DAY * 30 };
+    let admin = LocalAdmin {
+        context: "default",
+        node: 1,
+        user: "admin",
+        api: "localhost:1443",
+        lifetime: DAY * 30,
+    };
     let visit = |authority: &Authority, admin, days: u32| {
         let now = start().checked_add(DAY * days).unwrap();
         ensure_local_admin(&store, authority, admin, now).unwrap()
@@ -182,8 +187,13 @@ fn a_context_that_predates_the_node_does_not_stay_active() {
     let dir = tempfile::tempdir().unwrap();
     let store = ContextStore::open(dir.path());
     let authority = Authority::create(DAY * 100, start()).unwrap();
-    let admin =
-        LocalAdmin { context: "node-1", user: "admin", api: "localhost:1443", lifetime: DAY * 30 };
+    let admin = LocalAdmin {
+        context: "node-1",
+        node: 1,
+        user: "admin",
+        api: "localhost:1443",
+        lifetime: DAY * 30,
+    };
     let active_after = |former: Context, now| {
         let _ = store.remove(admin.context);
         store.save(&former).unwrap();

@@ -23,7 +23,8 @@ pub enum CertCommand {
         cert rotate-ca status\n  smrctl cert rotate-ca finish --force\n\nSteps: `begin` creates a new CA, which is \
         trusted alongside the old one. `switch` starts signing with\nit, and nodes renew their certificates. `finish` \
         stops trusting the old CA, so users need new\ncertificates first. `cancel` discards the new CA if it has not \
-        signed anything yet."
+        signed anything yet.\n\n`routes` is not part of a rotation. It replaces the web CA and the keys of ACME accounts \
+        and routes;\nclients of private names then need the new `cert root`."
     )]
     RotateCa(RotateArgs),
 }
@@ -61,7 +62,7 @@ pub struct CertRevokeArgs {
 /// Arguments of `cert rotate-ca`.
 #[derive(Debug, Args)]
 pub struct RotateArgs {
-    /// Step to run; all steps by default
+    /// Step to run; by default `begin`, `switch` and `finish`
     #[arg(value_enum, value_name = "STEP")]
     pub step: Option<RotateStep>,
     /// Proceed even if users or nodes that are down would be locked out
@@ -87,4 +88,6 @@ pub enum RotateStep {
     Status,
     /// Discard the new CA
     Cancel,
+    /// Replace the web CA, and the keys of ACME accounts and routes
+    Routes,
 }

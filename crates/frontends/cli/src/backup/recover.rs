@@ -52,6 +52,11 @@ pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outc
     printer.note(
         "start it with `smr start`; the other members are then removed and must rejoin with empty data directories",
     );
+    let lost = stored.members.iter().filter(|member| member.id != stored.id);
+    let lost: Vec<String> = lost.map(|member| format!("node {}", member.id)).collect();
+    if !lost.is_empty() {
+        super::note_revocations(settings, &lost.join(", "));
+    }
     Ok(DONE)
 }
 

@@ -9,6 +9,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
+use smr_pki::Remedy;
 use smr_wire::{AuthoritiesInfo, RotateAction, RotateRequest, RotationState, TrustInfo};
 use tokio::time::Instant;
 
@@ -33,8 +34,26 @@ pub(super) async fn run(settings: &Settings, args: &RotateArgs) -> Outcome {
         Some(RotateStep::Cancel) => {
             step(settings, &client, RotateAction::Cancel, args.force).await?
         }
+        Some(RotateStep::Routes) => {
+            step(settings, &client, RotateAction::Routes, args.force).await?
+        }
     };
     show(settings, &info, args.output.output)?;
+    let done = match args.step {
+        None | Some(RotateStep::Finish) => Remedy::CaRotation,
+        Some(RotateStep::Routes) => {
+            settings.printer.note(format_args!(
+                "replacing {}; `smrctl get routes` shows the progress. Clients of private names need the new \
+                 `smrctl cert root`. Certificates from a public CA stay valid until they expire or are revoked there",
+                Remedy::RouteRotation.credential_names()
+            ));
+            Remedy::RouteRotation
+        }
+        Some(_) => return Ok(DONE),
+    };
+    // A node that was removed after `begin` has the new CA's key too.
+    let done = if info.exposed_to.is_empty() { done } else { Remedy::Removal };
+    settings.printer.note(done.remaining_note());
     Ok(DONE)
 }
 
@@ -152,6 +171,10 @@ fn summary(info: &AuthoritiesInfo) -> Vec<String> {
     if !info.old_users.is_empty() {
         let users = info.old_users.join(", ");
         lines.push(format!("users with certificates from another CA: {users}"));
+    }
+    if !info.exposed_to.is_empty() {
+        let nodes = info.exposed_to.join(", ");
+        lines.push(format!("removed nodes that have the key of the signing CA: {nodes}"));
     }
     lines
 }

@@ -100,5 +100,9 @@ pub(super) async fn rotate(
 ) -> Result<Response, Failure> {
     let lifetime = api.config.authority_lifetime;
     let (actor, now) = (caller.actor(), Timestamp::now());
-    Ok(json(StatusCode::OK, &api.control.admin().rotate(request, lifetime, &actor, now).await?))
+    let info = api.control.admin().rotate(request, lifetime, &actor, now).await?;
+    if request.action == smr_wire::RotateAction::Routes {
+        smr_certificates::replace_route_keys(&api.control, &actor).await?;
+    }
+    Ok(json(StatusCode::OK, &info))
 }

@@ -133,8 +133,8 @@ pub(super) async fn remove_node(
 ) -> Result<Response, Failure> {
     let node = api.control.node(&path.node).await?;
     let (actor, now) = (caller.actor(), Timestamp::now());
-    let keep_serial = Some(caller.identity().serial.as_str());
+    let own = Some(caller.identity());
     let RemovedNode { revoked, kept, .. } =
-        api.control.admin().remove_node(&path.node, query.force, &actor, now, keep_serial).await?;
+        api.control.admin().remove_node(&path.node, query.force, &actor, now, own).await?;
     Ok(json(StatusCode::OK, &NodeRemoved { node, revoked, kept }))
 }

@@ -1,0 +1,153 @@
+//! What removal and CA rotation do to each [`MemberCredential`]. `smr-certificates` replaces the keys
+//! of routes.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use smr_control::{Actor, Error, RemovedMember, cluster::parse, keyspace};
+use smr_model::Member;
+use smr_pki::{AuthoritySet, Identity, MemberCredential, Remedy, RevocationList, issuing_node};
+use smr_state::{Op, RangeQuery};
+
+use crate::{
+    ClusterAdmin,
+    certificates::{CertificateRecord, Revocation},
+    tokens::TokenRecord,
+};
+
+/// The value under [`keyspace::REMOVED`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Tombstone {
+    #[serde(flatten)]
+    pub(crate) member: RemovedMember,
+    /// Hex SHA-256 of the CAs whose keys the node had.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) authorities: Vec<String>,
+}
+
+/// The certificates that end with a machine's membership.
+#[derive(Default)]
+pub(crate) struct MachineCertificates {
+    pub(crate) node: Vec<CertificateRecord>,
+    pub(crate) local_admin: Vec<CertificateRecord>,
+    /// The caller's local admin certificate, which stays valid.
+    pub(crate) kept: Option<CertificateRecord>,
+}
+
+impl MachineCertificates {
+    /// Returns the operations that revoke them.
+    pub(crate) fn revoke(&self, actor: &Actor, reason: &str, now: Timestamp) -> Vec<Op> {
+        let revoked = self.node.iter().chain(&self.local_admin).map(|record| {
+            let revocation = record.revocation(&actor.name, reason, now);
+            Revocation { with_machine: true, ..revocation }.put(&record.serial)
+        });
+        // Without a record, the tombstone would reject the caller's certificate.
+        revoked.chain(self.kept.iter().map(CertificateRecord::put)).collect()
+    }
+}
+
+impl ClusterAdmin<'_> {
+    /// Returns the valid certificates of a member's machine.
+    pub(crate) fn machine_certificates(
+        self,
+        member: &Member,
+        caller: Option<&Identity>,
+        now: Timestamp,
+    ) -> Result<MachineCertificates, Error> {
+        let (id, revoked) = (Some(member.id), self.revoked_serials()?);
+        let mut records = self.certificate_records()?;
+        if let Some(caller) = caller.filter(|it| issuing_node(&it.serial) == id)
+            && !records.iter().any(|record| record.serial == caller.serial)
+        {
+            let record = CertificateRecord::from_identity(caller, String::new(), now);
+            records.push(CertificateRecord { local: id, ..record });
+        }
+        records.retain(|record| record.not_after >= now && !revoked.contains(&record.serial));
+        let mut found = MachineCertificates::default();
+        for credential in Remedy::Removal.credentials() {
+            match credential {
+                MemberCredential::NodeCertificate => {
+                    found.node.extend(records.extract_if(.., |it| it.node == id));
+                }
+                MemberCredential::LocalAdmin => {
+                    found.local_admin.extend(records.extract_if(.., |it| it.local == id));
+                }
+                // The leader deletes the leases of a node with a tombstone, and peers drop its key.
+                MemberCredential::WireGuardKey => {}
+                other => unreachable!("removal has no action for {other:?}"),
+            }
+        }
+        let is_callers = |it: &CertificateRecord| caller.is_some_and(|own| own.serial == it.serial);
+        let index = found.local_admin.iter().position(is_callers);
+        found.kept = index.map(|index| found.local_admin.remove(index));
+        Ok(found)
+    }
+
+    /// Returns the operations that go with the last step of a CA rotation, after which only `set` is
+    /// trusted.
+    pub(crate) fn plan_end_of_rotation(self, set: &AuthoritySet) -> Result<Vec<Op>, Error> {
+        let mut ops = Vec::new();
+        for credential in Remedy::CaRotation.credentials() {
+            match credential {
+                // `set` no longer has the old CA.
+                MemberCredential::AuthorityKey => {}
+                MemberCredential::JoinTokens => {
+                    let signing = set.active().hash();
+                    for kv in &self.control.scan(RangeQuery::prefix(keyspace::TOKENS))?.kvs {
+                        let key = keyspace::certificate(&parse::<TokenRecord>(kv)?.serial);
+                        let record = self.control.record::<CertificateRecord>(&key)?;
+                        if record.is_some_and(|(record, _)| record.authority != signing) {
+                            ops.push(Op::delete(kv.key.as_str()));
+                        }
+                    }
+                }
+                // Sessions end with the pass key, but an unused link would start a new one.
+                MemberCredential::DashboardSessions => {
+                    let links = RangeQuery::prefix(keyspace::DASHBOARD_LINKS).keys_only();
+                    let links = self.control.scan(links)?.kvs;
+                    ops.extend(links.iter().map(|kv| Op::delete(kv.key.as_str())));
+                }
+                other => unreachable!("rotation has no action for {other:?}"),
+            }
+        }
+        Ok(ops)
+    }
+
+    /// Returns the names of the removed nodes that had the key of the CA with this hash.
+    pub(crate) fn removed_holders(self, authority: &str) -> Result<Vec<String>, Error> {
+        let found = self.control.scan(RangeQuery::prefix(keyspace::REMOVED))?;
+        let tombstones = found.kvs.iter().filter_map(|kv| parse::<Tombstone>(kv).ok());
+        let holders = tombstones.filter(|it| it.authorities.iter().any(|hash| hash == authority));
+        Ok(holders.map(|it| it.member.name).collect::<BTreeSet<_>>().into_iter().collect())
+    }
+
+    /// Fills `list` from the local copy. Call again whenever a key under [`keyspace::REVOKED`] or
+    /// [`keyspace::REMOVED`] changes. Reads only keys, so a corrupt record cannot block it.
+    pub fn load_revocations(self, list: &RevocationList) -> Result<(), Error> {
+        let names = |prefix: &str| -> Result<Vec<String>, Error> {
+            let found = self.control.scan(RangeQuery::prefix(prefix).keys_only())?;
+            Ok(found.kvs.iter().map(|kv| kv.key[prefix.len()..].to_owned()).collect())
+        };
+        let removed: BTreeSet<u64> =
+            names(keyspace::REMOVED)?.iter().filter_map(|id| id.parse().ok()).collect();
+        let mut recorded = names(keyspace::CERTIFICATES)?;
+        recorded.retain(|serial| issuing_node(serial).is_some_and(|id| removed.contains(&id)));
+        list.replace(self.revoked_serials()?);
+        list.replace_removed_issuers(removed, recorded.into_iter().collect());
+        Ok(())
+    }
+
+    /// Returns whether a local admin certificate was revoked because the machine that issued it was
+    /// removed.
+    pub fn is_revoked_with_issuer(self, serial: &str) -> Result<bool, Error> {
+        let record = self.control.record::<CertificateRecord>(&keyspace::certificate(serial))?;
+        let Some((record, _)) = record else {
+            return Ok(issuing_node(serial).is_some_and(|node| self.control.is_removed(node)));
+        };
+        let revocation = self.control.record::<Revocation>(&keyspace::revoked(serial))?;
+        Ok(revocation.zip(record.local).is_some_and(|((revocation, _), issuer)| {
+            revocation.with_machine || issuer != self.control.node_id()
+        }))
+    }
+}
