@@ -25,17 +25,20 @@ struct StoredStatus {
     sealed: Option<String>,
 }
 
-/// Masks variables in the changes of `containers` and returns the originals of the affected
+/// Masks variables and volume options in the changes, and returns the originals of the affected
 /// changes.
 fn mask(status: &mut GitopsStatus) -> Changes {
     let mut masked = Changes::new();
     for (index, object) in status.objects.iter_mut().enumerate() {
-        if object.key.kind != Kind::Containers {
+        if !matches!(object.key.kind, Kind::Containers | Kind::Volume) {
             continue;
         }
         let unmasked = object.changes.clone();
         for change in &mut object.changes {
             for value in change.old.iter_mut().chain(&mut change.new) {
+                if change.path.starts_with("spec.driver_opts") {
+                    *value = smr_model::MASK.into();
+                }
                 mask_changed_variable(&change.path, value);
             }
         }

@@ -19,6 +19,9 @@ use smr_wire::Object;
 
 use crate::{Error, generation_inputs::GenerationInputs, keyspace};
 
+/// The options of a volume may contain the password of a network file system.
+const DRIVER_OPTIONS: &str = "/spec/driver_opts";
+
 /// How much of a definition a response reveals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disclosure {
@@ -190,7 +193,7 @@ impl StoredRecord {
             }
             self.masked = !secrets.is_empty();
         } else {
-            for pointer in confidential(key.kind) {
+            for pointer in confidential(key.kind).iter().chain(&[DRIVER_OPTIONS]) {
                 if let Some(value) = take(&mut self.definition, pointer) {
                     secrets.insert((*pointer).to_owned(), value);
                 }
@@ -218,13 +221,15 @@ impl StoredRecord {
             masked: bool,
         }
         let is_masked = |flag: Brief| flag.masked;
-        if key.kind != Kind::Containers || serde_json::from_slice(&kv.value).is_ok_and(is_masked) {
+        if !matches!(key.kind, Kind::Containers | Kind::Volume)
+            || serde_json::from_slice(&kv.value).is_ok_and(is_masked)
+        {
             return Ok(None);
         }
         let mut record = Self::decode(kv)?;
         let mut redacted = record.definition.clone();
         mask_variables(&mut redacted);
-        if redacted == record.definition {
+        if redacted == record.definition && redacted.pointer(DRIVER_OPTIONS).is_none() {
             return Ok(None);
         }
         record.decrypt(&keyspace::object(key), data_key)?;
@@ -289,6 +294,8 @@ fn mask_for_viewers(definition: &mut Value, kind: Kind) {
     if kind == Kind::Containers {
         mask_variables(definition);
     }
+    let options = definition.pointer_mut(DRIVER_OPTIONS).and_then(Value::as_object_mut);
+    options.into_iter().flat_map(|it| it.values_mut()).for_each(|it| *it = MASK.into());
 }
 
 /// Serializes a definition to its canonical JSON form.
@@ -315,7 +322,7 @@ pub(crate) fn unmask(new: &mut Value, old: Option<&Value>, kind: Kind) -> Option
     if kind == Kind::Gitops {
         return unmask_repo_url(new, old);
     }
-    let missing = confidential(kind).iter().find_map(|pointer| {
+    let missing = confidential(kind).iter().chain(&[DRIVER_OPTIONS]).find_map(|pointer| {
         let old = old.and_then(|old| old.pointer(pointer));
         unmask_at(new.pointer_mut(pointer)?, old, &pointer[1..].replace('/', "."))
     });

@@ -344,7 +344,7 @@ impl ControlLoop {
         let now = Timestamp::now();
         self.cancels.remove(key);
         self.deps.publisher.action_finished(key, kind);
-        if let Outcome::Failed(problem) = &outcome {
+        if let Some(problem) = self.controller.action_finished(now, key, kind, outcome) {
             let text = format!("{kind:?} failed: {} ({})", problem.message, problem.code);
             self.deps.debug.add(key, now, &text);
             if !matches!(problem.kind, ActionErrorKind::Cancelled | ActionErrorKind::ImageMissing) {
@@ -352,7 +352,6 @@ impl ControlLoop {
                     "{key}: {}", problem.message);
             }
         }
-        self.controller.action_finished(now, key, kind, outcome);
     }
 
     /// Publishes a report locally and queues it for the reporter.

@@ -62,7 +62,7 @@ pub(crate) async fn readiness(
                 }
                 Err(ProbeError::Retry(why)) => last_error = why,
                 Err(ProbeError::Unhealthy(output)) => {
-                    last_error = health_output::describe(&output, &replica.main);
+                    last_error = health_output::describe(&output, &replica.mask);
                     // With an explicit timeout, keep waiting for a recovery instead.
                     if probe.timeout == Duration::MAX {
                         let kind = if has_healthcheck_liveness {

@@ -171,7 +171,8 @@ mod tests {
             message: String::new(),
         };
         let status = status.then(|| Box::new(ReplicaStatus::new(key.clone(), "n", 1, now)));
-        let report = ReplicaReport { key, status, events: vec![event], is_awaited: false };
+        let report =
+            ReplicaReport::new(key, status, vec![event], false, &smr_reconcile::Mask::default());
         Item::Report { report, sequence: 0 }
     }
 

@@ -163,7 +163,8 @@ async fn examine(
         let container = engine.list().await?.into_iter().find(|it| {
             it.ownership.as_ref().is_some_and(|it| it.replica == *key)
                 && it.mounts.iter().any(|it| {
-                    it.source == volume.source && is_same_path(&it.target, &volume.mount_point)
+                    (it.source == volume.source || is_alias(volume))
+                        && is_same_path(&it.target, &volume.mount_point)
                 })
         });
         if let Some(container) = container {
@@ -244,7 +245,9 @@ impl MountedShares {
         let known = recorded(control, key);
         for mount in spec.mounts.iter().filter(|it| it.is_share) {
             let had_files = |it: &LocatedVolume| {
-                it.facts.has_files == Some(true) && is_same_path(&it.source, &mount.source)
+                let is_its_alias = is_alias(it) && is_same_path(&it.mount_point, &mount.target);
+                it.facts.has_files == Some(true)
+                    && (is_its_alias || is_same_path(&it.source, &mount.source))
             };
             if known.volumes.iter().any(had_files)
                 && engine.directory_is_empty(id, &mount.target).await.unwrap_or(false)
@@ -259,6 +262,11 @@ impl MountedShares {
         checked().insert(key.clone());
         Ok(())
     }
+}
+
+/// Returns whether the record stands for a confidential host path, which only its mount point identifies.
+fn is_alias(volume: &LocatedVolume) -> bool {
+    volume.source.contains(smr_model::MASK)
 }
 
 fn recorded(control: &Control, key: &ReplicaKey) -> ReplicaVolumes {

@@ -63,6 +63,12 @@ impl DockerApi {
         is_versioned || route::has_first_segment(first) || unsupported::has_first_segment(first)
     }
 
+    /// Returns the method and path of every route, and whether `role` may call it. In a path, `{}`
+    /// stands for a name.
+    pub fn routes(role: smr_pki::Role) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
+        route::all().map(move |it| (it.method, it.path, it.access.allows(role)))
+    }
+
     /// Handles a request from an authenticated caller. When `ended` resolves, the request's streams
     /// are terminated with the reason that it yields.
     pub async fn handle(
@@ -133,7 +139,7 @@ impl DockerApi {
             headers: parts.headers,
             ended,
         };
-        (route.handler)(call, body).await
+        call.projection().apply((route.handler)(call, body).await?).await
     }
 }
 

@@ -58,13 +58,13 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
     check_reference(&call.name).map_err(|_| no_such_image(&call.name))?;
     let (catalog, image) = call.named_image().await?;
     let found = call.ask_holder(&catalog, &image, "json").await?;
-    Ok(json(StatusCode::OK, &catalog.inspection(&image, found, call.actor.role.may_change())))
+    Ok(json(StatusCode::OK, &catalog.inspection(&image, found)))
 }
 
 async fn history(call: Call, _: RelayBody) -> Reply {
     let (catalog, image) = call.named_image().await?;
     let steps = call.ask_holder(&catalog, &image, "history").await?;
-    Ok(json(StatusCode::OK, &catalog.history(&image, steps, call.actor.role.may_change())))
+    Ok(json(StatusCode::OK, &catalog.history(&image, steps)))
 }
 
 impl Call {

@@ -51,7 +51,6 @@ pub(crate) struct Surroundings {
     networks: Vec<Network>,
     /// The image ids in the cluster's tag records.
     image_ids: BTreeSet<String>,
-    is_masked: bool,
 }
 
 impl Surroundings {
@@ -60,7 +59,6 @@ impl Surroundings {
             nodes: call.api.node_summaries()?,
             networks: call.api.networks().await?,
             image_ids: call.control().tagged_images()?.into_values().map(|it| it.digest).collect(),
-            is_masked: !call.actor.role.may_change(),
         })
     }
 
@@ -81,7 +79,6 @@ impl Surroundings {
             node: self.nodes.get(&container.status.node_id),
             networks: self.networks_of(container),
             request: show::RequestSummary::new(definition).with_labels(container.task_labels()),
-            is_masked: self.is_masked,
         }
     }
 
@@ -120,6 +117,7 @@ async fn list(call: Call, _: RelayBody) -> Reply {
     let views: Vec<_> = views.filter(|it| filter.matches(it)).take(filter.limit).collect();
     let now = Timestamp::now();
     let mut rows: Vec<Value> = views.iter().map(|it| show::list_row(it, now)).collect();
+    call.add_image_commands(&mut rows, &views).await;
     if call.query.flag("size") {
         let nodes = views.iter().filter_map(|it| it.node).filter(|node| node.is_ready());
         let measured = measure(&call, nodes.map(|node| node.status.id).collect()).await;
@@ -210,6 +208,25 @@ impl Call {
     pub(crate) async fn ask_engine(&self, node: u64, target: &str, timeout: Duration) -> Value {
         let response = self.engine_json(node, Method::GET, target, None);
         tokio::time::timeout(timeout, response).await.ok().and_then(Result::ok).unwrap_or_default()
+    }
+
+    /// Completes the commands that come from an image, for which statuses have only masks.
+    pub(crate) async fn add_image_commands(&self, rows: &mut [Value], views: &[ContainerView<'_>]) {
+        let mut holders = BTreeMap::new();
+        for view in views.iter().filter(|_| self.projection().shows_values()) {
+            let facts = &view.status.container;
+            if !facts.image_command.is_empty() && view.node.is_some_and(NodeSummary::is_ready) {
+                holders.insert(facts.image_id.clone(), view.status.node_id);
+            }
+        }
+        let configs = join_all(holders.iter().map(|(id, node)| self.image_config(*node, id))).await;
+        let configs: BTreeMap<String, Arc<Value>> = holders.into_keys().zip(configs).collect();
+        for (row, view) in rows.iter_mut().zip(views) {
+            let config = configs.get(&view.status.container.image_id);
+            if let Some(config) = config.filter(|it| it.is_object()) {
+                row["Command"] = show::full_command(view, config).into();
+            }
+        }
     }
 
     /// Returns the `Config` of an image on a node, or null.

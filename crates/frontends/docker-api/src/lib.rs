@@ -7,7 +7,7 @@
 //! Not here: conversions between Docker's JSON and objects (`smr-docker-spec`).
 //!
 //! Invariants: only the cluster's containers are visible; every route declares its required role;
-//! viewers never see the values of environment variables.
+//! every document that a viewer gets has passed the projection.
 
 mod api;
 mod call;
@@ -22,6 +22,7 @@ mod inspect;
 mod lifecycle;
 mod networks;
 mod nodes;
+mod projection;
 mod put_files;
 mod relay;
 mod reply;

@@ -71,14 +71,19 @@ pub(crate) use route;
 /// Returns the route for a request and the name in its path. If several match, the one with the
 /// shortest name is the most specific.
 pub(crate) fn find<'p>(method: &str, path: &'p str) -> Option<(&'static Route, &'p str)> {
-    let routes = TABLES.iter().copied().flatten().filter(|route| route.method == method);
+    let routes = all().filter(|route| route.method == method);
     let matches = routes.filter_map(|route| Some((route, name_in(route.path, path)?)));
     matches.min_by_key(|(_, name)| name.len())
 }
 
+/// Returns the routes of all modules.
+pub(crate) fn all() -> impl Iterator<Item = &'static Route> {
+    TABLES.iter().copied().flatten()
+}
+
 /// Returns whether the path of any route starts with this segment.
 pub(crate) fn has_first_segment(segment: &str) -> bool {
-    TABLES.iter().copied().flatten().any(|route| route.path.split('/').nth(1) == Some(segment))
+    all().any(|route| route.path.split('/').nth(1) == Some(segment))
 }
 
 fn name_in<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {

@@ -143,10 +143,10 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
 }
 
 async fn describe(call: &Call, found: &SwarmObject, names: &Lookups) -> Result<Value, Failure> {
-    let (stored, reveal) = (&*found.object, call.actor.role.may_change());
+    let stored = &*found.object;
     let generations = Generations::load(call.control(), stored).await?;
     let running = &generations.restored.as_ref().unwrap_or(stored).definition;
-    let spec = current_spec(running, reveal);
+    let spec = current_spec(running);
     let path = keyspace::service_addresses(&running.meta.group, &running.meta.name);
     let addresses =
         call.control().record::<ServiceAddresses>(&path)?.unwrap_or_default().0.addresses;
@@ -159,7 +159,7 @@ async fn describe(call: &Call, found: &SwarmObject, names: &Lookups) -> Result<V
         (service::endpoint(running, &spec, &addresses, names), service::is_job(&spec));
     shown["Spec"] = spec;
     if let Some(previous) = &generations.previous {
-        shown["PreviousSpec"] = current_spec(&previous.definition, reveal);
+        shown["PreviousSpec"] = current_spec(&previous.definition);
     }
     shown["Endpoint"] = endpoint;
     if is_job {

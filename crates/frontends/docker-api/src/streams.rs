@@ -39,7 +39,7 @@ const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 
 async fn logs(mut call: Call, body: RelayBody) -> Reply {
     // With the log option `env`, details contain environment variables. Hide them from viewers.
-    if !call.actor.role.may_change() {
+    if !call.projection().shows_values() {
         call.query = call.query.with("details", "0");
     }
     relay_output(&call, "logs", body).await

@@ -115,6 +115,7 @@ async fn disk_usage(call: Call, _: RelayBody) -> Reply {
     let views: Vec<_> = containers.iter().map(|it| surroundings.view(it)).collect();
     let now = Timestamp::now();
     let mut rows: Vec<Value> = views.iter().map(|it| show::list_row(it, now)).collect();
+    call.add_image_commands(&mut rows, &views).await;
     add_sizes(&mut rows, &views, &collect("Containers"));
 
     let mounts = containers.iter().flat_map(|it| &it.status.container.mounts);
@@ -124,13 +125,7 @@ async fn disk_usage(call: Call, _: RelayBody) -> Reply {
         it["Labels"]["managed"] == "smr"
             || it["Name"].as_str().is_some_and(|name| mounted.contains(name))
     });
-    let mut cache = collect("BuildCache");
-    if !call.actor.role.may_change() {
-        // A cache description contains a build command, and volume options may contain credentials.
-        for item in cache.iter_mut().chain(&mut volumes).filter_map(Value::as_object_mut) {
-            item.retain(|key, _| key != "Description" && key != "Options");
-        }
-    }
+    let cache = collect("BuildCache");
     let mut images = collect("Images");
     for tags in images.iter_mut().filter_map(|it| it.get_mut("RepoTags")?.as_array_mut()) {
         tags.retain(|tag| tag.as_str().and_then(smr_model::copied_digest).is_none());

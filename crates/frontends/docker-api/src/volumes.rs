@@ -81,23 +81,10 @@ impl Call {
             Err(error) => Err(error.into()),
         }
     }
+}
 
-    fn describe_volume(
-        &self,
-        name: &str,
-        volume: &Volume,
-        members: &BTreeMap<u64, String>,
-    ) -> Value {
-        let mut shown = volume.to_json(name, &node_names(volume, members));
-        // The options of a network file system may contain its password.
-        if !self.actor.role.may_change() {
-            for value in shown["Options"].as_object_mut().into_iter().flat_map(|it| it.values_mut())
-            {
-                *value = "***".into();
-            }
-        }
-        shown
-    }
+fn describe(name: &str, volume: &Volume, members: &BTreeMap<u64, String>) -> Value {
+    volume.to_json(name, &node_names(volume, members))
 }
 
 fn node_names<'m>(volume: &Volume, members: &'m BTreeMap<u64, String>) -> Vec<&'m str> {
@@ -114,14 +101,13 @@ async fn list(call: Call, _: RelayBody) -> Reply {
             && dangling.is_none_or(|wanted| wanted == volume.users.is_empty())
             && filters.matches("node", |node| node_names(volume, &members).contains(&node))
     });
-    let rows: Vec<Value> =
-        volumes.iter().map(|(name, it)| call.describe_volume(name, it, &members)).collect();
+    let rows: Vec<Value> = volumes.iter().map(|(name, it)| describe(name, it, &members)).collect();
     Ok(json(StatusCode::OK, &json!({ "Volumes": rows, "Warnings": null })))
 }
 
 async fn inspect(call: Call, _: RelayBody) -> Reply {
     let (name, volume) = (&call.name, call.api.find_volume(&call.name).await?);
-    let mut shown = call.describe_volume(name, &volume, &call.api.member_names()?);
+    let mut shown = describe(name, &volume, &call.api.member_names()?);
     // Only the engine knows the path, and the creation time of a volume that smr has not used.
     if let Some(node) = volume.nodes.first() {
         let target = format!("/volumes/{name}");
@@ -148,5 +134,5 @@ async fn create(call: Call, body: RelayBody) -> Reply {
     let (options, labels) = (string_map(&request["DriverOpts"]), string_map(&request["Labels"]));
     let name = call.ensure_volume(text("Name"), text("Driver"), options, labels).await?;
     let volume = call.api.find_volume(&name).await?;
-    Ok(json(StatusCode::CREATED, &call.describe_volume(&name, &volume, &call.api.member_names()?)))
+    Ok(json(StatusCode::CREATED, &describe(&name, &volume, &call.api.member_names()?)))
 }

@@ -11,6 +11,7 @@ mod list;
 mod state;
 #[cfg(test)]
 mod tests;
+mod viewer;
 
 use std::collections::BTreeMap;
 
@@ -18,16 +19,17 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 use smr_model::{
-    Definition, MASK, PublishedPort, ReplicaStatus, annotations,
+    Definition, PublishedPort, ReplicaStatus, annotations,
     spec::{ContainersSpec, is_emptied},
 };
 
 pub use self::{
     filter::{ListFilter, Position},
     info::{NodeSummary, cluster_info, cluster_version},
-    inspect::inspect,
+    inspect::{full_command, inspect},
     list::{NODE_LABEL, list_row},
     state::{ContainerState, status_text},
+    viewer::mask_for_viewer,
 };
 use crate::identity::docker_id;
 
@@ -53,8 +55,6 @@ pub struct ContainerView<'a> {
     pub networks: Vec<JoinedNetwork<'a>>,
     /// The request that created it.
     pub request: RequestSummary,
-    /// Whether the caller is a viewer, who sees no variable values and no arguments.
-    pub is_masked: bool,
 }
 
 /// A network of the cluster that a container is a member of.
@@ -124,17 +124,11 @@ impl ContainerView<'_> {
         self.request.labels(self.definition, self.spec)
     }
 
-    /// Returns the definition's entrypoint or command for display, masked for viewers.
-    fn arguments(&self, list: &[String]) -> Vec<String> {
-        let shown = |word: &String| if self.is_masked { MASK.to_owned() } else { word.clone() };
-        if is_emptied(list) { Vec::new() } else { list.iter().map(shown).collect() }
-    }
-
     /// Returns the program and its arguments.
     fn command_line(&self) -> Vec<String> {
-        let mut words = self.arguments(&self.spec.entrypoint);
+        let mut words = arguments(&self.spec.entrypoint);
         words.extend_from_slice(&self.status.container.image_command);
-        words.extend(self.arguments(&self.spec.args));
+        words.extend(arguments(&self.spec.args));
         words
     }
 
@@ -172,6 +166,11 @@ impl ContainerView<'_> {
         }
         ports
     }
+}
+
+/// Returns the definition's entrypoint or command for display.
+fn arguments(list: &[String]) -> Vec<String> {
+    if is_emptied(list) { Vec::new() } else { list.to_vec() }
 }
 
 /// Reverts the escaping of text that would be read as a template: `(( "((" ))` becomes `((`.

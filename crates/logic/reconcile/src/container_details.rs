@@ -3,10 +3,11 @@
 use std::fmt;
 
 use smr_model::{
-    ContainerFacts, EngineSpec, Mount, MountKind, MountedPath, PublishedPort, spec::is_emptied,
+    ContainerFacts, EngineSpec, MASK, Mount, MountKind, MountedPath, PublishedPort,
+    spec::is_emptied,
 };
 
-use crate::{observed_container::ObservedContainer, plan::Replica};
+use crate::{mask::alias_of, observed_container::ObservedContainer, plan::Replica};
 
 /// The maximum number of ports, and of mounts, in a status. A port range can have thousands, and
 /// hundreds of statuses must fit into one transaction.
@@ -47,7 +48,25 @@ pub(crate) fn update_facts(replica: &mut Replica) {
         if replica.status.container_id == container.id { known } else { ContainerFacts::default() };
     let target = replica.wanted.as_ref().and_then(|it| it.target.as_ref().ok());
     let spec = target.filter(|it| it.main_hash == container.spec_hash).map(|it| &it.rendered.main);
-    replica.status.container = facts(container, spec, known);
+    let before = known.mounts.clone();
+    let mut facts = facts(container, spec, known);
+    for mount in facts.mounts.iter_mut().filter(|it| it.volume.is_empty()) {
+        let is_wanted = target.is_some_and(|it| {
+            it.rendered
+                .main
+                .mounts
+                .iter()
+                .any(|it| smr_model::is_same_path(&it.source, &mount.source))
+        });
+        if let Some(alias) = alias_of(&replica.locations.aliases, &mount.source) {
+            alias.clone_into(&mut mount.source);
+        } else if spec.is_none() && !is_wanted {
+            // Only an earlier status knows whether the path of an outdated container is public.
+            let shown = before.iter().find(|it| it.destination == mount.destination);
+            shown.map_or(MASK, |it| it.source.as_str()).clone_into(&mut mount.source);
+        }
+    }
+    replica.status.container = facts;
 }
 
 /// Builds the facts for a status. `spec` is the spec that the container was created from, if known.
@@ -72,7 +91,8 @@ fn facts(
     }
 }
 
-/// Returns the parts of the command line that the definition does not set, if they were observed.
+/// Returns a mask for each word of the command line that the definition does not set, if those were
+/// observed. A committed image has the arguments of its container.
 fn image_command(details: &ContainerDetails, spec: &EngineSpec) -> Option<Vec<String>> {
     if details.entrypoint.is_empty() && details.command.is_empty() {
         return None;
@@ -85,7 +105,7 @@ fn image_command(details: &ContainerDetails, spec: &EngineSpec) -> Option<Vec<St
         bytes += word.len() + 1;
         bytes <= MAX_COMMAND_BYTES
     });
-    Some(words.cloned().collect())
+    Some(words.map(|_| MASK.to_owned()).collect())
 }
 
 fn mounted_paths(mounts: &[Mount]) -> Vec<MountedPath> {
@@ -143,8 +163,8 @@ mod tests {
     #[test]
     fn only_the_images_part_of_the_command_is_reported() {
         for (observed, defined, expected) in [
-            (("init", "serve"), ("", ""), "init serve"),
-            (("init", "-p secret"), ("", "-p secret"), "init"),
+            (("init", "serve"), ("", ""), "****** ******"),
+            (("init", "-p secret"), ("", "-p secret"), "******"),
             (("run secret", ""), ("run secret", ""), ""),
         ] {
             let (entrypoint, command) = (words(defined.0), words(defined.1));

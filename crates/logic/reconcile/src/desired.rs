@@ -130,6 +130,7 @@ impl VolumeLocations {
             is_removed: definition.is_none(),
             service: service.take(SERVICE_ID_DIGITS).collect(),
             movable,
+            aliases: std::collections::BTreeMap::new(),
         }
     }
 }

@@ -27,6 +27,7 @@ mod container_details;
 mod dependencies;
 mod desired;
 mod handover;
+mod mask;
 mod objects;
 mod observed_container;
 mod one_off;
@@ -48,6 +49,7 @@ pub use desired::{Desired, ReplicaView};
 pub use handover::{
     OtherNode, RemoteStatus, ReplicaRole, handover, handover_order, has_container, replacement_mode,
 };
+pub use mask::Mask;
 pub use objects::Objects;
 pub use observed_container::ObservedContainer;
 pub use one_off::OneOff;

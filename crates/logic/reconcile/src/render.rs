@@ -15,11 +15,13 @@ use smr_model::{
 };
 
 use crate::{
+    mask::Mask,
     objects::Objects,
     variables::{Scope, replica_variables},
     volumes::VolumeSettings,
 };
 
+mod confidential;
 mod directories;
 mod secrets;
 
@@ -109,6 +111,8 @@ pub struct Rendered {
     pub needs: BTreeSet<ObjectKey>,
     /// Volume settings of both containers.
     pub volumes: Vec<VolumeSettings>,
+    /// The confidential values in all of the above.
+    pub mask: Mask,
 }
 
 const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -147,6 +151,14 @@ pub fn render(
     ]);
     let mut scope = Scope::new(objects, now, variables);
     let rendered = rendered(key, definition, spec, init.as_deref(), node, &mut scope);
+    let mut mask = scope.mask.take();
+    let rendered = match rendered {
+        Ok(rendered) => {
+            confidential::collect(key, &rendered, &mut mask);
+            Ok(Rendered { mask, ..rendered })
+        }
+        Err(reason) => Err(Reason { message: mask.own(&reason.message), ..reason }),
+    };
     (rendered, scope.into_used())
 }
 
@@ -164,6 +176,11 @@ fn rendered(
     scope: &mut Scope<'_>,
 ) -> Result<Rendered, Reason> {
     scope.define("spec.configuration", &spec.configuration)?;
+    for name in spec.configuration.keys() {
+        let field = format!("spec.configuration.{name}");
+        scope.mask.borrow_mut().add_input(&field, &scope.variables[name]);
+        scope.confidential.insert(name.clone());
+    }
     for (i, reference) in spec.configurations.iter().enumerate() {
         let object = ObjectKey::new(Kind::Configuration, &reference.group, &reference.name);
         let label = object.short();
@@ -223,6 +240,7 @@ fn rendered(
         exposure: smr_model::Exposure::from_spec(spec),
         needs,
         volumes: VolumeSettings::from_specs(spec, init),
+        mask: Mask::default(),
     })
 }
 
@@ -325,7 +343,7 @@ fn originals(
     });
     for (field, target, path, read_only, selinux) in directories.chain(files) {
         if !path.is_empty() {
-            let path = scope.text(&format!("{at}.{field}.hostPath"), path)?;
+            let path = scope.host_path(&format!("{at}.{field}.hostPath"), path)?;
             let original = HostOriginal { path, read_only, selinux: selinux.clone() };
             originals.insert(target.clone(), original);
         }
@@ -390,7 +408,8 @@ fn mounts(
     for (i, volume) in spec.volumes.iter().enumerate() {
         let (kind, source) = match volume.kind {
             VolumeType::Bind => {
-                let path = scope.text(&format!("{at}.volumes[{i}].hostPath"), &volume.host_path)?;
+                let path =
+                    scope.host_path(&format!("{at}.volumes[{i}].hostPath"), &volume.host_path)?;
                 (MountKind::Bind, path)
             }
             VolumeType::Tmpfs => (MountKind::Tmpfs, String::new()),
@@ -400,6 +419,10 @@ fn mounts(
                 let source = match volume_object(&key.group, volume, &name, scope) {
                     Some((object, spec)) => {
                         let source = spec.name_on_engine(&object.group, &object.name);
+                        for (option, value) in spec.driver_opts.iter().filter(|it| it.0 != "type") {
+                            let field = format!("{} spec.driver_opts.{option}", object.short());
+                            scope.mask.borrow_mut().add_input(&field, value);
+                        }
                         needs.insert(object);
                         source
                     }

@@ -2,7 +2,7 @@
 
 use std::{
     borrow::Cow,
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
 };
 
@@ -12,7 +12,7 @@ use smr_model::{
 };
 use smr_template::{Context, Delimiters, Lookup, LookupError, ObjectKind, Reference};
 
-use crate::objects::Objects;
+use crate::{mask::Mask, objects::Objects};
 
 /// Maximum nesting depth of looked-up values that are themselves templates with lookups.
 const MAX_DEPTH: usize = 4;
@@ -35,6 +35,12 @@ pub(crate) struct Scope<'a> {
     now: Timestamp,
     pub(crate) variables: BTreeMap<String, String>,
     used: RefCell<BTreeSet<ObjectKey>>,
+    /// The confidential values touched so far.
+    pub(crate) mask: RefCell<Mask>,
+    /// The variables that viewers cannot see.
+    pub(crate) confidential: BTreeSet<String>,
+    /// Whether the last text looked up a secret.
+    has_read_secret: Cell<bool>,
 }
 
 impl<'a> Scope<'a> {
@@ -43,7 +49,15 @@ impl<'a> Scope<'a> {
         now: Timestamp,
         variables: BTreeMap<String, String>,
     ) -> Self {
-        Self { objects, now, variables, used: RefCell::default() }
+        Self {
+            objects,
+            now,
+            variables,
+            used: RefCell::default(),
+            mask: RefCell::default(),
+            confidential: BTreeSet::new(),
+            has_read_secret: Cell::new(false),
+        }
     }
 
     /// Returns the keys of all objects looked up, including missing ones.
@@ -68,7 +82,32 @@ impl<'a> Scope<'a> {
         text: &str,
         variables: &BTreeMap<String, String>,
     ) -> Result<String, Reason> {
-        self.render(text, variables, 0).map_err(|err| reason(field, &err))
+        self.has_read_secret.set(false);
+        let rendered = self.render(text, variables, 0).map_err(|err| reason(field, &err))?;
+        if self.has_read_secret.get() {
+            // A function such as `base64decode` may have changed the secret.
+            let start = text.split("((").next().unwrap_or_default();
+            let end = text.rsplit("))").next().unwrap_or_default();
+            let computed = rendered.strip_prefix(start).unwrap_or(&rendered);
+            let written: BTreeSet<&str> = text.lines().collect();
+            let lines = computed.strip_suffix(end).unwrap_or(computed).lines();
+            let lines: Vec<&str> = lines.filter(|it| !written.contains(it)).collect();
+            self.mask.borrow_mut().add_secret(field, &lines.join("\n"));
+        }
+        Ok(rendered)
+    }
+
+    /// Renders a host path, and notes it if it has a confidential part.
+    pub(crate) fn host_path(&self, field: &str, text: &str) -> Result<String, Reason> {
+        let path = self.text(field, text)?;
+        let mut words =
+            text.split("((").skip(1).flat_map(|it| it.split(['.', ':', ' ', '"', ')', '|']));
+        if self.has_read_secret.get() || words.any(|it| self.confidential.contains(it)) {
+            self.mask.borrow_mut().add_path(&path, text);
+        } else {
+            self.mask.borrow_mut().add_public(path.clone());
+        }
+        Ok(path)
     }
 
     fn render(
@@ -102,7 +141,12 @@ impl<'a> Scope<'a> {
                     visible.to_mut().insert((*name).clone(), before.clone());
                 }
                 match self.text_with(&format!("{field}.{name}"), text, &visible) {
-                    Ok(value) => resolved.push(((*name).clone(), value)),
+                    Ok(value) => {
+                        if self.has_read_secret.get() {
+                            self.confidential.insert((*name).clone());
+                        }
+                        resolved.push(((*name).clone(), value));
+                    }
                     Err(err) => failure = failure.or(Some(err)),
                 }
             }
@@ -141,7 +185,12 @@ impl Lookup for NestedLookup<'_, '_> {
         };
         let missing = || LookupError::MissingKey { reference: reference.clone() };
         match &definition.spec {
-            Spec::Secret(spec) => spec.data.get(key).cloned().ok_or_else(missing),
+            Spec::Secret(spec) => {
+                let value = spec.data.get(key).ok_or_else(missing)?;
+                self.scope.has_read_secret.set(true);
+                self.scope.mask.borrow_mut().add_secret(&definition.key().short(), value);
+                Ok(value.clone())
+            }
             Spec::Configuration(spec) => {
                 let text = spec.data.get(key).ok_or_else(missing)?;
                 if self.depth >= MAX_DEPTH {

@@ -4,7 +4,7 @@
 //! A node therefore claims the volumes before it starts a container with them, and the replica then
 //! starts only on that node.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use jiff::Timestamp;
 use smr_model::{
@@ -13,7 +13,7 @@ use smr_model::{
     spec::{ContainersSpec, Placement, Strategy, Volume, VolumeType},
 };
 
-use crate::{observed_container::ObservedContainer, role::Role};
+use crate::{mask::alias_of, observed_container::ObservedContainer, role::Role};
 
 /// Reason code: the node does not reach the shared storage that has the replica's data.
 pub const SHARE_MISSING: &str = "ShareMissing";
@@ -47,6 +47,8 @@ pub struct VolumeLocations {
     pub service: String,
     /// The mounts that do not pin it.
     pub movable: MovableMounts,
+    /// Its confidential host paths; see [`Mask::aliases`](crate::Mask::aliases).
+    pub aliases: BTreeMap<String, String>,
 }
 
 /// The mounts of a replica that let it move.
@@ -262,7 +264,7 @@ impl VolumeLocations {
                 .mounts
                 .iter_mut()
                 .filter(is_same_kind)
-                .find(|mount| trimmed_source(mount) == volume.source)
+                .find(|mount| self.recorded_source(mount) == volume.source)
             {
                 mount.must_exist = true;
                 continue;
@@ -279,6 +281,14 @@ impl VolumeLocations {
                 });
             }
         }
+    }
+
+    /// Returns a mount's source as its record has it. Records are not encrypted, so a confidential
+    /// host path has an alias, unless the path itself is recorded already.
+    fn recorded_source<'a>(&'a self, mount: &'a Mount) -> &'a str {
+        let source = trimmed_source(mount);
+        let is_recorded = self.volumes.volumes.iter().any(|it| it.source == source);
+        alias_of(&self.aliases, source).filter(|_| !is_recorded).unwrap_or(source)
     }
 
     /// Returns whether a volume is image-declared and passes to the replica's next container.
@@ -305,7 +315,7 @@ impl VolumeLocations {
                 // Read-only, or not a data volume.
                 _ => return None,
             };
-            let source = trimmed_source(mount).to_owned();
+            let source = self.recorded_source(mount).to_owned();
             let declared_name = declared.map(|volume| volume.name.clone()).unwrap_or_default();
             let volume = LocatedVolume {
                 kind,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use smr_model::{EngineSpec, Event, ReplicaKey, ReplicaStatus, SecretFile};
-use smr_reconcile::Action;
+use smr_reconcile::{Action, Mask};
 
 /// A command for the driver. Commands must run in order, so that a container is reported as no
 /// longer serving before it is stopped.
@@ -75,7 +75,7 @@ pub enum Command {
     },
 }
 
-/// A status update of one replica.
+/// A status update of one replica. Only [`Report::new`] creates one, so its text has passed the mask.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Report {
     /// The replica.
@@ -86,4 +86,46 @@ pub struct Report {
     pub events: Vec<Event>,
     /// Whether a client is probably waiting for it, so that it should be stored without delay.
     pub is_awaited: bool,
+    proof: IsMasked,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+struct IsMasked;
+
+impl Report {
+    /// Masks a status and its events.
+    pub fn new(
+        key: ReplicaKey,
+        mut status: Option<Box<ReplicaStatus>>,
+        mut events: Vec<Event>,
+        is_awaited: bool,
+        mask: &Mask,
+    ) -> Self {
+        let texts = status.as_deref_mut().map(free_texts).unwrap_or_default();
+        for text in texts.into_iter().chain(events.iter_mut().map(|it| &mut it.message)) {
+            *text = mask.own(text);
+        }
+        Self { key, status, events, is_awaited, proof: IsMasked }
+    }
+}
+
+/// Returns the messages in a status. The pattern names every field, so that a new one does not
+/// compile until someone has decided whether it needs the mask.
+#[rustfmt::skip]
+fn free_texts(status: &mut ReplicaStatus) -> Vec<&mut String> {
+    let ReplicaStatus {
+        reason, warnings, run, past,
+        // The planner has replaced its host paths and its command.
+        container: _,
+        key: _, node: _, node_id: _, state: _, since: _, ready: _, awaits_peers: _, node_down: _,
+        generation: _, spec_hash: _, image: _, image_digest: _, image_state: _, container_id: _,
+        engine_state: _, exit_code: _, restarts: _, quick_deaths: _, interrupted: _, started_at: _,
+        retry_at: _, restart_token: _, restart_attempts: _, ports: _, route_ports: _, exposure: _,
+        superseded_container_id: _, dependencies: _, addresses: _, serving: _, serving_v6: _,
+    } = status;
+    let mut texts: Vec<&mut String> = warnings.iter_mut().collect();
+    texts.extend(reason.iter_mut().map(|it| &mut it.message));
+    texts.extend(past.iter_mut().map(|it| &mut it.message));
+    texts.extend(run.iter_mut().flat_map(|it| [&mut it.start_error, &mut it.update_error]));
+    texts
 }

@@ -7,10 +7,12 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{
-    Definition, Event, Kind, ObjectKey, REGISTRIES_GROUP, ReplicaKey, ReplicaState, ReplicaStatus,
-    keyspace,
+    Definition, Event, Kind, ObjectKey, REGISTRIES_GROUP, Reason, ReplicaKey, ReplicaState,
+    ReplicaStatus, keyspace,
 };
-use smr_reconcile::{ActionErrorKind, ActionKind, Outcome, Plan, RemoteStatus, needs_relist, plan};
+use smr_reconcile::{
+    ActionError, ActionErrorKind, ActionKind, Outcome, Plan, RemoteStatus, needs_relist, plan,
+};
 use smr_state::{EventKind, KeyValue};
 
 use crate::{
@@ -289,8 +291,32 @@ impl<R: Records> Controller<R> {
         self.state.infrastructure = infrastructure;
     }
 
-    /// Records the outcome of a replica's action.
+    /// Masks text from the engine or a check about a replica, for a log or a status.
+    pub fn masked(&self, key: &ReplicaKey, text: &str) -> String {
+        self.state.entries.get(key).map_or_else(|| text.to_owned(), |it| it.mask.foreign(text))
+    }
+
+    /// Records the outcome of a replica's action. Returns the masked error if it failed.
     pub fn action_finished(
+        &mut self,
+        now: Timestamp,
+        key: &ReplicaKey,
+        kind: ActionKind,
+        mut outcome: Outcome,
+    ) -> Option<ActionError> {
+        let mut failure = None;
+        if let Outcome::Failed(problem) = &mut outcome {
+            // The probe has masked a check's output, which it had to do before shortening it.
+            if problem.code != Reason::UNHEALTHY {
+                problem.message = self.masked(key, &problem.message);
+            }
+            failure = Some(problem.clone());
+        }
+        self.apply_outcome(now, key, kind, outcome);
+        failure
+    }
+
+    fn apply_outcome(
         &mut self,
         now: Timestamp,
         key: &ReplicaKey,
@@ -417,10 +443,10 @@ impl<R: Records> Controller<R> {
             tracing::info!(target: "smr_agent", replica = %key, "{key} was removed");
             events.push(event(key, now, "deleted", ""));
             let is_awaited = entry.replica.status.run.is_some();
+            let report = Report::new(key.clone(), None, events, is_awaited, &entry.mask);
             self.remove(key);
             self.address_changes.insert(key.clone());
             self.wake_dependents(&key.group);
-            let report = Report { key: key.clone(), status: None, events, is_awaited };
             return self.commands.push(Command::Report(report));
         }
         if let Some(action) = &action {
@@ -443,6 +469,7 @@ impl<R: Records> Controller<R> {
             && (status.state == ReplicaState::Running || status.state.needs_attention())
         {
             let reason = status.reason.as_ref().map_or("", |reason| reason.message.as_str());
+            let reason = entry.mask.own(reason);
             tracing::info!(target: "smr_agent", replica = %key, state = %status.state, reason,
                 "{key} is {}", status.state);
         }
@@ -483,12 +510,13 @@ impl<R: Records> Controller<R> {
                     || it.container_id != status.container_id
             });
         let status = Some(Box::new(status));
-        self.commands.push(Command::Report(Report {
-            key: key.clone(),
+        self.commands.push(Command::Report(Report::new(
+            key.clone(),
             status,
             events,
             is_awaited,
-        }));
+            &entry.mask,
+        )));
     }
 
     /// Marks the replicas that wait for a dependency in `group` as dirty.
@@ -512,11 +540,9 @@ impl<R: Records> Controller<R> {
             entry.reported.as_ref().is_some_and(|reported| *reported != entry.replica.status)
         };
         let entries = self.state.entries.iter().filter(|(_, entry)| is_unreported(entry));
-        let report = |(key, entry): (&ReplicaKey, &ReplicaEntry)| Report {
-            key: key.clone(),
-            status: Some(Box::new(entry.replica.status.clone())),
-            events: Vec::new(),
-            is_awaited: false,
+        let report = |(key, entry): (&ReplicaKey, &ReplicaEntry)| {
+            let status = Some(Box::new(entry.replica.status.clone()));
+            Report::new(key.clone(), status, Vec::new(), false, &entry.mask)
         };
         entries.map(report).collect()
     }

@@ -22,7 +22,8 @@ impl<R: Records> NodeState<R> {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.replica.wanted = desired;
             entry.replica.is_stopped = is_stopped;
-            entry.replica.locations = locations;
+            entry.replica.locations =
+                VolumeLocations { aliases: entry.mask.aliases().clone(), ..locations };
         }
         self.follow_namespaces(key);
         self.fence(key);
@@ -224,11 +225,18 @@ impl<R: Records> NodeState<R> {
             let unpinned = (!images.is_empty()).then(|| digests(records, &rendered, restart).0);
             unpinned_hash = unpinned.filter(|_| image::pin(&mut rendered, images));
             let (main_hash, init_hash) = digests(records, &rendered, restart);
+            rendered.mask.distinguish_paths(|path| {
+                records.fingerprint(&EngineSpec { name: path.to_owned(), ..EngineSpec::default() })
+            });
+            if let Some(entry) = self.entries.get(key) {
+                rendered.mask.inherit(&entry.mask);
+            }
             objects.use_stored_files(&mut rendered, object.definition);
             Arc::new(RenderedTarget { rendered, main_hash, init_hash })
         });
         if let Some(entry) = self.entries.get_mut(key) {
             if let Ok(target) = &target {
+                entry.mask.clone_from(&target.rendered.mask);
                 entry.replica.last_stop_timeout = Some(target.rendered.stop_timeout);
             }
             // The user may have fixed the credentials or pull policy, which are not part of the

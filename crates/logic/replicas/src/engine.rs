@@ -282,6 +282,7 @@ impl<R: Records> Controller<R> {
     /// Sets or clears the warnings that the engine returned when it created a container.
     pub fn set_warnings(&mut self, now: Timestamp, key: &ReplicaKey, warnings: Vec<String>) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
+        let warnings: Vec<String> = warnings.iter().map(|it| entry.mask.foreign(it)).collect();
         if entry.replica.status.warnings == warnings {
             return;
         }

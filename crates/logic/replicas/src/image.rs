@@ -126,6 +126,7 @@ mod tests {
             exposure: None,
             needs: std::collections::BTreeSet::new(),
             volumes: Vec::new(),
+            mask: smr_reconcile::Mask::default(),
         }
     }
 

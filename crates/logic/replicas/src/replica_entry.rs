@@ -8,7 +8,7 @@ use std::{
 use jiff::Timestamp;
 use smr_model::{EngineState, ObjectKey, Reason, ReplicaStatus};
 use smr_reconcile::{
-    Action, ActionKind, ContainerSlot, Outcome, RenderedTarget, Replica, record_outcome,
+    Action, ActionKind, ContainerSlot, Mask, Outcome, RenderedTarget, Replica, record_outcome,
 };
 
 use crate::{ListedContainer, namespaces::OwnerRun, secrets::SecretRewrite, seeds::SeedSync};
@@ -20,6 +20,8 @@ pub(crate) struct ReplicaEntry {
     pub(crate) replica: Replica,
     /// The cached rendering and its inputs.
     pub(crate) rendering: Option<Rendering>,
+    /// The confidential values of its renderings.
+    pub(crate) mask: Mask,
     /// The scheduled wakeup.
     pub(crate) wake_at: Option<Timestamp>,
     /// Status as last reported.
@@ -65,6 +67,7 @@ impl ReplicaEntry {
         Self {
             replica: Replica::new(status),
             rendering: None,
+            mask: Mask::default(),
             wake_at: None,
             reported: None,
             changed_at: 0,

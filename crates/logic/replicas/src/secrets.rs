@@ -72,6 +72,7 @@ impl<R: Records> Controller<R> {
     /// Records the result of [`Command::RewriteSecrets`]. After an error, the command is repeated at once.
     pub fn secrets_rewritten(&mut self, now: Timestamp, key: &ReplicaKey, error: Option<String>) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
+        let error = error.map(|it| entry.mask.foreign(&it));
         let rewrite = &mut entry.secret_rewrite;
         rewrite.is_running = false;
         rewrite.last.take_if(|_| error.is_some());

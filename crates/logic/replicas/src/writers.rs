@@ -71,7 +71,13 @@ impl<R: Records> NodeState<R> {
         let recorded = self.cluster.volumes(other);
         let written = match &entry.replica.main {
             Some(main) => written_sources(&main.mounts),
-            None => recorded.volumes.iter().map(|it| it.source.as_str()).collect(),
+            None => {
+                let paths = entry.mask.aliases().iter();
+                let paths = paths
+                    .filter(|(_, alias)| recorded.volumes.iter().any(|it| it.source == **alias));
+                let paths = paths.map(|(path, _)| path.trim_end_matches('/'));
+                recorded.volumes.iter().map(|it| it.source.as_str()).chain(paths).collect()
+            }
         };
         let (source, object) = (written.intersection(sources).next()?, object.short());
         let message = format!(

@@ -92,8 +92,13 @@ impl ControlLoop {
     fn run_action(&mut self, key: ReplicaKey, action: Action) {
         let drain =
             self.deps.publisher.drain(&key, &action).filter(|_| !self.controller.is_fenced(&key));
-        tracing::debug!(replica = %key, %action, "starting action");
-        self.deps.debug.add(&key, Timestamp::now(), &action.to_string());
+        let text = match &action {
+            // It may name a host path that an older version recorded.
+            Action::Claim { .. } => self.controller.masked(&key, &action.to_string()),
+            _ => action.to_string(),
+        };
+        tracing::debug!(replica = %key, action = %text, "starting action");
+        self.deps.debug.add(&key, Timestamp::now(), &text);
         let cancel = CancellationToken::new();
         self.cancels.insert(key.clone(), cancel.clone());
         let kind = action.kind();

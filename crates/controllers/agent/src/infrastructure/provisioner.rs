@@ -46,7 +46,14 @@ impl Provisioner<'_> {
             Request::Network(request) => self.ensure_local_network(request).await,
             Request::Overlay(request, is_lost) => self.ensure_overlay(key, request, *is_lost).await,
             Request::PendingCluster(why) => self.without_subnet(why).await,
-            Request::Volume(request, is_used) => self.ensure_volume(request, *is_used).await,
+            Request::Volume(request, is_used) => {
+                let mut mask = smr_reconcile::Mask::default();
+                for (option, value) in request.options.iter().filter(|it| it.0 != "type") {
+                    mask.add_input(&format!("spec.driver_opts.{option}"), value);
+                }
+                let outcome = self.ensure_volume(request, *is_used).await;
+                Outcome { message: mask.foreign(&outcome.message), ..outcome }
+            }
         }
     }
 

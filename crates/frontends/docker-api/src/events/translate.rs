@@ -43,7 +43,7 @@ impl Translator {
             cluster: call.control().cluster_id()?.unwrap_or_default(),
             ids: HashMap::new(),
             execs: Execs {
-                may_see_commands: call.actor.role.may_change(),
+                may_see_commands: call.projection().shows_values(),
                 probes: VecDeque::new(),
             },
         })

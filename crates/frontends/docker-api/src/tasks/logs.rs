@@ -266,7 +266,7 @@ impl Merger {
                 // With the log option `env`, the engine's details contain environment variables.
                 has_details: self.output.has_details
                     && !source.is_terminal
-                    && self.call.actor.role.may_change(),
+                    && self.call.projection().shows_values(),
             };
             let query = engine_query(&self.call.query, input, source);
             let mut reader = Reader {

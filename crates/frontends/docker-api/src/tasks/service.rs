@@ -56,7 +56,7 @@ impl ServiceTasks {
         let mut read = Self {
             service,
             is_job: spec_of(&object).restart != RestartPolicy::Always
-                && is_job(&current_spec(&object.definition, false)),
+                && is_job(&current_spec(&object.definition)),
             rollout: rollout.map(|(_, it)| it).filter(|it| it.uid == object.uid),
             history_limit: api.task_history_limit()?,
             statuses: Vec::new(),
@@ -183,7 +183,7 @@ impl<'a> TaskWriter<'a> {
             match self.templates.entry((object.generation, service.service.id.clone())) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => {
-                    let spec = current_spec(&object.definition, self.call.actor.role.may_change());
+                    let spec = current_spec(&object.definition);
                     let describe = |name: &String| {
                         let (networks, subnet_len) = self.networks.as_ref()?;
                         let network = networks.iter().rfind(|it| it.reference.name == *name)?;

@@ -212,6 +212,12 @@ impl ContainerRequest {
             }
             let read_only = read_only || other.read_only;
             let mount = Volume { mount_point: path, read_only, ..Volume::default() };
+            if other.source.contains(smr_model::MASK) {
+                let path = &mount.mount_point;
+                return invalid(format!(
+                    "the host path at `{path}` is confidential; mount it with `--volume`"
+                ));
+            }
             if other.volume.is_empty() {
                 self.add_bind(mount, &other.source)?;
             } else {

@@ -3,7 +3,6 @@
 use jiff::Timestamp;
 use regex::Regex;
 use serde_json::{Value, json};
-use smr_model::MASK;
 
 use super::{Catalog, Image, repository};
 use crate::{
@@ -118,45 +117,23 @@ impl Catalog {
     }
 
     /// Rewrites an engine's `inspect` response with the image's cluster-wide id, tags and digests.
-    /// Masks variable values and commands unless `shows_values` is set.
-    pub fn inspection(&self, image: &Image, mut json: Value, shows_values: bool) -> Value {
+    pub fn inspection(&self, image: &Image, mut json: Value) -> Value {
         if !json.is_object() {
             return json;
         }
         json["Id"] = json!(image.id);
         json["RepoTags"] = json!(image.tags);
         json["RepoDigests"] = json!(self.repo_digests(image));
-        // A committed image contains its container's variables and command, which viewers must not
-        // see.
         for field in ["Config", "ContainerConfig"] {
             let Some(config) = json.get_mut(field) else { continue };
             hide_cleared_labels(config);
-            let variables = config.get_mut("Env").and_then(Value::as_array_mut);
-            for variable in variables.into_iter().flatten().filter(|_| !shows_values) {
-                let name =
-                    variable.as_str().and_then(|it| it.split('=').next()).unwrap_or_default();
-                *variable = format!("{name}={MASK}").into();
-            }
-            for command in ["/Cmd", "/Entrypoint", "/Healthcheck/Test"] {
-                let words = config.pointer_mut(command).and_then(Value::as_array_mut);
-                words
-                    .into_iter()
-                    .flatten()
-                    .filter(|_| !shows_values)
-                    .for_each(|it| *it = MASK.into());
-            }
         }
         json
     }
 
-    /// Rewrites an engine's `history` response with cluster-wide ids and tags. Masks the commands
-    /// unless `shows_values` is set.
-    pub fn history(&self, image: &Image, mut steps: Value, shows_values: bool) -> Value {
+    /// Rewrites an engine's `history` response with cluster-wide ids and tags.
+    pub fn history(&self, image: &Image, mut steps: Value) -> Value {
         for (index, step) in steps.as_array_mut().into_iter().flatten().enumerate() {
-            // The command of a step includes variables and build arguments.
-            if let Some(command) = step.get_mut("CreatedBy").filter(|_| !shows_values) {
-                *command = MASK.into();
-            }
             let id = step["Id"].as_str().unwrap_or_default();
             let parent = || self.images().iter().find(|other| self.has_digest(other, id));
             let known = if index == 0 { Some(image) } else { parent() };
@@ -237,8 +214,9 @@ mod tests {
         let catalog = example();
         let config = json!({"Env": ["KEY=hunter2"], "Labels": {"smr.node": "", "own": ""}});
         let json = json!({"Config": config, "ContainerConfig": config});
-        let inspect = |shows| catalog.inspection(&catalog.images()[0], json.clone(), shows);
-        assert!(!inspect(false).to_string().contains("hunter2"));
-        assert_eq!(inspect(true)["Config"], json!({"Env": ["KEY=hunter2"], "Labels": {"own": ""}}));
+        let mut shown = catalog.inspection(&catalog.images()[0], json);
+        assert_eq!(shown["Config"], json!({"Env": ["KEY=hunter2"], "Labels": {"own": ""}}));
+        crate::show::mask_for_viewer(&mut shown);
+        assert!(!shown.to_string().contains("hunter2"));
     }
 }

@@ -8,8 +8,8 @@ use smr_model::{
 };
 
 use super::{
-    ContainerState, ContainerView, list, list_or_null, object, set, set_defaults, state::is_lost,
-    text_map, texts, unescape,
+    ContainerState, ContainerView, arguments, list, list_or_null, object, set, set_defaults,
+    state::is_lost, text_map, texts, unescape,
 };
 use crate::identity::{docker_id, docker_request, short_id};
 
@@ -85,7 +85,47 @@ pub fn inspect(view: &ContainerView<'_>, reported: Value, image: &Value) -> Valu
     adjust_state(view, &mut response["State"]);
     adjust_host_config(view, &mut response["HostConfig"], &request["HostConfig"]);
     adjust_network_settings(view, &mut response["NetworkSettings"], is_reported);
+    if is_reported {
+        hide_rendered(view, &mut response);
+    }
     response
+}
+
+/// Replaces the engine's error and confidential host paths with their masked forms from the status.
+fn hide_rendered(view: &ContainerView<'_>, response: &mut Value) {
+    let status = view.status;
+    if response["State"]["Error"].as_str().is_some_and(|it| !it.is_empty()) {
+        let refusal =
+            status.run.as_ref().map(|it| it.start_error.as_str()).filter(|it| !it.is_empty());
+        let reason = status.reason.as_ref().map(|it| it.message.as_str());
+        response["State"]["Error"] = refusal.or(reason).unwrap_or(MASK).into();
+    }
+    for hidden in status.container.mounts.iter().filter(|it| it.source.contains(MASK)) {
+        let is_it = |path: &str| smr_model::is_same_path(path, &hidden.destination);
+        for pointer in ["/Mounts", "/HostConfig/Mounts", "/HostConfig/Binds"] {
+            for mount in
+                response.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten()
+            {
+                if let Some((_, rest)) = mount.as_str().and_then(|it| it.split_once(':')) {
+                    if rest.split(':').next().is_some_and(is_it) {
+                        *mount = format!("{}:{rest}", hidden.source).into();
+                    }
+                } else if mount["Destination"]
+                    .as_str()
+                    .or(mount["Target"].as_str())
+                    .is_some_and(is_it)
+                {
+                    mount["Source"] = hidden.source.as_str().into();
+                }
+            }
+        }
+    }
+}
+
+/// Returns the `Command` of `docker ps`, given the `Config` of the image.
+pub fn full_command(view: &ContainerView<'_>, image: &Value) -> String {
+    let (entrypoint, command) = process(view, image);
+    list::command_text([entrypoint, command].concat())
 }
 
 /// Builds a substitute for the engine's response from the status and the definition.
@@ -153,12 +193,8 @@ fn process(view: &ContainerView<'_>, image: &Value) -> (Vec<String>, Vec<String>
     let (entrypoint, args) = (&view.spec.entrypoint, &view.spec.args);
     let keeps_command = args.is_empty() && (entrypoint.is_empty() || is_emptied(entrypoint));
     (
-        if entrypoint.is_empty() {
-            texts(&image["Entrypoint"])
-        } else {
-            view.arguments(entrypoint)
-        },
-        if keeps_command { texts(&image["Cmd"]) } else { view.arguments(args) },
+        if entrypoint.is_empty() { texts(&image["Entrypoint"]) } else { arguments(entrypoint) },
+        if keeps_command { texts(&image["Cmd"]) } else { arguments(args) },
     )
 }
 
@@ -207,33 +243,17 @@ fn variables(view: &ContainerView<'_>, image: &Value) -> Vec<String> {
     let mut all: Vec<String> = view.spec.envs.iter().map(|it| unescape(it)).collect();
     let names: Vec<String> = all.iter().map(|it| name(it)).collect();
     all.extend(texts(&image["Env"]).into_iter().filter(|it| !names.contains(&name(it))));
-    if view.is_masked {
-        for variable in &mut all {
-            *variable = if variable.contains('=') {
-                format!("{}={MASK}", name(variable))
-            } else {
-                MASK.to_owned()
-            };
-        }
-    }
     all
 }
 
 fn health_command(view: &ContainerView<'_>, request: &Value, image: &Value) -> Vec<String> {
     let sent = texts(&request["Healthcheck"]["Test"]);
-    let mut test = match &view.spec.healthcheck {
+    match &view.spec.healthcheck {
         _ if !sent.is_empty() => sent,
         Some(check) if check.command.is_empty() => vec!["NONE".to_owned()],
         Some(check) => [&["CMD".to_owned()][..], &check.command].concat(),
         None => texts(&image["Healthcheck"]["Test"]),
-    };
-    for (index, word) in test.iter_mut().enumerate() {
-        let is_kind = index == 0 && matches!(word.as_str(), "NONE" | "CMD" | "CMD-SHELL");
-        if view.is_masked && !is_kind {
-            MASK.clone_into(word);
-        }
     }
-    test
 }
 
 fn adjust_state(view: &ContainerView<'_>, state: &mut Value) {
@@ -246,13 +266,6 @@ fn adjust_state(view: &ContainerView<'_>, state: &mut Value) {
             ("Restarting", true.into()),
         ];
         set(state, fields);
-    }
-    if view.is_masked
-        && let Some(Value::Array(runs)) = state.pointer_mut("/Health/Log")
-    {
-        for run in runs {
-            set(run, vec![("Output", MASK.into())]);
-        }
     }
 }
 
@@ -286,14 +299,6 @@ fn adjust_host_config(view: &ContainerView<'_>, config: &mut Value, sent: &Value
         );
     }
     set(config, fields);
-    // The options of a volume driver may contain a password.
-    let mounts = config.get_mut("Mounts").and_then(Value::as_array_mut).filter(|_| view.is_masked);
-    for mount in mounts.into_iter().flatten() {
-        let options = mount.pointer_mut("/VolumeOptions/DriverConfig/Options");
-        let values =
-            options.and_then(Value::as_object_mut).into_iter().flat_map(|it| it.values_mut());
-        values.for_each(|value| *value = MASK.into());
-    }
 }
 
 fn adjust_network_settings(view: &ContainerView<'_>, settings: &mut Value, is_reported: bool) {

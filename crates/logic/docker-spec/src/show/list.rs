@@ -43,7 +43,7 @@ impl ContainerView<'_> {
 }
 
 /// Joins a command line as Docker does: arguments with a space are quoted.
-fn command_text(mut words: Vec<String>) -> String {
+pub(super) fn command_text(mut words: Vec<String>) -> String {
     for word in words.iter_mut().skip(1).filter(|word| word.contains(' ')) {
         *word = format!("'{word}'");
     }

@@ -56,7 +56,7 @@ impl Sample {
         Self { id, definition, status, node }
     }
 
-    fn view(&self, is_masked: bool) -> ContainerView<'_> {
+    fn view(&self) -> ContainerView<'_> {
         let Spec::Containers(spec, _) = &self.definition.spec else { unreachable!() };
         ContainerView {
             id: &self.id,
@@ -74,7 +74,6 @@ impl Sample {
                 aliases: &[],
             }],
             request: RequestSummary::new(&self.definition),
-            is_masked,
         }
     }
 }
@@ -106,7 +105,7 @@ fn values_come_from_the_definition_and_viewers_see_none() {
     let request = json!({"Env": ["B=hunter2"], "Cmd": ["hunter2"], "Healthcheck": {"Test": ["CMD-SHELL", "hunter2"]}});
     let image = json!({"Env": ["B=1", "PATH=/bin"], "Entrypoint": ["/entry.sh"], "Cmd": ["serve"]});
     for sample in [Sample::new(spec.clone(), None), Sample::new(spec, Some(request))] {
-        let open = inspect(&sample.view(false), reported(), &image);
+        let open = inspect(&sample.view(), reported(), &image);
         assert!(!open.to_string().contains("rendered"), "{open}");
         assert_eq!(
             open["Config"]["Env"],
@@ -116,10 +115,12 @@ fn values_come_from_the_definition_and_viewers_see_none() {
             (&open["Path"], &open["Args"]),
             (&json!("/entry.sh"), &json!(["-p", "hunter2"]))
         );
-        let view = sample.view(true);
-        let masked = inspect(&view, reported(), &image);
+        let view = sample.view();
+        let mut masked = inspect(&view, reported(), &image);
+        super::mask_for_viewer(&mut masked);
         assert_eq!(masked["Config"]["Env"], json!(["A=******", "B=******", "PATH=******"]));
-        for shown in [masked, inspect(&view, Value::Null, &Value::Null), list_row(&view, NOW)] {
+        for mut shown in [masked, inspect(&view, Value::Null, &Value::Null), list_row(&view, NOW)] {
+            super::mask_for_viewer(&mut shown);
             let text = shown.to_string();
             assert!(!text.contains("hunter2") && !text.contains("rendered"), "{text}");
         }
@@ -133,7 +134,7 @@ fn a_client_reads_back_what_it_sent_with_the_clusters_ids() {
     let host = json!({"Dns": [], "AutoRemove": true, "RestartPolicy": {"Name": "unless-stopped"}});
     let sample =
         Sample::new(spec, Some(json!({"Image": "app", "Labels": labels, "HostConfig": host})));
-    let shown = inspect(&sample.view(false), reported(), &Value::Null);
+    let shown = inspect(&sample.view(), reported(), &Value::Null);
     assert_eq!((&shown["Id"], &shown["Name"]), (&json!(sample.id), &json!("/web")));
     assert_eq!((&shown["Config"]["Labels"], &shown["Config"]["Image"]), (&labels, &json!("app")));
     assert_eq!(shown["Config"]["Env"], json!(["A=$((1))"]));
@@ -147,7 +148,7 @@ fn a_client_reads_back_what_it_sent_with_the_clusters_ids() {
     assert_eq!((&settings["Ports"], &settings["IPAddress"]), (&ports, &json!("10.10.1.2")));
     assert_eq!(settings["Networks"]["bridge"]["NetworkID"], "n1d");
     assert_eq!(shown["Node"]["Labels"], json!({"storage": "ssd"}));
-    let row = list_row(&sample.view(false), NOW);
+    let row = list_row(&sample.view(), NOW);
     assert_eq!(row["Labels"], json!({"name": "mine", "sum": "$((1))", NODE_LABEL: "node-1"}));
     assert_eq!(row["NetworkSettings"]["Networks"]["bridge"]["NetworkID"], "n1d");
     assert_eq!(
@@ -162,7 +163,7 @@ fn a_stored_request_of_any_shape_is_tolerated() {
         let sample = Sample::new(json!({"image": "app"}), Some(request));
         for reported in [Value::Null, json!({"State": 1, "Config": [], "NetworkSettings": ""})] {
             assert_eq!(
-                inspect(&sample.view(true), reported, &Value::Null)["Config"]["Image"],
+                inspect(&sample.view(), reported, &Value::Null)["Config"]["Image"],
                 "app:latest"
             );
         }
@@ -176,7 +177,7 @@ fn a_container_is_exited_then_pending_when_its_node_is_lost() {
     sample.status.node_down = true;
     sample.status.reason = Some(Reason::new("NodeUnavailable", "node `node-1` is down"));
     assert_eq!(status_text(&sample.status, NOW), "Exited (node `node-1` is down)");
-    let state = &inspect(&sample.view(false), Value::Null, &Value::Null)["State"];
+    let state = &inspect(&sample.view(), Value::Null, &Value::Null)["State"];
     assert_eq!(
         (&state["Running"], &state["Error"]),
         (&json!(false), &json!("node `node-1` is down"))
@@ -200,7 +201,7 @@ fn an_exit_that_the_restart_policy_handles_is_a_restart() {
         assert_eq!(status_text(&sample.status, NOW), text);
         let reported = json!({"State": {"Status": "exited", "Restarting": false}});
         assert_eq!(
-            inspect(&sample.view(false), reported, &Value::Null)["State"]["Restarting"],
+            inspect(&sample.view(), reported, &Value::Null)["State"]["Restarting"],
             is_restarting
         );
     }
@@ -237,8 +238,7 @@ fn each_filter_accepts_and_rejects() {
         ("status", "running", "pending"),
         ("volume", "/data", "other"),
     ] {
-        let results =
-            [matching, other].map(|it| filter(key, it).unwrap().matches(&sample.view(false)));
+        let results = [matching, other].map(|it| filter(key, it).unwrap().matches(&sample.view()));
         assert_eq!(results, [true, false], "{key}={matching}");
     }
     for key in ["status", "exited", "health", "publish", "is-task"] {
@@ -261,7 +261,7 @@ fn info_adds_up_the_nodes_that_are_ready() {
     );
     let down = NodeSummary { failure: Some("no response".into()), ..sample.node.clone() };
     let nodes = BTreeMap::from([(1, sample.node.clone()), (2, down), (3, sample.node.clone())]);
-    let containers = [(&sample.status, sample.view(false).spec)];
+    let containers = [(&sample.status, sample.view().spec)];
     let info = cluster_info(json!({"NCPU": 2, "SwapLimit": false}), "c", 1, &nodes, &containers);
     assert_eq!((&info["NCPU"], &info["ContainersRunning"]), (&json!(4), &json!(1)));
     assert_eq!((&info["SwapLimit"], &info["CPUSet"]), (&json!(false), &json!(true)));

@@ -52,6 +52,7 @@ fn rendered(image: &str) -> Rendered {
         exposure: None,
         needs: std::collections::BTreeSet::new(),
         volumes: Vec::new(),
+        mask: crate::Mask::default(),
     }
 }
 

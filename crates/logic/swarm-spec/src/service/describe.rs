@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use smr_model::{
-    Bytes, Cpus, Definition, GoDuration, Kind, MASK, ObjectKey, Ulimit,
+    Bytes, Cpus, Definition, GoDuration, Kind, ObjectKey, Ulimit,
     annotations::SWARM_ID,
     docker_names::swarm_node_id,
     spec::{
@@ -17,8 +17,6 @@ use super::{
     Conversion, FORCE_LABEL, Names, OWN_LABELS, containers,
     endpoint::{describe_ports, keep_dynamic_ports},
     object,
-    shape::list_mut,
-    text,
     update::without_rollback,
 };
 use crate::identity;
@@ -45,20 +43,16 @@ impl Names for NoLookups<'_> {
 
 /// Returns the service spec for a generation of a `containers` object. This is the spec that a
 /// client sent, plus any later `smrctl` changes. If no client sent a spec, it is derived from the
-/// definition. Values that may be passwords are masked unless `reveal` is set.
-pub fn current_spec(definition: &Definition, reveal: bool) -> Value {
+/// definition.
+pub fn current_spec(definition: &Definition) -> Value {
     let definition = &*without_rollback(definition);
     let Some(stored) = containers(definition) else { return Value::Null };
-    let mut spec = as_sent(definition, stored).unwrap_or_else(|| {
+    as_sent(definition, stored).unwrap_or_else(|| {
         let mut spec = describe(stored);
         spec["Name"] = identity::name(definition).into();
         spec["Labels"] = identity::labels(definition).into_iter().collect();
         spec
-    });
-    if !reveal {
-        mask(&mut spec["TaskTemplate"]["ContainerSpec"]);
-    }
-    spec
+    })
 }
 
 fn as_sent(definition: &Definition, stored: &ContainersSpec) -> Option<Value> {
@@ -101,27 +95,6 @@ fn overlay(target: &mut Value, before: &Value, after: &Value) {
             (None, Value::Object(fields)) => drop(fields.shift_remove(key)),
             (_, target) => overlay(&mut target[key], &before[key], &after[key]),
         }
-    }
-}
-
-fn mask(container: &mut Value) {
-    for variable in list_mut(container, "Env") {
-        *variable = text(variable)
-            .split_once('=')
-            .map_or(MASK.into(), |it| format!("{}={MASK}", it.0))
-            .into();
-    }
-    for key in ["Command", "Args"] {
-        list_mut(container, key).fill(MASK.into());
-    }
-    if let Some(check) = container.get_mut("Healthcheck") {
-        list_mut(check, "Test").iter_mut().skip(1).for_each(|word| *word = MASK.into());
-    }
-    // The options of a network file system may contain its password.
-    for mount in list_mut(container, "Mounts") {
-        let options =
-            mount.pointer_mut("/VolumeOptions/DriverConfig/Options").and_then(Value::as_object_mut);
-        options.into_iter().flat_map(|it| it.values_mut()).for_each(|value| *value = MASK.into());
     }
 }
 

@@ -54,7 +54,7 @@ fn create(fields: &[(&str, Value)]) -> Definition {
 
 /// Applies an update that changes one field of the spec that the client sees.
 fn change(running: &Definition, path: &str, value: Value) -> Result<Definition> {
-    let mut spec = current_spec(running, true);
+    let mut spec = current_spec(running);
     set(&mut spec, path, value);
     Ok(updated(running, &spec, "sid", None, &Cluster)?.0)
 }
@@ -159,7 +159,7 @@ fn each_field_reaches_the_definition_and_comes_back_as_sent() {
         let fields = [(path, parse(sent))];
         let definition = create(&fields);
         assert_eq!(field(&definition, pointer), parse(expected), "{path}: {sent}");
-        let mut shown = current_spec(&definition, true);
+        let mut shown = current_spec(&definition);
         assert_eq!(shown, normalize(&spec(&fields), &Cluster).unwrap(), "{path}: {sent}");
         if !is_job(&shown) {
             let again = updated(&definition, &spec(&fields), "sid", None, &Cluster).unwrap().0;
@@ -271,11 +271,12 @@ fn changes_by_smrctl_are_shown_and_survive_and_passwords_are_masked() {
     let mut running = create(&[("C.Env", json!(["A=hunter2"])), ("C.Args", json!(["hunter2"]))]);
     let Spec::Containers(stored, _) = &mut running.spec else { panic!() };
     (stored.replicas, stored.privileged, stored.registry_auth) = (Some(7), true, "YTpi".to_owned());
-    let shown = current_spec(&running, false);
+    let mut shown = current_spec(&running);
+    smr_docker_spec::show::mask_for_viewer(&mut shown);
     assert_eq!(shown["Mode"]["Replicated"]["Replicas"], 7);
     assert!(
         !shown.to_string().contains("hunter2")
-            && !current_spec(&running, true).to_string().contains("YTpi")
+            && !current_spec(&running).to_string().contains("YTpi")
     );
     let next = change(&running, "C.Image", json!("nginx:2")).unwrap();
     let kept = ["/replicas", "/privileged", "/registryAuth"].map(|it| field(&next, it));
@@ -328,7 +329,7 @@ fn removing_a_port_of_a_range_drops_no_other_port() {
         "spec": {"image": "nginx", "ports": [{"container": "9"}, {"container": "80-81", "host": "90-91"}]},
     }))
     .unwrap();
-    let second = current_spec(&running, true)["EndpointSpec"]["Ports"][1].clone();
+    let second = current_spec(&running)["EndpointSpec"]["Ports"][1].clone();
     assert!(
         change(&running, "EndpointSpec.Ports", json!([second])).unwrap_err().0.contains("`ports`")
     );
@@ -356,7 +357,7 @@ fn a_rollback_of_an_older_version_has_its_own_policy_until_the_next_update() {
     back.meta.annotations.insert("io.smr.swarm.rollback".to_owned(), note.to_string());
     let smr_model::Spec::Containers(spec, _) = &mut back.spec else { unreachable!() };
     spec.update = spec.rollback.clone();
-    assert_eq!(current_spec(&back, true), current_spec(&first, true));
+    assert_eq!(current_spec(&back), current_spec(&first));
     assert_eq!(field(&back, "/update/parallelism"), 4);
     let scaled = change(&back, "Mode.Replicated.Replicas", json!(2)).unwrap();
     assert!(is_equivalent(&back, &scaled));

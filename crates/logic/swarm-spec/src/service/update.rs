@@ -44,7 +44,7 @@ pub fn is_equivalent(one: &Definition, other: &Definition) -> bool {
 
 /// Returns Swarm's error message if a normalized spec changes the service's name or mode.
 pub fn forbidden_change(running: &Definition, spec: &Value) -> Option<&'static str> {
-    let current = current_spec(running, false);
+    let current = current_spec(running);
     if current["Name"] != spec["Name"] {
         return Some("renaming services is not supported");
     }
@@ -62,8 +62,7 @@ pub fn updated(
 ) -> Result<(Definition, Vec<String>)> {
     let plain = without_rollback(running);
     let Some(stored) = containers(&plain) else { return invalid("the object is not a service") };
-    let (seen, mut sent) =
-        (normalize(&current_spec(running, true), names)?, normalize(spec, names)?);
+    let (seen, mut sent) = (normalize(&current_spec(running), names)?, normalize(spec, names)?);
     keep_mount_order(&mut sent, &seen);
     let (mut before, mut after) =
         (Conversion::run(&seen, id, names)?, Conversion::run(&sent, id, names)?);

@@ -1,0 +1,66 @@
+//! Collects the inputs of a rendered replica that viewers must not see.
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use smr_model::{EngineSpec, MountKind, ReplicaKey};
+
+use super::{INIT_PATH, ProbeCheck, Rendered};
+use crate::mask::Mask;
+
+/// Adds to the values that the templates have looked up.
+pub(super) fn collect(key: &ReplicaKey, rendered: &Rendered, mask: &mut Mask) {
+    container("spec", &rendered.main, mask);
+    if let Some(init) = &rendered.init {
+        container(INIT_PATH, init, mask);
+    }
+    for auth in rendered.auth.iter().chain(&rendered.init_auth) {
+        mask.add_secret("registryAuth", &auth.password);
+    }
+    for probe in rendered.readiness.iter().chain(&rendered.liveness) {
+        let field = format!("check `{}`", probe.name);
+        mask.add_public(field.clone());
+        match &probe.check {
+            ProbeCheck::Command(words) => words.iter().for_each(|it| mask.add_input(&field, it)),
+            ProbeCheck::Url { url, body, .. } => {
+                body.values().for_each(|it| mask.add_input(&field, it));
+                mask.add_input(&field, url.rsplit_once('@').map_or("", |it| it.0));
+            }
+            ProbeCheck::Tcp(port) => mask.add_public(port.to_string()),
+            ProbeCheck::Healthcheck => {}
+        }
+    }
+    mask.add_public(format!("containers/{}/{}", key.group, key.generated_name()));
+    mask.add_public(key.object().short());
+    for port in &rendered.ports {
+        mask.add_public(port.host.clone());
+    }
+}
+
+fn container(at: &str, spec: &EngineSpec, mask: &mut Mask) {
+    for (i, variable) in spec.env.iter().enumerate() {
+        mask.add_variable(&format!("{at}.envs[{i}]"), variable);
+    }
+    let check = spec.healthcheck.as_ref().map_or(&[][..], |it| &it.command[..]);
+    let lists = [
+        ("entrypoint", &spec.entrypoint[..]),
+        ("args", &spec.command[..]),
+        ("healthcheck.command", check),
+    ];
+    for (name, words) in lists {
+        for (i, word) in words.iter().enumerate() {
+            mask.add_input(&format!("{at}.{name}[{i}]"), word);
+        }
+    }
+    for (i, secret) in spec.secrets.iter().enumerate() {
+        let (field, file) = (format!("{at}.secrets[{i}]"), &secret.file);
+        mask.add_secret(&field, &file.content);
+        if let Some(bytes) = STANDARD.decode(&file.content).ok().filter(|_| file.base64) {
+            mask.add_secret(&field, &String::from_utf8_lossy(&bytes));
+        }
+        mask.add_public(file.path.clone());
+    }
+    let volumes = spec.mounts.iter().filter(|it| it.kind == MountKind::Volume).map(|it| &it.source);
+    let targets = spec.mounts.iter().map(|it| &it.target);
+    for name in [&spec.name, &spec.image].into_iter().chain(volumes).chain(targets) {
+        mask.add_public(name.clone());
+    }
+}

@@ -1,0 +1,4 @@
+//! The guards of `docs/security.md`: limits on what a client can cost, masks, and revocation.
+
+mod markers;
+mod routes;
