@@ -117,8 +117,12 @@ pub(crate) fn problems() -> Vec<String> {
         }
         let folder = package.strip_prefix("smr-").unwrap_or(package);
         let needle = format!("fn {test}(");
-        let parent = if folder == "integration" { root() } else { root().join("crates") };
-        let sources = crate::tidy::rust_files(&parent.join(folder));
+        let crates = crate::tidy::layers::crates(&root());
+        let folder = crates
+            .into_iter()
+            .find(|it| it.ends_with(folder))
+            .unwrap_or_else(|| root().join(folder));
+        let sources = crate::tidy::rust_files(&folder);
         let found = |path: &Path| std::fs::read_to_string(path).is_ok_and(|t| t.contains(&needle));
         if !sources.iter().any(|path| found(path)) {
             problems.push(format!("{what}: package `{package}` has no test `{test}`"));

@@ -2,7 +2,10 @@
 //! as a test.
 
 mod arrows;
+mod ceilings;
+mod circles;
 mod documents;
+pub(crate) mod layers;
 mod product;
 mod purity;
 mod scrub;
@@ -40,6 +43,7 @@ fn problems() -> Result<Vec<String>> {
     problems.extend(purity::problems(&root));
     problems.extend(watches::problems(&root));
     problems.extend(sources::problems(&root));
+    problems.extend(ceilings::problems(&root, &metadata));
     problems.extend(documents::problems(&root));
     problems.extend(generate::problems());
     Ok(problems)

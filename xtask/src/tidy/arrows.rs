@@ -1,116 +1,31 @@
 //! Rules for dependencies between crates and on external libraries.
 
+use std::path::Path;
+
 use serde_json::Value;
 
-/// A workspace crate with its level and the crates on the same level that it may use.
-struct Crate {
-    name: &'static str,
-    level: u8,
-    beside: &'static [&'static str],
-}
+use super::layers::{LAYERS, PURE, layer_of};
 
-const fn on(level: u8, name: &'static str, beside: &'static [&'static str]) -> Crate {
-    Crate { name, level, beside }
-}
+/// The only drivers that other drivers may use. `node` connects the rest through traits.
+const SHARED_DRIVERS: &[&str] = &["smr-listener", "smr-https"];
 
-/// The crate table from ARCHITECTURE.md. A crate may depend on lower levels, and on its own level
-/// only as listed.
-const CRATES: &[Crate] = &[
-    on(0, "smr-values", &[]),
-    on(0, "smr-model", &["smr-values"]),
-    on(0, "smr-wire", &["smr-model"]),
-    on(0, "smr-config", &["smr-model"]),
-    on(1, "smr-state", &[]),
-    on(1, "smr-template", &[]),
-    on(1, "smr-compose", &[]),
-    on(1, "smr-docker-spec", &["smr-compose"]),
-    on(1, "smr-swarm-spec", &["smr-docker-spec"]),
-    on(1, "smr-scheduler", &[]),
-    on(1, "smr-reconcile", &["smr-template"]),
-    on(1, "smr-membership", &[]),
-    on(1, "smr-mesh", &[]),
-    on(1, "smr-endpoints", &["smr-state", "smr-mesh"]),
-    on(1, "smr-ingress", &["smr-state", "smr-mesh", "smr-endpoints"]),
-    on(1, "smr-placement", &["smr-state", "smr-scheduler", "smr-reconcile", "smr-membership"]),
-    on(1, "smr-replicas", &["smr-state", "smr-reconcile"]),
-    on(2, "smr-store", &[]),
-    on(2, "smr-pki", &[]),
-    on(2, "smr-acme", &[]),
-    on(2, "smr-engine", &[]),
-    on(2, "smr-overlay", &[]),
-    on(2, "smr-host-net", &[]),
-    on(2, "smr-listener", &[]),
-    on(2, "smr-pack", &[]),
-    on(2, "smr-registry", &[]),
-    on(2, "smr-git", &[]),
-    on(2, "smr-sops", &[]),
-    on(2, "smr-dns", &["smr-listener"]),
-    on(2, "smr-proxy", &["smr-listener"]),
-    on(3, "smr-control-interface", &[]),
-    on(3, "smr-control", &["smr-control-interface"]),
-    on(3, "smr-cluster-admin", &["smr-control"]),
-    on(3, "smr-client", &[]),
-    on(3, "smr-agent", &["smr-control"]),
-    on(3, "smr-server", &["smr-control", "smr-cluster-admin", "smr-certificates"]),
-    on(3, "smr-docker-api", &["smr-control", "smr-cluster-admin"]),
-    on(3, "smr-peer", &[]),
-    on(3, "smr-etcd", &["smr-control"]),
-    on(3, "smr-leader", &["smr-control"]),
-    on(3, "smr-certificates", &["smr-control"]),
-    on(3, "smr-gitops", &["smr-control"]),
-    on(3, "smr-alerts", &["smr-control", "smr-cluster-admin", "smr-certificates"]),
-    on(
-        3,
-        "smr-network",
-        &["smr-control", "smr-agent", "smr-client", "smr-peer", "smr-etcd", "smr-certificates"],
-    ),
-    on(3, "smr-dashboard", &["smr-client"]),
-    on(3, "smr-cli-runtime", &["smr-client"]),
-    on(3, "smr-ctl", &["smr-client", "smr-cli-runtime", "smr-dashboard"]),
-    on(3, "smr-prepare", &["smr-client", "smr-cli-runtime"]),
-    on(3, "smr-machines", &["smr-client", "smr-cli-runtime", "smr-ctl", "smr-prepare"]),
-    on(3, "smr-cli", &["smr-client", "smr-cli-runtime", "smr-ctl", "smr-machines", "smr-prepare"]),
-    on(3, "smr-data-dir", &[]),
-    on(3, "smr-upgrade", &[]),
-    on(
-        3,
-        "smr-runtime",
-        &[
-            "smr-control",
-            "smr-client",
-            "smr-agent",
-            "smr-peer",
-            "smr-gitops",
-            "smr-alerts",
-            "smr-upgrade",
-        ],
-    ),
-    on(
-        3,
-        "smr-node",
-        &[
-            "smr-control",
-            "smr-cluster-admin",
-            "smr-client",
-            "smr-agent",
-            "smr-server",
-            "smr-docker-api",
-            "smr-peer",
-            "smr-etcd",
-            "smr-leader",
-            "smr-gitops",
-            "smr-alerts",
-            "smr-certificates",
-            "smr-network",
-            "smr-data-dir",
-            "smr-upgrade",
-            "smr-dashboard",
-            "smr-runtime",
-            "smr-cli",
-        ],
-    ),
-    on(4, "smr", &[]),
+/// Crates that also run where no node does. Above the drivers they use only each other.
+const CLIENTS: &[&str] = &[
+    "smr-client",
+    "smr-cli-runtime",
+    "smr-dashboard",
+    "smr-ctl",
+    "smr-prepare",
+    "smr-machines",
+    "smr-cli",
 ];
+
+/// A crate of the product.
+#[derive(Clone, Copy)]
+struct Crate<'a> {
+    name: &'a str,
+    layer: &'static str,
+}
 
 /// Packages that are not part of the product; nothing in the product may use them.
 const DEV_ONLY: &[&str] = &["xtask", "smr-integration", "smr-bench", "smr-testkit", "smr-sim"];
@@ -132,7 +47,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("anyhow", &["smr-node", "smr-network", "smr-data-dir", "smr-upgrade", "smr"]),
 ];
 
-/// Libraries forbidden on levels 0 and 1: runtimes, networking, disk access and randomness.
+/// Libraries forbidden in the pure layers: runtimes, networking, disk access and randomness.
 const IMPURE: &[&str] = &[
     "tokio",
     "tokio-util",
@@ -169,9 +84,11 @@ pub(super) fn problems(metadata: &Value) -> Vec<String> {
         if DEV_ONLY.contains(&name) {
             continue;
         }
-        let Some(own) = find(name) else {
+        let manifest = Path::new(package["manifest_path"].as_str().unwrap_or_default());
+        let Some(layer) = manifest.parent().and_then(layer_of) else {
             problems.push(format!(
-                "crate `{name}` has no level; add it to xtask/src/tidy/arrows.rs and ARCHITECTURE.md"
+                "crate `{name}` is in no layer; move it to `crates/LAYER/`, one of {}",
+                LAYERS.join(", ")
             ));
             continue;
         };
@@ -179,35 +96,44 @@ pub(super) fn problems(metadata: &Value) -> Vec<String> {
             // A normal dependency has no kind; the others are `dev` and `build`.
             if dependency["kind"].is_null() {
                 let other = dependency["name"].as_str().unwrap_or_default();
-                problems.extend(complaint(own, other).map(|why| {
-                    format!("crate `{name}` (level {}) depends on `{other}`: {why}", own.level)
-                }));
+                let own = Crate { name, layer };
+                let complaint = match dependency["path"]
+                    .as_str()
+                    .and_then(|it| layer_of(it.as_ref()))
+                {
+                    _ if DEV_ONLY.contains(&other) => Some("that is a development tool".to_owned()),
+                    Some(layer) => crate_complaint(own, Crate { name: other, layer }),
+                    None => library_complaint(own, other),
+                };
+                problems
+                    .extend(complaint.map(|why| {
+                        format!("crate `{name}` ({layer}) depends on `{other}`: {why}")
+                    }));
             }
         }
     }
     problems
 }
 
-fn complaint(own: &Crate, other: &str) -> Option<String> {
-    if DEV_ONLY.contains(&other) {
-        return Some("that is a development tool".to_owned());
+fn crate_complaint(own: Crate<'_>, other: Crate<'_>) -> Option<String> {
+    let height = |layer| LAYERS.iter().position(|it| *it == layer);
+    if height(other.layer) > height(own.layer) {
+        return Some(format!("that is in the higher layer `{}`", other.layer));
     }
-    if let Some(target) = find(other) {
-        let allowed =
-            target.level < own.level || (target.level == own.level && own.beside.contains(&other));
-        return (!allowed).then(|| {
-            format!("that is level {}; arrows go down, or sideways where listed", target.level)
-        });
+    if own.layer == "drivers" && other.layer == "drivers" && !SHARED_DRIVERS.contains(&other.name) {
+        return Some(format!("drivers share only {}", SHARED_DRIVERS.join(" and ")));
     }
-    if own.level <= 1 && IMPURE.contains(&other) {
-        return Some("levels 0 and 1 do no I/O, have no clock and no runtime".to_owned());
-    }
-    let (_, holders) = RESERVED.iter().find(|(library, _)| *library == other)?;
-    (!holders.contains(&own.name)).then(|| format!("only {} may use it", holders.join(", ")))
+    let is_node_part = height(other.layer) > height("drivers") && !CLIENTS.contains(&other.name);
+    (is_node_part && CLIENTS.contains(&own.name))
+        .then(|| "clients reach a node only through its API".to_owned())
 }
 
-fn find(name: &str) -> Option<&'static Crate> {
-    CRATES.iter().find(|it| it.name == name)
+fn library_complaint(own: Crate<'_>, library: &str) -> Option<String> {
+    if PURE.contains(&own.layer) && IMPURE.contains(&library) {
+        return Some("this layer does no I/O, and has no clock and no runtime".to_owned());
+    }
+    let (_, holders) = RESERVED.iter().find(|(reserved, _)| *reserved == library)?;
+    (!holders.contains(&own.name)).then(|| format!("only {} may use it", holders.join(", ")))
 }
 
 #[cfg(test)]
@@ -216,39 +142,52 @@ mod tests {
 
     use super::*;
 
-    fn check(name: &str, dependency: &str, kind: Option<&str>, complains: bool) {
-        let metadata = json!({"packages": [
-            {"name": name, "dependencies": [{"name": dependency, "kind": kind}]}
-        ]});
+    /// A crate is written as `LAYER/NAME`, a library as its name.
+    fn check(own: &str, other: &str, kind: Option<&str>, complains: bool) {
+        let name =
+            |it: &str| it.split_once('/').map_or(it.to_owned(), |(_, it)| format!("smr-{it}"));
+        let path = other.contains('/').then(|| format!("/x/crates/{other}"));
+        let metadata = json!({"packages": [{
+            "name": name(own),
+            "manifest_path": format!("/x/crates/{own}/Cargo.toml"),
+            "dependencies": [{"name": name(other), "kind": kind, "path": path}],
+        }]});
         let found = problems(&metadata);
-        assert_eq!(!found.is_empty(), complains, "{name} -> {dependency}: {found:?}");
+        assert_eq!(!found.is_empty(), complains, "{own} -> {other}: {found:?}");
     }
 
     #[test]
-    fn dependencies_point_to_lower_levels() {
-        check("smr-store", "smr-state", None, false);
-        check("smr-state", "smr-store", None, true);
-        check("smr-engine", "smr-store", None, true);
-        check("smr-agent", "smr-control", None, false);
-        check("smr-control", "smr-agent", None, true);
-        check("smr-node", "smr-integration", None, true);
+    fn dependencies_point_to_lower_layers() {
+        check("drivers/store", "logic/state", None, false);
+        check("logic/state", "drivers/store", None, true);
+        check("controllers/agent", "cluster/control", None, false);
+        check("cluster/control", "controllers/agent", None, true);
+        check("app/node", "app/sim", None, true);
+    }
+
+    #[test]
+    fn drivers_and_clients_stay_independent() {
+        check("drivers/engine", "drivers/store", None, true);
+        check("drivers/proxy", "drivers/listener", None, false);
+        check("frontends/ctl", "cluster/client", None, false);
+        check("frontends/ctl", "cluster/control", None, true);
     }
 
     #[test]
     fn libraries_stay_where_they_belong() {
-        check("smr-engine", "bollard", None, false);
-        check("smr-agent", "bollard", None, true);
-        check("smr-reconcile", "tokio", None, true);
-        check("smr-agent", "tokio", None, false);
+        check("drivers/engine", "bollard", None, false);
+        check("controllers/agent", "bollard", None, true);
+        check("logic/reconcile", "tokio", None, true);
+        check("controllers/agent", "tokio", None, false);
     }
 
     #[test]
     fn tests_may_use_anything() {
-        check("smr-reconcile", "tokio", Some("dev"), false);
+        check("logic/reconcile", "tokio", Some("dev"), false);
     }
 
     #[test]
-    fn a_new_crate_needs_a_level() {
-        check("smr-new", "serde", None, true);
+    fn a_new_crate_needs_a_layer() {
+        check("other/new", "serde", None, true);
     }
 }

@@ -1,28 +1,8 @@
-//! Checks invariant 1: levels 0 and 1 do no I/O, never wait and never read a clock.
+//! Checks invariant 1: the layers `types` and `logic` do no I/O, never wait and never read a clock.
 
 use std::path::Path;
 
-use super::{product, scrub, shown};
-
-/// Directories of the level 0 and 1 crates that are checked.
-const PURE: &[&str] = &[
-    "values",
-    "model",
-    "docker-spec",
-    "swarm-spec",
-    "wire",
-    "config",
-    "state",
-    "template",
-    "compose",
-    "scheduler",
-    "reconcile",
-    "membership",
-    "endpoints",
-    "placement",
-    "mesh",
-    "replicas",
-];
+use super::{layers, product, scrub, shown};
 
 /// Patterns that indicate a side effect, each with its description.
 const WORDS: &[(&str, &str)] = &[
@@ -52,9 +32,8 @@ const READS_ONE_FILE: &str = "crates/types/config/src/config.rs";
 
 /// Reports side effects in the product code of pure crates.
 pub(super) fn problems(root: &Path) -> Vec<String> {
-    PURE.iter()
-        .flat_map(|name| crate_problems(root, &root.join("crates").join(name).join("src")))
-        .collect()
+    let crates = layers::crates_of(root, &layers::PURE);
+    crates.iter().flat_map(|folder| crate_problems(root, &folder.join("src"))).collect()
 }
 
 fn crate_problems(root: &Path, folder: &Path) -> Vec<String> {
@@ -64,7 +43,7 @@ fn crate_problems(root: &Path, folder: &Path) -> Vec<String> {
             let name = shown(root, path);
             effects(code).into_iter().filter_map(move |(word, effect)| {
                 let exempt = name == READS_ONE_FILE && effect == "touches files";
-                (!exempt).then(|| format!("{name}: `{word}` {effect}; levels 0 and 1 may not"))
+                (!exempt).then(|| format!("{name}: `{word}` {effect}; this layer may not"))
             })
         })
         .collect()

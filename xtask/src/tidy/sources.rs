@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 
-use super::{rust_files, scrub, shown};
+use super::{layers, rust_files, scrub, shown};
 
 /// Maximum number of lines per file. Aim for 80 to 300.
 const LINES: usize = 700;
@@ -26,9 +26,8 @@ const PAUSES: &[(&str, &str)] = &[
 ];
 
 pub(super) fn problems(root: &Path) -> Vec<String> {
-    let crates = fs::read_dir(root.join("crates")).into_iter().flatten().flatten();
-    let sizes =
-        crates.map(|entry| (shown(root, &entry.path()), lines_below(&entry.path().join("src"))));
+    let crates = layers::crates(root);
+    let sizes = crates.iter().map(|it| (shown(root, it), lines_below(&it.join("src"))));
     let mut problems: Vec<_> =
         sizes.filter_map(|(name, lines)| crate_problem(&name, lines)).collect();
     problems.extend(file_problems_below(root));
