@@ -1,7 +1,7 @@
 //! What `machine add` says when it cannot continue. Each problem is created on a real host.
 
-use regex::Regex;
 use smr_integration::vm::{Shell as _, SystemContainer, server};
+use smr_model::pattern::trusted_regex;
 
 use super::laptop::{LIMIT, Laptop, PASSWORD};
 
@@ -18,7 +18,7 @@ while ($client = $server->accept) {
 #[track_caller]
 fn assert_error((code, printed): (i32, String), expected: &str) {
     let pattern = format!("(?m)^{}\n\\z", regex::escape(expected).replace(r"\*", r"\S+"));
-    assert!(Regex::new(&pattern).unwrap().is_match(&printed), "{printed}\nexpected:\n{expected}");
+    assert!(trusted_regex(&pattern).is_match(&printed), "{printed}\nexpected:\n{expected}");
     assert_eq!(code, 1, "{printed}");
 }
 

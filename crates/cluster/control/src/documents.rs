@@ -71,9 +71,10 @@ impl Documents {
         let mut mistakes = Vec::new();
         let mut warnings = Vec::new();
         let mut seen = BTreeSet::new();
+        let mut budget = smr_model::RequestBudget::default();
         for (index, definition) in definitions.iter().enumerate() {
             let key = definition.key();
-            for problem in smr_model::validate(definition) {
+            for problem in smr_model::validate_within(definition, &mut budget) {
                 if problem.severity == Severity::Error {
                     mistakes.push(ErrorDetail {
                         document: saturating_u32(index + 1),

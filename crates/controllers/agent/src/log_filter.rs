@@ -2,18 +2,16 @@
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
-use regex::bytes::{Regex, RegexBuilder};
 use smr_engine::{Channel, Chunk, Error};
+use smr_model::pattern::{Pattern, PatternBudget, PatternError};
 use smr_wire::{ApiError, Code, Parameter};
 
-/// Memory limit for a compiled expression, in bytes.
-const MAX_REGEX_BYTES: usize = 1 << 20;
 /// Maximum buffered line length. Longer lines are matched in parts.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// A line filter with separate buffers for stdout and stderr.
 pub(crate) struct LogFilter {
-    regex: Regex,
+    regex: Pattern,
     /// Whether each line starts with a timestamp, which is excluded from matching.
     timestamps: bool,
     partial: [BytesMut; 2],
@@ -25,10 +23,8 @@ impl LogFilter {
     /// # Errors
     /// Fails if `pattern` is not a valid regular expression or is too large.
     pub(crate) fn new(pattern: &str, timestamps: bool) -> Result<Self, ApiError> {
-        let pattern = RegexBuilder::new(pattern)
-            .size_limit(MAX_REGEX_BYTES)
-            .dfa_size_limit(MAX_REGEX_BYTES)
-            .build()
+        let pattern = PatternBudget::default()
+            .bytes_regex(pattern)
             .map_err(|error| invalid_pattern(pattern, &error))?;
         Ok(Self { regex: pattern, timestamps, partial: Default::default() })
     }
@@ -94,22 +90,12 @@ impl LogFilter {
 }
 
 /// Builds an API error that says what is wrong with an expression, and where.
-fn invalid_pattern(pattern: &str, error: &regex::Error) -> ApiError {
-    let describe = |what: String, column: usize| {
-        format!("{what} at character {column}; escape a character with `\\` to match it literally")
-    };
-    let hint = match regex_syntax::parse(pattern) {
-        Err(regex_syntax::Error::Parse(syntax)) => {
-            describe(syntax.kind().to_string(), char_position(pattern, syntax.span().start.offset))
+fn invalid_pattern(pattern: &str, error: &PatternError) -> ApiError {
+    let hint = match error {
+        PatternError::Syntax { .. } => {
+            format!("{error}; escape a character with `\\` to match it literally")
         }
-        Err(regex_syntax::Error::Translate(syntax)) => {
-            describe(syntax.kind().to_string(), char_position(pattern, syntax.span().start.offset))
-        }
-        _ if matches!(error, regex::Error::CompiledTooBig(_)) => {
-            "the expression needs too much memory; use a shorter one, or smaller counts in `{}`"
-                .to_owned()
-        }
-        _ => "use a regular expression".to_owned(),
+        _ => error.to_string(),
     };
     let parameter = Parameter { name: "find".to_owned(), value: pattern.to_owned() };
     let message = format!("invalid value `{pattern}` for parameter `find`");
@@ -117,11 +103,6 @@ fn invalid_pattern(pattern: &str, error: &regex::Error) -> ApiError {
         parameter: Some(Box::new(parameter)),
         ..ApiError::new(Code::BadRequest, message).hint(hint)
     }
-}
-
-/// Converts a byte offset to a 1-based character position.
-fn char_position(text: &str, offset: usize) -> usize {
-    text.char_indices().take_while(|(at, _)| *at < offset).count() + 1
 }
 
 #[cfg(test)]
@@ -180,7 +161,7 @@ mod tests {
             ("\u{e4}\u{e4}[z-a]", "invalid character class range"),
             ("*", "repetition operator missing expression at character 1"),
             (r"\p{Nonsense}", "Unicode property not found at character 1"),
-            ("(a{1000}){1000}", "the expression needs too much memory"),
+            ("(a{1000}){1000}", "the pattern is too complex"),
         ] {
             let error = LogFilter::new(find, false).err().unwrap();
             assert_eq!(

@@ -1,6 +1,6 @@
 //! The `sops` mapping: the file's recipients, which values are encrypted, and its MAC.
 
-use regex::Regex;
+use smr_values::pattern::{Pattern, PatternBudget};
 
 use crate::{error::Error, tree::Node};
 
@@ -81,9 +81,9 @@ pub(crate) enum Rule {
     /// Values below a key with this suffix.
     Suffix(String),
     /// All values except those below a matching key.
-    AllButMatching(Regex),
+    AllButMatching(Pattern),
     /// Values below a matching key.
-    Matching(Regex),
+    Matching(Pattern),
     /// Values selected by comments. The MAC does not cover comments, so an attacker could alter
     /// them too. It is therefore no weaker to go by whether a value looks encrypted.
     Comments,
@@ -92,7 +92,9 @@ pub(crate) enum Rule {
 impl Rule {
     fn read(node: &Node<'_>) -> Result<Self, Error> {
         let pattern = |field, text: &str| {
-            Regex::new(text).map_err(|_| Error::Header { field, line: node.line })
+            PatternBudget::default()
+                .regex(text)
+                .map_err(|_| Error::Header { field, line: node.line })
         };
         let mut found = None;
         for field in [
@@ -131,8 +133,8 @@ impl Rule {
         match self {
             Self::AllButSuffix(suffix) => !keys.any(|key| key.ends_with(suffix)),
             Self::Suffix(suffix) => keys.any(|key| key.ends_with(suffix)),
-            Self::AllButMatching(pattern) => !keys.any(|key| pattern.is_match(key)),
-            Self::Matching(pattern) => keys.any(|key| pattern.is_match(key)),
+            Self::AllButMatching(pattern) => !keys.any(|key| pattern.is_match(key.as_bytes())),
+            Self::Matching(pattern) => keys.any(|key| pattern.is_match(key.as_bytes())),
             Self::Comments => looks_encrypted,
         }
     }

@@ -56,7 +56,7 @@ pub fn is_encrypted(text: &str) -> bool {
 pub fn has_encrypted_value(text: &str) -> bool {
     static VALUE: LazyLock<Regex> = LazyLock::new(|| {
         let value = r"ENC\[AES256_GCM,data:[^,\]\s]*,iv:[^,\]\s]+,tag:[^,\]\s]+,type:[a-z]+\]";
-        Regex::new(value).expect("the pattern is a valid constant")
+        smr_values::pattern::trusted_regex(value)
     });
     text.contains(cipher::ENC_PREFIX) && VALUE.is_match(text)
 }
@@ -130,7 +130,7 @@ fn envelope<'a, 'b>(name: &str, documents: &'a [Node<'b>]) -> Option<&'a Node<'b
 fn without_comments(text: Zeroizing<String>) -> Zeroizing<String> {
     static COMMENT: LazyLock<Regex> = LazyLock::new(|| {
         let comment = r"([#;][ \t]*)ENC\[AES256_GCM,[^\]\n]*,type:comment\]";
-        Regex::new(comment).expect("the pattern is a valid constant")
+        smr_values::pattern::trusted_regex(comment)
     });
     match COMMENT.replace_all(&text, "$1") {
         Cow::Borrowed(_) => text,

@@ -8,9 +8,11 @@ use std::{
 
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
-use regex::{Regex, RegexBuilder};
 use serde::Deserialize;
-use smr_model::{ReplicaState, ReplicaStatus};
+use smr_model::{
+    ReplicaState, ReplicaStatus,
+    pattern::{Pattern, PatternBudget},
+};
 use smr_wire::{ApiError, Code, LogQuery};
 use tokio::{sync::Notify, task::JoinSet};
 
@@ -77,11 +79,12 @@ impl LogFeed {
         let mut tasks = JoinSet::new();
         let names = wanted.replicas.iter().take(MAX_REPLICAS);
         shared.lock().1 = names.len();
+        let filter = wanted.find.as_deref().filter(|find| !find.is_empty()).map(Search::new);
         for name in names {
             let reader = Reader {
                 relay: Arc::clone(relay),
                 request: Arc::clone(&wanted),
-                filter: wanted.find.as_deref().filter(|find| !find.is_empty()).map(pattern),
+                filter: filter.clone(),
                 name: name.as_str().into(),
                 shared: Arc::clone(&shared),
                 last_time: String::new(),
@@ -123,19 +126,37 @@ impl Shared {
     }
 }
 
-/// Compiles a case-insensitive search. Input that is not a valid regex is matched literally.
-fn pattern(search: &str) -> Regex {
-    let build = |text: &str| RegexBuilder::new(text).case_insensitive(true).build();
-    build(search)
-        .or_else(|_| build(&regex::escape(search)))
-        .expect("an escaped string is a valid regular expression")
+/// A case-insensitive search.
+#[derive(Clone)]
+struct Search {
+    /// The regular expression for the replica's node.
+    expression: String,
+    /// `None` if it is too complex. The node then refuses it, and says why.
+    pattern: Option<Pattern>,
+}
+
+impl Search {
+    /// Input that is not a usable regular expression is matched literally.
+    fn new(text: &str) -> Self {
+        let mut budget = PatternBudget::default();
+        let mut build = |text: &str| {
+            let expression = format!("(?i){text}");
+            Self { pattern: budget.regex(&expression).ok(), expression }
+        };
+        let search = build(text);
+        if search.pattern.is_some() { search } else { build(&regex::escape(text)) }
+    }
+
+    fn is_match(&self, line: &str) -> bool {
+        self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(line))
+    }
 }
 
 /// The reader of one replica's log.
 struct Reader {
     relay: Arc<Relay>,
     request: Arc<LogRequest>,
-    filter: Option<Regex>,
+    filter: Option<Search>,
     name: Arc<str>,
     shared: Arc<Shared>,
     /// Timestamp of the last line, from which to resume.
@@ -226,7 +247,7 @@ impl Reader {
             tail: self.request.tail.filter(|_| first),
             since: last.or(self.request.since),
             until: None,
-            find: self.filter.as_ref().map(|find| format!("(?i){find}")),
+            find: self.filter.as_ref().map(|find| find.expression.clone()),
             timestamps: true,
         }
     }

@@ -1,5 +1,6 @@
 //! The tasks of services, and their logs.
 
+mod index;
 mod logs;
 mod removed;
 mod service;
@@ -63,6 +64,7 @@ async fn list(call: Call, _: RelayBody) -> Reply {
                 && filters.matches("id", |it| task.id.starts_with(it))
                 && filters.matches("name", |it| name().starts_with(it))
             {
+                index::record(&task.id, &service.service.id);
                 out.extend((out.len() > 1).then_some(b','));
                 writer.write(&service, &task, &mut out).await?;
             }
@@ -123,16 +125,27 @@ fn only<T>(mut found: Vec<T>, noun: &str, reference: &str) -> Result<T, Failure>
 /// Finds a task by id, name or a unique prefix of its id. Returns its service and its id.
 async fn find_task(api: &DockerApi, reference: &str) -> Result<(SwarmObject, String), Failure> {
     api.catch_up().await;
-    let (mut found, mut renumbered) = (Vec::new(), Vec::new());
-    for service in api.swarm_objects(Kind::Containers).await? {
+    let services = api.swarm_objects(Kind::Containers).await?;
+    let hint = index::service_of(reference);
+    let is_likely = |it: &&SwarmObject| {
+        hint.as_ref() == Some(&it.id) || reference.starts_with(&format!("{}.", it.name))
+    };
+    let likely: Vec<SwarmObject> = services.iter().filter(is_likely).cloned().collect();
+    for service in likely {
         let service = ServiceTasks::read(api, service).await?;
-        let SwarmObject { name, object, .. } = &service.service;
+        let task = service.tasks().find(|task| is_exactly(&service, task, reference));
+        if let Some(task) = task {
+            return Ok((service.service.clone(), task.id));
+        }
+    }
+    let (mut exact, mut found, mut renumbered) = (None, Vec::new(), Vec::new());
+    for service in services {
+        let service = ServiceTasks::read(api, service).await?;
+        let SwarmObject { id, object, .. } = &service.service;
         for task in service.tasks() {
-            let is_named = reference.starts_with(name)
-                && task::task_name(name, service.slot(&task), &task.status.node, &task.id)
-                    == reference;
-            if is_named || task.id == reference {
-                return Ok((service.service.clone(), task.id));
+            index::record(&task.id, id);
+            if is_exactly(&service, &task, reference) {
+                exact = Some((service.service.clone(), task.id));
             } else if task.id.starts_with(reference) {
                 found.push((service.service.clone(), task.id));
             } else if task.next_id(&object.uid) == reference {
@@ -143,7 +156,18 @@ async fn find_task(api: &DockerApi, reference: &str) -> Result<(SwarmObject, Str
             }
         }
     }
-    only(if found.is_empty() { renumbered } else { found }, "task", reference)
+    exact.map_or_else(
+        || only(if found.is_empty() { renumbered } else { found }, "task", reference),
+        Ok,
+    )
+}
+
+/// Returns whether `reference` is the task's id or name.
+fn is_exactly(service: &ServiceTasks, task: &task::Task<'_>, reference: &str) -> bool {
+    let name = &service.service.name;
+    task.id == reference
+        || (reference.starts_with(name)
+            && task::task_name(name, service.slot(task), &task.status.node, &task.id) == reference)
 }
 
 async fn inspect(call: Call, _: RelayBody) -> Reply {

@@ -251,10 +251,14 @@ fn undeclared_hint<T>(name: &str, field: &str, declared: &Table<T>) -> String {
 fn check_shared_ports(project: &Project, report: &mut Report) {
     let mut publishers: BTreeMap<(&str, &str, &str), &str> = BTreeMap::new();
     for (name, service) in &project.services.entries {
+        // The last shared port and its other publisher, so that a range gets one warning.
+        let mut previous = None;
         for port in service.ports.iter().flat_map(|it| &it.0).filter(|it| !it.host().is_empty()) {
             let key = (port.host(), port.transport(), port.address());
             let other = *publishers.entry(key).or_insert(name);
-            if other != name {
+            let number = port.host().parse::<u16>().map_or(0, u32::from);
+            let continues = previous.replace((number + 1, other)) == Some((number, other));
+            if other != name && !continues {
                 let message = format!("host port {} is also published by `{other}`", port.host());
                 let path = field_path(&field_path("services", name), "ports");
                 let hint =

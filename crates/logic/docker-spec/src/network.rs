@@ -146,8 +146,8 @@ impl NetworkDetails {
     /// Returns whether the network passes the filters other than `dangling` and `until`.
     pub fn matches(&self, id: &str, name: &str, filters: &Filters) -> bool {
         let kind = if self.is_predefined { "builtin" } else { "custom" };
-        filters.matches("name", |pattern| resource::is_match(pattern, name))
-            && filters.matches("id", |pattern| resource::is_match(pattern, id))
+        filters.matches_text("name", name)
+            && filters.matches_text("id", id)
             && filters.matches("driver", |it| it == self.driver)
             && filters.matches("scope", |it| it == self.scope())
             && filters.matches("type", |it| it == kind)

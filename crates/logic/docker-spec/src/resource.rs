@@ -12,8 +12,6 @@ use crate::{Filters, InvalidRequest, identity::docker_request};
 const MAX_NAME_LEN: usize = 255;
 /// The maximum size of a stored request.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
-/// The maximum size of a filter's compiled regular expression.
-const MAX_REGEX_BYTES: usize = 64 << 10;
 
 /// Reads a JSON object of strings. Any other JSON value yields an empty map.
 pub fn string_map(value: &Value) -> BTreeMap<String, String> {
@@ -45,16 +43,6 @@ pub fn until_filter(filters: &Filters, now: Timestamp) -> Result<Timestamp, Inva
     time.ok_or_else(|| {
         InvalidRequest(format!("failed to parse value as time or duration: \"{text}\""))
     })
-}
-
-/// Returns whether `pattern` occurs in `text`, either literally or as a regular expression.
-pub(crate) fn is_match(pattern: &str, text: &str) -> bool {
-    if text.contains(pattern) {
-        return true;
-    }
-    let is_literal = pattern.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
-    let regex = || regex::RegexBuilder::new(pattern).size_limit(MAX_REGEX_BYTES).build();
-    !is_literal && regex().is_ok_and(|regex| regex.is_match(text))
 }
 
 pub(crate) fn check_name(kind: &str, name: &str) -> Result<(), InvalidRequest> {

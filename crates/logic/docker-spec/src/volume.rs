@@ -151,7 +151,7 @@ impl Volume {
 
     /// Returns whether the volume matches the `name`, `driver` and `label` filters.
     pub fn matches(&self, name: &str, filters: &Filters) -> bool {
-        filters.matches("name", |pattern| resource::is_match(pattern, name))
+        filters.matches_text("name", name)
             && filters.matches("driver", |it| it == self.driver_name())
             && filters.matches_labels(&self.labels)
     }

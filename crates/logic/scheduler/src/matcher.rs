@@ -2,11 +2,11 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, net::IpAddr};
 
-use regex::{Regex, RegexBuilder};
 use smr_model::{
     NodeRole,
     constraint::{Affinity, AffinityTarget, Attribute, Constraint, Operator, Value},
     natural_cmp,
+    pattern::{self, PatternBudget},
 };
 
 use crate::node::Node;
@@ -18,7 +18,7 @@ enum Pattern {
     Exact(String),
     /// The lowercased parts between the wildcards.
     Glob(Vec<String>),
-    Regex(Regex),
+    Regex(pattern::Pattern),
     Never,
 }
 
@@ -29,7 +29,8 @@ impl Pattern {
                 Self::Glob(text.to_lowercase().split('*').map(str::to_owned).collect())
             }
             Value::Regex(text) => {
-                let regex = RegexBuilder::new(text).size_limit(1 << 20).build();
+                // Validation has limited the sum. A stored rule must not fail because of another.
+                let regex = PatternBudget::default().regex(text);
                 regex.map_or(Self::Never, Self::Regex)
             }
             other => Self::Exact(other.to_string().to_lowercase()),

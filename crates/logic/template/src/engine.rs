@@ -139,7 +139,7 @@ pub(crate) fn render(
     };
     let pack = scanned.is_pack().then_some(pack);
     let run = Arc::new(Run {
-        environment: Environment { now: context.now },
+        environment: Environment { now: context.now, ..Environment::default() },
         pack,
         root: root.clone(),
         state: Mutex::new(State { fuel: FUEL_LIMIT, ..State::default() }),
@@ -169,7 +169,9 @@ pub(crate) fn render(
                     Some(origin) => pack::quote_marked_values(&output.text, &origin.lines),
                     None => (output.text, Vec::new()),
                 };
-                let work = FUEL_LIMIT - state.fuel + text.len() as u64;
+                let patterns = run.environment.patterns.lock().map_or(1.0, |it| it.used());
+                let compiling = (patterns * FUEL_LIMIT as f64 / 8.0) as u64;
+                let work = FUEL_LIMIT - state.fuel + compiling + text.len() as u64;
                 return Ok(Rendered { text, lookups, lines, work });
             }
             (Err(_), Some(reference), Some(lookup)) => {

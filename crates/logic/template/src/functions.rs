@@ -10,7 +10,10 @@ mod regexes;
 mod strings;
 mod times;
 
+use std::sync::{Mutex, atomic::AtomicU64};
+
 use gotmpl::Value;
+use smr_model::pattern::PatternBudget;
 
 pub(crate) use self::convert::encode;
 
@@ -33,9 +36,14 @@ pub(crate) enum Failure {
 pub(crate) type Outcome = Result<Value, Failure>;
 
 /// The inputs of functions other than their arguments.
+#[derive(Default)]
 pub(crate) struct Environment {
     /// The time of the rendering.
     pub(crate) now: jiff::Timestamp,
+    /// The regular expressions of the rendering.
+    pub(crate) patterns: Mutex<PatternBudget>,
+    /// The steps that searches with them may have taken so far.
+    pub(crate) search_steps: AtomicU64,
 }
 
 /// A function of the language.

@@ -74,7 +74,8 @@ pub use parser::{
 };
 pub use past_container::{ContainerEnd, PastContainer};
 pub use ports::{
-    IngressPort, MAX_INGRESS_PORTS, PortError, ingress_ports, port_mappings, ports, published_ports,
+    IngressPort, MAX_INGRESS_PORTS, MAX_PORTS, PortError, PortRange, ingress_ports, port_mappings,
+    port_ranges, ports, published_ports,
 };
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use redact::{MASK, confidential, hide_login, redact};
@@ -86,7 +87,7 @@ pub use run::{
 pub use run_state::{RunIntent, RunRequest, RunState, RunStatus, StopOptions, is_in_place_change};
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
-pub use smr_values::constraint;
+pub use smr_values::{constraint, pattern};
 use smr_values::{mode, natural, quantity, suggest, text, visible};
 pub use status::{
     DEFINITIONS_VERSION, DOCKER_API, EngineState, Event, FAILOVER_VERSION, INGRESS, ImageState,
@@ -96,6 +97,6 @@ pub use status::{
 pub use stopped::StoppedReplicas;
 pub use text::{DecodeError, FileName, decode_text, is_wrapping};
 pub use ulimit::{UlimitError, ulimits};
-pub use validate::{is_container_name, is_host_name, validate};
+pub use validate::{RequestBudget, is_container_name, is_host_name, validate, validate_within};
 pub use variables::{mask_changed_variable, mask_variables, restore_variables, variable_fields};
 pub use yaml::{to_yaml, value_to_yaml};

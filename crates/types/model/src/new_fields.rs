@@ -122,8 +122,7 @@ fn collect_docker_api_fields(spec: &ContainersSpec, root: &str, found: &mut Vec<
     // Fields that older versions know, with values that they do not.
     let placement = spec.placement.clone().unwrap_or_default();
     let is_label = |rule: &String| rule.trim_start().to_lowercase().starts_with("labels.");
-    let has_range =
-        crate::ports(spec).is_ok_and(|all| all.iter().any(|it| it.host_range.is_some()));
+    let has_range = crate::port_ranges(&spec.ports).any(|(_, it)| it.host_choice().is_some());
     let values = [
         ("hostname", spec.engine.hostname.contains("((")),
         ("extraHosts", spec.extra_hosts.values().any(|addresses| addresses.contains(','))),

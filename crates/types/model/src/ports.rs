@@ -1,6 +1,6 @@
 //! Ports as users write them: `80`, `53/udp`, `8000-8010`, `127.0.0.1:8080`.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, ops::RangeInclusive};
 
 use ipnet::IpNet;
 
@@ -14,6 +14,50 @@ use crate::{
 /// Maximum number of ingress ports per object, with ranges expanded. Each costs every node a socket
 /// and a chain of rules.
 pub const MAX_INGRESS_PORTS: usize = 256;
+
+/// Maximum number of ports per object, with ranges expanded: enough for every TCP and UDP port.
+pub const MAX_PORTS: usize = 1 << 17;
+
+/// One entry of `ports`. Work with these, and expand only where each port is needed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PortRange {
+    /// Ports in the container.
+    pub container: RangeInclusive<u16>,
+    /// Protocol.
+    pub protocol: Protocol,
+    /// Host address to bind to; empty for all.
+    pub host_ip: String,
+    /// Host ports as written: one per container port, 0, or several for the engine to choose from.
+    host: Option<RangeInclusive<u16>>,
+}
+
+impl PortRange {
+    /// Returns the host ports, unless the engine chooses them or there are none.
+    pub fn fixed_host(&self) -> Option<RangeInclusive<u16>> {
+        let host = self.host.as_ref().filter(|it| it.len() == self.container.len())?;
+        (*host.end() > 0).then(|| (*host.start()).max(1)..=*host.end())
+    }
+
+    /// Returns the first and last host port that the engine chooses one from.
+    pub(crate) fn host_choice(&self) -> Option<(u16, u16)> {
+        let host = self.host.as_ref().filter(|it| it.len() > self.container.len())?;
+        Some((*host.start(), *host.end()))
+    }
+
+    /// Returns one binding per container port, lazily.
+    pub fn bindings(self) -> impl Iterator<Item = PortBinding> {
+        self.container.clone().map(move |container| PortBinding {
+            container,
+            protocol: self.protocol,
+            host: self.host.as_ref().map(|host| {
+                let offset = container - self.container.start();
+                if host.len() == self.container.len() { host.start() + offset } else { 0 }
+            }),
+            host_ip: self.host_ip.clone(),
+            host_range: self.host_choice(),
+        })
+    }
+}
 
 /// A single port that is published on every node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,35 +113,39 @@ pub enum PortError {
     },
 }
 
+/// Returns the valid entries, without expanding them.
+pub fn port_ranges(ports: &[Port]) -> impl Iterator<Item = (&Port, PortRange)> {
+    ports.iter().filter_map(|port| Some((port, parse_port(port).ok()?)))
+}
+
+/// Returns an error for each invalid entry, with a path such as `ports[2].host`.
+pub(crate) fn invalid_ports(ports: &[Port]) -> impl Iterator<Item = Problem> {
+    ports.iter().enumerate().filter_map(|(index, port)| {
+        let (field, error) = parse_port(port).err()?;
+        let (path, message) = (format!("ports[{index}].{field}"), error.to_string());
+        Some(Problem { severity: Severity::Error, path, message, hint: String::new() })
+    })
+}
+
 /// Returns the engine's port bindings in source order, with ranges expanded. An ingress port is
-/// only exposed, because the nodes publish it themselves.
+/// only exposed, because the nodes publish it themselves. Call this only for a validated definition,
+/// which has at most [`MAX_PORTS`].
 ///
 /// Problem paths are relative to the specification, such as `ports[2].host`.
 pub fn ports(spec: &ContainersSpec) -> Result<Vec<PortBinding>, Vec<Problem>> {
-    let mut bindings = Vec::new();
-    let mut problems = Vec::new();
-    for (index, port) in spec.ports.iter().enumerate() {
-        match expand(port) {
-            Ok(more) if port.is_ingress() => {
-                bindings.extend(more.into_iter().map(|it| PortBinding { host: None, ..it }));
-            }
-            Ok(more) => bindings.extend(more),
-            Err((field, error)) => problems.push(Problem {
-                severity: Severity::Error,
-                path: format!("ports[{index}].{field}"),
-                message: error.to_string(),
-                hint: String::new(),
-            }),
-        }
-    }
-    if problems.is_empty() { Ok(bindings) } else { Err(problems) }
+    let problems: Vec<Problem> = invalid_ports(&spec.ports).collect();
+    let bindings = port_ranges(&spec.ports).flat_map(|(port, range)| {
+        let is_bound = !port.is_ingress();
+        range.bindings().map(move |it| PortBinding { host: it.host.filter(|_| is_bound), ..it })
+    });
+    if problems.is_empty() { Ok(bindings.collect()) } else { Err(problems) }
 }
 
 /// Returns the ports that have a fixed host port in either mode, with ranges expanded. Invalid
 /// entries are skipped.
 pub fn published_ports(ports: &[Port]) -> impl Iterator<Item = PortBinding> {
-    let bindings = ports.iter().flat_map(|port| expand(port).unwrap_or_default());
-    bindings.filter(|binding| binding.host.is_some_and(|host| host != 0))
+    let fixed = port_ranges(ports).filter(|(_, range)| range.fixed_host().is_some());
+    fixed.flat_map(|(_, range)| range.bindings()).filter(|binding| binding.host != Some(0))
 }
 
 /// Returns the ports with `mode: ingress`, with ranges expanded. Invalid entries are skipped, so an
@@ -139,24 +187,16 @@ pub fn port_mappings(spec: &ContainersSpec) -> Vec<PortMapping> {
         .collect()
 }
 
-/// Expands one entry into bindings. Errors include the name of the invalid field.
-pub(crate) fn expand(port: &Port) -> Result<Vec<PortBinding>, (&'static str, PortError)> {
+/// Parses one entry. Errors include the name of the invalid field.
+pub(crate) fn parse_port(port: &Port) -> Result<PortRange, (&'static str, PortError)> {
     let (range, protocol) = match port.container.split_once('/') {
         Some((range, protocol)) => (range, self::protocol(protocol).map_err(|e| ("container", e))?),
         None => (port.container.as_str(), Protocol::Tcp),
     };
     let bad_container = || PortError::Container { text: port.container.clone() };
     let container = self::range(range, 1, bad_container).map_err(|e| ("container", e))?;
-    let count = |(first, last): (u16, u16)| u32::from(last) - u32::from(first) + 1;
-    let binding = |container, host, host_ip: &str| PortBinding {
-        container,
-        protocol,
-        host,
-        host_ip: host_ip.to_owned(),
-        host_range: None,
-    };
     if port.host.trim().is_empty() {
-        return Ok((container.0..=container.1).map(|c| binding(c, None, "")).collect());
+        return Ok(PortRange { container, protocol, host_ip: String::new(), host: None });
     }
     let at_host = |error| ("host", error);
     let bad_host = || PortError::Host { text: port.host.clone() };
@@ -170,21 +210,12 @@ pub(crate) fn expand(port: &Port) -> Result<Vec<PortBinding>, (&'static str, Por
         None => ("", text),
     };
     let host = self::range(text, 0, bad_host).map_err(at_host)?;
-    if host == (0, 0) {
-        return Ok((container.0..=container.1).map(|c| binding(c, Some(0), ip)).collect());
+    let is_chosen_by_engine = *host.end() == 0 || (container.len() == 1 && *host.start() > 0);
+    if !is_chosen_by_engine && container.len() != host.len() {
+        let (container, host) = (container.len() as u32, host.len() as u32);
+        return Err(at_host(PortError::Length { container, host }));
     }
-    if count(container) == 1 && count(host) > 1 && host.0 > 0 {
-        let chosen_by_engine = binding(container.0, Some(0), ip);
-        return Ok(vec![PortBinding { host_range: Some(host), ..chosen_by_engine }]);
-    }
-    if count(container) != count(host) {
-        let error = PortError::Length { container: count(container), host: count(host) };
-        return Err(at_host(error));
-    }
-    Ok((container.0..=container.1)
-        .zip(host.0..=host.1)
-        .map(|(c, h)| binding(c, Some(h), ip))
-        .collect())
+    Ok(PortRange { container, protocol, host_ip: ip.to_owned(), host: Some(host) })
 }
 
 fn protocol(text: &str) -> Result<Protocol, PortError> {
@@ -200,7 +231,7 @@ fn range(
     text: &str,
     lowest: u16,
     invalid: impl Fn() -> PortError,
-) -> Result<(u16, u16), PortError> {
+) -> Result<RangeInclusive<u16>, PortError> {
     let port = |text: &str| match text.parse::<u16>() {
         Ok(port) if port >= lowest && text.chars().all(|c| c.is_ascii_digit()) => Ok(port),
         _ => Err(invalid()),
@@ -212,91 +243,5 @@ fn range(
     if last < first {
         return Err(PortError::Reversed { text: text.to_owned() });
     }
-    Ok((first, last))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn check(container: &str, host: &str, expected: &str) {
-        let port =
-            Port { container: container.to_owned(), host: host.to_owned(), ..Port::default() };
-        let spec = ContainersSpec { ports: vec![port], ..Default::default() };
-        let actual = match ports(&spec) {
-            Ok(bindings) => bindings
-                .iter()
-                .map(|b| {
-                    let host = match b.host {
-                        Some(port) if b.host_ip.is_empty() => format!("{port}->"),
-                        Some(port) => format!("{}:{port}->", b.host_ip),
-                        None => String::new(),
-                    };
-                    format!("{host}{}/{}", b.container, b.protocol.as_str())
-                })
-                .collect::<Vec<_>>()
-                .join(" "),
-            Err(problems) => problems[0].to_string(),
-        };
-        assert_eq!(actual, expected, "container `{container}`, host `{host}`");
-    }
-
-    #[test]
-    fn ports_and_ranges_are_expanded() {
-        check("80", "", "80/tcp");
-        check("53/udp", "5353", "5353->53/udp");
-        check("53/UDP", "", "53/udp");
-        check("80", "127.0.0.1:8080", "127.0.0.1:8080->80/tcp");
-        check("80", "[::1]:8080", "::1:8080->80/tcp");
-        check("80", "0", "0->80/tcp");
-        check("8000-8002", "", "8000/tcp 8001/tcp 8002/tcp");
-        check("8000-8001", "9000-9001", "9000->8000/tcp 9001->8001/tcp");
-        check("65535", "65535", "65535->65535/tcp");
-    }
-
-    #[test]
-    fn ingress_ports_are_exposed_but_not_bound_by_the_engine() {
-        let port = |container: &str, host: &str, allow: &[&str]| Port {
-            container: container.to_owned(),
-            host: host.to_owned(),
-            mode: Some(crate::spec::PortMode::Ingress),
-            allow: allow.iter().map(|it| (*it).to_owned()).collect(),
-            ..Port::default()
-        };
-        let list = vec![
-            port("53-54/udp", "5353-5354", &["10.1.2.3/8", "::1"]),
-            port("81", "8081", &["nobody"]),
-            Port { mode: None, ..port("80", "8080", &[]) },
-        ];
-        let found = ingress_ports(&list);
-        let numbers: Vec<_> = found.iter().map(|it| (it.host, it.container, it.protocol)).collect();
-        assert_eq!(numbers, [(5353, 53, Protocol::Udp), (5354, 54, Protocol::Udp)]);
-        assert_eq!(format!("{:?}", found[1].allow), "[10.0.0.0/8, ::1/128]");
-        let spec = ContainersSpec { ports: list, ..Default::default() };
-        let bound: Vec<_> = ports(&spec).unwrap().iter().map(|it| it.host).collect();
-        assert_eq!(bound, [None, None, None, Some(8080)]);
-        let shown: Vec<_> = port_mappings(&spec).iter().map(ToString::to_string).collect();
-        assert_eq!(shown, ["*:5353-5354->53-54/udp", "*:8081->81/tcp", "8080:80"]);
-    }
-
-    #[test]
-    fn an_invalid_port_is_named() {
-        let container = "is not a port; allowed: `80`, `53/udp`, `8000-8010`";
-        let host = "is not a host port; allowed: `8080`, `127.0.0.1:8080`, `8000-8010`";
-        check("", "", &format!("ports[0].container: `` {container}"));
-        check("0", "", &format!("ports[0].container: `0` {container}"));
-        check("+1", "", &format!("ports[0].container: `+1` {container}"));
-        check("65536", "", &format!("ports[0].container: `65536` {container}"));
-        check("80", "web:80", &format!("ports[0].host: `web:80` {host}"));
-        check("80", "99999", &format!("ports[0].host: `99999` {host}"));
-        check(
-            "80/icmp",
-            "",
-            "ports[0].container: `icmp` is not a protocol; allowed: tcp, udp, sctp",
-        );
-        check("9-8", "", "ports[0].container: range `9-8` ends before it begins");
-        check("80", "9-8", "ports[0].host: range `9-8` ends before it begins");
-        let lengths = "3 container ports cannot be published on 2 host ports";
-        check("1-3", "8-9", &format!("ports[0].host: {lengths}"));
-    }
+    Ok(first..=last)
 }

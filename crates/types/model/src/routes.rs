@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ports::published_ports,
+    ports::port_ranges,
     run::Protocol,
     spec::{ContainersSpec, Port, Route},
 };
@@ -131,14 +131,10 @@ impl ContainersSpec {
     /// Returns the first of [`HTTP_PORTS`] that the replicas occupy on a node, in any mode or with
     /// the host's network.
     pub fn occupied_http_port(&self) -> Option<u16> {
-        let is_http = |port: &u16| HTTP_PORTS.contains(port);
-        if self.network_mode == "host" {
-            let listed = crate::ports(self).unwrap_or_default().into_iter();
-            let tcp = listed.filter(|it| it.protocol == Protocol::Tcp);
-            return tcp.map(|it| it.container).find(is_http);
-        }
-        let tcp = published_ports(&self.ports).filter(|it| it.protocol == Protocol::Tcp);
-        tcp.filter_map(|it| it.host).find(is_http)
+        let is_host = self.network_mode == "host";
+        let tcp = port_ranges(&self.ports).filter(|(_, it)| it.protocol == Protocol::Tcp);
+        tcp.filter_map(|(_, it)| if is_host { Some(it.container) } else { it.fixed_host() })
+            .find_map(|used| HTTP_PORTS.into_iter().find(|port| used.contains(port)))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Semantic validation of definitions. Files, API requests and Git all use the same function.
 
+mod budget;
 mod containers;
 mod engine_options;
 mod image;
@@ -13,6 +14,7 @@ mod probes;
 mod process;
 mod routes;
 
+pub use self::budget::RequestBudget;
 use crate::{
     definition::{Definition, Spec},
     issue::{Problem, Severity},
@@ -22,13 +24,20 @@ use crate::{
 /// Returns all errors and warnings for a definition, in field order. The definition may be stored
 /// if no problem is an [error](Severity::Error).
 pub fn validate(definition: &Definition) -> Vec<Problem> {
+    validate_within(definition, &mut RequestBudget::default())
+}
+
+/// Like [`validate()`], for one of several definitions that arrive together.
+pub fn validate_within(definition: &Definition, budget: &mut RequestBudget) -> Vec<Problem> {
     let mut problems = Problems::default();
     names::identity(definition, &mut problems);
     names::annotations(&definition.meta.annotations, &mut problems);
     match &definition.spec {
         Spec::Containers(spec, init) => {
+            budget.charge(spec, "spec", &mut problems);
             containers::spec(&definition.meta, spec, "spec", &mut problems);
             if let Some(init) = init {
+                budget.charge(init, "initContainer", &mut problems);
                 containers::init(&definition.meta, init, &mut problems);
             }
         }

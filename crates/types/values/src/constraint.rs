@@ -22,7 +22,10 @@ pub use affinity::{Affinity, AffinityTarget};
 pub use attribute::Attribute;
 pub use error::ConstraintError;
 
-use crate::quantity::{Bytes, Cpus};
+use crate::{
+    pattern::{self, PatternError},
+    quantity::{Bytes, Cpus},
+};
 
 /// A required or preferred property of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +93,7 @@ impl Operator {
 pub enum Value {
     /// A string in which `*` is a wildcard.
     Text(String),
-    /// A valid regular expression, without its slashes.
+    /// A regular expression without its slashes. It has been parsed, but not compiled.
     Regex(String),
     /// A node id, millicores or bytes, depending on the attribute.
     Number(u64),
@@ -149,6 +152,28 @@ impl fmt::Display for Value {
             }
         }
     }
+}
+
+/// Returns the regular expressions in the first `limit` rules of each list, with the name of the
+/// list and the index. Invalid rules are skipped.
+pub fn regular_expressions(
+    constraints: &[String],
+    affinity: &[String],
+    limit: usize,
+) -> Vec<(&'static str, usize, String)> {
+    let mut found = Vec::new();
+    for (index, text) in constraints.iter().enumerate().take(limit) {
+        if let Ok(Constraint { value: Value::Regex(regex), .. }) = text.parse() {
+            found.push(("constraints", index, regex));
+        }
+    }
+    for (index, text) in affinity.iter().enumerate().take(limit) {
+        let target = text.parse::<Affinity>().map(|it| it.target);
+        if let Ok(AffinityTarget::Label { value: Value::Regex(regex), .. }) = target {
+            found.push(("affinity", index, regex));
+        }
+    }
+    found
 }
 
 /// Finds the first operator and returns its byte offset, symbol and meaning.
@@ -262,12 +287,15 @@ fn text_or_regex(text: &str, column: usize) -> Result<Value, ConstraintError> {
         let allowed = "a regular expression must end with `/`".to_owned();
         return Err(ConstraintError::Value { column, value: text.to_owned(), allowed });
     };
-    match regex::RegexBuilder::new(pattern).size_limit(1 << 20).build() {
-        Ok(_) => Ok(Value::Regex(pattern.to_owned())),
-        Err(_) => Err(ConstraintError::Value {
+    match pattern::check(pattern) {
+        Ok(()) => Ok(Value::Regex(pattern.to_owned())),
+        Err(error) => Err(ConstraintError::Value {
             column,
             value: text.to_owned(),
-            allowed: "invalid regular expression (RE2 syntax)".to_owned(),
+            allowed: match error {
+                PatternError::Syntax { .. } => "invalid regular expression (RE2 syntax)".to_owned(),
+                other => other.to_string(),
+            },
         }),
     }
 }

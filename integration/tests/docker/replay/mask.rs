@@ -26,9 +26,10 @@ const RULES: &[(&str, &str)] = &[
 /// Masks `text`. `name` is the unique name of the case's objects.
 pub(super) fn mask(text: &str, name: &str) -> String {
     static COMPILED: LazyLock<Vec<Regex>> = LazyLock::new(|| {
-        let compile =
-            |(pattern, _): &(&str, &str)| Regex::new(&pattern.replace(r"\b", r"(?-u:\b)"));
-        RULES.iter().map(|rule| compile(rule).expect("the patterns are valid")).collect()
+        let compile = |(pattern, _): &(&str, &str)| {
+            smr_model::pattern::trusted_regex(&pattern.replace(r"\b", r"(?-u:\b)"))
+        };
+        RULES.iter().map(compile).collect()
     });
     let mut text = text.replace(name, "$N");
     for (pattern, (_, replacement)) in COMPILED.iter().zip(RULES) {

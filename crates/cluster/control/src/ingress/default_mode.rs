@@ -65,7 +65,7 @@ fn resolve(
     let is_wanted = !spec.is_global()
         && spec.suits_virtual_address()
         && stored.is_none_or(|it| it.ports.iter().any(Port::is_ingress));
-    let nodes = nodes.filter(|_| is_wanted);
+    let nodes = nodes.filter(|_| is_wanted && is_possible);
     for port in spec.ports.iter_mut().filter(|port| is_auto(port)) {
         let is_same = |it: &&Port| it.container == port.container && it.host == port.host;
         let mode = match stored.and_then(|it| it.ports.iter().find(is_same)) {

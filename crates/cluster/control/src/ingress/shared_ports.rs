@@ -2,20 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_model::{ObjectKey, Protocol, published_ports, spec::ContainersSpec};
+use smr_model::{ObjectKey, Protocol, ingress_ports, port_ranges, spec::ContainersSpec};
 use smr_state::Revision;
 use smr_wire::Warning;
 
 use super::{Definitions, Replacement, containers};
 use crate::{Control, Error, keyspace};
 
-/// Returns an object's fixed host ports, each with whether it is an ingress port.
-fn host_ports(spec: &ContainersSpec) -> BTreeMap<(u16, Protocol), bool> {
-    let bindings = spec.ports.iter().flat_map(|port| {
-        let bindings = published_ports(std::slice::from_ref(port));
-        bindings.filter_map(|it| Some(((it.host?, it.protocol), port.is_ingress())))
-    });
-    bindings.collect()
+/// Returns an object's fixed host ports among `wanted`, each with whether it is an ingress port.
+fn host_ports(spec: &ContainersSpec, wanted: &BTreeSet<u16>) -> BTreeMap<(u16, Protocol), bool> {
+    let mut found = BTreeMap::new();
+    for (port, range) in port_ranges(&spec.ports) {
+        let numbers = range.fixed_host().into_iter().flat_map(|host| wanted.range(host));
+        found.extend(numbers.map(|number| ((*number, range.protocol), port.is_ingress())));
+    }
+    found
 }
 
 impl Control {
@@ -26,6 +27,12 @@ impl Control {
         request: &[Replacement<'_>],
         all: &Definitions<'_>,
     ) -> Result<Vec<Warning>, Error> {
+        let mut forwarded = BTreeSet::new();
+        for definition in all.values() {
+            let ports = containers(definition).map(|it| ingress_ports(&it.ports));
+            forwarded.extend(ports.into_iter().flatten().map(|it| it.host));
+        }
+        let host_ports = |spec: &ContainersSpec| host_ports(spec, &forwarded);
         let mut publishers: BTreeMap<(u16, Protocol), Vec<(&ObjectKey, bool)>> = BTreeMap::new();
         for (key, definition) in all {
             for (port, is_ingress) in containers(definition).map(host_ports).unwrap_or_default() {

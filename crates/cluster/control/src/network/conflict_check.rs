@@ -1,12 +1,15 @@
 //! Admission checks that reject objects which would break a node's connectivity, take one of its
 //! ports or mount its data directory.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use ipnet::IpNet;
 use smr_mesh::{EssentialAddress, occupied, overlaps};
 use smr_model::{
-    Definition, ObjectKey, PortBinding, Spec, ports, published_ports,
+    Definition, ObjectKey, PortBinding, Spec, port_ranges,
     spec::{ContainersSpec, NetworkSpec, VolumeType},
 };
 use smr_state::RangeQuery;
@@ -46,12 +49,25 @@ fn is_cluster_network(key: &ObjectKey) -> bool {
 }
 
 /// Returns the host ports that the containers would use, each with whether it is through host
-/// networking.
-fn host_ports(spec: &ContainersSpec) -> Vec<(PortBinding, bool)> {
-    if spec.network_mode == "host" {
-        return ports(spec).unwrap_or_default().into_iter().map(|it| (it, true)).collect();
+/// networking. Of a range, only the ports in `reserved` are returned.
+fn host_ports(spec: &ContainersSpec, reserved: &BTreeSet<u16>) -> Vec<(PortBinding, bool)> {
+    let is_host = spec.network_mode == "host";
+    let mut found = Vec::new();
+    for (_, range) in port_ranges(&spec.ports) {
+        let used = if is_host { Some(range.container.clone()) } else { range.fixed_host() };
+        for &port in used.into_iter().flat_map(|used| reserved.range(used)) {
+            let (protocol, host_ip) = (range.protocol, range.host_ip.clone());
+            let binding = PortBinding {
+                container: port,
+                protocol,
+                host: Some(port),
+                host_ip,
+                host_range: None,
+            };
+            found.push((binding, is_host));
+        }
     }
-    published_ports(&spec.ports).map(|it| (it, false)).collect()
+    found
 }
 
 /// Returns the host paths that the containers mount, each with its field path.
@@ -91,9 +107,7 @@ impl Control {
             }
         }
         let needs_host = |definition: &Definition| match &definition.spec {
-            Spec::Containers(spec, _) => {
-                !host_ports(spec).is_empty() || !host_paths(spec).is_empty()
-            }
+            Spec::Containers(spec, _) => !spec.ports.is_empty() || !host_paths(spec).is_empty(),
             _ => false,
         };
         if definitions.iter().any(needs_host) {
@@ -151,8 +165,10 @@ impl ConflictCheck {
         spec: &ContainersSpec,
         stored: Option<&ContainersSpec>,
     ) -> Result<(), Error> {
-        let before = stored.map(host_ports).unwrap_or_default();
-        for (binding, is_host) in host_ports(spec) {
+        let listeners = self.reservations.values().flatten().flat_map(|it| &it.ports);
+        let reserved = listeners.map(|it| it.port).collect();
+        let before = stored.map(|it| host_ports(it, &reserved)).unwrap_or_default();
+        for (binding, is_host) in host_ports(spec, &reserved) {
             if before.iter().any(|it| *it == (binding.clone(), is_host)) {
                 continue;
             }

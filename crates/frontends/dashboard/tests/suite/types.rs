@@ -4,7 +4,6 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, fs, path::Path, process::Command};
 
-use regex::Regex;
 use serde_json::Value;
 
 /// Generates the text of `types/api.d.ts`.
@@ -105,7 +104,7 @@ fn pages_use_fields_that_the_api_has() {
     }
     // Debian's compiler only recognises `@` tags at the start of a comment, so check a copy that
     // has them there.
-    let text_before = Regex::new(r"/\*\* [^@*]* @").unwrap();
+    let text_before = smr_model::pattern::trusted_regex(r"/\*\* [^@*]* @");
     let crate_dir = Path::new(".");
     let copy = tempfile::tempdir().unwrap();
     for folder in ["assets", "assets/pages", "types"] {

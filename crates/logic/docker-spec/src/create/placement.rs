@@ -235,7 +235,7 @@ impl ContainerRequest {
         let project =
             self.compose_project().map(|name| format!("~label.{COMPOSE_PROJECT}=={name}"));
         placement.affinity.extend(project.filter(|rule| rule.parse::<Affinity>().is_ok()));
-        let bound = smr_model::ports(spec).unwrap_or_default().into_iter();
+        let bound = smr_model::port_ranges(&spec.ports).map(|(_, range)| range);
         let mut bound = bound.filter_map(|port| port.host_ip.parse::<IpAddr>().ok());
         let address = bound.find(|address| !address.is_unspecified());
         let needs_client_node =

@@ -14,6 +14,7 @@ use super::{familiar_name, is_tag, progress::MAX_TAGS};
 /// How many bytes of the previous chunk are kept, to find an instruction that spans two chunks.
 const OVERLAP: usize = 512;
 
+#[expect(clippy::disallowed_methods, reason = "a constant, for bytes that are not text")]
 static INSTRUCTION: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = r"(?-u)(?:FROM[ \t]+(?:--\S+[ \t]+)?|--from=)([a-z0-9][\w./:@-]{0,400})[\s\x00,]";
     Regex::new(pattern).expect("the pattern is valid")

@@ -1,8 +1,8 @@
 //! The responses of `docker images` and `docker image inspect`.
 
 use jiff::Timestamp;
-use regex::Regex;
 use serde_json::{Value, json};
+use smr_model::pattern::{Pattern, PatternBudget, PatternError};
 
 use super::{Catalog, Image, repository};
 use crate::{
@@ -14,15 +14,11 @@ const FILTERS: &[&str] =
     &["before", "dangling", "label", "label!", "node", "reference", "since", "until"];
 
 /// Converts a pattern of the `reference` filter, in which `*` and `?` do not match a slash.
-fn glob(pattern: &str) -> Result<Regex, InvalidRequest> {
-    let parts = pattern.chars().map(|c| match c {
-        '*' => "[^/]*".to_owned(),
-        '?' => "[^/]".to_owned(),
-        '[' | ']' | '-' | '^' => c.to_string(),
-        c => regex::escape(&c.to_string()),
-    });
-    let expression = format!("^{}$", parts.collect::<String>());
-    Regex::new(&expression).map_err(|_| InvalidRequest("syntax error in pattern".to_owned()))
+fn glob(pattern: &str, budget: &mut PatternBudget) -> Result<Pattern, InvalidRequest> {
+    budget.glob(pattern).map_err(|error| match error {
+        PatternError::Syntax { .. } => InvalidRequest("syntax error in pattern".to_owned()),
+        other => InvalidRequest(format!("invalid filter 'reference': {other}")),
+    })
 }
 
 impl Catalog {
@@ -57,10 +53,12 @@ impl Catalog {
         let (dangling, until) = (flag_filter(&filters, "dangling")?, until_filter(&filters, now)?);
         let patterns = filters.values("reference").iter().map(String::as_str);
         // Clients before API 1.41 send the pattern as `filter`.
-        let patterns = patterns.chain(query.all("filter").filter(|it| !it.is_empty())).map(glob);
-        let patterns: Vec<Regex> = patterns.collect::<Result<_, _>>()?;
+        let patterns = patterns.chain(query.all("filter").filter(|it| !it.is_empty()));
+        let mut budget = PatternBudget::default();
+        let patterns: Vec<Pattern> =
+            patterns.map(|it| glob(it, &mut budget)).collect::<Result<_, _>>()?;
         let is_match = |name: &&str| {
-            let matches = |it: &Regex| it.is_match(name) || it.is_match(repository(name));
+            let matches = |it: &Pattern| it.is_match(*name) || it.is_match(repository(name));
             patterns.is_empty() || patterns.iter().any(matches)
         };
         let times = |key: &str| {

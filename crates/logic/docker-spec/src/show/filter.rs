@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 
 use jiff::Timestamp;
-use regex::{Regex, RegexBuilder};
 use smr_model::{PublishedPort, full_image_name};
 
 use super::{ContainerState, ContainerView, NODE_LABEL};
@@ -27,8 +26,6 @@ const KEYS: &[&str] = &[
     "status",
     "volume",
 ];
-/// The maximum size of a compiled `name` filter.
-const MAX_REGEX_BYTES: usize = 256 << 10;
 
 /// A container's sort key in the list: its creation time and its id.
 pub type Position = (Timestamp, String);
@@ -36,7 +33,6 @@ pub type Position = (Timestamp, String);
 /// The parameters of a list request.
 pub struct ListFilter {
     filters: Filters,
-    names: Vec<Regex>,
     includes_stopped: bool,
     /// The maximum number of containers.
     pub limit: usize,
@@ -61,12 +57,7 @@ impl ListFilter {
                 text.parse::<i64>().map_err(|_| InvalidRequest(format!("invalid limit: {text}")))?
             }
         };
-        // As in Docker, an invalid regular expression matches nothing.
-        let names = filters.values("name").iter();
-        let names =
-            names.filter_map(|it| RegexBuilder::new(it).size_limit(MAX_REGEX_BYTES).build().ok());
         Ok(Self {
-            names: names.collect(),
             includes_stopped: query.flag("all")
                 || limit > 0
                 || !filters.values("status").is_empty(),
@@ -127,8 +118,10 @@ impl ListFilter {
     }
 
     fn matches_name(&self, name: &str) -> bool {
-        self.values("name").is_empty()
-            || self.names.iter().any(|it| it.is_match(name) || it.is_match(&format!("/{name}")))
+        let filters = &self.filters;
+        filters.matches("name", |it| {
+            filters.is_match(it, name) || filters.is_match(it, &format!("/{name}"))
+        })
     }
 
     fn matches_labels(&self, view: &ContainerView<'_>) -> bool {

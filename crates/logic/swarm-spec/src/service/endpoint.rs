@@ -12,7 +12,7 @@ use smr_docker_spec::{
     resource::string_map,
 };
 use smr_model::{
-    Definition, Kind, Protocol, is_host_name, published_ports,
+    Definition, Kind, MAX_INGRESS_PORTS, Protocol, is_host_name, port_ranges,
     spec::{ContainersSpec, EndpointMode, Port, PortMode},
 };
 
@@ -123,11 +123,9 @@ fn is_unassigned(port: &Port) -> bool {
 /// Returns the explicit host ports of a specification, each with whether it is an ingress port.
 pub fn fixed_ports(spec: &ContainersSpec) -> BTreeMap<(u16, Protocol), bool> {
     let mut found = BTreeMap::new();
-    for port in &spec.ports {
-        for binding in published_ports(std::slice::from_ref(port)) {
-            let host = binding.host.filter(|host| *host != 0);
-            found.extend(host.map(|host| ((host, binding.protocol), port.is_ingress())));
-        }
+    for (port, range) in port_ranges(&spec.ports) {
+        let hosts = range.fixed_host().into_iter().flatten();
+        found.extend(hosts.map(|host| ((host, range.protocol), port.is_ingress())));
     }
     found
 }
@@ -181,15 +179,21 @@ pub(super) fn claim_ports(
     Ok(())
 }
 
-/// Describes the published ports, with one entry for each port of a range.
+/// Describes the published ports. Swarm has no ranges, so each port is an entry. Large ranges in
+/// host mode would make a response of megabytes, and are shown by their first and last port.
 pub(super) fn describe_ports(spec: &ContainersSpec) -> Vec<Value> {
+    let fixed =
+        || port_ranges(&spec.ports).filter_map(|(port, it)| Some((port, it.fixed_host()?, it)));
+    let fits = fixed().map(|(_, hosts, _)| hosts.len()).sum::<usize>() <= MAX_INGRESS_PORTS;
     let mut described = Vec::new();
-    for port in spec.ports.iter().filter(|port| !port.host.is_empty()) {
-        described.extend(published_ports(std::slice::from_ref(port)).map(|binding| {
+    for (port, hosts, range) in fixed() {
+        let last = *hosts.end();
+        let step = if fits || port.is_ingress() { 1 } else { (hosts.len() - 1).max(1) };
+        described.extend(hosts.step_by(step).map(|host| {
             object(&[
-                ("Protocol", binding.protocol.as_str().into()),
-                ("TargetPort", binding.container.into()),
-                ("PublishedPort", binding.host.filter(|host| *host != 0).into()),
+                ("Protocol", range.protocol.as_str().into()),
+                ("TargetPort", (range.container.end() - (last - host)).into()),
+                ("PublishedPort", host.into()),
                 ("PublishMode", if port.is_ingress() { "ingress" } else { "host" }.into()),
             ])
         }));
@@ -217,4 +221,23 @@ pub fn endpoint(
         ("Ports", ports.into()),
         ("VirtualIPs", addresses.into()),
     ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_range_is_described_by_its_ends() {
+        let described = |container: &str, host: &str| {
+            let port = Port { container: container.into(), host: host.into(), ..Port::default() };
+            let ports = describe_ports(&ContainersSpec { ports: vec![port], ..Default::default() });
+            ports
+                .iter()
+                .map(|it| format!("{}:{}", it["PublishedPort"], it["TargetPort"]))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(described("80-82", "90-92"), ["90:80", "91:81", "92:82"]);
+        assert_eq!(described("1-65535/udp", "1-65535"), ["1:1", "65535:65535"]);
+    }
 }

@@ -15,7 +15,7 @@ use crate::{
     shape::{self, same_word},
     spelling,
     suggest::nearest,
-    validate::validate,
+    validate::validate_within,
 };
 
 const FIELDS: [&str; 6] = ["kind", "prefix", "meta", "spec", "initContainer", "state"];
@@ -72,7 +72,7 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
             return None;
         }
     };
-    for problem in validate(&definition) {
+    for problem in validate_within(&definition, &mut report.budget) {
         if report.failed_at(&problem.path) {
             continue;
         }

@@ -13,12 +13,15 @@ pub(super) struct Reporter {
     source: SourceName,
     /// The document being read, counted from 1.
     pub(super) document: usize,
+    /// The ports and patterns of the documents read so far.
+    pub(super) budget: crate::RequestBudget,
     issues: Vec<Issue>,
 }
 
 impl Reporter {
     pub(super) fn new(source: &SourceName) -> Self {
-        Self { source: source.clone(), document: 1, issues: Vec::new() }
+        let budget = crate::RequestBudget::default();
+        Self { source: source.clone(), document: 1, budget, issues: Vec::new() }
     }
 
     pub(super) fn error(&mut self, at: Position, path: &str, message: String, hint: String) {

@@ -12,7 +12,7 @@ use crate::{
 const MAX_SPREAD_LEVELS: usize = 4;
 /// Maximum length of the other rule lists. Validation compares entries pairwise, and every
 /// scheduling pass recompiles them.
-const MAX_RULES: usize = 64;
+pub(super) const MAX_RULES: usize = 64;
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     spread(spec, root, problems);

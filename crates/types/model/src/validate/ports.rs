@@ -1,10 +1,10 @@
 //! Validation of the ports of `containers`.
 
-use std::{collections::BTreeMap, slice};
+use std::collections::BTreeMap;
 
 use super::Problems;
 use crate::{
-    ports::{MAX_INGRESS_PORTS, allowed_network, expand, ports, published_ports},
+    ports::{MAX_INGRESS_PORTS, allowed_network, invalid_ports, parse_port},
     run::Protocol,
     spec::{ContainersSpec, Port, PortMode},
 };
@@ -13,10 +13,8 @@ use crate::{
 const MAX_ALLOWED_NETWORKS: usize = 64;
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
-    if let Err(found) = ports(spec) {
-        for problem in found {
-            problems.error(format!("{root}.{}", problem.path), problem.message, &problem.hint);
-        }
+    for problem in invalid_ports(&spec.ports) {
+        problems.error(format!("{root}.{}", problem.path), problem.message, &problem.hint);
     }
     collisions(spec, root, problems);
     let mut count = 0;
@@ -35,32 +33,43 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
 }
 
+/// Reports entries that bind the same host port, in one sweep over the sorted ranges.
 fn collisions(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
-    let mut bound: BTreeMap<(Protocol, u16), Vec<(String, usize)>> = BTreeMap::new();
-    let mut fixed = None;
-    for (index, port) in spec.ports.iter().enumerate() {
-        let mut collided = false;
-        for binding in published_ports(slice::from_ref(port)) {
-            let Some(host) = binding.host else { continue };
-            if matches!(port.mode, None | Some(PortMode::Host)) {
-                fixed = fixed.or(Some((index, host)));
+    /// The groups of all entries of an address family, and of those on its wildcard address.
+    const ANY: &str = "any";
+    const WILDCARD: &str = "";
+    let ranges = spec.ports.iter().enumerate().filter_map(|(index, port)| {
+        let range = parse_port(port).ok()?;
+        let (first, last) = range.fixed_host()?.into_inner();
+        Some((first, index, last, range))
+    });
+    let mut ranges: Vec<_> = ranges.collect();
+    let is_on_host = |index: usize| matches!(spec.ports[index].mode, None | Some(PortMode::Host));
+    let fixed = ranges.iter().map(|it| (it.1, it.0)).find(|(index, _)| is_on_host(*index));
+    ranges.sort_by_key(|(first, ..)| *first);
+    // For each group of addresses, the last port and the index of the entry that reaches furthest.
+    let mut furthest: BTreeMap<(Protocol, bool, &str), (u16, usize)> = BTreeMap::new();
+    let mut collided = BTreeMap::new();
+    for &(first, index, last, ref range) in &ranges {
+        let ip = range.host_ip.as_str();
+        let own = if matches!(ip, "0.0.0.0" | "::") { WILDCARD } else { ip };
+        for is_v6 in [false, true].into_iter().filter(|it| ip.is_empty() || *it == ip.contains(':'))
+        {
+            for group in [own, if own == WILDCARD { ANY } else { WILDCARD }] {
+                let other = furthest.get(&(range.protocol, is_v6, group));
+                if let Some(&(_, other)) = other.filter(|(end, _)| *end >= first) {
+                    collided.entry(index.max(other)).or_insert((first, index.min(other)));
+                }
             }
-            let covers = |wildcard: &str, ip: &str| match wildcard {
-                "0.0.0.0" | "::" => wildcard.contains(':') == ip.contains(':'),
-                address => address.is_empty(),
-            };
-            let others = bound.entry((binding.protocol, host)).or_default();
-            let ip = &binding.host_ip;
-            let other = others.iter().find(|(other, i)| {
-                *i != index && (other == ip || covers(other, ip) || covers(ip, other))
-            });
-            if let (Some((_, other)), false) = (other, collided) {
-                collided = true;
-                let message = format!("host port {host} is already used by `ports[{other}]`");
-                problems.error(format!("{root}.ports[{index}].host"), message, "");
+            for group in [own, ANY] {
+                let entry = furthest.entry((range.protocol, is_v6, group)).or_default();
+                *entry = if last > entry.0 { (last, index) } else { *entry };
             }
-            others.push((ip.clone(), index));
         }
+    }
+    for (index, (host, other)) in collided {
+        let message = format!("host port {host} is already used by `ports[{other}]`");
+        problems.error(format!("{root}.ports[{index}].host"), message, "");
     }
     if let (Some((index, host)), true) = (fixed, spec.replica_count() > 1) {
         problems.warning(
@@ -108,8 +117,9 @@ fn ingress(port: &Port, spec: &ContainersSpec, at: &str, problems: &mut Problems
             problems.error(format!("{at}.allow[{index}]"), message, hint);
         }
     }
-    let bindings = expand(port).unwrap_or_default();
-    let Some(first) = bindings.first() else { return 0 };
+    let Ok(range) = parse_port(port) else { return 0 };
+    let count = range.container.len();
+    let Some(first) = range.bindings().next() else { return 0 };
     if first.host.is_none_or(|host| host == 0) {
         let message = "`mode: ingress` requires a fixed host port";
         problems.error(format!("{at}.host"), message, "write a number, as in `host: \"8080\"`");
@@ -124,5 +134,5 @@ fn ingress(port: &Port, spec: &ContainersSpec, at: &str, problems: &mut Problems
     } else if first.protocol != Protocol::Tcp && port.proxy_protocol.is_some() {
         problems.error(format!("{at}.proxyProtocol"), "requires a TCP port", "");
     }
-    bindings.len()
+    count
 }

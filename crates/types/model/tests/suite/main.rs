@@ -6,5 +6,6 @@ mod bad_input;
 mod diff;
 mod explain;
 mod meant;
+mod ports;
 mod properties;
 mod samples;
