@@ -62,6 +62,7 @@ pub(crate) async fn join_through(
             smr_config::NodeRole::Worker => NodeRole::Worker,
         }),
         version: smr_wire::program_version().to_owned(),
+        feature_level: smr_model::DEFINITIONS_VERSION,
     };
     let response = request_join(config, endpoints, &request).await?;
     let credentials = key.complete(&response.certificate, &response.authorities)?;

@@ -38,6 +38,7 @@ impl ClusterAdmin<'_> {
     /// # Errors
     /// [`ClusterError::MayNotJoin`] for other roles, [`ClusterError::TokenRefused`],
     /// [`ClusterError::NodeNameTaken`], [`ClusterError::AlreadyMember`],
+    /// [`ClusterError::LacksFeature`],
     /// [`ClusterError::NodeOnLoopback`], [`ClusterError::NoAuthorities`], [`ClusterError::Pki`].
     pub async fn join(
         self,
@@ -55,6 +56,7 @@ impl ClusterAdmin<'_> {
         for _ in 0..MAX_ATTEMPTS {
             self.control.strict_barrier().await?;
             let token = self.token_of(caller, now)?;
+            self.check_feature_level(request.feature_level).await?;
             let PendingMember { member, compares } =
                 self.pending_member(request, &key_id, token.as_ref(), now)?;
             let (set, authorities_seen) = self.authority_set()?;

@@ -17,6 +17,7 @@ mod certificates;
 mod credentials;
 mod dashboard_links;
 mod expiry;
+mod features;
 mod force_new_cluster;
 mod forks;
 mod join;

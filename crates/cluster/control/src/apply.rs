@@ -1,7 +1,7 @@
 //! The apply and patch operations.
 
 use serde_json::Value;
-use smr_model::{Definition, ObjectKey, Owner, RELEASES_VERSION};
+use smr_model::{Definition, Feature, ObjectKey, Owner};
 use smr_wire::{ApplyResponse, Warning};
 
 use crate::{
@@ -102,7 +102,7 @@ impl Control {
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
         // An older node that handles the update would not pass the change on.
-        let services = if self.older_node(RELEASES_VERSION)?.is_some() { &[] } else { services };
+        let services = if self.older_node(Feature::Releases)?.is_some() { &[] } else { services };
         let home = HomePolicy::KeptAtDeferring(revision, services);
         self.apply_owned(vec![definition], None, home, false, actor).await
     }

@@ -1,8 +1,5 @@
 //! One-time migration that encrypts container variables stored in plain text by older versions.
 
-use std::collections::BTreeMap;
-
-use serde::Deserialize;
 use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, RangeQuery, Txn};
 
 use crate::{Control, Error, keyspace, record::StoredRecord};
@@ -15,26 +12,6 @@ const MIGRATED_PREFIXES: [&str; 3] = [keyspace::OBJECTS, keyspace::HISTORY, keys
 const BATCH_SIZE: usize = 100;
 
 impl Control {
-    /// Returns whether every member encrypts variables when it writes.
-    pub fn all_encrypt_variables(&self) -> Result<bool, Error> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Able {
-            #[serde(default)]
-            encrypts_variables: bool,
-        }
-        let mut supported = BTreeMap::new();
-        for kv in self.scan(RangeQuery::prefix(keyspace::NODES))?.kvs {
-            let is_supported =
-                serde_json::from_slice(&kv.value).is_ok_and(|it: Able| it.encrypts_variables);
-            supported.extend(keyspace::parse_node(&kv.key).map(|id| (id, is_supported)));
-        }
-        let members = self.scan(RangeQuery::prefix(keyspace::MEMBERS).keys_only())?.kvs;
-        let mut members =
-            members.iter().filter_map(|kv| keyspace::parse_id(keyspace::MEMBERS, &kv.key));
-        Ok(members.all(|id| supported.get(&id) == Some(&true)))
-    }
-
     /// Encrypts all plain-text container variables, as the leader of `term`. Returns the number of
     /// records rewritten.
     ///

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use smr_model::{
-    Definition, FormerServiceAddresses, Kind, ObjectKey, SERVICE_ADDRESSES, ServiceAddresses, Spec,
+    Definition, Feature, FormerServiceAddresses, Kind, ObjectKey, ServiceAddresses, Spec,
     spec::EndpointMode,
 };
 use smr_placement::GroupName;
@@ -37,7 +37,7 @@ impl Control {
         let existing = self.inner.store.get(&path)?;
         let needs_vip = match spec.endpoint {
             Some(EndpointMode::Vip) => {
-                existing.is_some() || self.older_node(SERVICE_ADDRESSES)?.is_none()
+                existing.is_some() || self.older_node(Feature::ServiceAddresses)?.is_none()
             }
             Some(EndpointMode::Dns) => false,
             None if !is_new => existing.is_some(),
@@ -46,7 +46,7 @@ impl Control {
             None => {
                 is_compose_service
                     && spec.suits_virtual_address()
-                    && self.older_node(SERVICE_ADDRESSES)?.is_none()
+                    && self.older_node(Feature::ServiceAddresses)?.is_none()
             }
         };
         if needs_vip && existing.is_none() {
@@ -128,7 +128,7 @@ impl Control {
         {
             return Ok(None);
         }
-        let message = match self.older_node(SERVICE_ADDRESSES)? {
+        let message = match self.older_node(Feature::ServiceAddresses)? {
             Some(node) if is_explicit => format!(
                 "`{key}` gets its virtual IP once node `{node}` is upgraded; until then its name resolves to the \
                  addresses of its replicas"

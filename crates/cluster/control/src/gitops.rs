@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use smr_model::{
-    Definition, Event, Kind, ObjectKey, Owner, RELEASED_APPLICATIONS, ReplicaKey, Spec, hide_login,
+    Definition, Event, Feature, Kind, ObjectKey, Owner, ReplicaKey, Spec, hide_login,
     spec::GitopsSpec,
 };
 use smr_state::{CmpOp, Compare, Op, RangeQuery, Revision, Txn};
@@ -143,7 +143,7 @@ impl Control {
     ) -> Result<GitopsRequested, Error> {
         self.strict_barrier().await?;
         let key = ObjectKey::new(Kind::Gitops, group, name);
-        if let Some(node) = self.older_node(RELEASED_APPLICATIONS)? {
+        if let Some(node) = self.older_node(Feature::ReleasedApplications)? {
             return Err(Error::OlderLeader { key: Box::new(key), node });
         }
         let path = keyspace::object(&key);

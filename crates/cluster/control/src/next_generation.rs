@@ -2,7 +2,7 @@
 
 use smr_model::{Definition, Kind, ObjectKey, ReplicaKey};
 use smr_placement::release::RollbackCause;
-use smr_state::{KeyValue, RangeQuery, Revision};
+use smr_state::Revision;
 use smr_wire::{ApplyAction, RestartResponse};
 
 use crate::{
@@ -17,20 +17,6 @@ use crate::{
 };
 
 impl Control {
-    /// Returns whether every node supports restart-only generations.
-    pub(crate) fn all_support_rolling_restarts(&self) -> Result<bool, Error> {
-        #[derive(serde::Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Able {
-            #[serde(default)]
-            rolls_restarts: bool,
-        }
-        let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
-        let is_supported =
-            |kv: &KeyValue| serde_json::from_slice(&kv.value).map(|it: Able| it.rolls_restarts);
-        Ok(nodes.kvs.iter().all(|kv| is_supported(kv).unwrap_or(false)))
-    }
-
     /// Starts a generation that restarts the replicas of an object.
     pub(crate) async fn restart_object(
         &self,

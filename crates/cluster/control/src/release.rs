@@ -1,6 +1,6 @@
 //! The release that a generation belongs to: its outcome, and what is recorded when it is replaced.
 
-use smr_model::{Definition, Kind, Owner, RELEASES_VERSION, Spec, spec::EndpointMode};
+use smr_model::{Definition, Feature, Kind, Owner, Spec, spec::EndpointMode};
 use smr_placement::release::{
     self, Generation, Lineage, Rollback, RollbackCause, differs_only_in_count,
 };
@@ -113,7 +113,7 @@ impl Control {
                 Some(addresses.map_or(EndpointMode::Dns, |_| EndpointMode::Vip));
         }
         // An older node would replace these versions without keeping them.
-        if !continues && self.older_node(RELEASES_VERSION)?.is_none() {
+        if !continues && self.older_node(Feature::Releases)?.is_none() {
             lineage.previous_versions = self.stored_references(before)?;
         }
         Ok(lineage)

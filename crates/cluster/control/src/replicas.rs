@@ -125,7 +125,7 @@ impl Control {
                 let key = ObjectKey::new(Kind::Containers, group, name);
                 let object = self.object(&key).await?.ok_or(missing)?;
                 let replicas = self.replicas_of(&key, &object.definition.spec)?;
-                if self.all_support_rolling_restarts()? {
+                if self.older_node(smr_model::Feature::RollingRestarts)?.is_none() {
                     return self.restart_object(&key, &replicas, actor).await;
                 }
                 replicas

@@ -7,7 +7,7 @@
 mod copy;
 mod targets;
 
-use smr_model::{Kind, ObjectKey, RELEASES_VERSION, Rollout, RolloutState, Spec};
+use smr_model::{Feature, Kind, ObjectKey, Rollout, RolloutState, Spec};
 use smr_placement::release::{RollbackCause, is_rollback_unstored};
 use smr_state::{Op, Revision};
 use smr_wire::{RollbackRequest, RollbackResponse, RollbackResult, RolloutResponse, Warning};
@@ -73,7 +73,7 @@ impl Control {
     /// Stores the generation that a failed rollout returns to. Returns `false` if that has to wait,
     /// because a member is older: as the leader, it would apply a rolled-back commit again.
     pub async fn store_automatic_rollback(&self, key: &ObjectKey) -> Result<bool, Error> {
-        if self.older_node(RELEASES_VERSION)?.is_some() {
+        if self.older_node(Feature::Releases)?.is_some() {
             return Ok(false);
         }
         let select = || {

@@ -1,6 +1,6 @@
 //! Stopping and starting replicas without changing their definition.
 
-use smr_model::{Kind, ObjectKey, STOPPED_REPLICAS, StoppedReplicas};
+use smr_model::{Feature, Kind, ObjectKey, StoppedReplicas};
 use smr_state::{Op, Txn};
 use smr_wire::StopResponse;
 
@@ -45,7 +45,7 @@ impl Control {
             if after == before && txn.then.is_empty() {
                 return Ok(StopResponse { revision: self.revision(), replicas, changed: false });
             }
-            if is_stopped && let Some(node) = self.older_node(STOPPED_REPLICAS)? {
+            if is_stopped && let Some(node) = self.older_node(Feature::StoppedReplicas)? {
                 return Err(Error::OlderNodeCannotStop { key: Box::new(key), node });
             }
             let write = write_stops(path.clone(), &after);

@@ -6,8 +6,8 @@ mod admission;
 use std::collections::BTreeMap;
 
 use smr_model::{
-    FAILOVER_VERSION, LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeClaim, VolumeOrigin,
-    VolumeScope, natural_cmp,
+    Feature, LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeClaim, VolumeOrigin, VolumeScope,
+    natural_cmp,
 };
 use smr_placement::{ClaimCheck, check_claims};
 use smr_state::{Compare, KeyValue, Op, RangeQuery, Txn};
@@ -59,7 +59,7 @@ impl Control {
     ) -> Result<ReplicaVolumes, ClaimError> {
         let key = keyspace::location(replica);
         let mut claims = claims.to_vec();
-        if self.older_node(FAILOVER_VERSION)?.is_some() {
+        if self.older_node(Feature::Failover)?.is_some() {
             // That node would neither take such a replica over nor stop it without a quorum.
             for claim in &mut claims {
                 claim.volume.facts.rule = 0;

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use smr_control::Error;
+use smr_model::Feature;
 
 use crate::{error::ControllerError, term::Term};
 
@@ -22,7 +23,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let mut is_done = false;
     loop {
-        let is_possible = term.control().all_encrypt_variables()?;
+        let is_possible = term.control().older_node(Feature::EncryptedVariables)?.is_none();
         if is_possible && !is_done {
             match term.control().encrypt_variables(term.number).await {
                 Ok(0) => {}

@@ -13,7 +13,7 @@ use smr_mesh::{
     ServiceView, SubnetKey, allocate_addresses,
 };
 use smr_model::{
-    FormerServiceAddresses, Kind, SERVICE_ADDRESSES, ServiceAddresses, keyspace, spec::OVERLAY,
+    Feature, FormerServiceAddresses, Kind, ServiceAddresses, Support, keyspace, spec::OVERLAY,
 };
 use smr_state::{Cache, CmpOp, Compare, Event, EventKind, KeyValue, Op, Revision, Txn};
 
@@ -37,8 +37,7 @@ pub struct Services {
     isolated: BTreeSet<String>,
     current: BTreeMap<Service, (ServiceAddresses, Revision)>,
     former: BTreeMap<Service, (FormerServiceAddresses, Revision)>,
-    /// The definition version that each node supports.
-    node_versions: BTreeMap<u64, u64>,
+    support: Support,
     revision: Revision,
     has_changed: bool,
 }
@@ -150,9 +149,7 @@ impl Services {
             self.former.insert(service, (record, kv.mod_revision));
             true
         } else if let Some(node) = keyspace::parse_node(&kv.key) {
-            let status: serde_json::Value = serde_json::from_slice(&kv.value).unwrap_or_default();
-            let version = status["definitions"].as_u64().unwrap_or_default();
-            self.node_versions.insert(node, version) != Some(version)
+            self.support.set(node, Some(serde_json::from_slice(&kv.value).unwrap_or_default()))
         } else {
             kv.key.starts_with(Self::PREFIXES[0])
         };
@@ -171,7 +168,7 @@ impl Services {
         } else if let Some(service) = keyspace::parse_former_service_addresses(key) {
             self.former.remove(&service).is_some()
         } else if let Some(node) = keyspace::parse_node(key) {
-            self.node_versions.remove(&node).is_some()
+            self.support.set(node, None)
         } else {
             key.starts_with(Self::PREFIXES[0])
         };
@@ -180,8 +177,7 @@ impl Services {
 
     /// Returns the objects that should have virtual addresses, each with its networks.
     fn wanted(&self) -> BTreeMap<Service, BTreeSet<String>> {
-        let is_supported =
-            self.node_versions.values().all(|version| *version >= SERVICE_ADDRESSES.into());
+        let is_supported = self.support.require(Feature::ServiceAddresses).is_ok();
         let needs_vip = |service: &Service, object: &ObjectInfo| match object.endpoint.as_str() {
             "dns" => false,
             "vip" if is_supported => true,

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
-use smr_model::{Availability, Health, Member, NodeHealth, NodeSettings, NodeStatus, keyspace};
+use smr_model::{
+    Availability, Feature, Health, Member, NodeFeatures, NodeHealth, NodeSettings, NodeStatus,
+    Support, keyspace,
+};
 use smr_scheduler::Node;
 use smr_state::{KeyValue, Revision};
 use smr_wire::ClusterSettings;
@@ -34,6 +37,7 @@ pub struct Nodes {
     pub health: BTreeMap<u64, (NodeHealth, Revision)>,
     settings: BTreeMap<u64, NodeSettings>,
     statuses: BTreeMap<u64, NodeStatus>,
+    support: Support,
     /// Settings of the cluster.
     pub cluster: ClusterSettings,
 }
@@ -73,6 +77,7 @@ impl Nodes {
         }
         if let Some(id) = id(keyspace::NODES) {
             put(&mut self.statuses, id, kv);
+            self.support.set(id, self.statuses.get(&id).map(NodeFeatures::from));
             return Some(Changed::Node(id));
         }
         let id = id(keyspace::REMOVED)?;
@@ -151,7 +156,7 @@ impl Nodes {
                 id: *id,
                 name: member.name.clone(),
                 is_up: !self.is_down(*id) && status.is_some_and(|it| it.engine_ready),
-                lists_volumes: status.is_none_or(|it| it.lists_volumes),
+                lists_volumes: self.support.has(*id, Feature::VolumeLists),
             }
         };
         members.map(node).collect()
@@ -159,7 +164,7 @@ impl Nodes {
 
     /// Returns whether all members run versions that list their volumes and record each before use.
     pub(crate) fn all_list_volumes(&self) -> bool {
-        self.members.keys().filter_map(|id| self.statuses.get(id)).all(|it| it.lists_volumes)
+        self.members.keys().all(|id| self.support.has(*id, Feature::VolumeLists))
     }
 
     /// Returns a node's name for messages, or its id if it is not a member.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{
-    Availability, DiskState, FAILOVER_VERSION, Health, Member, NodeHealth, NodeRole, NodeSettings,
-    NodeStatus,
+    Availability, DiskState, Feature, Health, Member, NodeFeatures, NodeHealth, NodeRole,
+    NodeSettings, NodeStatus,
 };
 
 /// The node properties that scheduling needs.
@@ -104,7 +104,7 @@ impl Node {
             node.reserved_memory = status.reserved_memory;
             node.usable_networks.clone_from(&status.usable_networks);
             node.engine_ready = status.engine_ready;
-            node.stops_kept_containers = status.definitions >= FAILOVER_VERSION;
+            node.stops_kept_containers = NodeFeatures::from(status).has(Feature::Failover);
             let short = status.disk.filter(|it| it.state == DiskState::Full || it.pull_failed);
             node.disk = short.map(|it| it.state).unwrap_or_default();
         }

@@ -15,6 +15,7 @@ mod digest;
 mod disk;
 pub mod docker_names;
 mod explain;
+mod feature;
 mod image;
 mod inventory;
 mod issue;
@@ -54,6 +55,7 @@ pub use diff::{Change, ChangeOp, diff, is_scale_only};
 pub use digest::canonical_json;
 pub use disk::{DiskSpace, DiskState};
 pub use explain::{Explanation, FieldSummary, UnknownPath, explain, explainable_paths};
+pub use feature::{DEFINITIONS_VERSION, Feature, NodeFeatures, OlderNode, Support};
 pub use image::{
     ImageOffer, ImageQuery, ImageRequest, REGISTRIES_GROUP, copied_digest, copy_name,
     full_image_name, registry_login, registry_of, registry_of_login,
@@ -90,9 +92,7 @@ pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
 pub use smr_values::{constraint, pattern};
 use smr_values::{mode, natural, quantity, suggest, text, visible};
 pub use status::{
-    DEFINITIONS_VERSION, DOCKER_API, EngineState, Event, FAILOVER_VERSION, INGRESS, ImageState,
-    NEW_FIELDS, NodeStatus, PortMapping, RELEASED_APPLICATIONS, RELEASES_VERSION, Reason,
-    ReplicaState, ReplicaStatus, SERVICE_ADDRESSES, STOPPED_REPLICAS,
+    EngineState, Event, ImageState, NodeStatus, PortMapping, Reason, ReplicaState, ReplicaStatus,
 };
 pub use stopped::StoppedReplicas;
 pub use text::{DecodeError, FileName, decode_text, is_wrapping};

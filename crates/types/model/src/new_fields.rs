@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::{
+    Feature,
     definition::{Definition, Spec},
     spec::ContainersSpec,
 };
@@ -18,7 +19,7 @@ const NEW_LIST_FIELDS: &[(&str, &[&str])] = &[
 /// [`EngineOptions`](crate::spec::EngineOptions), which are all new.
 const NEW_TOP_LEVEL_FIELDS: [&str; 2] = ["aliases", "dnsSearch"];
 
-/// Fields of a `containers` spec that require version [`DOCKER_API`](crate::DOCKER_API).
+/// Fields of a `containers` spec that require [`Feature::DockerApi`].
 const DOCKER_API_FIELDS: [&str; 17] = [
     "secrets",
     "rollback",
@@ -44,9 +45,20 @@ const DOCKER_API_LIST_FIELDS: &[(&str, &[&str])] = &[
 ];
 
 impl Definition {
-    /// Returns the paths of the fields in use that require version
-    /// [`DOCKER_API`](crate::DOCKER_API).
-    pub fn docker_api_fields(&self) -> Vec<String> {
+    /// Returns the paths of the fields in use that a node without `feature` would ignore.
+    pub fn fields_requiring(&self, feature: Feature) -> Vec<String> {
+        let in_spec = |fields: Vec<String>| fields.iter().map(|it| format!("spec.{it}")).collect();
+        match (feature, &self.spec) {
+            (Feature::NewFields, _) => self.new_fields(),
+            (Feature::DockerApi, _) => self.docker_api_fields(),
+            (Feature::Ingress, Spec::Containers(spec, _)) => in_spec(spec.ingress_fields()),
+            (Feature::Failover, Spec::Containers(spec, _)) => in_spec(spec.failover_fields()),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the paths of the fields in use that require [`Feature::DockerApi`].
+    fn docker_api_fields(&self) -> Vec<String> {
         let mut found = Vec::new();
         if !self.meta.annotations.is_empty() {
             found.push("meta.annotations".to_owned());
@@ -65,7 +77,7 @@ impl Definition {
 
     /// Returns the paths of the fields in use that the first release does not know. Ignoring them
     /// could lose data or weaken security.
-    pub fn new_fields(&self) -> Vec<String> {
+    fn new_fields(&self) -> Vec<String> {
         let mut found = Vec::new();
         match &self.spec {
             Spec::Containers(spec, init) => {
@@ -87,9 +99,8 @@ impl Definition {
 }
 
 impl ContainersSpec {
-    /// Returns the paths of the fields in use that require version
-    /// [`FAILOVER_VERSION`](crate::FAILOVER_VERSION), relative to the specification.
-    pub fn failover_fields(&self) -> Vec<String> {
+    /// Returns the paths of the fields in use that require [`Feature::Failover`], relative to the specification.
+    fn failover_fields(&self) -> Vec<String> {
         let https = Some(crate::spec::RouteProtocol::Https);
         let routes = self.routes.iter().enumerate().filter(|(_, route)| route.protocol == https);
         let mut found: Vec<_> =
@@ -100,7 +111,7 @@ impl ContainersSpec {
         found
     }
 
-    /// Returns the paths of the fields in use that require version [`INGRESS`](crate::INGRESS),
+    /// Returns the paths of the fields in use that require [`Feature::Ingress`],
     /// relative to the specification.
     pub fn ingress_fields(&self) -> Vec<String> {
         let ports = self.ports.iter().enumerate().filter(|(_, port)| port.is_ingress());
@@ -153,55 +164,5 @@ fn collect_new_fields(spec: &ContainersSpec, root: &str, found: &mut Vec<String>
                 found.push(format!("{root}.{list}[{index}].type"));
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::{SourceName, parse};
-
-    fn new(text: &str) -> Vec<String> {
-        let parsed = parse(text, &SourceName::new("test.yaml"));
-        assert_eq!(parsed.errors().count(), 0, "{:?}", parsed.issues);
-        parsed.documents.into_iter().flat_map(|it| it.definition.new_fields()).collect()
-    }
-
-    #[test]
-    fn only_fields_unknown_to_the_first_release_are_new() {
-        let containers = "kind: containers\nmeta: {group: a, name: b}\nspec:\n  image: x\n  ";
-        let old = "tag: '1'\n  dependencies: [{group: a, name: c}]\n  volumes: [{type: volume, name: d, \
-                   mountPoint: /d}]\n  readiness: [{tcp: '80'}]\n";
-        assert!(new(&format!("{containers}{old}")).is_empty());
-        let some = "capDrop: [ALL]\n  dependencies: [{group: a, name: c, condition: started}]\n  volumes: [{type: \
-                    files, name: d, mountPoint: /d}]\n  aliases: [x]\n";
-        assert_eq!(
-            new(&format!("{containers}{some}")),
-            [
-                "spec.capDrop",
-                "spec.aliases",
-                "spec.dependencies[0].condition",
-                "spec.volumes[0].type"
-            ]
-        );
-        let volume = "kind: volume\nmeta: {group: a, name: b}\nspec: {engineName: a_b}\n";
-        assert_eq!(new(volume), ["spec.engineName"]);
-    }
-
-    #[test]
-    fn the_fields_of_docker_run_need_their_version() {
-        let fields = |rest: &str| {
-            let text = format!("kind: containers\nmeta: {{group: a, name: b{rest}");
-            let (definitions, _) = parse(&text, &SourceName::new("f")).into_result().unwrap();
-            definitions[0].docker_api_fields().join(" ")
-        };
-        assert_eq!(fields("}\nspec: {image: x, tty: true, extraHosts: {a: 10.0.0.1}}"), "");
-        let all = ", annotations: {a: b}}\nspec: {image: x, keepContainer: true, hostConfig: {BlkioWeight: 300}, \
-                   placement: {replaces: c, constraints: [labels.a==b]}, extraHosts: {a: '10.0.0.1,::1'}, \
-                   ports: [{container: 80, host: 8000-8010}], networks: [{name: n, aliases: [x]}], \
-                   volumes: [{type: volume, name: d, mountPoint: /d, noCopy: true}]}";
-        let expected = "meta.annotations spec.keepContainer spec.hostConfig spec.placement.replaces \
-                        spec.networks[0].aliases spec.volumes[0].noCopy spec.extraHosts spec.ports \
-                        spec.placement.constraints";
-        assert_eq!(fields(all), expected);
     }
 }

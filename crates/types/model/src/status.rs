@@ -498,36 +498,6 @@ pub struct Event {
     pub message: String,
 }
 
-/// The definition format version that this binary fully supports. Older nodes ignore unknown
-/// fields, so [`Definition::new_fields`](crate::Definition::new_fields) are rejected while such a
-/// node is a member.
-pub const DEFINITIONS_VERSION: u32 = 8;
-
-/// The version that introduced [`Definition::new_fields`](crate::Definition::new_fields).
-pub const NEW_FIELDS: u32 = 1;
-
-/// The first version in which the leader keeps an application running when its `gitops` object is
-/// released.
-pub const RELEASED_APPLICATIONS: u32 = 2;
-
-/// The version that introduced virtual service addresses.
-pub const SERVICE_ADDRESSES: u32 = 3;
-
-/// The version that introduced stopped replicas.
-pub const STOPPED_REPLICAS: u32 = 4;
-
-/// The version that introduced ports on every node and HTTP routes.
-pub const INGRESS: u32 = 5;
-
-/// The version that introduced the Docker API and the fields that `docker run` and `docker service` need.
-pub const DOCKER_API: u32 = 6;
-
-/// The version that introduced rollbacks that restore a whole release.
-pub const RELEASES_VERSION: u32 = 7;
-
-/// The version that introduced `movable` paths, shared storage and the other rules of failovers.
-pub const FAILOVER_VERSION: u32 = 8;
-
 /// Status that a node reports about itself.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -603,7 +573,7 @@ pub struct NodeStatus {
     /// Set while the node has no working overlay: the networks that its containers can still use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usable_networks: Option<std::collections::BTreeSet<String>>,
-    /// The definition format version that the node fully supports; see [`DEFINITIONS_VERSION`].
+    /// The node's feature level. Each level includes the features of the lower ones.
     #[serde(default)]
     pub definitions: u32,
     /// Public keys from this node's `[packs]` settings, one of which must have signed a pack from a

@@ -44,6 +44,14 @@ pub enum ClusterError {
         /// Its advertised peer address.
         peer: String,
     },
+    /// The joining binary would ignore something that the cluster uses.
+    #[error("the joining node does not report support for {}, which `{used_by}` uses", feature.name())]
+    LacksFeature {
+        /// The feature.
+        feature: smr_model::Feature,
+        /// An object that uses it.
+        used_by: String,
+    },
     /// The caller's role does not permit joining.
     #[error("`{name}` has the role `{role}`, which is not allowed to add nodes")]
     MayNotJoin {
@@ -233,6 +241,7 @@ impl ClusterError {
             Self::NodeNameTaken { .. }
             | Self::AlreadyMember { .. }
             | Self::NodeOnLoopback { .. }
+            | Self::LacksFeature { .. }
             | Self::Rotation(_)
             | Self::NotReloaded { .. }
             | Self::NoKey { .. }
@@ -285,6 +294,9 @@ impl ClusterError {
                 "set `cluster.listen`, and `cluster.address` or `node.domains` or `node.ips`, in \
                  the configuration of `{name}` and restart it"
             ),
+            Self::LacksFeature { .. } => {
+                "upgrade it to the newest version of smr in the cluster, and join again".into()
+            }
             Self::MayNotJoin { .. } => {
                 "join with a join token (`smrctl token create`) or an administrator's context"
                     .into()

@@ -4,7 +4,7 @@
 //! port on more machines, so an existing object keeps its mode until its file sets one explicitly.
 
 use smr_model::{
-    HTTP_PORTS, INGRESS, MAX_INGRESS_PORTS, PortBinding, Protocol, published_ports,
+    Feature, HTTP_PORTS, MAX_INGRESS_PORTS, PortBinding, Protocol, published_ports,
     spec::{ContainersSpec, Port, PortMode},
 };
 
@@ -42,7 +42,7 @@ impl Control {
         let has_subnet = |id| leases.values().any(|lease| lease.node() == Some(id));
         if members.is_empty()
             || !members.iter().all(|member| has_subnet(member.id))
-            || self.older_node(INGRESS)?.is_some()
+            || self.older_node(Feature::Ingress)?.is_some()
         {
             return Ok(None);
         }

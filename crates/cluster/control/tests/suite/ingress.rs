@@ -119,7 +119,10 @@ async fn apply_says_who_answers_on_a_shared_port() {
 #[tokio::test]
 async fn routes_and_ingress_ports_wait_for_older_nodes() {
     let it = control().await;
-    let older = smr_model::NodeStatus { definitions: smr_model::INGRESS - 1, ..node_status(2) };
+    let older = smr_model::NodeStatus {
+        definitions: smr_model::Feature::Ingress.level() - 1,
+        ..node_status(2)
+    };
     it.put_node(&older).await.unwrap();
     let ingress = object("a", "ports: [{container: 80, host: 81, mode: ingress}]");
     check_refused(&it, &ingress, "uses `spec.ports[0].mode`, which node `node-2`").await;
@@ -210,7 +213,10 @@ async fn a_new_object_gets_ingress_ports_where_they_are_possible_and_useful() {
     let nodes: Vec<_> = plan.replicas.iter().map(|it| it.node_id).collect();
     assert_eq!((nodes, plan.warnings.len()), (vec![Some(1); 2], 0), "{plan:?}");
 
-    let older = smr_model::NodeStatus { definitions: smr_model::INGRESS - 1, ..node_status(1) };
+    let older = smr_model::NodeStatus {
+        definitions: smr_model::Feature::Ingress.level() - 1,
+        ..node_status(1)
+    };
     it.put_node(&older).await.unwrap();
     assert_eq!(modes(&it, "older", "81>80", "").await, "-");
     assert_eq!(modes(&founded().await, "no-overlay", "81>80", "").await, "-");

@@ -345,3 +345,32 @@ async fn tokens_have_limits() {
         "no member advertises a control API address that other machines can reach"
     );
 }
+
+#[tokio::test]
+async fn a_binary_joins_unless_it_lacks_a_feature_in_use() {
+    use smr_model::Feature;
+    for (field, feature) in [
+        ("capDrop: [ALL]", Feature::NewFields),
+        ("endpoint: vip", Feature::ServiceAddresses),
+        ("keepContainer: true", Feature::DockerApi),
+    ] {
+        let it = founded().await;
+        it.apply(&crate::support::containers("g", "plain"), "f", false, &kim()).await.unwrap();
+        join(&it, &machine(Some("oldest"), "192.0.2.2"), &admin()).await.unwrap();
+
+        let text = format!(
+            "kind: containers\nmeta: {{group: g, name: web}}\nspec: {{image: x, tag: '1', {field}}}\n"
+        );
+        it.apply(&text, "f", false, &kim()).await.unwrap();
+        let mut late = machine(Some("late"), "192.0.2.3");
+        late.request.feature_level = feature.level() - 1;
+        let error = join(&it, &late, &admin()).await.unwrap_err();
+        assert_eq!(error.code(), Code::Conflict, "{error}");
+        let message = error.to_string();
+        assert!(message.contains(feature.name()) && message.contains("g/web"), "{message}");
+        assert_eq!(it.members().unwrap().len(), 2);
+
+        late.request.feature_level = feature.level();
+        join(&it, &late, &admin()).await.unwrap();
+    }
+}

@@ -150,9 +150,12 @@ async fn a_failed_release_of_a_secret_alone_can_be_tried_again() {
 #[tokio::test]
 async fn a_rollback_of_an_older_version_is_stored_once_all_members_are_upgraded() {
     let it = control().await;
-    it.put_node(&NodeStatus { definitions: smr_model::RELEASES_VERSION - 1, ..node_status(1) })
-        .await
-        .unwrap();
+    it.put_node(&NodeStatus {
+        definitions: smr_model::Feature::Releases.level() - 1,
+        ..node_status(1)
+    })
+    .await
+    .unwrap();
     apply(&it, &service("web", 1, 2, "")).await;
     apply(&it, &service("web", 2, 5, "")).await;
     fail(&it, &web(), 1, RolloutState::RolledBack).await;

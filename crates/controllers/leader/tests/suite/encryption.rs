@@ -28,7 +28,7 @@ async fn variables_are_encrypted_when_the_last_older_member_is_gone_and_nothing_
     let second: NodeStatus = serde_json::from_slice(&second.value).unwrap();
     put(&control, keyspace::node(2), &NodeStatus { encrypts_variables: false, ..second.clone() })
         .await;
-    assert!(!control.all_encrypt_variables().unwrap());
+    assert!(control.older_node(smr_model::Feature::EncryptedVariables).unwrap().is_some());
 
     let more = format!("{UNIFORM}  envs: [PASSWORD=hunter2]\n");
     apply(&control, &containers("web", "1", 2, &more)).await;

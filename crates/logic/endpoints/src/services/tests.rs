@@ -27,7 +27,7 @@ impl Cluster {
             config: Some(config),
             now: "2026-01-01T00:00:00Z".parse().unwrap(),
         };
-        cluster.node(1, SERVICE_ADDRESSES);
+        cluster.node(1, Feature::ServiceAddresses.level());
         cluster
     }
 
@@ -165,10 +165,10 @@ fn each_network_with_containers_gets_an_address() {
 #[test]
 fn addresses_need_support_on_all_members_and_are_released_with_the_object() {
     let mut cluster = Cluster::new();
-    cluster.node(2, SERVICE_ADDRESSES - 1);
+    cluster.node(2, Feature::ServiceAddresses.level() - 1);
     cluster.object("a", &json!({"endpoint": "vip"}));
     assert_eq!((cluster.settle(), cluster.addresses("a")), (0, None));
-    cluster.node(2, SERVICE_ADDRESSES);
+    cluster.node(2, Feature::ServiceAddresses.level());
     cluster.settle();
     let first = cluster.on_bridge("a").unwrap();
     // A member of an older version removes only the object, not its record.

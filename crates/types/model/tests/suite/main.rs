@@ -5,6 +5,7 @@
 mod bad_input;
 mod diff;
 mod explain;
+mod features;
 mod meant;
 mod ports;
 mod properties;

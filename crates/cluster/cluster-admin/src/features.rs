@@ -1,0 +1,45 @@
+//! Keeps out binaries that would ignore something that the cluster uses.
+
+use smr_control::{ClusterError, Error, keyspace};
+use smr_model::Feature;
+use smr_state::RangeQuery;
+
+use crate::ClusterAdmin;
+
+impl ClusterAdmin<'_> {
+    /// Refuses a feature level that lacks a feature in use, and names the newest such feature.
+    pub(crate) async fn check_feature_level(self, level: u32) -> Result<(), Error> {
+        for &feature in Feature::ALL.iter().rev() {
+            if feature.level() > level
+                && let Some(used_by) = self.user_of(feature).await?
+            {
+                return Err(ClusterError::LacksFeature { feature, used_by }.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the name of an object that depends on every node having `feature`.
+    async fn user_of(self, feature: Feature) -> Result<Option<String>, Error> {
+        let records = match feature {
+            Feature::ServiceAddresses => keyspace::SERVICE_ADDRESSES,
+            Feature::StoppedReplicas => keyspace::STOPS,
+            Feature::NewFields | Feature::Ingress | Feature::DockerApi | Feature::Failover => {
+                let objects = self.control.objects().await?.objects;
+                let user =
+                    objects.iter().find(|it| !it.definition.fields_requiring(feature).is_empty());
+                return Ok(user.map(|it| it.definition.key().to_string()));
+            }
+            // The cluster does without these while an older node is a member.
+            Feature::Base
+            | Feature::RollingRestarts
+            | Feature::EncryptedVariables
+            | Feature::VolumeLists
+            | Feature::ReleasedApplications
+            | Feature::Releases => return Ok(None),
+        };
+        let found = self.control.scan(RangeQuery::prefix(records).keys_only())?;
+        let name = found.kvs.first().and_then(|kv| kv.key.strip_prefix(records));
+        Ok(name.map(|name| format!("containers/{name}")))
+    }
+}
