@@ -10,7 +10,6 @@ use std::{
 };
 
 use jiff::Timestamp;
-use regex::Regex;
 use smr_client::{Client, Error, Options};
 use smr_integration::{Cluster, Node, Rig, wait};
 use smr_model::keyspace;
@@ -86,7 +85,7 @@ fn read_keys(node: &Node<'_>, id: u64) -> Keys {
     }
     let tokens = texts.iter().filter_map(|text| JoinToken::parse(text.trim(), now).ok());
     until_rotation.extend(tokens.map(|token| token.credentials().clone()));
-    let pem = Regex::new("-----BEGIN PRIVATE KEY-----[^-]+").unwrap();
+    let pem = smr_model::pattern::trusted_regex("-----BEGIN PRIVATE KEY-----[^-]+");
     let private = texts.iter().flat_map(|text| pem.find_iter(text));
     Keys {
         private: private.map(|found| found.as_str().to_owned()).collect(),

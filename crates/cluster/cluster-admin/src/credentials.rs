@@ -8,13 +8,17 @@ use serde::{Deserialize, Serialize};
 use smr_control::{Actor, Error, RemovedMember, cluster::parse, keyspace};
 use smr_model::Member;
 use smr_pki::{AuthoritySet, Identity, MemberCredential, Remedy, RevocationList, issuing_node};
-use smr_state::{Op, RangeQuery};
+use smr_state::{KeyRange, Op, RangeQuery};
 
 use crate::{
     ClusterAdmin,
     certificates::{CertificateRecord, Revocation},
     tokens::TokenRecord,
 };
+
+/// A transaction has at most 1,024 operations. Further tokens of the old CA are rejected all the
+/// same, and stay listed until they expire.
+const MAX_DELETED_TOKENS: usize = 500;
 
 /// The value under [`keyspace::REMOVED`].
 #[derive(Serialize, Deserialize)]
@@ -97,16 +101,15 @@ impl ClusterAdmin<'_> {
                     for kv in &self.control.scan(RangeQuery::prefix(keyspace::TOKENS))?.kvs {
                         let key = keyspace::certificate(&parse::<TokenRecord>(kv)?.serial);
                         let record = self.control.record::<CertificateRecord>(&key)?;
-                        if record.is_some_and(|(record, _)| record.authority != signing) {
+                        let is_old = record.is_some_and(|(record, _)| record.authority != signing);
+                        if is_old && ops.len() < MAX_DELETED_TOKENS {
                             ops.push(Op::delete(kv.key.as_str()));
                         }
                     }
                 }
                 // Sessions end with the pass key, but an unused link would start a new one.
                 MemberCredential::DashboardSessions => {
-                    let links = RangeQuery::prefix(keyspace::DASHBOARD_LINKS).keys_only();
-                    let links = self.control.scan(links)?.kvs;
-                    ops.extend(links.iter().map(|kv| Op::delete(kv.key.as_str())));
+                    ops.push(Op::delete_range(KeyRange::prefix(keyspace::DASHBOARD_LINKS)));
                 }
                 other => unreachable!("rotation has no action for {other:?}"),
             }

@@ -72,9 +72,10 @@ impl VolumeSeeds {
         let mut known = BTreeSet::new();
         for (seed, mount) in seeded_mounts(spec) {
             let was_seeded = record.get(&mount.target).is_some_and(|it| it.volume == mount.source);
-            let exists = match was_seeded {
-                true => engine.volume_exists(&mount.source).await.ok(),
-                false => Some(false),
+            let exists = if was_seeded {
+                engine.volume_exists(&mount.source).await.ok()
+            } else {
+                Some(false)
             };
             if exists == Some(true) {
                 known.insert(mount.target.clone());

@@ -200,7 +200,9 @@ configs:
         ("note.txt", "plain\n"),
     ];
     repository.commit("First", &files).unwrap();
-    let key = include_str!("../../../../drivers/sops/tests/files/ours.txt").trim_end().replace('\n', "\n    ");
+    let key = include_str!("../../../../drivers/sops/tests/files/ours.txt")
+        .trim_end()
+        .replace('\n', "\n    ");
     let certkey = format!(
         "kind: certkey\nmeta: {{group: g, name: age}}\nspec:\n  privateKey: |\n    {key}\n"
     );
