@@ -1,4 +1,6 @@
 //! The guards of `docs/security.md`: limits on what a client can cost, masks, and revocation.
 
+mod cost;
+mod generated;
 mod markers;
 mod routes;

@@ -66,6 +66,7 @@ pub(super) fn routes(user: &User) -> Vec<Route> {
 }
 
 /// The names of what exists in a cluster.
+#[derive(Default)]
 pub(super) struct Names {
     /// For the control API: sets of placeholders whose values belong together.
     records: Vec<BTreeMap<&'static str, String>>,

@@ -27,15 +27,21 @@ pub(crate) fn metrics(node: &ReleasedDataNode) {
     let log = node.log();
     let line = log.lines().find(|line| line.contains("serving metrics and health checks")).unwrap();
     let address = line.split("address=").nth(1).unwrap().split_whitespace().next().unwrap();
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream
-        .write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-        .unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
-    let typed = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let gone = broken(&node.fixtures.file("metrics.txt"), &typed.map(str::to_owned).collect());
-    assert!(gone.is_empty(), "dashboards and alerts would be empty:\n{}", gone.join("\n"));
+    // The metrics of GitOps exist only after its first fetch.
+    let complete =
+        smr_integration::wait("the metrics of the release", super::opened::LIMIT, || {
+            let mut stream = TcpStream::connect(address).unwrap();
+            stream
+                .write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+                .unwrap();
+            let mut text = String::new();
+            stream.read_to_string(&mut text).unwrap();
+            let typed = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+            let gone =
+                broken(&node.fixtures.file("metrics.txt"), &typed.map(str::to_owned).collect());
+            if gone.is_empty() { Ok(()) } else { Err(gone.join("\n")) }
+        });
+    complete.expect("dashboards and alerts would be empty");
 }
 
 /// Returns the breaking changes since the release.

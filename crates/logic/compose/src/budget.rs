@@ -5,6 +5,8 @@
 //! so the total is counted here. The unit is bytes rather than seconds, so the same files are
 //! rejected on every machine or on none.
 
+use smr_model::MAX_PORTS;
+
 /// Maximum nesting depth of variables, `include` and `extends`.
 pub const MAX_DEPTH: usize = 20;
 /// Maximum number of services in a project.
@@ -48,6 +50,7 @@ impl LimitExceeded {
 pub(crate) struct BudgetMeter {
     limits: Budget,
     remaining: Budget,
+    ports: usize,
     is_exceeded: bool,
 }
 
@@ -59,7 +62,7 @@ impl Default for BudgetMeter {
 
 impl BudgetMeter {
     pub(crate) fn new(limits: Budget) -> Self {
-        Self { limits, remaining: limits, is_exceeded: false }
+        Self { limits, remaining: limits, ports: 0, is_exceeded: false }
     }
 
     /// Returns whether a limit was exceeded. All later charges then fail.
@@ -99,6 +102,17 @@ impl BudgetMeter {
                 Err(self.limit_error())
             }
         }
+    }
+
+    /// Charges the ports of one entry of `ports`.
+    pub(crate) fn charge_ports(&mut self, count: usize) -> Result<(), LimitExceeded> {
+        self.ports += count;
+        if self.ports <= MAX_PORTS {
+            return Ok(());
+        }
+        self.is_exceeded = true;
+        let hint = "each port of a range counts; use smaller ranges or `network_mode: host`";
+        Err(LimitExceeded::new(format!("the project has more than {MAX_PORTS} ports"), hint))
     }
 
     /// Returns the number of bytes produced so far.

@@ -53,18 +53,21 @@ const SYNTAX_HINT: &str =
     "write for example `\"8080:80\"`, `\"127.0.0.1:8080:80\"` or `\"53:53/udp\"`";
 
 impl Port {
-    /// Parses the short syntax, with ranges expanded.
-    pub(crate) fn parse(text: &str, location: &SourceLocation) -> Result<Vec<Self>, String> {
+    /// Parses the short syntax. Check the number of ports before collecting them.
+    pub(crate) fn parse(
+        text: &str,
+        location: &SourceLocation,
+    ) -> Result<impl ExactSizeIterator<Item = Self>, String> {
         let at = |text: String| Located { location: location.clone(), value: text };
-        let non_empty = |text: String| (!text.is_empty()).then(|| at(text));
-        let port = |short: ShortPort| Self {
+        let non_empty = move |text: String| (!text.is_empty()).then(|| at(text));
+        let port = move |short: ShortPort| Self {
             target: Some(Located { location: location.clone(), value: Int(short.target.into()) }),
             published: non_empty(short.published),
             host_ip: non_empty(short.address),
             protocol: Some(at(short.protocol)),
             ..Self::default()
         };
-        Ok(parse_short(text)?.into_iter().map(port).collect())
+        Ok(parse_short(text)?.map(port))
     }
 
     /// Returns the port with this mode written.
@@ -120,10 +123,15 @@ impl Item for Port {
             return port.into_iter().collect();
         }
         let Some(text) = reader.text(node) else { return Vec::new() };
-        Self::parse(text, &reader.location(node.position)).unwrap_or_else(|why| {
-            reader.error(node, &why, SYNTAX_HINT);
-            Vec::new()
-        })
+        let location = reader.location(node.position);
+        match Self::parse(text, &location) {
+            Ok(ports) if reader.charge_ports(node, ports.len()) => ports.collect(),
+            Ok(_) => Vec::new(),
+            Err(why) => {
+                reader.error(node, &why, SYNTAX_HINT);
+                Vec::new()
+            }
+        }
     }
 
     fn key(&self) -> String {
@@ -149,7 +157,7 @@ struct ShortPort {
 }
 
 /// Parses `[[ADDRESS:]HOST:]CONTAINER[/PROTOCOL]`, where both ports may be ranges.
-fn parse_short(text: &str) -> Result<Vec<ShortPort>, String> {
+fn parse_short(text: &str) -> Result<impl ExactSizeIterator<Item = ShortPort>, String> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = if protocol.is_empty() { "tcp" } else { protocol }.to_ascii_lowercase();
     if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
@@ -175,18 +183,18 @@ fn parse_short(text: &str) -> Result<Vec<ShortPort>, String> {
         let published = high - low + 1;
         return Err(format!("cannot map {count} container ports to {published} host ports"));
     }
-    let published = |offset: u16| match hosts {
+    let published = move |offset: u16| match hosts {
         None => host.to_owned(),
         Some((low, high)) if count == 1 && low != high => host.to_owned(),
         Some((low, _)) => (low + offset).to_string(),
     };
-    let at_offset = |offset: u16| ShortPort {
+    let at_offset = move |offset: u16| ShortPort {
         address: address.to_owned(),
         published: published(offset),
         target: first + offset,
         protocol: protocol.clone(),
     };
-    Ok((0..count).map(at_offset).collect())
+    Ok((0..count).map(at_offset))
 }
 
 /// Parses `80` or `8000-8010`.
@@ -213,10 +221,10 @@ mod tests {
         match parse_short(text) {
             Err(why) => why,
             Ok(ports) => {
-                let one = |it: &ShortPort| {
+                let one = |it: ShortPort| {
                     format!("{}|{}|{}/{}", it.address, it.published, it.target, it.protocol)
                 };
-                ports.iter().map(one).collect::<Vec<_>>().join(" ")
+                ports.map(one).collect::<Vec<_>>().join(" ")
             }
         }
     }

@@ -12,6 +12,7 @@ use smr_model::{
 };
 
 use crate::{
+    budget::LimitExceeded,
     files,
     location::{Located, SourceFile, SourceLocation},
     report::Report,
@@ -149,7 +150,17 @@ impl<'a> Reader<'a> {
 
     pub(crate) fn charge_bytes(&mut self, node: &Node, bytes: usize) -> bool {
         let charged = self.report.meter.charge(bytes);
-        if let Err(excess) = &charged {
+        self.fits(node, &charged)
+    }
+
+    /// Charges the ports of a range before it is expanded, and returns whether they fit.
+    pub(crate) fn charge_ports(&mut self, node: &Node, count: usize) -> bool {
+        let charged = self.report.meter.charge_ports(count);
+        self.fits(node, &charged)
+    }
+
+    fn fits(&mut self, node: &Node, charged: &Result<(), LimitExceeded>) -> bool {
+        if let Err(excess) = charged {
             let location = self.location(node.position);
             self.report.report_limit(&location, &self.path, excess);
         }

@@ -36,9 +36,7 @@ impl UncloudPorts {
             if ports.len() > MAX_UNCLOUD_PORTS {
                 return Err("it has more than 256 ports".to_owned());
             }
-            self.ports.extend(
-                ports.into_iter().map(|port| entry.with(port.with_mode(&entry.with(mode)))),
-            );
+            self.ports.extend(ports.map(|port| entry.with(port.with_mode(&entry.with(mode)))));
             return Ok(());
         }
         let named = target.split_once(':').filter(|(host, _)| host.contains(char::is_alphabetic));

@@ -121,11 +121,11 @@ fn nested_text_expansion_is_bounded() {
         files([("compose.yaml", nested)]),
         "compose.yaml:1:25: variables are nested deeper than 20 levels; ",
     );
-    let budget = Budget { produced_bytes: 32 << 20, ..Budget::default() };
     // A short port range expands to thousands of values.
     let ports = services(|number| format!("  s{number}: {{image: x, ports: ['1-60000']}}"), 500);
-    let (errors, _) = read_within(budget, files([("compose.yaml", ports)]));
-    assert!(errors.len() == 1 && errors[0].contains("exceeds 32 MiB here"), "{errors:?}");
+    let (errors, _) = read_within(Budget::default(), files([("compose.yaml", ports)]));
+    assert!(errors.len() == 1 && errors[0].contains("more than 131072 ports"), "{errors:?}");
+    let budget = Budget { produced_bytes: 32 << 20, ..Budget::default() };
     // One file with many references also exceeds the budget.
     let configs =
         (0..500).map(|it| format!("  c{it}: {{file: large}}\n")).collect::<Vec<String>>().concat();
