@@ -115,13 +115,14 @@ pub(crate) fn connect_peers(
     transport: &DeferredTransport,
 ) -> anyhow::Result<PeerNetwork> {
     let election = config.cluster.election_timeout;
-    let peers = Peers::new(PeersConfig {
+    let settings = PeersConfig {
         cluster: cluster.to_owned(),
         id: identity.record.id,
         tls: client_tls(&identity.tls),
         timeouts: Timeouts { raft: election, ..Timeouts::default() },
         run: Some(current_run(identity)),
-    });
+    };
+    let peers = Peers::with_consensus_runtime(settings, transport.runtime().cloned());
     // Until there is local state, use the members from the time this node joined.
     peers.set_members(identity.record.members.clone());
     let membership = MembershipCache::new(peers.clone(), identity, current_run(identity));

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use smr_leader::{PeerProbe, PingStatus, ProbeError};
 use smr_peer::{PeerError, Peers, Ping};
 use smr_store::Store;
+use tokio::runtime::Handle;
 
 /// Sends health checks over the peer connections.
 pub(crate) struct Pings {
@@ -43,5 +44,9 @@ impl PeerProbe for Pings {
     fn reach(&self, node: u64) -> BoxFuture<'static, bool> {
         let peers = self.peers.clone();
         Box::pin(async move { peers.reach(node).await.reachable })
+    }
+
+    fn runtime(&self) -> Handle {
+        self.peers.consensus_runtime()
     }
 }

@@ -20,10 +20,14 @@ use smr_pki::ensure_private_dir;
 use smr_store::{OpenError, Store};
 use smr_upgrade::Program;
 use tokio::{
+    runtime::{Handle, Runtime},
     signal::unix::{Signal, SignalKind, signal},
     sync::watch,
 };
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::AbortOnDropHandle,
+};
 
 use self::{apis::Apis, controllers::Controllers, docker::Socket, workloads::Workloads};
 use crate::{
@@ -41,8 +45,11 @@ use crate::{
 
 /// Timeout for transferring leadership at shutdown.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of worker threads. Requests, consensus and planning need few.
+/// Maximum number of worker threads. Requests and planning need few.
 const MAX_WORKER_THREADS: usize = 4;
+/// Threads for Raft and pings. They serve no user, so that no request can delay a heartbeat. With
+/// two, applying a large entry does not either.
+const CONSENSUS_THREADS: usize = 2;
 
 /// Runs a node until it receives SIGTERM or SIGINT. If the node's binary was replaced, re-executes
 /// the new one in this process.
@@ -57,14 +64,9 @@ pub fn run(config: Config) -> anyhow::Result<()> {
         std::thread::available_parallelism().map_or(2, usize::from).min(MAX_WORKER_THREADS);
     let (mut transitions, mut signals, mut socket) = (Transitions::new(config), None, None);
     loop {
-        // A new runtime for every start: no task of a previous identity survives the old one.
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(threads)
-            .max_blocking_threads(32)
-            .thread_name("smr")
-            .enable_all()
-            .build()
-            .context("cannot start the runtime")?;
+        // New runtimes for every start: no task of a previous identity survives the old one.
+        let runtime = start_runtime("smr", threads)?;
+        let consensus = start_runtime("smr-raft", CONSENSUS_THREADS)?;
         let result = runtime.block_on(async {
             // Install the handlers before starting anything, and keep them, so that no signal is lost.
             let signals = match &mut signals {
@@ -73,15 +75,26 @@ pub fn run(config: Config) -> anyhow::Result<()> {
                     none.insert(StopSignals::install().context("cannot install signal handlers")?)
                 }
             };
-            node(&mut transitions, &program, signals, &mut socket).await
+            node(&mut transitions, &program, signals, &mut socket, consensus.handle()).await
         });
         runtime.shutdown_timeout(Duration::from_secs(2));
+        consensus.shutdown_timeout(Duration::from_secs(2));
         if !transitions.after_stop(result)? {
             break;
         }
     }
     drop(socket);
     if program.is_replaced() { Err(program.reexec()) } else { Ok(()) }
+}
+
+fn start_runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .max_blocking_threads(32)
+        .thread_name(name)
+        .enable_all()
+        .build()
+        .context("cannot start the runtime")
 }
 
 /// SIGTERM and SIGINT.
@@ -115,6 +128,7 @@ async fn node(
     program: &Arc<Program>,
     signals: &mut StopSignals,
     socket: &mut Socket,
+    consensus: &Handle,
 ) -> anyhow::Result<()> {
     let config = transitions.resume()?;
     crate::telemetry::install_recorder();
@@ -122,12 +136,12 @@ async fn node(
     reject_foreign_data_dir(&config.data.dir)?;
     ensure_private_dir(&config.data.dir)?;
     reject_network_fs(&config.data.dir)?;
-    let transport = DeferredTransport::default();
+    let transport = DeferredTransport::on(consensus.clone());
     let (fatal, mut stop_reason) = watch::channel(None);
     let opened = async {
         transitions.clean_up().await?;
         let record = cluster::load_or_join(&config).await?;
-        let store = open_store(&config, &record, &transport).await?;
+        let store = open_store(&config, &record, &transport, consensus).await?;
         // Increment the epoch only once the directory is locked, so that two processes never get
         // the same one.
         Ok::<_, anyhow::Error>((record.increment_epoch(&config.data.dir)?, store))
@@ -208,6 +222,7 @@ async fn open_store(
     config: &Config,
     record: &NodeRecord,
     deferred: &DeferredTransport,
+    consensus: &Handle,
 ) -> anyhow::Result<Store> {
     let mut options = smr_store::Options::new(store_dir(config));
     options.node_id = record.id;
@@ -218,7 +233,9 @@ async fn open_store(
     options.heartbeat = config.cluster.heartbeat;
     options.election_timeout = config.cluster.election_timeout;
     options.transport = Arc::new(deferred.clone());
-    Store::open(options).await.map_err(|error| match error {
+    // The store's tasks stay on the runtime that opens it.
+    let opened = AbortOnDropHandle::new(consensus.spawn(Store::open(options))).await?;
+    opened.map_err(|error| match error {
         OpenError::Damaged { .. } => {
             anyhow::anyhow!("{error}; {}", repair_advice(&config.data.dir))
         }

@@ -9,6 +9,7 @@ use std::sync::{
 use futures_util::future::BoxFuture;
 use smr_peer::Peers;
 use smr_store::{Member, NotSent, Rpc, RpcKind, Transport, TransportError};
+use tokio::runtime::Handle;
 
 /// A transport that forwards to [`Peers`] once they are set. The members and this node's
 /// credentials are known only after the store has been read.
@@ -16,9 +17,20 @@ use smr_store::{Member, NotSent, Rpc, RpcKind, Transport, TransportError};
 pub(crate) struct DeferredTransport {
     peers: Arc<OnceLock<Peers>>,
     may_vote: Arc<AtomicBool>,
+    runtime: Option<Handle>,
 }
 
 impl DeferredTransport {
+    /// Returns a transport whose connections will run on `runtime`.
+    pub(crate) fn on(runtime: Handle) -> Self {
+        Self { runtime: Some(runtime), ..Self::default() }
+    }
+
+    /// Returns the runtime for its connections, if they have their own.
+    pub(crate) fn runtime(&self) -> Option<&Handle> {
+        self.runtime.as_ref()
+    }
+
     /// Connects the transport.
     pub(crate) fn set(&self, peers: Peers) {
         // This is called only once.

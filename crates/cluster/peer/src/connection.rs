@@ -15,10 +15,14 @@ use hyper::{
     client::conn::http2::{Builder, SendRequest},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::{sync::watch, time::Instant};
+use tokio::{runtime::Handle, sync::watch, time::Instant};
 
 use crate::{
-    Body, PeerError, dial::Target, error::Alert, instrumented_stream::ConnectionInfo, protocol::H2,
+    Body, PeerError,
+    dial::Target,
+    error::Alert,
+    instrumented_stream::ConnectionInfo,
+    protocol::{H2, H2_BULK},
 };
 
 /// Initial backoff, doubled after each further failure.
@@ -27,34 +31,59 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_millis(800);
 /// HTTP/2 flow control window per stream.
 pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
+/// The same for proxied requests. A user who stops reading leaves this much in the node, per stream.
+const PROXIED_STREAM_WINDOW: u32 = 256 << 10;
+/// The data that one stream buffers before it waits for the socket.
+pub(crate) const SEND_BUFFER_BYTES: usize = 1 << 20;
+/// The same on a connection that may carry the streams of users.
+pub(crate) const BULK_SEND_BUFFER_BYTES: usize = 128 << 10;
 /// HTTP/2 flow control window per connection: the largest possible. A stream whose reader has
 /// stalled, such as a log in a pager, keeps its share of this window, and must not block the others.
 pub(crate) const CONNECTION_WINDOW: u32 = u32::MAX / 2;
 
-/// HTTP/2 keep-alive settings. Pings queue behind data, so bulk connections need longer timeouts.
+/// The settings of one of the connections to a peer. HTTP/2 pings queue behind data, so connections
+/// with much of it need longer timeouts.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct KeepAlive {
+pub(crate) struct Profile {
     /// Ping interval on an idle connection.
-    interval: Duration,
+    ping_interval: Duration,
     /// Time to wait for a ping response before closing the connection.
-    timeout: Duration,
+    ping_timeout: Duration,
+    stream_window: u32,
+    /// Whether it stays off the threads for consensus, at both ends.
+    is_bulk: bool,
 }
 
-impl KeepAlive {
-    /// Settings for small, latency-sensitive messages.
-    pub(crate) const SHORT: Self =
-        Self { interval: Duration::from_secs(1), timeout: Duration::from_secs(2) };
-    /// Settings for bulk transfers and long requests.
-    pub(crate) const LONG: Self =
-        Self { interval: Duration::from_secs(10), timeout: Duration::from_secs(20) };
-    /// Settings for proxied streams, whose users wait for the news that a node is lost.
-    pub(crate) const PROXIED: Self =
-        Self { interval: Duration::from_secs(3), timeout: Duration::from_secs(12) };
+impl Profile {
+    /// For small, latency-sensitive messages.
+    pub(crate) const RAFT: Self = Self {
+        ping_interval: Duration::from_secs(1),
+        ping_timeout: Duration::from_secs(2),
+        stream_window: STREAM_WINDOW,
+        is_bulk: false,
+    };
+    /// For snapshots and large appends.
+    pub(crate) const SNAPSHOT: Self = Self {
+        ping_interval: Duration::from_secs(10),
+        ping_timeout: Duration::from_secs(20),
+        ..Self::RAFT
+    };
+    /// For images.
+    pub(crate) const API: Self = Self { is_bulk: true, ..Self::SNAPSHOT };
+    /// For proxied streams, whose users wait for the news that a node is lost.
+    pub(crate) const PROXIED: Self = Self {
+        ping_interval: Duration::from_secs(3),
+        ping_timeout: Duration::from_secs(12),
+        stream_window: PROXIED_STREAM_WINDOW,
+        is_bulk: true,
+    };
 }
 
 /// A reconnecting HTTP/2 connection to one peer.
 pub(crate) struct Connection {
-    keep_alive: KeepAlive,
+    profile: Profile,
+    /// Where it runs, if not on the runtime of the caller that opens it.
+    runtime: Option<Handle>,
     state: Mutex<State>,
 }
 
@@ -83,9 +112,10 @@ pub(crate) struct Link {
 }
 
 impl Connection {
-    pub(crate) fn new(keep_alive: KeepAlive) -> Self {
+    pub(crate) fn new(profile: Profile, consensus: Option<&Handle>) -> Self {
         let state = State { serial: 0, failures: 0, phase: Phase::Idle };
-        Self { keep_alive, state: Mutex::new(state) }
+        let runtime = consensus.filter(|_| !profile.is_bulk).cloned();
+        Self { profile, runtime, state: Mutex::new(state) }
     }
 
     /// Sends a request and waits for the response headers, without a deadline.
@@ -173,7 +203,7 @@ impl Connection {
         let serial = state.serial;
         state.phase = Phase::Connecting(result.clone());
         let this = self.clone();
-        tokio::spawn(async move {
+        self.runtime.clone().unwrap_or_else(Handle::current).spawn(async move {
             let connected = open(&target, serial, &this).await;
             {
                 let mut state = this.state();
@@ -244,8 +274,9 @@ pub(crate) fn failure(info: &ConnectionInfo, target: u64, error: hyper::Error) -
 }
 
 async fn open(target: &Target, serial: u64, owner: &Arc<Connection>) -> Result<Link, PeerError> {
-    let (stream, info) = target.dial(H2).await?;
-    let (sender, connection) = http(owner.keep_alive)
+    let protocols: &[&[u8]] = if owner.profile.is_bulk { &[H2_BULK, H2] } else { &[H2] };
+    let (stream, info) = target.dial(protocols).await?;
+    let (sender, connection) = http(owner.profile)
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| failure(&info, target.id, error))?;
@@ -272,14 +303,14 @@ async fn open(target: &Target, serial: u64, owner: &Arc<Connection>) -> Result<L
     Ok(link)
 }
 
-fn http(keep_alive: KeepAlive) -> Builder<TokioExecutor> {
+fn http(profile: Profile) -> Builder<TokioExecutor> {
     let mut http = Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
-        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_stream_window_size(profile.stream_window)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_send_buf_size(1 << 20)
-        .keep_alive_interval(keep_alive.interval)
-        .keep_alive_timeout(keep_alive.timeout)
+        .max_send_buf_size(if profile.is_bulk { BULK_SEND_BUFFER_BYTES } else { SEND_BUFFER_BYTES })
+        .keep_alive_interval(profile.ping_interval)
+        .keep_alive_timeout(profile.ping_timeout)
         .keep_alive_while_idle(true);
     http
 }

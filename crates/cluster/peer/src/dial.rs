@@ -37,12 +37,12 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Connects, offering one ALPN protocol.
+    /// Connects, offering these ALPN protocols.
     pub(crate) async fn dial(
         &self,
-        protocol: &[u8],
+        protocols: &[&[u8]],
     ) -> Result<(Stream, Arc<ConnectionInfo>), PeerError> {
-        match tokio::time::timeout(self.timeout, self.connect(protocol)).await {
+        match tokio::time::timeout(self.timeout, self.connect(protocols)).await {
             Ok(connected) => connected,
             Err(_) => Err(self.unreachable(io::Error::new(
                 io::ErrorKind::TimedOut,
@@ -51,7 +51,10 @@ impl Target {
         }
     }
 
-    async fn connect(&self, protocol: &[u8]) -> Result<(Stream, Arc<ConnectionInfo>), PeerError> {
+    async fn connect(
+        &self,
+        protocols: &[&[u8]],
+    ) -> Result<(Stream, Arc<ConnectionInfo>), PeerError> {
         let name = server_name(&self.address).ok_or_else(|| PeerError::BadAddress {
             target: self.id,
             address: self.address.clone(),
@@ -62,7 +65,7 @@ impl Target {
         let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
         let _ = SockRef::from(&stream).set_tcp_keepalive(&keep_alive);
         let mut config = (self.tls)(self.id).map_err(|error| self.unreachable(error))?;
-        config.alpn_protocols = vec![protocol.to_vec()];
+        config.alpn_protocols = protocols.iter().map(|it| it.to_vec()).collect();
         let stream = TlsConnector::from(Arc::new(config))
             .connect(name, stream)
             .await

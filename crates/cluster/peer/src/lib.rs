@@ -6,8 +6,9 @@
 //!
 //! There are four connections per peer, to avoid head-of-line blocking: one for consensus and
 //! pings, one for snapshots, one for other calls and one for proxied user requests.
-//! Calls to a peer that is down fail
-//! immediately; it is redialed after a short backoff, or as soon as it makes contact.
+//! The first two run on their own threads at both ends, see [`Peers::with_consensus_runtime`].
+//! Calls to a peer that is down fail immediately; it is redialed after a short backoff, or as soon
+//! as it makes contact.
 //!
 //! This crate makes no cluster decisions: [`Service::membership`] decides which nodes are members,
 //! and the leader decides which are down.

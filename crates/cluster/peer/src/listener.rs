@@ -14,7 +14,8 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use hyper::body::Body as HttpBody;
-use smr_listener::{ShutdownSignals, Tls};
+use smr_listener::{Quota, Quotas, ShutdownSignals, Tls};
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tower::{Service as TowerService, ServiceExt as _};
 
@@ -35,8 +36,10 @@ pub struct Limits {
     pub handshakes_per_address: usize,
     /// Timeout for a handshake.
     pub handshake_timeout: Duration,
-    /// Maximum concurrent connections.
+    /// Maximum concurrent connections. Further ones are closed.
     pub connections: usize,
+    /// The same for one node.
+    pub connections_per_node: usize,
     /// Maximum concurrent requests per connection.
     pub streams: u32,
     /// Maximum size of a store message in bytes.
@@ -51,7 +54,8 @@ impl Default for Limits {
             handshakes: 256,
             handshakes_per_address: 32,
             handshake_timeout: Duration::from_secs(5),
-            connections: 1024,
+            connections: 4096,
+            connections_per_node: 256,
             streams: 1024,
             message_bytes: 64 << 20,
             message_timeout: Duration::from_secs(60),
@@ -119,6 +123,8 @@ struct Shared {
     api: Option<Api>,
     peers: Peers,
     limits: Limits,
+    /// The runtime for everything but consensus and pings.
+    bulk_runtime: Handle,
     /// Cancellation tokens that close all connections of a node, by node ID.
     nodes: Mutex<BTreeMap<u64, CancellationToken>>,
 }
@@ -132,10 +138,18 @@ impl Listener {
         peers: Peers,
         service: Arc<dyn Service>,
     ) -> Result<Self, ListenError> {
+        let (bulk_runtime, consensus) = (Handle::current(), peers.consensus_runtime());
+        let _entered = consensus.enter();
         let sockets = smr_listener::bind(&config.addresses).map_err(ListenError)?;
         let limits = config.limits;
-        let shared =
-            Arc::new(Shared { service, api: config.api, peers, limits, nodes: Mutex::default() });
+        let shared = Arc::new(Shared {
+            service,
+            api: config.api,
+            peers,
+            limits,
+            bulk_runtime,
+            nodes: Mutex::default(),
+        });
         let connections = Arc::clone(&shared);
         let serve = move |connection| connection::serve(connection, Arc::clone(&connections));
         let tls = connection::with_protocols(config.tls);
@@ -191,7 +205,10 @@ impl From<Limits> for smr_listener::Limits {
             handshakes_per_address: limits.handshakes_per_address,
             waiting_per_address: 0,
             handshake_timeout: limits.handshake_timeout,
-            connections: limits.connections,
+            quotas: Quotas::for_connections(Quota::new(
+                limits.connections_per_node,
+                limits.connections,
+            )),
         }
     }
 }

@@ -7,7 +7,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use smr_pki::RevocationList;
 use smr_store::{Member, NotSent, Rpc, RpcKind, Transport, TransportError};
-use tokio::{sync::watch, time::Instant};
+use tokio::{runtime::Handle, sync::watch, time::Instant};
 
 pub use crate::body::ImageStream;
 use crate::{
@@ -117,6 +117,12 @@ impl Peers {
     /// # Panics
     /// If the cluster ID or the run is not printable ASCII.
     pub fn new(config: PeersConfig) -> Self {
+        Self::with_consensus_runtime(config, None)
+    }
+
+    /// Like [`new`](Self::new), but the connections for consensus and pings run on `consensus`, and
+    /// so do those that a [`crate::Listener`] accepts. They work while all other threads are busy.
+    pub fn with_consensus_runtime(config: PeersConfig, consensus: Option<Handle>) -> Self {
         let (major, minor) = protocol::PROTOCOL;
         let text = |value: String| {
             HeaderValue::try_from(value).expect("ids and versions are printable ASCII")
@@ -130,10 +136,15 @@ impl Peers {
                 version: text(format!("{major}.{minor}")),
                 timeouts: config.timeouts,
                 uris: RpcKind::ALL.map(|kind| (kind, uri(&protocol::path(kind)))),
-                book: AddressBook::new(config.tls, config.timeouts.connect),
+                book: AddressBook::new(config.tls, config.timeouts.connect, consensus),
                 removals: watch::Sender::new(BTreeMap::new()),
             }),
         }
+    }
+
+    /// Returns the runtime for consensus and pings: their own, or else the current one.
+    pub fn consensus_runtime(&self) -> Handle {
+        self.inner.book.consensus.clone().unwrap_or_else(Handle::current)
     }
 
     /// Returns the ID of this node.

@@ -95,7 +95,7 @@ async fn run_controllers(term: Term) {
     let mut controllers = JoinSet::new();
     controllers.spawn(named("placement", placement::run(term.clone())));
     controllers.spawn(named("rollbacks", rollbacks::run(term.clone())));
-    controllers.spawn(named("health", health::run(term.clone())));
+    controllers.spawn_on(named("health", health::run(term.clone())), &term.options.pings.runtime());
     controllers.spawn(named("members", members::run(term.clone())));
     controllers.spawn(named("cleaning", garbage_collection::run(term.clone())));
     controllers.spawn(named("finished", finished::run(term.clone())));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
 
 /// A node did not respond.
 #[derive(Debug, thiserror::Error)]
@@ -36,4 +37,10 @@ pub trait PeerProbe: Send + Sync + 'static {
     /// [`probe`](Self::probe). A ping demands more, so a node can pass this check and still fail
     /// pings.
     fn reach(&self, node: u64) -> BoxFuture<'static, bool>;
+
+    /// Returns the runtime on which pings are sent and timed. Where users can occupy the threads, a
+    /// delay in the leader would count as the silence of another node.
+    fn runtime(&self) -> Handle {
+        Handle::current()
+    }
 }

@@ -1,16 +1,13 @@
 //! An accepted connection and its shutdown signals.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::net::SocketAddr;
 
 use rustls::{ServerConnection, pki_types::CertificateDer};
-use tokio::{
-    net::TcpStream,
-    sync::{OwnedSemaphorePermit, Semaphore},
-};
+use tokio::{net::TcpStream, sync::OwnedSemaphorePermit};
 use tokio_rustls::server::TlsStream;
 use tokio_util::{either::Either, sync::CancellationToken};
 
-use crate::handshake_limit::HandshakeSlot;
+use crate::{Admission, ClientId, Pass, Priority, handshake_limit::HandshakeSlot};
 
 /// A plain or TLS stream.
 pub type Stream = Either<TcpStream, TlsStream<TcpStream>>;
@@ -25,7 +22,7 @@ pub struct Connection {
     /// The shutdown signals.
     pub signals: ShutdownSignals,
     pub(crate) unauthenticated: Option<UnauthenticatedPermits>,
-    pub(crate) serving_permits: Arc<Semaphore>,
+    pub(crate) admission: Admission,
 }
 
 /// The permits that an unauthenticated connection holds, released on drop.
@@ -68,11 +65,11 @@ impl Connection {
         (self.stream, self.unauthenticated)
     }
 
-    /// Admits the connection: releases its permits as an unauthenticated client and waits for a
-    /// serving permit, which it returns.
-    pub async fn admit(&mut self) -> Option<OwnedSemaphorePermit> {
+    /// Releases the connection's permits as an unauthenticated client, and counts it for `client`
+    /// instead; see [`Admission::admit`].
+    pub fn admit(&mut self, client: ClientId, priority: Priority) -> Option<Pass> {
         self.unauthenticated = None;
-        Arc::clone(&self.serving_permits).acquire_owned().await.ok()
+        self.admission.admit(client, priority)
     }
 }
 

@@ -15,14 +15,20 @@ use hyper_util::{
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::{Connection, FirstByteTimeout, Permitted, ShutdownSignals, connection::tcp_stream};
+use crate::{
+    Connection, FirstByteTimeout, Pass, Permitted, ShutdownSignals, connection::tcp_stream,
+};
 
 /// The maximum number of headers in a request.
 const MAX_HEADERS: usize = 100;
-/// The maximum total size of a request's headers.
+/// The maximum total size of a request's headers, and of each buffer of an HTTP/1 connection.
 const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// The maximum number of concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 256;
+/// The request data that an HTTP/2 connection may send ahead, on one stream and on all together.
+const RECEIVE_WINDOW: u32 = 1 << 20;
+/// The response data that one HTTP/2 stream buffers before it waits for the client.
+const SEND_BUFFER_BYTES: usize = 64 * 1024;
 /// The interval of HTTP/2 pings and TCP probes on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
@@ -51,6 +57,9 @@ impl Http {
             .timer(TokioTimer::new())
             .keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE)
+            .initial_stream_window_size(RECEIVE_WINDOW)
+            .initial_connection_window_size(RECEIVE_WINDOW)
+            .max_send_buf_size(SEND_BUFFER_BYTES)
             .max_concurrent_streams(MAX_STREAMS)
             .max_header_list_size(u32::try_from(MAX_HEADER_BYTES).unwrap_or(u32::MAX));
         Self { builder, header_timeout, is_single_request: false }
@@ -71,8 +80,8 @@ impl Http {
         Self { builder: self.builder.http1_only(), is_single_request: true, ..self }
     }
 
-    /// Admits a connection and serves its requests until it ends.
-    pub async fn serve<S, B>(&self, mut connection: Connection, service: S)
+    /// Serves the requests of an admitted connection until it ends.
+    pub async fn serve<S, B>(&self, connection: Connection, pass: Pass, service: S)
     where
         S: Service<Request<Incoming>, Response = Response<B>> + Send + 'static,
         S::Future: Send + 'static,
@@ -81,13 +90,12 @@ impl Http {
         B::Data: Send,
         B::Error: Into<BoxError>,
     {
-        let Some(permit) = connection.admit().await else { return };
         // A client that vanishes from a silent stream is noticed only by probing it.
         let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
         let _ = SockRef::from(connection.socket()).set_tcp_keepalive(&keep_alive);
         let Connection { stream, signals, .. } = connection;
-        let stream = Permitted::new(stream, permit, |it| tcp_stream(it).take_error().ok()?);
-        self.serve_stream(stream, signals, service).await;
+        let stream = Permitted::new(stream, pass.clone(), |it| tcp_stream(it).take_error().ok()?);
+        pass.limit_if_refused(self.serve_stream(stream, signals, service)).await;
     }
 
     /// Serves requests on a stream until it ends. The stream must be already admitted or

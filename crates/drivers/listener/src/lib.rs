@@ -5,7 +5,8 @@
 //! sockets use [`bind`] and [`accept`].
 //!
 //! A frontend calls [`Connection::admit`] once it has identified the client. Until then, the
-//! connection counts against the limits for unauthenticated clients.
+//! connection counts against the limits for unauthenticated clients. From then on, the
+//! listener's [`Admission`] counts it, and [`Counted`] its requests.
 //!
 //! Certificate policy (in the frontend's TLS settings), roles and responses are up to the frontend.
 //!
@@ -14,7 +15,9 @@
 
 mod abortable;
 mod accept;
+mod admission;
 mod connection;
+mod counted;
 mod error;
 mod first_byte_timeout;
 mod handshake_limit;
@@ -26,7 +29,9 @@ mod socket;
 
 pub use abortable::Abortable;
 pub use accept::accept;
+pub use admission::{Admission, ClientId, Pass, Permit, Priority, Quota, Quotas, Refusal};
 pub use connection::{Connection, ShutdownSignals, Stream, UnauthenticatedPermits};
+pub use counted::{Counted, CountedBody};
 pub use error::Error;
 pub use first_byte_timeout::FirstByteTimeout;
 pub use handshake_limit::limit_key;

@@ -12,10 +12,13 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::{either::Either, task::TaskTracker};
 
 use crate::{
-    Connection, ShutdownSignals, accept,
+    Admission, Connection, Quotas, ShutdownSignals, accept,
     connection::UnauthenticatedPermits,
     handshake_limit::{HandshakeLimit, HandshakeSlot},
 };
+
+/// The encrypted data that may wait for a socket: two TLS records.
+const TLS_BUFFER_BYTES: usize = 32 << 10;
 
 /// A provider of TLS settings. It is called for each connection, so a renewed certificate takes
 /// effect immediately.
@@ -35,8 +38,8 @@ pub struct Limits {
     pub waiting_per_address: usize,
     /// The timeout of a handshake, including the wait for its turn.
     pub handshake_timeout: Duration,
-    /// The maximum number of connections served concurrently; further ones wait.
-    pub connections: usize,
+    /// The limits on admitted clients.
+    pub quotas: Quotas,
 }
 
 /// The sockets and connections of one frontend. Dropping it leaves it running; stop it with
@@ -55,7 +58,7 @@ struct Shared {
     pending: Arc<Semaphore>,
     handshakes: Semaphore,
     by_address: HandshakeLimit,
-    places: Arc<Semaphore>,
+    admission: Admission,
     signals: ShutdownSignals,
     tasks: TaskTracker,
 }
@@ -84,7 +87,7 @@ impl Listener {
                 limits.handshakes_per_address,
                 limits.waiting_per_address,
             ),
-            places: Arc::new(Semaphore::new(limits.connections)),
+            admission: Admission::new(limits.quotas),
             signals: ShutdownSignals::default(),
             tasks: TaskTracker::new(),
         });
@@ -99,6 +102,11 @@ impl Listener {
     /// Returns the bound addresses, with the ports that the system chose for port 0.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    /// Returns the admission, for clients that reach the frontend without a socket.
+    pub fn admission(&self) -> &Admission {
+        &self.shared.admission
     }
 
     /// Returns the shutdown signals of the connections.
@@ -185,7 +193,7 @@ async fn connect(
         address,
         signals: shared.signals.clone(),
         unauthenticated: Some(UnauthenticatedPermits { _pending: pending, _slot: slot }),
-        serving_permits: Arc::clone(&shared.places),
+        admission: shared.admission.clone(),
     })
 }
 
@@ -197,5 +205,7 @@ async fn handshake(
 ) -> std::io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
     let _turn = slot.acquire().await;
     let _one_of_all = shared.handshakes.acquire().await;
-    TlsAcceptor::from(tls()).accept(stream).await
+    let mut stream = TlsAcceptor::from(tls()).accept(stream).await?;
+    stream.get_mut().1.set_buffer_limit(Some(TLS_BUFFER_BYTES));
+    Ok(stream)
 }

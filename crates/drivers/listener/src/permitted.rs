@@ -6,27 +6,22 @@ use std::{
     task::{Context, Poll},
 };
 
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    sync::OwnedSemaphorePermit,
-};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A stream with its permit. An empty write fails if the client has disconnected; a read cannot
+use crate::Pass;
+
+/// A stream with its pass. An empty write fails if the client has disconnected; a read cannot
 /// distinguish that from a half-close.
 pub struct Permitted<S> {
     inner: S,
     pending_error: fn(&S) -> Option<io::Error>,
-    _permit: OwnedSemaphorePermit,
+    _pass: Pass,
 }
 
 impl<S> Permitted<S> {
     /// Wraps `inner`. `pending_error` returns the error that the next write would fail with.
-    pub fn new(
-        inner: S,
-        permit: OwnedSemaphorePermit,
-        pending_error: fn(&S) -> Option<io::Error>,
-    ) -> Self {
-        Self { inner, pending_error, _permit: permit }
+    pub fn new(inner: S, pass: Pass, pending_error: fn(&S) -> Option<io::Error>) -> Self {
+        Self { inner, pending_error, _pass: pass }
     }
 }
 

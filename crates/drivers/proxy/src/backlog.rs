@@ -9,6 +9,8 @@ use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::pacing::InFlight;
+
 /// The unsent response data of one connection.
 #[derive(Default)]
 pub(crate) struct Backlog(Mutex<State>);
@@ -31,14 +33,15 @@ impl Backlog {
 pub(crate) struct Chunk {
     data: Bytes,
     backlog: Arc<Backlog>,
+    _in_flight: Option<InFlight>,
 }
 
 impl Chunk {
-    pub(crate) fn new(data: Bytes, backlog: &Arc<Backlog>) -> Self {
+    pub(crate) fn new(data: Bytes, backlog: &Arc<Backlog>, in_flight: Option<InFlight>) -> Self {
         let mut state = backlog.0.lock();
         state.chunks += 1;
         state.stalled_since.get_or_insert_with(Instant::now);
-        Self { data, backlog: Arc::clone(backlog) }
+        Self { data, backlog: Arc::clone(backlog), _in_flight: in_flight }
     }
 }
 
@@ -78,9 +81,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_sent_data_counts_as_progress() {
         let (backlog, start) = (Arc::default(), Instant::now());
-        let mut first = Chunk::new("first".into(), &backlog);
+        let mut first = Chunk::new("first".into(), &backlog, None);
         tokio::time::advance(Duration::from_secs(1)).await;
-        drop(Chunk::new("second".into(), &backlog));
+        drop(Chunk::new("second".into(), &backlog, None));
         assert_eq!(backlog.stalled_since(), Some(start));
         first.advance(1);
         assert_eq!(backlog.stalled_since(), Some(Instant::now()));

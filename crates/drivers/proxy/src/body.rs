@@ -12,7 +12,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{backlog::Chunk, exchange::Exchange, upstream::Lease};
+use crate::{backlog::Chunk, exchange::Exchange, pacing::Pacer, upstream::Lease};
 
 /// The progress of a request body, which decides who is to blame for a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,11 +130,25 @@ pub(crate) struct ResponseBody {
     content: Content,
     has_ended: bool,
     exchange: Exchange,
+    /// Absent until a chunk is followed by more, which most responses never need.
+    pacer: Option<Pacer>,
 }
 
 impl ResponseBody {
     pub(crate) fn new(content: Content, exchange: Exchange) -> Self {
-        Self { content, has_ended: false, exchange }
+        Self { content, has_ended: false, exchange, pacer: None }
+    }
+
+    fn queue(&mut self, data: Bytes) -> Chunk {
+        match &self.content {
+            Content::Forwarded(body, lease) if self.pacer.is_some() || !body.is_end_stream() => {
+                let pacer = self.pacer.get_or_insert_default();
+                let chunk = self.exchange.queue(data, Some(&mut *pacer));
+                lease.set_read_size(pacer.read_size());
+                chunk
+            }
+            _ => self.exchange.queue(data, None),
+        }
     }
 }
 
@@ -146,6 +160,9 @@ impl Body for ResponseBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Chunk>, hyper::Error>>> {
+        if let Some(pacer) = &self.pacer {
+            ready!(pacer.poll_ready(context));
+        }
         let frame = match &mut self.content {
             Content::Local(bytes) if bytes.is_empty() => None,
             Content::Local(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
@@ -156,7 +173,7 @@ impl Body for ResponseBody {
             Some(Err(_)) => false,
             None => true,
         };
-        Poll::Ready(frame).map_ok(|frame| frame.map_data(|data| self.exchange.queue(data)))
+        Poll::Ready(frame).map_ok(|frame| frame.map_data(|data| self.queue(data)))
     }
 
     fn is_end_stream(&self) -> bool {

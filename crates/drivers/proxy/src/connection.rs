@@ -29,8 +29,11 @@ use crate::{
     admission::Permit,
     backlog::Backlog,
     handler,
+    pacing::{HTTP1_BUFFER_BYTES, LARGE_WINDOW},
     proxy::Shared,
-    proxy_header, tls,
+    proxy_header,
+    socket::SingleWrite,
+    tls,
     tunnel::Tunnel,
 };
 
@@ -40,6 +43,12 @@ const DRAIN_DELAY: Duration = Duration::from_secs(1);
 
 /// Concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 128;
+
+/// The request data that an HTTP/2 connection may send ahead, on one stream and on all together.
+const RECEIVE_WINDOW: u32 = 1 << 20;
+
+/// The most that TLS encrypts for one write to the socket.
+const TLS_BUFFER_BYTES: usize = 64 << 10;
 
 /// An accepted connection, before its first byte.
 pub(crate) struct Accepted {
@@ -91,12 +100,17 @@ impl Accepted {
             };
             self = accepted;
         }
+        let pass = self.permit.pass.clone();
+        let mut client = None;
         // The HTTP phase is boxed, so that a long-lived tunnel does not keep its memory.
-        let client = if uses_tls {
-            Box::pin(self.serve_tls(stream)).await
-        } else {
-            Box::pin(self.serve_plain(stream)).await
+        let http = async {
+            client = if uses_tls {
+                Box::pin(self.serve_tls(stream)).await
+            } else {
+                Box::pin(self.serve_plain(stream)).await
+            };
         };
+        pass.limit_if_refused(http).await;
         let tunnel = client.as_ref().and_then(|client| client.tunnel.lock().take());
         if let Some(tunnel) = tunnel {
             tunnel.run().await;
@@ -114,7 +128,7 @@ impl Accepted {
         let Self { shared, permit, shutdown, .. } = self;
         drop(permit);
         let is_trusted = shared.options.trusts(address);
-        let permit = shared.admission.admit(address, is_trusted)?;
+        let permit = Permit::new(&shared.admission, address, is_trusted)?;
         Some(Self { shared, address, is_trusted, is_balanced: true, permit, shutdown })
     }
 
@@ -142,11 +156,12 @@ impl Accepted {
     async fn serve_tls(self, stream: TcpStream) -> Option<Arc<Client>> {
         let handshake =
             self.in_time(Box::pin(tls::accept(&self.shared, stream, self.is_balanced))).await?;
-        let (stream, name) = handshake
+        let (mut stream, name) = handshake
             .inspect_err(|error| tracing::debug!(client = %self.address, %error, "TLS failed"))
             .ok()??;
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        self.serve_http(Box::new(stream), Some(name), is_http2).await
+        stream.get_mut().1.set_buffer_limit(Some(TLS_BUFFER_BYTES));
+        self.serve_http(SingleWrite(Box::new(stream)), Some(name), is_http2).await
     }
 
     async fn serve_http<S>(
@@ -182,6 +197,9 @@ impl Accepted {
             // Extended CONNECT is not offered, so browsers use HTTP/1.1 for WebSockets.
             let connection = http2::Builder::new(TokioExecutor::new())
                 .max_concurrent_streams(MAX_STREAMS)
+                .initial_stream_window_size(RECEIVE_WINDOW)
+                .initial_connection_window_size(RECEIVE_WINDOW)
+                .max_send_buf_size(LARGE_WINDOW)
                 .max_header_list_size(u32::try_from(max_header_bytes).unwrap_or(u32::MAX))
                 .serve_connection(TokioIo::new(stream), service);
             let mut connection = Box::pin(connection);
@@ -193,6 +211,7 @@ impl Accepted {
                 .header_read_timeout(None)
                 .preserve_header_case(true)
                 .max_header_size(max_header_bytes)
+                .max_buf_size(HTTP1_BUFFER_BYTES.max(max_header_bytes))
                 .serve_connection(TokioIo::new(stream), service)
                 .with_upgrades();
             let close = http1::UpgradeableConnection::graceful_shutdown;

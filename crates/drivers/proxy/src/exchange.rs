@@ -4,9 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{StatusCode, request::Parts};
+use smr_listener::{Permit, Refusal};
 use tokio::time::Instant;
 
-use crate::{AccessLog, backlog::Chunk, connection::Client, table::Entry, telemetry::LogRecord};
+use crate::{
+    AccessLog, backlog::Chunk, connection::Client, pacing::Pacer, table::Entry,
+    telemetry::LogRecord,
+};
 
 /// The status that is recorded when the client leaves before the response, as in nginx.
 const CLIENT_CLOSED: u16 = 499;
@@ -15,7 +19,7 @@ const CLIENT_CLOSED: u16 = 499;
 pub(crate) struct Exchange {
     client: Arc<Client>,
     started: Instant,
-    overload: Option<StatusCode>,
+    admitted: Result<Permit, Refusal>,
     route: Option<Arc<Entry>>,
     status: Option<u16>,
     log: Option<Box<LogRecord>>,
@@ -24,10 +28,10 @@ pub(crate) struct Exchange {
 impl Exchange {
     pub(crate) fn begin(client: Arc<Client>, head: &Parts) -> Self {
         client.activity.begin_request();
-        let overload = client.shared.admission.begin_request(&client.permit);
+        let admitted = client.permit.pass.begin_request();
         let is_logged = client.shared.options.access_log != AccessLog::Off;
         let log = is_logged.then(|| Box::new(LogRecord::new(client.address, head)));
-        Self { client, started: Instant::now(), overload, route: None, status: None, log }
+        Self { client, started: Instant::now(), admitted, route: None, status: None, log }
     }
 
     pub(crate) fn started(&self) -> Instant {
@@ -36,7 +40,12 @@ impl Exchange {
 
     /// Returns the status to reject the request with, if it exceeds a limit.
     pub(crate) fn overload(&self) -> Option<StatusCode> {
-        self.overload
+        let refusal = self.admitted.as_ref().err()?;
+        Some(if refusal.is_total {
+            StatusCode::SERVICE_UNAVAILABLE
+        } else {
+            StatusCode::TOO_MANY_REQUESTS
+        })
     }
 
     pub(crate) fn set_host(&mut self, host: &str) {
@@ -56,11 +65,13 @@ impl Exchange {
     }
 
     /// Counts a part of the response body, and adds it to the backlog of the connection.
-    pub(crate) fn queue(&mut self, data: Bytes) -> Chunk {
+    pub(crate) fn queue(&mut self, data: Bytes, pacer: Option<&mut Pacer>) -> Chunk {
         if let Some(log) = &mut self.log {
             log.bytes += data.len() as u64;
         }
-        Chunk::new(data, &self.client.backlog)
+        let pass = &self.client.permit.pass;
+        let in_flight = pacer.map(|pacer| pacer.record(data.len(), pass, Instant::now()));
+        Chunk::new(data, &self.client.backlog, in_flight)
     }
 
     /// Updates the metrics when the response begins, because a stream may never end.
@@ -85,9 +96,6 @@ impl Drop for Exchange {
         if let (Some(log), Some(status)) = (&self.log, self.status) {
             let object = self.route.as_ref().map(|route| route.object.as_str());
             log.write(shared.options.access_log, status, object, now - self.started);
-        }
-        if self.overload.is_none() {
-            shared.admission.end_request(&self.client.permit);
         }
         self.client.activity.end_request(now);
     }

@@ -57,7 +57,9 @@ pub(crate) async fn handle(
         response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
     // Behind a TCP load balancer, only a new connection leads to another node.
-    let is_closing = client.is_draining() || client.shared.health.is_stopping();
+    let is_closing = client.is_draining()
+        || client.shared.health.is_stopping()
+        || client.permit.pass.refusal().is_some();
     if is_http1 && is_closing && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
@@ -103,7 +105,7 @@ async fn decide(client: &Client, head: &Parts, exchange: &mut Exchange) -> Decis
     }
     // Challenges come first, so that certificates are renewed under overload too.
     if let Some(status) = exchange.overload() {
-        return reject(status, "Too many requests are in progress. Try again later.");
+        return reject(status, "Too many connections or requests are open. Try again later.");
     }
     // Prefer the release of an object that would serve this request, and keep a browser on it.
     let rank = |route: &Entry| {
@@ -176,7 +178,11 @@ fn answer_locally(
         return Some(page::error(StatusCode::UNAUTHORIZED, message));
     }
     match &route.action {
-        Action::Forward(_) => None,
+        Action::Forward(_) => headers::is_looping(&head.headers).then(|| {
+            let message = "The request keeps returning to the proxy. The target of the route, or \
+                           its application, leads back to the route.";
+            page::object_error(StatusCode::LOOP_DETECTED, message, &route.object)
+        }),
         Action::Refuse(reason) => {
             Some(page::failure(&Failure::Refused(reason.clone()), &route.object))
         }

@@ -19,6 +19,15 @@ const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host")
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 pub(crate) const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
+/// Lists the proxies that a request has passed (RFC 8586). `Via` would do the same, but it turns off
+/// compression in nginx.
+const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+const LOOP_NAME: &str = "smr";
+
+/// How many proxies of this kind a request may pass. A backend that calls another route may pass on
+/// the headers that it got, so a second pass is no loop yet.
+const MAX_HOPS: usize = 10;
+
 /// The name of the sticky cookie.
 const STICKY_COOKIE: &str = "smr_replica";
 
@@ -62,6 +71,9 @@ pub(crate) fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) {
     if headers.append(X_FORWARDED_FOR, origin.address.clone()) {
         join(headers, X_FORWARDED_FOR, b", ");
     }
+    if headers.append(CDN_LOOP, const { HeaderValue::from_static(LOOP_NAME) }) {
+        join(headers, CDN_LOOP, b", ");
+    }
     let scheme = if origin.is_https {
         const { HeaderValue::from_static("https") }
     } else {
@@ -73,6 +85,11 @@ pub(crate) fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) {
         let port = requested_port(headers);
         headers.insert(X_FORWARDED_PORT, port);
     }
+}
+
+/// Returns whether a request has been forwarded so often that it must be in a loop.
+pub(crate) fn is_looping(headers: &HeaderMap) -> bool {
+    tokens(headers, &CDN_LOOP).filter(|it| *it == LOOP_NAME.as_bytes()).count() >= MAX_HOPS
 }
 
 /// Returns the visitor's address from `X-Forwarded-For`. Each proxy appends its client, so the
@@ -298,6 +315,7 @@ mod tests {
             expected.retain(|(name, _)| END_TO_END.contains(name) && !listed.contains(name));
             expected.extend([
                 ("host", "shop.test"),
+                ("cdn-loop", "smr"),
                 ("x-forwarded-for", "192.0.2.1"),
                 ("x-forwarded-host", "shop.test"),
                 ("x-forwarded-proto", "https"),

@@ -9,7 +9,7 @@
 //! routes, certificates and challenges whenever they change.
 //!
 //! Invariants:
-//! - Bodies are streamed, never buffered.
+//! - Bodies are streamed, never buffered, and a response is read only as fast as it is sent.
 //! - A request that may have reached a backend is repeated only if its method is safe and it has no
 //!   body.
 //! - No spelling of a path gets past the route that owns the path.
@@ -50,6 +50,7 @@ mod headers;
 mod health;
 mod host;
 mod options;
+mod pacing;
 mod page;
 mod path;
 mod proxy;
@@ -57,6 +58,7 @@ mod proxy_header;
 mod relay;
 mod route;
 mod server;
+mod socket;
 mod table;
 mod telemetry;
 mod tls;

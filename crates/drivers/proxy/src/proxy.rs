@@ -9,12 +9,13 @@ use std::{
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use smr_listener::Admission;
 use tokio::{net::TcpListener, sync::Notify, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     Certificate, CertifiedKey, Challenges, Health, Options, Outage, Route,
-    admission::Admission,
+    admission::admission,
     challenge::ChallengeStore,
     health::HealthChecks,
     server,
@@ -57,7 +58,7 @@ impl Proxy {
             health: HealthChecks::new(),
             certificates: CertificateStore::new(),
             challenges: ChallengeStore::new(options.limits.challenge_wait),
-            admission: Admission::new(&options.limits),
+            admission: admission(&options.limits),
             unrouted: HostMetrics::new(""),
             options,
         };

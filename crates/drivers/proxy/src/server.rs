@@ -9,7 +9,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::{connection::Accepted, proxy::Shared, tunnel, upstream::MAX_IDLE};
+use crate::{admission::Permit, connection::Accepted, proxy::Shared, tunnel, upstream::MAX_IDLE};
 
 /// How often unused connections to backends are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -17,6 +17,10 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// The kernel disconnects a client that accepts no data for this long. Unlike
 /// `Limits::send_timeout`, this also covers upgraded connections.
 const SEND_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The unsent data at which a client's socket takes no more. The kernel would otherwise hold
+/// megabytes for a slow client, and make it look fast.
+const UNSENT_BYTES: u32 = 128 << 10;
 
 /// The tasks of one call to `serve`.
 #[derive(Clone)]
@@ -72,12 +76,15 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, uses_tls: bool, task
     if let Err(error) = configured {
         tracing::warn!(%error, "cannot set TCP timeouts; connections of lost clients stay open");
     }
+    if let Err(error) = SockRef::from(&listener).set_tcp_notsent_lowat(UNSENT_BYTES) {
+        tracing::debug!(%error, "cannot limit unsent data; slow clients use more kernel memory");
+    }
     while let Some((stream, peer)) =
         tasks.shutdown.run_until_cancelled(smr_listener::accept(&listener)).await
     {
         let address = peer.ip().to_canonical();
         let is_trusted = shared.options.trusts(address);
-        if let Some(permit) = shared.admission.admit(address, is_trusted) {
+        if let Some(permit) = Permit::new(&shared.admission, address, is_trusted) {
             let (shared, shutdown) = (Arc::clone(&shared), tasks.shutdown.child_token());
             let accepted =
                 Accepted { shared, address, is_trusted, is_balanced: is_trusted, permit, shutdown };

@@ -31,7 +31,15 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use crate::{Backend, atomic_instant::AtomicInstant, backend_tls, body::RequestBody, external};
+use crate::{
+    Backend,
+    atomic_instant::AtomicInstant,
+    backend_tls,
+    body::RequestBody,
+    external,
+    pacing::{HTTP1_BUFFER_BYTES, SMALL_READ},
+    socket::LimitedReads,
+};
 
 /// How long a backend gets no requests after a failed connection attempt.
 pub(crate) const SET_ASIDE: Duration = Duration::from_secs(1);
@@ -119,6 +127,8 @@ struct Pool {
 
 struct Http1Connection {
     sender: http1::SendRequest<RequestBody>,
+    /// How much is read from the socket at once.
+    read_size: Arc<AtomicUsize>,
     /// Closes the socket on drop, so that a backend notices at once when its client is gone.
     _driver: AbortOnDropHandle<()>,
 }
@@ -256,7 +266,7 @@ impl Upstream {
         Ok(stream)
     }
 
-    async fn open_socket(&self, protocol: Protocol) -> io::Result<TokioIo<Box<dyn Socket>>> {
+    async fn open_socket(&self, protocol: Protocol) -> io::Result<Box<dyn Socket>> {
         let stream = self.connect_tcp().await?;
         // Polling a token locks it, so each socket gets its own.
         let lost = self.lost.child_token();
@@ -267,13 +277,16 @@ impl Upstream {
             }
             None => Box::new(Abortable::new(stream, lost)),
         };
-        Ok(TokioIo::new(socket))
+        Ok(socket)
     }
 
     async fn connect_http1(&self) -> io::Result<Connection> {
-        let socket = self.open_socket(Protocol::Http1).await?;
+        let stream = self.open_socket(Protocol::Http1).await?;
+        let read_size = Arc::new(AtomicUsize::new(SMALL_READ));
+        let socket = TokioIo::new(LimitedReads { stream, size: Arc::clone(&read_size) });
         let (sender, driver) = http1::Builder::new()
             .max_headers(MAX_RESPONSE_HEADERS)
+            .max_buf_size(HTTP1_BUFFER_BYTES)
             // A proxy must repair both instead of failing (RFC 9112, 5.1 and 5.2).
             .allow_spaces_after_header_name_in_responses(true)
             .allow_obsolete_multiline_headers_in_responses(true)
@@ -285,7 +298,8 @@ impl Upstream {
             .map_err(io::Error::other)?;
         // Errors reach the request or body that they affect.
         let driver = tokio::spawn(async move { drop(driver.with_upgrades().await) });
-        Ok(Connection::Http1(Http1Connection { sender, _driver: AbortOnDropHandle::new(driver) }))
+        let driver = AbortOnDropHandle::new(driver);
+        Ok(Connection::Http1(Http1Connection { sender, read_size, _driver: driver }))
     }
 
     async fn connect_http2(&self) -> io::Result<Connection> {
@@ -299,7 +313,8 @@ impl Upstream {
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(STREAM_WINDOW * MAX_STREAMS as u32)
             .max_header_list_size(64 * 1024)
-            .handshake(self.open_socket(Protocol::Http2).await?)
+            .max_send_buf_size(HTTP1_BUFFER_BYTES)
+            .handshake(TokioIo::new(self.open_socket(Protocol::Http2).await?))
             .await
             .map_err(io::Error::other)?;
         // The task ends when the last sender and stream are dropped.
@@ -394,6 +409,13 @@ impl Lease {
         self.load.set_finite(is_finite);
     }
 
+    /// Sets how much of the response is read at once. HTTP/2 has a fixed window instead.
+    pub(crate) fn set_read_size(&self, size: usize) {
+        if let Connection::Http1(connection) = &self.connection {
+            connection.read_size.store(size, Relaxed);
+        }
+    }
+
     /// Sends a request. The error contains the request if nothing of it was sent.
     pub(crate) async fn send(
         &mut self,
@@ -408,6 +430,7 @@ impl Lease {
 
     /// Returns the connection to the pool after a complete response.
     pub(crate) fn release(self, now: Instant) {
+        self.set_read_size(SMALL_READ);
         match self.connection {
             Connection::Http1(connection) => {
                 let upstream = &self.load.upstream;

@@ -7,9 +7,13 @@ use axum::{
     Router,
     body::Body,
     extract::{ConnectInfo, Request},
+    response::{IntoResponse as _, Response},
 };
 use hyper::body::Incoming;
-use smr_listener::{Connection, Error, Http, Limits, Listener, Tls};
+use smr_listener::{
+    ClientId, Connection, Counted, Error, Http, Limits, Listener, Priority, Quota, Quotas, Refusal,
+    Tls,
+};
 use tower::ServiceExt as _;
 
 use crate::{
@@ -25,7 +29,11 @@ const LIMITS: Limits = Limits {
     handshakes_per_address: 16,
     waiting_per_address: 48,
     handshake_timeout: HANDSHAKE_TIMEOUT,
-    connections: 512,
+    quotas: Quotas {
+        connections: Quota::new(256, 1024),
+        requests: Quota::new(1024, 4096),
+        buffered_bytes: Quota::new(64 << 20, 256 << 20),
+    },
 };
 /// Timeout for a handshake, and for the headers of a request.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +75,7 @@ impl DashboardListener {
     }
 }
 
-async fn serve_connection(connection: Connection, http: Arc<Http>, router: Router) {
+async fn serve_connection(mut connection: Connection, http: Arc<Http>, router: Router) {
     let from = connection.address.ip();
     let Ok(at) = connection.socket().local_addr() else { return };
     let info = ConnectionInfo { uid: None, remote_ip: from, local_ip: at.ip() };
@@ -76,5 +84,10 @@ async fn serve_connection(connection: Connection, http: Arc<Http>, router: Route
         request.extensions_mut().insert(ConnectInfo(info));
         router.clone().oneshot(request)
     });
-    http.serve(connection, service).await;
+    let Some(pass) = connection.admit(ClientId::Address(from), Priority::Normal) else { return };
+    http.serve(connection, pass.clone(), Counted::new(service, pass, explain)).await;
+}
+
+fn explain(refusal: Refusal) -> Response {
+    format!("{refusal}; close some tabs of the dashboard, or try again later").into_response()
 }

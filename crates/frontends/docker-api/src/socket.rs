@@ -4,16 +4,16 @@ use std::{convert::Infallible, io, os::fd::AsFd as _, sync::Arc, time::Duration}
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use http::{Request, Response};
-use http_body_util::{BodyExt as _, combinators::UnsyncBoxBody};
+use http::{HeaderValue, Request, Response, header};
+use http_body_util::{BodyExt as _, Full, combinators::UnsyncBoxBody};
 use hyper::{body::Incoming, service::Service};
 use smr_control::Actor;
-use smr_listener::{Http, Permitted, ShutdownSignals};
-use smr_pki::Role;
-use tokio::{
-    net::{UnixListener, UnixStream},
-    sync::Semaphore,
+use smr_listener::{
+    Admission, ClientId, Counted, Http, Permitted, Priority, Quota, Quotas, Refusal,
+    ShutdownSignals,
 };
+use smr_pki::Role;
+use tokio::net::{UnixListener, UnixStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{Connection, DockerApi};
@@ -21,9 +21,8 @@ use crate::{Connection, DockerApi};
 /// How long an idle connection stays open. Go clients reuse one for 30 seconds, and a request fails
 /// if the server closes it at that moment.
 pub const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
-/// The maximum number of open connections. Additional clients wait. `docker stats` opens one
-/// connection per container.
-const MAX_CONNECTIONS: usize = 4096;
+/// The connections per user and in total. `docker stats` opens one connection per container.
+const CONNECTIONS: Quota = Quota::new(4096, 6144);
 /// The retry delay when file descriptors are exhausted; there is no event for their release.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -56,21 +55,24 @@ async fn accept(
     signals: ShutdownSignals,
     tasks: TaskTracker,
 ) {
-    let (http, permits) =
-        (Arc::new(Http::new(IDLE_TIMEOUT)), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
-    let next = || async { (Arc::clone(&permits).acquire_owned().await, listener.accept().await) };
-    while let Some((Ok(permit), accepted)) = signals.closed.run_until_cancelled(next()).await {
+    let http = Arc::new(Http::new(IDLE_TIMEOUT));
+    let admission = Admission::new(Quotas::for_connections(CONNECTIONS));
+    while let Some(accepted) = signals.closed.run_until_cancelled(listener.accept()).await {
         match accepted.and_then(|(it, _)| Ok((it.peer_cred()?.uid(), second_handle(&it)?, it))) {
             Ok((uid, connection, stream)) => {
                 let abandon = connection.abandon.clone();
                 // A user who may use Docker is root on the node anyway.
                 let actor = Actor { name: format!("uid-{uid}"), role: Role::Admin };
+                let client = ClientId::Named(actor.name.clone());
+                let Some(pass) = admission.admit(client, Priority::High) else { continue };
                 let stream =
-                    Permitted::new(stream, permit, |it: &UnixStream| it.try_write(&[]).err());
+                    Permitted::new(stream, pass.clone(), |it: &UnixStream| it.try_write(&[]).err());
                 let service = service(api.clone(), actor, connection, signals.closed.clone());
+                let service = Counted::new(service, pass.clone(), explain);
                 let (http, signals) = (Arc::clone(&http), signals.clone());
                 tasks.spawn(async move {
-                    abandon.run_until_cancelled(http.serve_stream(stream, signals, service)).await;
+                    let served = pass.limit_if_refused(http.serve_stream(stream, signals, service));
+                    abandon.run_until_cancelled(served).await;
                 });
             }
             Err(error) => {
@@ -89,6 +91,16 @@ fn second_handle(stream: &UnixStream) -> io::Result<Connection> {
 /// The body of a response. With a boxed error type, the compiler cannot prove that the connection
 /// is `Send`.
 type ResponseBody = UnsyncBoxBody<Bytes, io::Error>;
+
+fn explain(refusal: Refusal) -> Response<ResponseBody> {
+    let error = serde_json::json!({ "message": format!("{refusal}; {}", refusal.hint()) });
+    let body = Full::new(Bytes::from(error.to_string())).map_err(|never| match never {});
+    let mut response = Response::new(body.boxed_unsync());
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
 
 fn service(
     api: DockerApi,

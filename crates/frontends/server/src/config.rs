@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use smr_listener::{Quota, Quotas};
 use smr_pki::RevocationList;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -28,8 +29,8 @@ pub struct ServerConfig {
     pub idle_timeout: Option<Duration>,
     /// Grace period for requests after [`crate::Server::shutdown`].
     pub drain_timeout: Duration,
-    /// Maximum concurrent connections; further ones wait.
-    pub connections: usize,
+    /// Limits per certificate and in total. The reserve is for administrators and nodes.
+    pub quotas: Quotas,
     /// Maximum concurrent handshakes; further ones wait.
     pub handshakes: usize,
     /// Maximum concurrent handshakes per address, or per IPv6 /64. A few more may wait, and the
@@ -56,7 +57,16 @@ impl ServerConfig {
             handshake_timeout: Duration::from_secs(10),
             idle_timeout: None,
             drain_timeout: Duration::from_secs(10),
-            connections: 4096,
+            quotas: Quotas {
+                // `docker stats` opens a connection for each container.
+                connections: Quota { per_client: 2048, total: 4096, reserve: 2048 },
+                requests: Quota { per_client: 2048, total: 8192, reserve: 2048 },
+                buffered_bytes: Quota {
+                    per_client: 64 << 20,
+                    total: 256 << 20,
+                    reserve: 256 << 20,
+                },
+            },
             handshakes: 256,
             handshakes_per_address: 32,
             revoked: RevocationList::new(),

@@ -3,14 +3,16 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{Router, body::Body, extract::Request, response::Response};
+use http::StatusCode;
 use hyper::{body::Incoming, service::Service};
 use rustls::ServerConfig as TlsConfig;
-use smr_listener::{Connection, Http, Limits, Listener};
-use smr_pki::Identity;
+use smr_listener::{ClientId, Connection, Counted, Http, Limits, Listener, Priority, Refusal};
+use smr_pki::{Identity, Role};
+use smr_wire::{ApiError, Code};
 use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
-use crate::{ServerConfig, caller::Peer};
+use crate::{ServerConfig, caller::Peer, respond::json};
 
 /// Connections that may wait per handshake slot of an address, so that a legitimate burst gets
 /// through.
@@ -24,12 +26,12 @@ pub(crate) fn serve(
     router: Router,
 ) -> Listener {
     let limits = Limits {
-        pending: config.connections.max(config.handshakes),
+        pending: config.quotas.connections.total.max(config.handshakes),
         handshakes: config.handshakes,
         handshakes_per_address: config.handshakes_per_address,
         waiting_per_address: config.handshakes_per_address.saturating_mul(WAITERS_PER_SLOT),
         handshake_timeout: config.handshake_timeout,
-        connections: config.connections,
+        quotas: config.quotas,
     };
     let tls = tls.map(|tls| Arc::new(move || Arc::clone(&tls)) as smr_listener::Tls);
     let http = http(config);
@@ -45,13 +47,35 @@ pub(crate) fn http(config: &ServerConfig) -> Arc<Http> {
     Arc::new(Http::new(config.handshake_timeout).with_idle_timeout(idle_timeout))
 }
 
-async fn serve_connection(connection: Connection, http: Arc<Http>, router: Router) {
+async fn serve_connection(mut connection: Connection, http: Arc<Http>, router: Router) {
     let peer = connection.tls().is_some().then(|| identity(&connection));
     if let Some(Err(reason)) = &peer {
         tracing::warn!(peer.address = %connection.address, %reason,
             "client certificate was issued by this cluster but has no usable identity");
     }
-    http.serve(connection, service(peer, router)).await;
+    let (client, priority) = match &peer {
+        Some(Ok(identity)) => client(identity),
+        _ => (ClientId::Address(connection.address.ip()), Priority::Normal),
+    };
+    let Some(pass) = connection.admit(client, priority) else { return };
+    http.serve(connection, pass.clone(), Counted::new(service(peer, router), pass, explain)).await;
+}
+
+/// Returns whom the holder of a certificate counts as, and whether the reserve is open to them.
+pub(crate) fn client(identity: &Identity) -> (ClientId, Priority) {
+    let priority = match identity.role {
+        Role::Admin | Role::Node => Priority::High,
+        Role::Join | Role::Viewer | Role::Operator => Priority::Normal,
+    };
+    (ClientId::Named(identity.serial.clone()), priority)
+}
+
+/// Returns a refusal that the clients of both APIs can read: Docker's look for `message`.
+pub(crate) fn explain(refusal: Refusal) -> Response {
+    metrics::counter!("smr_api_requests_refused_total").increment(1);
+    let error = ApiError::new(Code::Unavailable, refusal.to_string()).hint(refusal.hint());
+    let message = format!("{refusal}; {}", refusal.hint());
+    json(StatusCode::TOO_MANY_REQUESTS, &serde_json::json!({ "error": error, "message": message }))
 }
 
 /// Returns a service that passes requests to the router with the peer's identity attached.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use smr_listener::{Http, ShutdownSignals};
+use smr_listener::{Admission, Counted, Http, ShutdownSignals};
 use smr_pki::Identity;
 use tokio::io::DuplexStream;
 
@@ -18,16 +18,22 @@ pub struct InProcessApi {
     pub(crate) router: Router,
     pub(crate) http: Arc<Http>,
     pub(crate) signals: ShutdownSignals,
+    pub(crate) admission: Admission,
 }
 
 impl InProcessApi {
     /// Opens a plain HTTP connection authenticated as `identity`. Its requests undergo the same
-    /// revocation, expiry and role checks as those on a TLS connection.
+    /// revocation, expiry and role checks as those on a TLS connection, and share their quotas.
     pub fn connect(&self, identity: Identity) -> DuplexStream {
         let (server, client) = tokio::io::duplex(BUFFER_BYTES);
+        let (id, priority) = connection::client(&identity);
+        let Some(pass) = self.admission.admit(id, priority) else { return client };
         let service = connection::service(Some(Ok(Arc::new(identity))), self.router.clone());
+        let service = Counted::new(service, pass.clone(), connection::explain);
         let (http, signals) = (Arc::clone(&self.http), self.signals.clone());
-        tokio::spawn(async move { http.serve_stream(server, signals, service).await });
+        tokio::spawn(async move {
+            pass.limit_if_refused(http.serve_stream(server, signals, service)).await
+        });
         client
     }
 }

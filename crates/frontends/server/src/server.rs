@@ -37,7 +37,8 @@ impl Server {
         let router = router(control, runtime, relays, config.clone(), stop.clone());
         let listener = connection::serve(sockets, Some(tls), &config, router.clone());
         let signals = listener.shutdown_signals().clone();
-        let in_process = InProcessApi { router, http: connection::http(&config), signals };
+        let (http, admission) = (connection::http(&config), listener.admission().clone());
+        let in_process = InProcessApi { router, http, signals, admission };
         for address in listener.addresses() {
             tracing::info!(%address, "serving the control API");
         }

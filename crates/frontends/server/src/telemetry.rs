@@ -12,7 +12,7 @@ use axum::{
 };
 use http::StatusCode;
 use smr_control::Runtime;
-use smr_listener::{Error, Listener};
+use smr_listener::{Error, Listener, Quota};
 use smr_wire::Code;
 
 use crate::{
@@ -55,7 +55,8 @@ pub async fn start_telemetry(
         .route("/readyz", get(readyz))
         .fallback(no_route)
         .with_state(TelemetryState { render, runtime });
-    let config = ServerConfig { connections: 64, ..ServerConfig::new(vec![address]) };
+    let mut config = ServerConfig::new(vec![address]);
+    config.quotas.connections = Quota::new(64, 256);
     let listener = connection::serve(sockets, None, &config, router);
     let served = Telemetry::new(listener, address);
     tracing::info!(address = %served.address, "serving metrics and health checks");

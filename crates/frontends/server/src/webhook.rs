@@ -9,8 +9,8 @@ mod auth;
 mod payload;
 
 use std::{
-    collections::{HashMap, HashSet},
-    net::{IpAddr, SocketAddr},
+    collections::HashSet,
+    net::SocketAddr,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -23,8 +23,9 @@ use jiff::Timestamp;
 use payload::{PayloadBuffer, normalize_url, repository_urls};
 use serde_json::Value;
 use smr_control::{Actor, Control};
-use smr_listener::{Connection, Error, Http, Limits, Listener, limit_key};
+use smr_listener::{ClientId, Connection, Error, Http, Limits, Listener, Priority, Quota, Quotas};
 use smr_wire::{Code, GitopsAction};
+use tokio::sync::Semaphore;
 
 use crate::{
     Telemetry, connection,
@@ -36,6 +37,8 @@ use crate::{
 const MAX_PAYLOAD_BYTES: usize = 25 << 20;
 /// Maximum concurrent requests.
 const MAX_CONNECTIONS: usize = 32;
+/// Maximum open connections. Those without a turn wait, because Git servers do not retry.
+const MAX_OPEN: usize = 1024;
 /// Maximum concurrent requests per address, or per IPv6 /64.
 const MAX_PER_ADDRESS: usize = 16;
 /// Timeout of a request, from connecting to the end of the response. Git servers wait ten seconds.
@@ -86,13 +89,13 @@ pub async fn start_webhook_with_timeout(
         handshakes_per_address: MAX_PER_ADDRESS,
         waiting_per_address: 0,
         handshake_timeout: timeout,
-        connections: MAX_CONNECTIONS,
+        quotas: Quotas::for_connections(Quota::new(MAX_PER_ADDRESS, MAX_OPEN)),
     };
     let http = Arc::new(Http::new(timeout).for_one_request());
-    let callers = RequestCounts::default();
+    let turns = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let metric = "smr_webhook_handshakes_refused_total";
     let listener = Listener::start(sockets, None, limits, metric, move |connection| {
-        serve_connection(connection, timeout, callers.clone(), Arc::clone(&http), router.clone())
+        serve_connection(connection, timeout, Arc::clone(&turns), Arc::clone(&http), router.clone())
     });
     tracing::info!(%address, "listening for Git webhooks");
     Ok(Telemetry::new(listener, address))
@@ -102,55 +105,23 @@ pub async fn start_webhook_with_timeout(
 async fn serve_connection(
     mut connection: Connection,
     time: Duration,
-    callers: RequestCounts,
+    turns: Arc<Semaphore>,
     http: Arc<Http>,
     router: Router,
 ) {
     let address = connection.address;
-    let Some(_share) = callers.acquire(address.ip()) else {
-        tracing::debug!(peer.address = %address, "too many concurrent webhook requests from this address");
+    let is_proxy = address.ip().to_canonical().is_loopback();
+    let client = if is_proxy { ClientId::Proxy } else { ClientId::Address(address.ip()) };
+    let pass = connection.admit(client, Priority::Normal);
+    let Some(_pass) = pass.filter(|pass| pass.refusal().is_none()) else {
+        tracing::debug!(peer.address = %address, "too many concurrent webhook requests");
         return;
     };
-    let Ok(Some(_place)) = tokio::time::timeout(time, connection.admit()).await else { return };
+    let Ok(Ok(_turn)) = tokio::time::timeout(time, turns.acquire()).await else { return };
     let Connection { stream, signals, .. } = connection;
     let served = http.serve_stream(stream, signals, connection::service(None, router));
     if tokio::time::timeout(time, served).await.is_err() {
         tracing::debug!(peer.address = %address, "webhook request timed out");
-    }
-}
-
-/// The number of requests in progress per address.
-#[derive(Clone, Default)]
-struct RequestCounts(Arc<Mutex<HashMap<IpAddr, usize>>>);
-
-/// A request slot of an address, released on drop.
-struct RequestSlot(RequestCounts, IpAddr);
-
-impl RequestCounts {
-    /// Takes a slot, or returns `None` if the address is at its limit. Loopback is unlimited,
-    /// because it is a proxy for many clients.
-    fn acquire(&self, address: IpAddr) -> Option<RequestSlot> {
-        let limit = if address.to_canonical().is_loopback() { usize::MAX } else { MAX_PER_ADDRESS };
-        let network = limit_key(address);
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = table.entry(network).or_default();
-        if *count >= limit {
-            return None;
-        }
-        *count += 1;
-        Some(RequestSlot(self.clone(), network))
-    }
-}
-
-impl Drop for RequestSlot {
-    fn drop(&mut self) {
-        let mut table = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = table.get_mut(&self.1) {
-            *count -= 1;
-            if *count == 0 {
-                table.remove(&self.1);
-            }
-        }
     }
 }
 
@@ -230,25 +201,4 @@ fn refusal(rejection: Rejection) -> Failure {
         ),
     };
     Failure::new(Code::Unauthenticated, message).hint(hint)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_address_cannot_use_all_connection_slots() {
-        let callers = RequestCounts::default();
-        let [stranger, beside, server, proxy] =
-            ["2001:db8::1", "2001:db8::2", "192.0.2.1", "127.0.0.1"]
-                .map(|address| address.parse::<IpAddr>().unwrap());
-        let taken: Vec<RequestSlot> = std::iter::from_fn(|| callers.acquire(stranger)).collect();
-        assert_eq!(taken.len(), MAX_PER_ADDRESS);
-        assert!(callers.acquire(beside).is_none() && callers.acquire(server).is_some());
-        let proxied: Vec<RequestSlot> =
-            std::iter::from_fn(|| callers.acquire(proxy)).take(3 * MAX_CONNECTIONS).collect();
-        assert_eq!(proxied.len(), 3 * MAX_CONNECTIONS);
-        drop((taken, proxied));
-        assert!(callers.0.lock().unwrap().is_empty());
-    }
 }

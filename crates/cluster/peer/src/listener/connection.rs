@@ -13,8 +13,9 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
-use smr_listener::{Abortable, Connection, ShutdownSignals, Stream, Tls, run};
+use smr_listener::{Abortable, ClientId, Connection, Priority, ShutdownSignals, Stream, Tls, run};
 use socket2::{SockRef, TcpKeepalive};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Shared,
@@ -22,8 +23,8 @@ use super::{
 };
 use crate::{
     Body, caller,
-    connection::{CONNECTION_WINDOW, STREAM_WINDOW},
-    protocol::{H1, H2},
+    connection::{BULK_SEND_BUFFER_BYTES, CONNECTION_WINDOW, SEND_BUFFER_BYTES, STREAM_WINDOW},
+    protocol::{H1, H2, H2_BULK},
 };
 
 /// TCP keep-alive interval.
@@ -31,11 +32,25 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// HTTP/2 ping interval and timeout.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The size of each buffer of an HTTP/1 connection.
+const HTTP1_BUFFER_BYTES: usize = 128 << 10;
+
+/// What a connection is for, according to its ALPN protocol.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// Consensus and pings. An older node opens all its HTTP/2 connections this way.
+    Consensus,
+    /// Images and the requests of users.
+    Bulk,
+    /// A user's request that becomes a websocket.
+    Upgrade,
+}
+
 /// Adds the supported ALPN protocols to the TLS configurations.
 pub(super) fn with_protocols(tls: Tls) -> Tls {
     Arc::new(move || {
         let mut tls = rustls::ServerConfig::clone(&tls());
-        tls.alpn_protocols = vec![H2.to_vec(), H1.to_vec()];
+        tls.alpn_protocols = vec![H2_BULK.to_vec(), H2.to_vec(), H1.to_vec()];
         Arc::new(tls)
     })
 }
@@ -54,7 +69,15 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
             connection.signals.clone()
         }
     };
-    let is_h1 = connection.tls().and_then(|tls| tls.alpn_protocol()) == Some(H1);
+    let purpose = match connection.tls().and_then(|tls| tls.alpn_protocol()) {
+        Some(H1) => Purpose::Upgrade,
+        Some(H2_BULK) => Purpose::Bulk,
+        _ => Purpose::Consensus,
+    };
+    let id = match &caller {
+        Ok(caller) => ClientId::Named(caller.id.to_string()),
+        Err(_) => ClientId::Address(connection.address.ip()),
+    };
     let is_rejected =
         caller.as_ref().is_ok_and(|it| shared.service.membership(it, None).is_excluded());
     let client = Arc::new(PeerClient { caller, is_known: AtomicBool::new(false) });
@@ -63,19 +86,29 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
         // unauthenticated clients.
         let limit = shared.limits.handshake_timeout;
         let (stream, _stranger) = connection.unadmitted();
-        let _ =
-            tokio::time::timeout(limit, serve_http(stream, is_h1, client, shutdown, shared)).await;
+        let _ = tokio::time::timeout(limit, serve_http(stream, purpose, client, shutdown, shared))
+            .await;
         return;
     }
-    let Some(_place) = connection.admit().await else { return };
-    serve_http(connection.stream, is_h1, client, shutdown, shared).await;
+    let pass = connection.admit(id, Priority::Normal);
+    let Some(_pass) = pass.filter(|pass| pass.refusal().is_none()) else {
+        tracing::warn!(peer.address = %connection.address, "too many connections from other nodes");
+        return;
+    };
+    let bulk_runtime = shared.bulk_runtime.clone();
+    let served = serve_http(connection.stream, purpose, client, shutdown, shared);
+    if purpose == Purpose::Consensus {
+        served.await;
+    } else {
+        let _ = AbortOnDropHandle::new(bulk_runtime.spawn(served)).await;
+    }
 }
 
 /// Serves HTTP on the stream. Not an `async fn`: the compiler cannot prove that a connection held
 /// in one is `Send`.
 fn serve_http(
     stream: Stream,
-    is_h1: bool,
+    purpose: Purpose,
     client: Arc<PeerClient>,
     shutdown: ShutdownSignals,
     shared: Arc<Shared>,
@@ -87,9 +120,12 @@ fn serve_http(
             Box::pin(async move { Ok(handle(&shared, &client, request).await) });
         response
     });
-    if is_h1 {
+    if purpose == Purpose::Upgrade {
         let mut http = auto::Builder::new(TokioExecutor::new()).http1_only();
-        http.http1().timer(TokioTimer::new()).header_read_timeout(limits.handshake_timeout);
+        http.http1()
+            .timer(TokioTimer::new())
+            .header_read_timeout(limits.handshake_timeout)
+            .max_buf_size(HTTP1_BUFFER_BYTES);
         let stream = TokioIo::new(Abortable::new(stream, shutdown.abort.clone()));
         let served = http.serve_connection_with_upgrades(stream, service).into_owned();
         return Box::pin(run(served, shutdown));
@@ -98,7 +134,11 @@ fn serve_http(
     http.timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_send_buf_size(1 << 20)
+        .max_send_buf_size(if purpose == Purpose::Bulk {
+            BULK_SEND_BUFFER_BYTES
+        } else {
+            SEND_BUFFER_BYTES
+        })
         .max_concurrent_streams(limits.streams)
         .auto_date_header(false)
         .keep_alive_interval(PING_INTERVAL)

@@ -8,10 +8,11 @@ use std::{
 
 use smr_pki::RevocationList;
 use smr_store::Member;
+use tokio::runtime::Handle;
 
 use crate::{
     PeerError, PeerStats,
-    connection::{Connection, KeepAlive},
+    connection::{Connection, Profile},
     dial::{ClientTls, Target},
     instrumented_stream::Traffic,
     stats::Counters,
@@ -21,6 +22,8 @@ use crate::{
 pub(super) struct AddressBook {
     tls: ClientTls,
     timeout: Duration,
+    /// The runtime for consensus and pings, if they have their own.
+    pub(super) consensus: Option<Handle>,
     peers: RwLock<BTreeMap<u64, Arc<Peer>>>,
     pub(super) revoked: Arc<OnceLock<RevocationList>>,
 }
@@ -41,8 +44,8 @@ pub(super) struct Peer {
 }
 
 impl AddressBook {
-    pub(super) fn new(tls: ClientTls, timeout: Duration) -> Self {
-        Self { tls, timeout, peers: RwLock::default(), revoked: Arc::default() }
+    pub(super) fn new(tls: ClientTls, timeout: Duration, consensus: Option<Handle>) -> Self {
+        Self { tls, timeout, consensus, peers: RwLock::default(), revoked: Arc::default() }
     }
 
     /// Returns the node with this ID.
@@ -113,15 +116,16 @@ impl AddressBook {
             Some(known) => (known.counters.clone(), known.target.traffic.clone()),
             None => (Arc::<Counters>::default(), Arc::<Traffic>::default()),
         };
+        let connection = |profile| Arc::new(Connection::new(profile, self.consensus.as_ref()));
         let (raft, snapshot, api, proxied) = match known {
             Some(it) if it.target.address == address => {
                 (it.raft.clone(), it.snapshot.clone(), it.api.clone(), it.proxied.clone())
             }
             _ => (
-                Arc::new(Connection::new(KeepAlive::SHORT)),
-                Arc::new(Connection::new(KeepAlive::LONG)),
-                Arc::new(Connection::new(KeepAlive::LONG)),
-                Arc::new(Connection::new(KeepAlive::PROXIED)),
+                connection(Profile::RAFT),
+                connection(Profile::SNAPSHOT),
+                connection(Profile::API),
+                connection(Profile::PROXIED),
             ),
         };
         let (timeout, tls, revoked) = (self.timeout, self.tls.clone(), self.revoked.clone());

@@ -86,7 +86,7 @@ impl Peers {
         (uri.scheme, uri.authority) = (None, None);
         parts.uri = Uri::from_parts(uri).unwrap_or_default();
 
-        let (stream, info) = peer.target.dial(protocol::H1).await?;
+        let (stream, info) = peer.target.dial(&[protocol::H1]).await?;
         let to_peer_error = |error| crate::connection::failure(&info, target, error);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await

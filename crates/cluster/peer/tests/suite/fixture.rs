@@ -131,11 +131,12 @@ pub(crate) struct Plan {
     pub(crate) port: u16,
     pub(crate) api: Option<Api>,
     pub(crate) limits: Limits,
+    pub(crate) consensus: Option<tokio::runtime::Handle>,
 }
 
 impl Plan {
     pub(crate) fn new(id: u64) -> Self {
-        Self { id, port: 0, api: None, limits: Limits::default() }
+        Self { id, port: 0, api: None, limits: Limits::default(), consensus: None }
     }
 }
 
@@ -186,10 +187,12 @@ impl Cluster {
         + 'static,
     ) -> Node {
         let material = self.member(plan.id);
-        let (_, server) = smr_peer::tls(&material).unwrap();
+        let (tls, server) = smr_peer::tls(&material).unwrap();
         let handshakes = Arc::new(AtomicUsize::new(0));
         let counter = handshakes.clone();
-        let peers = peers(plan.id, &material, CLUSTER, Timeouts::default());
+        let (cluster, timeouts) = (CLUSTER.to_owned(), Timeouts::default());
+        let settings = PeersConfig { cluster, id: plan.id, tls, timeouts, run: None };
+        let peers = Peers::with_consensus_runtime(settings, plan.consensus);
         peers.set_revocation_list(self.revoked.clone());
         let service = Arc::new(Fake {
             membership: Mutex::new(Membership::Member),

@@ -8,3 +8,4 @@ mod images;
 mod messages;
 mod proxy;
 mod refusals;
+mod threads;

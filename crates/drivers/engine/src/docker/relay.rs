@@ -22,6 +22,9 @@ use crate::{Error, RelayBody};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
+/// The size of each buffer of a relayed connection. A stream whose reader has paused keeps a few.
+const BUFFER_BYTES: usize = 64 << 10;
+
 impl Connection {
     pub(super) async fn relay(
         &self,
@@ -56,8 +59,10 @@ impl Connection {
             }
             Endpoint::Tcp(address) => Box::new(TcpStream::connect(address).await?),
         };
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
+            .max_buf_size(BUFFER_BYTES)
+            .handshake(TokioIo::new(stream))
+            .await?;
         let mut connection = connection.with_upgrades().map(drop).boxed().fuse();
         let response = std::pin::pin!(sender.send_request(request));
         let response = match select(response, &mut connection).await {

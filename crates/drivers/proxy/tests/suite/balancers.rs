@@ -96,7 +96,7 @@ async fn the_clients_of_a_tcp_balancer_have_separate_limits() {
     let mut first = running.raw(&from(1)).await;
     read_head(&mut first).await;
     read_head(&mut running.raw(&from(2)).await).await;
-    assert_eq!(read_rest(&mut running.raw(&from(1)).await).await, "");
+    assert!(read_rest(&mut running.raw(&from(1)).await).await.starts_with("HTTP/1.1 429"));
 }
 
 #[tokio::test]

@@ -151,9 +151,14 @@ async fn connections_are_limited_for_each_client_and_in_total() {
         socket.connect(running.http).await.unwrap()
     };
     let mut first = connect(2).await;
-    assert_eq!(read_rest(&mut connect(2).await).await, "");
+    let refused = async |last| {
+        let mut stream = connect(last).await;
+        write(&mut stream, GET).await;
+        read_rest(&mut stream).await
+    };
+    assert!(refused(2).await.starts_with("HTTP/1.1 429"));
     let mut second = connect(3).await;
-    assert_eq!(read_rest(&mut connect(4).await).await, "");
+    assert!(refused(4).await.starts_with("HTTP/1.1 503"));
     for stream in [&mut first, &mut second] {
         write(stream, "GET / HTTP/1.0\r\nhost: a\r\n\r\n").await;
         assert!(read_rest(stream).await.contains("404"));

@@ -5,7 +5,9 @@
 mod backends;
 mod balancers;
 mod departures;
+mod downloads;
 mod limits;
+mod loops;
 mod quirks;
 mod relay;
 mod routing;

@@ -31,16 +31,16 @@ fn pem(name: &str, extensions: Vec<CustomExtension>) -> (String, String) {
     (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
 }
 
-fn issue(name: &str) -> Arc<CertifiedKey> {
+pub(crate) fn issue(name: &str) -> Arc<CertifiedKey> {
     let (chain, key) = pem(name, Vec::new());
     certified_key(&chain, &key).unwrap()
 }
 
-fn ready(host: &str, key: &Arc<CertifiedKey>) -> (String, Certificate) {
+pub(crate) fn ready(host: &str, key: &Arc<CertifiedKey>) -> (String, Certificate) {
     (host.to_owned(), Certificate::Ready(Arc::clone(key)))
 }
 
-fn secure(route: Route) -> Route {
+pub(crate) fn secure(route: Route) -> Route {
     Route { tls: true, ..route }
 }
 
@@ -83,7 +83,7 @@ impl ServerCertVerifier for AcceptAll {
     }
 }
 
-fn client(version: &'static SupportedProtocolVersion, protocol: &str) -> TlsConnector {
+pub(crate) fn client(version: &'static SupportedProtocolVersion, protocol: &str) -> TlsConnector {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])

@@ -5,6 +5,7 @@
 mod access;
 mod cluster;
 mod http_routes;
+mod quotas;
 mod requests;
 mod shut_out;
 mod support;
