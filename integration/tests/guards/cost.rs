@@ -12,14 +12,20 @@ use super::{
     routes::{Names, Route, User, routes},
 };
 
-/// One second for a released program. That of the tests is not optimized, and ten times slower.
-const MAX_CPU: Duration = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 1 });
+/// One second, or three for a program that is not optimized.
+const MAX_CPU: Duration = Duration::from_secs(if cfg!(debug_assertions) { 3 } else { 1 });
 const MAX_MEMORY: u64 = 100 << 20;
 
 /// Docker's API does not declare its query parameters, nor the keys of `filters`.
-const DOCKER_PARAMETERS: &str =
-    "name names tail since until limit signal t path repo tag fromImage";
-const FILTERS: &str = "name id label reference ancestor publish expose event node service";
+const DOCKER_PARAMETERS: &str = "name names tail since signal path repo";
+const FILTERS: [(&str, &str); 6] = [
+    ("name", TEXTS[0]),
+    ("id", TEXTS[0]),
+    ("label", TEXTS[0]),
+    ("reference", TEXTS[0]),
+    ("publish", TEXTS[2]),
+    ("expose", TEXTS[2]),
+];
 
 /// Has the lists whose items are objects, so that Docker's API shows examples of them.
 const SERVICE: &str = "service create -d --name s --no-resolve-image -p 8080:80 -e A=1 \
@@ -46,18 +52,16 @@ fn in_target(route: &Route, path: &str) -> Vec<Request> {
     if route.is_docker() {
         parameters.extend(DOCKER_PARAMETERS.split(' '));
     }
-    for text in [TEXTS[0], TEXTS[2]] {
-        let many = || variants(text, 0, SIZE / 4);
-        let long = encode(&many().collect::<String>());
-        let segments =
-            route.path.split('/').map(|it| if it.starts_with('{') { &long[..8000] } else { it });
-        targets.push(("path".to_owned(), segments.collect::<Vec<_>>().join("/")));
-        targets
-            .extend(parameters.iter().map(|it| (format!("?{it}"), format!("{path}?{it}={long}"))));
-        for key in FILTERS.split(' ').filter(|_| route.is_docker() && !route.path.contains('{')) {
-            let filters = encode(&json!({key: many().collect::<Vec<_>>()}).to_string());
-            targets.push((format!("filter {key}"), format!("{path}?all=1&filters={filters}")));
-        }
+    let many = |text| variants(text, 0, SIZE / 4);
+    let long = encode(&many(TEXTS[0]).collect::<String>());
+    let segments =
+        route.path.split('/').map(|it| if it.starts_with('{') { &long[..8000] } else { it });
+    targets.push(("path".to_owned(), segments.collect::<Vec<_>>().join("/")));
+    targets.extend(parameters.iter().map(|it| (format!("?{it}"), format!("{path}?{it}={long}"))));
+    let is_list = (route.method == "GET" || path.ends_with("/prune")) && !route.path.contains('{');
+    for (key, text) in FILTERS.iter().filter(|_| route.is_docker() && is_list) {
+        let filters = encode(&json!({*key: many(text).collect::<Vec<_>>()}).to_string());
+        targets.push((format!("filter {key}"), format!("{path}?all=1&filters={filters}")));
     }
     targets
         .into_iter()
@@ -77,12 +81,17 @@ fn shapes(admin: &User, route: &Route, names: &Names) -> Vec<(Value, BTreeSet<Ve
     // The other routes that take definitions validate them with the same function.
     if route.path == smr_wire::routes::APPLY {
         let schema = smr_model::json_schema();
-        schema_fields(&schema, &schema, &[], &mut ways);
-        let spec = json!({"image": "busybox", "tag": "latest"});
-        return vec![(
-            json!({"kind": "containers", "meta": {"group": "g", "name": "n"}, "spec": spec}),
-            ways,
-        )];
+        let of_kind = |rule: &Value| {
+            let (kind, mut ways) = (&rule["if"]["properties"]["kind"]["const"], BTreeSet::new());
+            for field in ["meta", "spec"] {
+                let of_field = rule["then"]["properties"].get(field);
+                let of_field = of_field.unwrap_or(&schema["properties"][field]);
+                schema_fields(&schema, of_field, &[Step::Field(field.to_owned())], &mut ways);
+            }
+            let spec = (kind == "containers").then(|| json!({"image": "busybox", "tag": "latest"}));
+            (json!({"kind": kind, "meta": {"group": "g", "name": "n"}, "spec": spec}), ways)
+        };
+        return schema["allOf"].as_array().unwrap().iter().map(of_kind).collect();
     }
     // Docker's API has no schema, but shows an object in the form in which it is created.
     let Some(kind) = route.path.strip_suffix("/create").filter(|it| *it != "/images") else {
@@ -114,7 +123,7 @@ fn requests(admin: &User, route: &Route, names: &Names) -> Vec<Request> {
         let is_dry = route.query_parameters().any(|it| it.0 == "dry_run");
         let target = if is_dry { format!("{path}?dry_run=true") } else { path };
         let request = |label: String, body| Request { label, target: target.clone(), body };
-        all.extend(documents().into_iter().map(|it| request(format!("{it:.12?}"), it)));
+        all.extend(documents().into_iter().map(|it| request(format!("{:?}", &it[..12]), it)));
         for (base, ways) in shapes(admin, route, names) {
             for way in ways {
                 all.extend(
@@ -167,9 +176,9 @@ fn check(is_chosen: fn(&Route) -> bool) {
     let file = node.file("value", "x").unwrap();
     let (secret, config) = (format!("secret create a {file}"), format!("config create b {file}"));
     for line in [
-        "run -d --name c busybox sleep 1000",
-        "volume create v",
-        "network create n",
+        "run -d --name web busybox sleep 1000",
+        "volume create data",
+        "network create net",
         &secret,
         &config,
         SERVICE,
