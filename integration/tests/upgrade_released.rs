@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs,
     time::Duration,
 };
 
@@ -64,6 +65,34 @@ spec:
   args: [sleep, '3600']
   networks: [{group: internal, name: cluster}]
   stopSignal: SIGKILL
+";
+
+/// Has the fields that later versions convert differently: ports, restart policies and mounts.
+const COMPOSE: &str = "
+name: old
+x-common: &common {image: 'busybox:latest', command: [sleep, '3600'], stop_signal: SIGKILL}
+services:
+  web:
+    <<: *common
+    ports: ['8098:80', {target: 81, published: '8097', mode: host}, '127.0.0.1:8096:82']
+    volumes: ['./page.html:/www/index.html:ro']
+    depends_on: {db: {condition: service_healthy}}
+  db:
+    <<: *common
+    volumes: ['data:/data', './files:/files']
+    secrets: [key]
+    environment: {A: b}
+    healthcheck: {test: [CMD, 'true'], interval: 1s}
+    restart: unless-stopped
+  worker:
+    <<: *common
+    deploy:
+      replicas: 2
+      endpoint_mode: dnsrr
+      restart_policy: {condition: on-failure, delay: 5s, max_attempts: 3, window: 2m}
+      rollback_config: {parallelism: 2}
+volumes: {data: {}}
+secrets: {key: {file: ./page.html}}
 ";
 
 /// The state of a host that an upgrade must preserve.
@@ -209,6 +238,26 @@ fn a_cluster_of_the_release_is_upgraded_node_by_node(release: &str) {
     assert_eq!(hosts(), kept);
 }
 
+fn a_compose_file_of_the_release_is_applied_again(release: &str) {
+    let Some(lab) = Lab::require() else { return };
+    let mut node = Node::prepare(&lab, &released_binary(release).unwrap(), "").unwrap();
+    node.install_private_binary(&released_binary(release).unwrap()).unwrap();
+    node.restart().unwrap();
+    fs::create_dir(node.dir().join("files")).unwrap();
+    node.file("files/a", "a").unwrap();
+    node.file("page.html", "page").unwrap();
+    let file = node.file("compose.yaml", COMPOSE).unwrap();
+    node.ok(&["apply", "--wait", &file]).unwrap();
+    let kept = on(&lab);
+    assert_eq!(kept.containers.len(), 4);
+
+    node.stop().unwrap();
+    node.install_private_binary(&smr_binary().unwrap()).unwrap();
+    node.restart().unwrap();
+    let printed = node.ok(&["apply", "--wait", &file]).unwrap();
+    assert_eq!(on(&lab), kept, "{printed}");
+}
+
 /// Generates the tests for each release.
 macro_rules! tests {
     ($($module:ident $release:literal),*) => {$(
@@ -227,3 +276,19 @@ macro_rules! tests {
 }
 
 tests!(from_170e024 "170e024", from_aa79796 "aa79796", from_198f035 "198f035");
+
+mod long {
+    mod from_aa79796 {
+        #[test]
+        fn a_compose_file_of_the_release_is_applied_again() {
+            super::super::a_compose_file_of_the_release_is_applied_again("aa79796");
+        }
+    }
+
+    mod from_198f035 {
+        #[test]
+        fn a_compose_file_of_the_release_is_applied_again() {
+            super::super::a_compose_file_of_the_release_is_applied_again("198f035");
+        }
+    }
+}
