@@ -1,0 +1,372 @@
+//! Every table of the keyspace.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use smr_model::{
+    Assignment, Event, Feature, FormerServiceAddresses, Inventory, Kind, Member, NodeHealth,
+    NodeSettings, NodeStatus, NodeVolumes, ObjectKey, ReplicaKey, ReplicaStatus, ReplicaVolumes,
+    Rollout, RunState, ServiceAddresses, StoppedReplicas,
+};
+use smr_state::{KeyRange, Op};
+use smr_wire::{Alert, AlertReceiver, ClusterSettings, GitopsRequest};
+
+use crate::{
+    ImageName, KeysApplied, Layout, Padded, ProjectName, Raw, RemovedMember, RotationRequest,
+    RowKey, Rules, Service, Table, Text,
+    WorkerView::{Nothing, Own, Projected, Whole},
+    Writer::{Admin, AnyNode, Leader, NodeInKey, User},
+};
+
+/// Declares each table as `NAME[key form]: value = prefix { rules }`, and lists it in [`TABLES`].
+/// Without a key form it has one row, and is the [`RowKey`] of that row.
+macro_rules! tables {
+    (@item $(#[$doc:meta])* $name:ident[$key:ty]: $value:ty = $prefix:literal) => {
+        $(#[$doc])* pub const $name: Table<$key, $value> = Table::new($prefix);
+    };
+    (@item $(#[$doc:meta])* $name:ident: $value:ty = $key:literal) => {
+        $(#[$doc])* pub static $name: RowKey<$value> = RowKey::new($key);
+    };
+    (@layout [$key:ty]) => { Layout::table::<$key> };
+    (@layout) => { Layout::single };
+    ($($(#[$doc:meta])* $name:ident $([$key:ty])?: $value:ty = $prefix:literal { $($rules:tt)* })*) => {
+        $(tables!(@item $(#[$doc])* $name $([$key])?: $value = $prefix);)*
+
+        /// Every table.
+        pub static TABLES: &[Layout] = &[$(tables!(@layout $([$key])?)($prefix, Rules { $($rules)* })),*];
+    };
+}
+
+tables! {
+    // Objects, and what users request for them.
+
+    /// Objects: definition, uid, generation, and the node that it was applied at.
+    OBJECTS[ObjectKey]: Raw = "/smr/object/" {
+        writers: &[User, Leader], worker: Projected, encrypted: &["/sealed"],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The token of the last request to restart a replica, as text.
+    RESTARTS[ReplicaKey]: Raw = "/smr/restart/" {
+        writers: &[User], worker: Own, encrypted: &[],
+        removed_with: Some(Kind::Containers), since: Feature::Base,
+    }
+    /// The records of objects by generation: the last ten, and any that replicas still use. Nodes
+    /// add the images that they run.
+    HISTORY[(ObjectKey, Padded<10>)]: Raw = "/smr/history/" {
+        writers: &[User, Leader, AnyNode], worker: Projected, encrypted: &["/sealed"],
+        removed_with: Some(Kind::Containers), since: Feature::Base,
+    }
+    /// Archives that a Docker client put into a container before its first start, in order.
+    KEPT_FILES[(Service, Padded<3>)]: Raw = "/smr/put/" {
+        writers: &[User], worker: Own, encrypted: &[""],
+        removed_with: Some(Kind::Containers), since: Feature::DockerApi,
+    }
+    /// Rollouts: from, to, state and updated replicas.
+    ROLLOUTS[Service]: Rollout = "/smr/rollout/" {
+        writers: &[Leader, User], worker: Nothing, encrypted: &[],
+        removed_with: Some(Kind::Containers), since: Feature::Base,
+    }
+    /// The replicas that `smrctl stop` has stopped.
+    STOPS[Service]: StoppedReplicas = "/smr/replica-stop/" {
+        writers: &[User], worker: Own, encrypted: &[],
+        removed_with: Some(Kind::Containers), since: Feature::StoppedReplicas,
+    }
+    /// The requested starts and stops of kept containers.
+    RUNS[ReplicaKey]: RunState = "/smr/run/" {
+        writers: &[User], worker: Own, encrypted: &[],
+        removed_with: Some(Kind::Containers), since: Feature::DockerApi,
+    }
+    /// Uids by name of the objects that must be removed before this one writes to their volume.
+    HOLDS[Service]: BTreeMap<String, String> = "/smr/replica-hold/" {
+        writers: &[User], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Names on the engines. Each holds the key of the object that owns it, as text.
+    NAMES[(Kind, Text)]: Raw = "/smr/name/" {
+        writers: &[User], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Empty. Its revision serializes the changes that claim a route, or port 80 or 443.
+    ROUTE_CLAIM: Raw = "/smr/route-claim" {
+        writers: &[User, Leader], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Ingress,
+    }
+    /// By group, the objects of a Compose project at its last apply, and earlier ones that exist.
+    PROJECTS[Text]: BTreeSet<ObjectKey> = "/smr/project/" {
+        writers: &[User], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// By group, the Compose project that has it.
+    PROJECT_NAMES[Text]: ProjectName = "/smr/project-name/" {
+        writers: &[User], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The images behind tags that were pushed to the cluster.
+    IMAGES[ImageName]: Raw = "/smr/image/" {
+        writers: &[User], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The images behind tags that `docker pull` fetched. Older nodes would take them for pushed
+    /// ones if they were in [`IMAGES`].
+    PULLED_IMAGES[ImageName]: Raw = "/smr/pulled-image/" {
+        writers: &[User], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::DockerApi,
+    }
+
+    // Replicas and their volumes and addresses.
+
+    /// The node and generation of each replica, or why it has no node.
+    ASSIGNMENTS[ReplicaKey]: Assignment = "/smr/replica/" {
+        writers: &[Leader], worker: Projected, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The status of a replica on a node. While a replica moves, it has one on both nodes; that on
+    /// the assigned node is authoritative.
+    STATUSES[(ReplicaKey, u64)]: ReplicaStatus = "/smr/status/containers/" {
+        writers: &[NodeInKey], worker: Projected, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The node of each volume of a replica, recorded before the first write to the volume.
+    LOCATIONS[ReplicaKey]: ReplicaVolumes = "/smr/location/" {
+        writers: &[AnyNode, Leader, User], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Empty. Their revisions serialize the first claims of a volume: see [`volume_claim`].
+    VOLUME_CLAIMS[u64]: Raw = "/smr/volume-claim/" {
+        writers: &[AnyNode], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::VolumeLists,
+    }
+    /// The named volumes of a node's engine, and the results of volume searches.
+    VOLUMES[u64]: NodeVolumes = "/smr/volumes/" {
+        writers: &[NodeInKey, User], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::VolumeLists,
+    }
+    /// The networks and volumes that are missing on a node or differ from their definitions.
+    INVENTORIES[u64]: Inventory = "/smr/inventory/" {
+        writers: &[NodeInKey], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The virtual address of an object in each of its networks; only for `endpoint: vip`.
+    SERVICE_ADDRESSES[Service]: ServiceAddresses = "/smr/service-address/" {
+        writers: &[User, Leader], worker: Whole, encrypted: &[],
+        removed_with: None, since: Feature::ServiceAddresses,
+    }
+    /// The virtual addresses of removed objects, kept for a day.
+    FORMER_SERVICE_ADDRESSES[Service]: FormerServiceAddresses = "/smr/service-address-former/" {
+        writers: &[User, Leader], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::ServiceAddresses,
+    }
+
+    // Nodes.
+
+    /// Members: name, addresses, key and epoch.
+    MEMBERS[u64]: Member = "/smr/member/" {
+        writers: &[Admin, NodeInKey], worker: Whole, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The process that last registered each member, as text.
+    INSTANCES[u64]: Raw = "/smr/instance/" {
+        writers: &[NodeInKey], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Node statuses: version, addresses, labels and capacity.
+    NODES[u64]: NodeStatus = "/smr/node/" {
+        writers: &[NodeInKey], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The availability and labels of nodes.
+    NODE_SETTINGS[u64]: NodeSettings = "/smr/node-settings/" {
+        writers: &[Admin], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The health of nodes, written only when it changes.
+    HEALTH[u64]: NodeHealth = "/smr/health/" {
+        writers: &[Leader], worker: Whole, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The addresses, ports and paths that a host needs; objects are checked against them.
+    HOST_RESERVATIONS[u64]: Raw = "/smr/ground/" {
+        writers: &[NodeInKey], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The tombstones of removed members, whose ids are never reused.
+    REMOVED[u64]: RemovedMember = "/smr/removed/" {
+        writers: &[Admin], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// When a member was found to have formed its own cluster. Its claims that other members were
+    /// removed are ignored.
+    FORKED[u64]: Timestamp = "/smr/forked/" {
+        writers: &[AnyNode], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The events of one transaction each, in a ring of [`EVENT_SLOTS`] slots per node.
+    EVENTS[(u64, Padded<5>)]: Vec<Event> = "/smr/event/" {
+        writers: &[NodeInKey], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+
+    // The cluster, and who may use it.
+
+    /// The cluster's id, as text.
+    CLUSTER_ID: Raw = "/smr/cluster/id" {
+        writers: &[Admin], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The time at which a member formed a new cluster by recovery or from a backup, as text.
+    CLUSTER_RECOVERED: Raw = "/smr/cluster/recovered" {
+        writers: &[Admin], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The cluster's settings.
+    CLUSTER_SETTINGS: ClusterSettings = "/smr/cluster/settings" {
+        writers: &[Admin], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The settings that only Swarm clients use.
+    SWARM: Raw = "/smr/cluster/swarm" {
+        writers: &[Admin, Leader], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::DockerApi,
+    }
+    /// By role, the join tokens that Swarm clients see.
+    SWARM_TOKENS[Text]: String = "/smr/cluster/swarm/token/" {
+        writers: &[Admin], worker: Nothing, encrypted: &[""],
+        removed_with: None, since: Feature::DockerApi,
+    }
+    /// The cluster's CAs.
+    AUTHORITIES: Raw = "/smr/cluster/authorities" {
+        writers: &[Admin, Leader], worker: Projected, encrypted: &["/active/key", "/next/key"],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The CAs that each node trusts.
+    TRUST[u64]: Raw = "/smr/trust/" {
+        writers: &[NodeInKey], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Join tokens by id, without their keys.
+    TOKENS[Text]: Raw = "/smr/token/" {
+        writers: &[Admin], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Issued certificates, by hexadecimal serial.
+    CERTIFICATES[Text]: Raw = "/smr/certificate/" {
+        writers: &[Admin, AnyNode], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Revoked certificates, by hexadecimal serial.
+    REVOKED[Text]: Raw = "/smr/revoked/" {
+        writers: &[Admin], worker: Projected, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Sign-in links, by a keyed digest of their code: the user, and whether the link was used.
+    DASHBOARD_LINKS[Text]: Raw = "/smr/dashboard-link/" {
+        writers: &[AnyNode], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+
+    // The overlay. `smr-mesh` encodes its values, and two tables have flannel's keys.
+
+    /// The overlay's range.
+    NETWORK_CONFIG: Raw = "/coreos.com/network/config" {
+        writers: &[AnyNode, Admin], worker: Whole, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Leases by subnet, with the holder's address and key.
+    SUBNETS[Text]: Raw = "/coreos.com/network/subnets/" {
+        writers: &[AnyNode, Leader], worker: Whole, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The peers that a node cannot reach, and endpoints that differ from their leases.
+    LINK_REPORTS[u64]: Raw = "/smr/mesh/" {
+        writers: &[NodeInKey], worker: Whole, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Each node's progress in applying its peers' keys.
+    KEYS_APPLIED[u64]: KeysApplied = "/smr/mesh-keys/" {
+        writers: &[NodeInKey], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Pending requests to rotate a node's key.
+    KEY_REQUESTS[u64]: RotationRequest = "/smr/mesh-rotate/" {
+        writers: &[Admin], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+
+    // GitOps, alerts, and the certificates of routes.
+
+    /// By the group and name of a `gitops` object, its repository compared with the stored objects.
+    GITOPS[Service]: Raw = "/smr/gitops/" {
+        writers: &[Leader], worker: Nothing, encrypted: &["/sealed"],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Pending requests for a `gitops` object, by action.
+    GITOPS_REQUESTS[(Service, Text)]: GitopsRequest = "/smr/gitops-request/" {
+        writers: &[User], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// Active and recently resolved alerts, by the object that they are about.
+    ALERTS[Text]: Alert = "/smr/alert/" {
+        writers: &[Leader], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// The status of the receivers of alerts.
+    ALERT_RECEIVERS: Vec<AlertReceiver> = "/smr/alert-receivers" {
+        writers: &[Leader], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
+    /// By host, its certificate, the order in progress with its challenge, and past attempts.
+    SITES[Text]: Raw = "/smr/site/" {
+        writers: &[Leader], worker: Projected, encrypted: &["/certificate/key", "/order/key"],
+        removed_with: None, since: Feature::Ingress,
+    }
+    /// Empty. By host, a pending request for a new certificate.
+    SITE_RENEWALS[Text]: Raw = "/smr/site-renewal/" {
+        writers: &[User], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Ingress,
+    }
+    /// The cluster's ACME settings.
+    ACME_SETTINGS: Raw = "/smr/acme/settings" {
+        writers: &[Admin], worker: Nothing, encrypted: &["/eabKey"],
+        removed_with: None, since: Feature::Ingress,
+    }
+    /// ACME accounts, by a digest of their directory and binding.
+    ACME_ACCOUNTS[Text]: Raw = "/smr/acme/account/" {
+        writers: &[Leader], worker: Nothing, encrypted: &["/credentials"],
+        removed_with: None, since: Feature::Ingress,
+    }
+    /// The CA for private host names.
+    WEB_AUTHORITY: Raw = "/smr/cluster/web-authority" {
+        writers: &[Leader], worker: Nothing, encrypted: &["/key"],
+        removed_with: None, since: Feature::Ingress,
+    }
+}
+
+/// The number of slots in a node's event ring; the oldest slot is overwritten.
+pub const EVENT_SLOTS: u64 = 2048;
+
+/// The start of the keys of [`NETWORK_CONFIG`] and [`SUBNETS`].
+pub const FLANNEL_PREFIX: &str = "/coreos.com/network/";
+
+/// Returns the range of [`NETWORK_CONFIG`] and [`SUBNETS`].
+pub fn flannel_range() -> KeyRange {
+    KeyRange::prefix(FLANNEL_PREFIX)
+}
+
+/// Returns the range of all other tables.
+pub fn own_range() -> KeyRange {
+    KeyRange::prefix("/smr/")
+}
+
+/// Returns the key that the first claim of a volume writes, so that two nodes cannot both succeed.
+/// Volumes hash onto 256 such keys, which therefore need no garbage collection. All versions must
+/// compute the same key.
+pub fn volume_claim(volume: &str) -> RowKey<Raw> {
+    let slot = volume.bytes().fold(0_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte));
+    VOLUME_CLAIMS.key(u64::from(slot))
+}
+
+/// Returns the operations that delete the rows which are [removed with](Rules::removed_with) an
+/// object.
+pub fn removals(object: &ObjectKey) -> impl Iterator<Item = Op> {
+    TABLES.iter().filter_map(|table| table.removed_with(object)).map(Op::delete_range)
+}
