@@ -398,6 +398,12 @@ impl Error {
     }
 }
 
+impl From<smr_keyspace::DecodeError> for Error {
+    fn from(error: smr_keyspace::DecodeError) -> Self {
+        Self::Damaged { key: error.key, source: error.source }
+    }
+}
+
 impl From<ClusterError> for Error {
     fn from(error: ClusterError) -> Self {
         Self::Cluster(error)

@@ -1,10 +1,9 @@
 //! Read access to stored alerts and their notification state. The leader writes them.
 
-use serde::de::DeserializeOwned;
-use smr_state::{KeyValue, RangeQuery};
-use smr_wire::{Alert, AlertList};
+use smr_keyspace::{ALERT_RECEIVERS, ALERTS, decode};
+use smr_wire::AlertList;
 
-use crate::{Control, Error, keyspace};
+use crate::{Control, Error};
 
 impl Control {
     /// Returns the active alerts.
@@ -18,21 +17,13 @@ impl Control {
     /// Returns active and recently resolved alerts from the local copy. Unreadable records are
     /// skipped.
     pub fn stored_alerts(&self) -> Result<AlertList, Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::ALERTS))?;
-        let receivers = self.inner.store.get(keyspace::ALERT_RECEIVERS)?;
+        let found = self.scan(ALERTS.query())?;
+        let receivers = self.raw_row(&ALERT_RECEIVERS)?;
         Ok(AlertList {
             revision: found.revision,
             stale: self.is_stale(),
-            items: found.kvs.iter().filter_map(read::<Alert>).collect(),
-            receivers: receivers.as_ref().and_then(read).unwrap_or_default(),
+            items: ALERTS.readable(&found.kvs).map(|(_, alert, _)| alert).collect(),
+            receivers: receivers.and_then(|kv| decode(&kv).ok()).unwrap_or_default(),
         })
     }
-}
-
-fn read<T: DeserializeOwned>(kv: &KeyValue) -> Option<T> {
-    let read = serde_json::from_slice(&kv.value);
-    read.inspect_err(
-        |error| tracing::error!(key = %kv.key, %error, "failed to decode an alert record"),
-    )
-    .ok()
 }

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
-use smr_model::{Event, Kind, Member, NodeHealth, ObjectKey};
+use smr_keyspace::{CLUSTER_ID, CLUSTER_SETTINGS};
+use smr_model::{Event, Kind, Member, ObjectKey};
 use smr_state::{CmpOp, Compare, KeyRange, KeyValue, RangeQuery, Revision, Target, Txn};
 use smr_wire::{ClusterSettings, ClusterStatus, MemberInfo, RaftRole};
 
-use crate::{Actor, Control, Error, keyspace};
+use crate::{Actor, Control, Error};
 
 /// Maximum attempts for a change that conflicts with concurrent writes.
 pub const MAX_ATTEMPTS: usize = 64;
@@ -45,7 +46,7 @@ impl Control {
     pub async fn cluster_status(&self) -> Result<ClusterStatus, Error> {
         self.barrier().await?;
         let consensus = self.consensus();
-        let health: BTreeMap<u64, NodeHealth> = self.records_by_id(keyspace::HEALTH)?;
+        let health = self.node_health()?;
         let info = |member: Member| MemberInfo {
             raft: consensus.role(member.id),
             leader: consensus.leader == Some(member.id),
@@ -69,14 +70,18 @@ impl Control {
 
     /// Returns the cluster id from the local copy, or `None` if there is none yet.
     pub fn cluster_id(&self) -> Result<Option<String>, Error> {
-        let found = self.inner.store.get(keyspace::CLUSTER_ID)?;
+        let found = self.raw_row(&CLUSTER_ID)?;
         Ok(found.map(|kv| String::from_utf8_lossy(&kv.value).into_owned()))
     }
 
     /// Returns the current settings from the local copy.
     pub fn settings(&self) -> Result<ClusterSettings, Error> {
-        let found = self.record(keyspace::CLUSTER_SETTINGS)?;
-        Ok(found.map(|(settings, _)| settings).unwrap_or_default())
+        Ok(self.row(&CLUSTER_SETTINGS)?.unwrap_or_default())
+    }
+
+    /// Returns the id of the leader, if this node knows one.
+    pub fn leader(&self) -> Option<u64> {
+        self.store().leader()
     }
 
     pub(crate) fn consensus(&self) -> Consensus {
@@ -128,7 +133,7 @@ impl Control {
         let found = self.scan(RangeQuery::prefix(prefix))?;
         let mut records = BTreeMap::new();
         for kv in &found.kvs {
-            if let Some(id) = keyspace::parse_id(prefix, &kv.key) {
+            if let Some(id) = kv.key.strip_prefix(prefix).and_then(|id| id.parse().ok()) {
                 records.insert(id, parse(kv)?);
             }
         }

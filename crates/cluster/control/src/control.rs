@@ -6,12 +6,13 @@ use std::{
 };
 
 use jiff::Timestamp;
+use smr_keyspace::OBJECTS;
 use smr_model::{EngineSpec, ObjectKey, canonical_json};
 use smr_pki::{DataKey, Role};
-use smr_state::{KeyValue, RangeOutcome, RangeQuery, Revision};
+use smr_state::{KeyValue, Revision};
 use smr_store::Store;
 
-use crate::{DecryptedObject, Disclosure, Error, Registries, event_ring::EventRing, keyspace};
+use crate::{DecryptedObject, Disclosure, Error, Registries, event_ring::EventRing};
 
 /// A snapshot of all objects at one revision, for agents.
 #[derive(Debug, Clone, PartialEq)]
@@ -91,7 +92,7 @@ impl Control {
         self.stale
     }
 
-    /// Returns the underlying store, for watching keys of [`crate::keyspace`].
+    /// Returns the underlying store, for watching the tables of [`smr_keyspace`].
     pub fn store(&self) -> &Store {
         &self.inner.store
     }
@@ -122,7 +123,7 @@ impl Control {
     /// this node has already observed. An unreadable object is logged and listed by key, so that
     /// one damaged record does not block the others.
     pub async fn objects(&self) -> Result<ObjectSnapshot, Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::OBJECTS))?;
+        let found = self.scan(OBJECTS.query())?;
         let mut loaded = ObjectSnapshot {
             revision: found.revision,
             objects: Vec::new(),
@@ -143,7 +144,7 @@ impl Control {
                         error = &error as &dyn std::error::Error,
                         "failed to read object, skipping it"
                     );
-                    loaded.unreadable.extend(keyspace::parse_object(&kv.key));
+                    loaded.unreadable.extend(OBJECTS.key_of(&kv));
                 }
             }
         }
@@ -152,8 +153,11 @@ impl Control {
 
     /// Returns one decrypted object from the local copy.
     pub async fn object(&self, key: &ObjectKey) -> Result<Option<DecryptedObject>, Error> {
-        let found = self.inner.store.get(&keyspace::object(key))?;
-        found.map(|kv| self.decode(&kv)).transpose()
+        self.stored_object(key)
+    }
+
+    pub(crate) fn stored_object(&self, key: &ObjectKey) -> Result<Option<DecryptedObject>, Error> {
+        self.raw_row(&OBJECTS.key(key))?.map(|kv| self.decode(&kv)).transpose()
     }
 
     /// Decodes and decrypts an object from a watched key.
@@ -168,11 +172,6 @@ impl Control {
         let mut digest = self.inner.data_key.fingerprint("container-spec", text.as_bytes());
         digest.truncate(32);
         digest
-    }
-
-    /// Reads the local copy.
-    pub fn scan(&self, query: RangeQuery) -> Result<RangeOutcome, Error> {
-        Ok(self.inner.store.range(&query)?)
     }
 
     /// Read barrier for queries: waits until the local copy has everything committed before the

@@ -1,13 +1,14 @@
 //! One-time migration that encrypts container variables stored in plain text by older versions.
 
-use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, RangeQuery, Txn};
+use smr_keyspace::{GITOPS, HISTORY, OBJECTS, RowKey};
+use smr_state::{KeyRange, KeyValue, RangeQuery, Txn};
 
-use crate::{Control, Error, keyspace, record::StoredRecord};
+use crate::{Control, Error, record::StoredRecord};
 
 /// Prefixes that hold definitions or parts of them. Objects must come first: an update copies the
 /// replaced record into the history, so migrating the history first could miss a plain-text record
 /// copied there later.
-const MIGRATED_PREFIXES: [&str; 3] = [keyspace::OBJECTS, keyspace::HISTORY, keyspace::GITOPS];
+const MIGRATED_PREFIXES: [&str; 3] = [OBJECTS.prefix(), HISTORY.prefix(), GITOPS.prefix()];
 /// Number of records per read and per transaction.
 const BATCH_SIZE: usize = 100;
 
@@ -38,10 +39,9 @@ impl Control {
         for kv in found {
             // Skip unreadable records. Their readers report the error.
             let Some(value) = self.encrypt_record(kv).ok().flatten() else { continue };
-            txn = txn
-                .when(Compare::mod_revision(kv.key.clone(), CmpOp::Equal, kv.mod_revision))
-                .then(Op::put(kv.key.clone(), value));
-            keys.push(&kv.key);
+            let key = RowKey::listed(kv);
+            txn = txn.when(key.unchanged(kv.mod_revision)).then(key.put_raw(value));
+            keys.push(key);
         }
         if keys.is_empty() || self.inner.store.txn_local(term, txn).await?.succeeded {
             return Ok(keys.len());
@@ -49,12 +49,10 @@ impl Control {
         // A record changed concurrently. Fall back to rereading and writing each one separately.
         let mut count = 0;
         for key in keys {
-            while let Some(kv) = self.inner.store.get(key)?
+            while let Some(kv) = self.raw_row(&key)?
                 && let Some(value) = self.encrypt_record(&kv).ok().flatten()
             {
-                let txn = Txn::new()
-                    .when(Compare::mod_revision(key.clone(), CmpOp::Equal, kv.mod_revision))
-                    .then(Op::put(key.clone(), value));
+                let txn = Txn::new().when(key.unchanged(kv.mod_revision)).then(key.put_raw(value));
                 if self.inner.store.txn_local(term, txn).await?.succeeded {
                     count += 1;
                     break;
@@ -66,11 +64,10 @@ impl Control {
 
     /// Returns the record with its variables encrypted, or `None` if there is nothing to encrypt.
     fn encrypt_record(&self, kv: &KeyValue) -> Result<Option<Vec<u8>>, Error> {
-        if kv.key.starts_with(keyspace::GITOPS) {
+        if GITOPS.key_of(kv).is_some() {
             return self.encrypted_gitops_status(kv);
         }
-        let key = keyspace::parse_object(&kv.key)
-            .or_else(|| keyspace::parse_history(&kv.key).map(|(key, _)| key));
+        let key = OBJECTS.key_of(kv).or_else(|| HISTORY.key_of(kv).map(|(key, _)| key));
         let Some(key) = key else { return Ok(None) };
         StoredRecord::encrypt_legacy(kv, &key, &self.inner.data_key)
     }

@@ -6,21 +6,15 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::{FORMER_SERVICE_ADDRESSES, SERVICE_ADDRESSES, decode, service_of};
 use smr_model::{
-    Definition, Feature, FormerServiceAddresses, Kind, ObjectKey, ServiceAddresses, Spec,
+    Definition, Feature, FormerServiceAddresses, ObjectKey, ServiceAddresses, Spec,
     spec::EndpointMode,
 };
 use smr_placement::GroupName;
-use smr_state::{KeyValue, Op, RangeQuery};
 use smr_wire::{ApplyAction, Warning};
 
-use crate::{
-    Control, Error,
-    cluster::{encode, parse, unchanged},
-    control::now,
-    keyspace,
-    steps::Step,
-};
+use crate::{Control, Error, control::now, steps::Step};
 
 impl Control {
     /// Adds to `step` the operations that create or remove the object's virtual address record.
@@ -33,14 +27,15 @@ impl Control {
     ) -> Result<(), Error> {
         let Spec::Containers(spec, _) = &definition.spec else { return Ok(()) };
         let key = definition.key();
-        let path = keyspace::service_addresses(&key.group, &key.name);
-        let existing = self.inner.store.get(&path)?;
+        let Some(service) = service_of(&key) else { return Ok(()) };
+        let path = SERVICE_ADDRESSES.key(service);
+        let exists = self.has_row(&path)?;
         let needs_vip = match spec.endpoint {
             Some(EndpointMode::Vip) => {
-                existing.is_some() || self.older_node(Feature::ServiceAddresses)?.is_none()
+                exists || self.older_node(Feature::ServiceAddresses)?.is_none()
             }
             Some(EndpointMode::Dns) => false,
-            None if !is_new => existing.is_some(),
+            None if !is_new => exists,
             // Ignore any existing record: an older version may have left it behind when it removed
             // a previous object.
             None => {
@@ -49,9 +44,9 @@ impl Control {
                     && self.older_node(Feature::ServiceAddresses)?.is_none()
             }
         };
-        if needs_vip && existing.is_none() {
-            step.compares.push(unchanged(path.clone(), 0));
-            step.ops.push(Op::put(path, encode(&ServiceAddresses::default())));
+        if needs_vip && !exists {
+            step.compares.push(path.unchanged(0));
+            step.ops.push(path.put(&ServiceAddresses::default()));
         } else if !needs_vip {
             self.remove_service_addresses(&key, step)?;
         }
@@ -65,33 +60,28 @@ impl Control {
         key: &ObjectKey,
         step: &mut Step,
     ) -> Result<(), Error> {
-        if key.kind != Kind::Containers {
-            return Ok(());
-        }
-        let path = keyspace::service_addresses(&key.group, &key.name);
-        let Some(existing) = self.inner.store.get(&path)? else { return Ok(()) };
-        step.compares.push(unchanged(path.clone(), existing.mod_revision));
-        step.ops.push(Op::delete(path));
-        let path = keyspace::former_service_addresses(&key.group, &key.name);
-        let former = self.record::<FormerServiceAddresses>(&path)?;
-        let (mut addresses, seen) = match former {
-            Some((former, seen)) => (former.addresses, seen),
-            None => (BTreeMap::new(), 0),
-        };
-        addresses.extend(parse::<ServiceAddresses>(&existing)?.addresses);
-        step.compares.push(unchanged(path.clone(), seen));
-        step.ops.push(Op::put(path, encode(&FormerServiceAddresses { addresses, since: now() })));
+        let Some(service) = service_of(key) else { return Ok(()) };
+        let (current, former) =
+            (SERVICE_ADDRESSES.key(service), FORMER_SERVICE_ADDRESSES.key(service));
+        let Some((released, revision)) = self.row_with_revision(&current)? else { return Ok(()) };
+        let (mut addresses, seen) = self
+            .row_with_revision(&former)?
+            .map(|(it, seen)| (it.addresses, seen))
+            .unwrap_or_default();
+        addresses.extend(released.addresses);
+        step.compares.extend([current.unchanged(revision), former.unchanged(seen)]);
+        step.ops.extend([
+            current.delete(),
+            former.put(&FormerServiceAddresses { addresses, since: now() }),
+        ]);
         Ok(())
     }
 
     /// Returns all virtual addresses by group and name, from the local copy.
     pub fn service_addresses(&self) -> Result<BTreeMap<GroupName, ServiceAddresses>, Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::SERVICE_ADDRESSES))?;
+        let found = self.scan(SERVICE_ADDRESSES.query())?;
         // A record in a newer, unreadable format counts as empty.
-        let read = |kv: &KeyValue| {
-            let object = keyspace::parse_service_addresses(&kv.key)?;
-            Some((object, serde_json::from_slice(&kv.value).unwrap_or_default()))
-        };
+        let read = |kv| Some((SERVICE_ADDRESSES.key_of(kv)?, decode(kv).unwrap_or_default()));
         Ok(found.kvs.iter().filter_map(read).collect())
     }
 
@@ -100,12 +90,8 @@ impl Control {
         &self,
         key: &ObjectKey,
     ) -> Result<BTreeMap<String, String>, Error> {
-        if key.kind != Kind::Containers {
-            return Ok(BTreeMap::new());
-        }
-        let path = keyspace::service_addresses(&key.group, &key.name);
-        let found = self.record::<ServiceAddresses>(&path)?;
-        Ok(found.map(|(record, _)| format_addresses(record)).unwrap_or_default())
+        let Some(service) = service_of(key) else { return Ok(BTreeMap::new()) };
+        Ok(self.row(&SERVICE_ADDRESSES.key(service))?.map(format_addresses).unwrap_or_default())
     }
 
     /// Returns a warning if a created or updated object lacks a virtual address that the user would
@@ -121,10 +107,10 @@ impl Control {
         let is_default =
             spec.endpoint.is_none() && is_compose_service && spec.suits_virtual_address();
         let key = definition.key();
-        let path = keyspace::service_addresses(&key.group, &key.name);
+        let Some(service) = service_of(&key) else { return Ok(None) };
         if action == ApplyAction::Unchanged
             || !(is_explicit || is_default)
-            || self.inner.store.get(&path)?.is_some()
+            || self.has_row(&SERVICE_ADDRESSES.key(service))?
         {
             return Ok(None);
         }

@@ -3,11 +3,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use smr_keyspace::{EVENT_SLOTS, EVENTS};
 use smr_model::{Event, Kind, ObjectKey};
-use smr_state::{KeyValue, Op, RangeQuery};
+use smr_state::{KeyValue, Op};
 use smr_wire::{EventList, EventQuery};
 
-use crate::{Actor, Control, Error, control::now, keyspace};
+use crate::{Actor, Control, Error, control::now};
 
 /// Selects events by resource.
 #[derive(Debug, Clone)]
@@ -33,7 +34,7 @@ impl Control {
         query: &EventQuery,
         filter: &Filter,
     ) -> Result<EventList, Error> {
-        let mut range = RangeQuery::prefix(keyspace::EVENTS);
+        let mut range = EVENTS.query();
         range.min_mod_revision = query.from.unwrap_or(0);
         let found = self.scan(range)?;
         if query.new {
@@ -56,16 +57,14 @@ impl Control {
             .next
             .get_or_try_init(|| async {
                 self.strict_barrier().await?;
-                let found =
-                    self.scan(RangeQuery::prefix(keyspace::events_of(ring.node)).keys_only())?;
+                let found = self.scan(EVENTS.under(ring.node).query().keys_only())?;
                 let newest = found.kvs.iter().max_by_key(|kv| kv.mod_revision);
-                let slot = newest.and_then(|kv| keyspace::parse_event(&kv.key));
+                let slot = newest.and_then(|kv| EVENTS.key_of(kv));
                 Ok::<_, Error>(AtomicU64::new(slot.map_or(0, |(_, slot)| slot + 1)))
             })
             .await?;
         let slot = next.fetch_add(1, Ordering::Relaxed);
-        let value = serde_json::to_vec(events).expect("events always serialize to JSON");
-        Ok(Op::put(keyspace::event(ring.node, slot), value))
+        Ok(EVENTS.view().key((ring.node, slot % EVENT_SLOTS)).put(&events))
     }
 
     /// Creates an event for a change that `actor` made to an object.
@@ -83,7 +82,7 @@ impl Control {
 
 /// Decodes the events in a slot and sets their revision. An unreadable slot yields none.
 pub(crate) fn decode(kv: &KeyValue) -> Vec<Event> {
-    let mut events: Vec<Event> = serde_json::from_slice(&kv.value).unwrap_or_default();
+    let mut events = EVENTS.decode(kv).unwrap_or_default();
     for event in &mut events {
         event.revision = kv.mod_revision;
     }

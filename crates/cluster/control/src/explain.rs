@@ -8,9 +8,10 @@ use std::{
 };
 
 use jiff::Timestamp;
+use smr_keyspace::{HEALTH, MEMBERS, NODE_SETTINGS, NODES};
 use smr_model::{
-    Assignment, Definition, Kind, Member, NodeHealth, NodeRole, NodeSettings, NodeStatus,
-    ObjectKey, ReplicaKey, ReplicaState, ReplicaVolumes, Rollout, Spec, spec::ContainersSpec,
+    Assignment, Definition, Kind, Member, NodeRole, NodeStatus, ObjectKey, ReplicaKey,
+    ReplicaState, ReplicaVolumes, Rollout, Spec, spec::ContainersSpec,
 };
 use smr_placement::{
     NODE_PREFIXES, Nodes, UnlocatedReplica, VolumeDirectory, VolumeNode, VolumePlacement,
@@ -25,8 +26,8 @@ use smr_wire::{
 
 use crate::{
     Actor, Assignments, Control, DecryptedObject, Error, GenerationInputs, control::now,
-    documents::Documents, keyspace, origin::ApplyOptions, propose::HomePolicy,
-    pushed_images::resolve_pushed, replicas::natural_order,
+    documents::Documents, origin::ApplyOptions, propose::HomePolicy, pushed_images::resolve_pushed,
+    replicas::natural_order,
 };
 
 /// Finished replicas as (replica, node, generation).
@@ -439,10 +440,10 @@ impl Control {
 
     /// Returns all members as scheduler nodes. If there are no members yet, uses the node statuses.
     fn scheduler_nodes(&self) -> Result<Vec<Node>, Error> {
-        let statuses: BTreeMap<u64, NodeStatus> = self.by_id(keyspace::NODES)?;
-        let settings: BTreeMap<u64, NodeSettings> = self.by_id(keyspace::NODE_SETTINGS)?;
-        let health: BTreeMap<u64, NodeHealth> = self.by_id(keyspace::HEALTH)?;
-        let mut members: BTreeMap<u64, Member> = self.by_id(keyspace::MEMBERS)?;
+        let statuses = self.rows(&NODES)?;
+        let settings = self.rows(&NODE_SETTINGS)?;
+        let health = self.rows(&HEALTH)?;
+        let mut members = self.rows(&MEMBERS)?;
         if members.is_empty() {
             members.extend(statuses.values().map(|status| (status.id, standalone_member(status))));
         }
@@ -451,20 +452,6 @@ impl Control {
             Node::from_records(member, statuses.get(id), settings.get(id), health.get(id))
         };
         Ok(members.values().map(node).collect())
-    }
-
-    fn by_id<T: serde::de::DeserializeOwned>(
-        &self,
-        prefix: &str,
-    ) -> Result<BTreeMap<u64, T>, Error> {
-        let mut found = BTreeMap::new();
-        for kv in self.scan(RangeQuery::prefix(prefix))?.kvs {
-            let Some(id) = keyspace::parse_id(prefix, &kv.key) else { continue };
-            let value = serde_json::from_slice(&kv.value)
-                .map_err(|source| Error::Damaged { key: kv.key, source })?;
-            found.insert(id, value);
-        }
-        Ok(found)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Replicas that have finished: they keep a record on their node but no longer run.
 
-use smr_model::{Assignment, ReplicaKey, ReplicaStatus};
-use smr_state::KeyValue;
+use smr_keyspace::{ASSIGNMENTS, STATUSES};
+use smr_model::{ReplicaKey, ReplicaStatus};
 
-use crate::{Control, Error, keyspace};
+use crate::{Control, Error};
 
 impl Control {
     /// Returns whether a replica has finished on `node` and is still assigned to it. It is not
@@ -12,9 +12,7 @@ impl Control {
         if !self.status_on(replica, node)?.is_some_and(|it| it.is_at_rest()) {
             return Ok(false);
         }
-        let assignment = self.inner.store.get(&keyspace::assignment(replica))?;
-        let assignment: Option<Assignment> = assignment.map(read).transpose()?;
-        Ok(assignment.is_some_and(|it| it.node == Some(node)))
+        Ok(self.row(&ASSIGNMENTS.key(replica))?.is_some_and(|it| it.node == Some(node)))
     }
 
     /// Returns whether a drain of `node` need not wait for a replica: it has finished there, or its
@@ -25,10 +23,6 @@ impl Control {
     }
 
     fn status_on(&self, replica: &ReplicaKey, node: u64) -> Result<Option<ReplicaStatus>, Error> {
-        self.inner.store.get(&keyspace::status(replica, node))?.map(read).transpose()
+        self.row(&STATUSES.key((replica, node)))
     }
-}
-
-fn read<T: serde::de::DeserializeOwned>(kv: KeyValue) -> Result<T, Error> {
-    serde_json::from_slice(&kv.value).map_err(|source| Error::Damaged { key: kv.key, source })
 }

@@ -2,25 +2,28 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use smr_keyspace::{GITOPS, GITOPS_REQUESTS, OBJECTS, RowKey};
 use smr_model::{
     Definition, Event, Feature, Kind, ObjectKey, Owner, ReplicaKey, Spec, hide_login,
     spec::GitopsSpec,
 };
-use smr_state::{CmpOp, Compare, Op, RangeQuery, Revision, Txn};
+use smr_state::{Revision, Txn};
 use smr_wire::{
     GitopsAction, GitopsList, GitopsRequest, GitopsRequested, GitopsStatus, GitopsView, Warning,
 };
 
 use crate::{
     Actor, Control, DecryptedObject, Disclosure, Error, control::now, documents::Documents,
-    gitops_record, keyspace,
+    gitops_record,
 };
 
 /// A pending request with its revision.
 pub type PendingRequest = (GitopsAction, GitopsRequest, Revision);
 
-/// Name of the request that keeps an application after its `gitops` object is deleted.
-const RELEASE_REQUEST: &str = "release";
+/// Returns the key of the request that keeps an application after its `gitops` object is deleted.
+fn release_request(group: &str, name: &str) -> RowKey<GitopsRequest> {
+    GITOPS_REQUESTS.key(((group, name), "release"))
+}
 
 /// Ready and total replica counts, by group and name.
 type ReplicaCounts = BTreeMap<(String, String), (u32, u32)>;
@@ -29,16 +32,14 @@ impl Control {
     /// Lists all `gitops` objects with their status, or just the one named by `only`.
     pub async fn gitops(&self, only: Option<(&str, &str)>) -> Result<GitopsList, Error> {
         self.barrier().await?;
-        let prefix =
-            keyspace::objects_prefix(Some(smr_model::DEFAULT_PREFIX), Some(Kind::Gitops), None);
-        let found = self.scan(RangeQuery::prefix(prefix))?;
+        let found = self.scan(OBJECTS.of_kind(Kind::Gitops).query())?;
         // Skip the replica scan if possible: dashboards poll this, and most clusters have no
         // repository.
         let running =
             if found.kvs.is_empty() { ReplicaCounts::new() } else { self.replica_counts()? };
         let mut items = Vec::new();
         for kv in &found.kvs {
-            let Some(key) = keyspace::parse_object(&kv.key) else { continue };
+            let Some(key) = OBJECTS.key_of(kv) else { continue };
             if only.is_some_and(|only| only != (key.group.as_str(), key.name.as_str())) {
                 continue;
             }
@@ -108,7 +109,7 @@ impl Control {
         name: &str,
         disclosure: Disclosure,
     ) -> Result<Option<GitopsStatus>, Error> {
-        let kv = self.inner.store.get(&keyspace::gitops(group, name))?;
+        let kv = self.raw_row(&GITOPS.key((group, name)))?;
         kv.map(|kv| gitops_record::decode(&kv, &self.inner.data_key, disclosure)).transpose()
     }
 
@@ -123,10 +124,8 @@ impl Control {
         self.strict_barrier().await?;
         let key = ObjectKey::new(Kind::Gitops, group, name);
         let request = GitopsRequest { by: actor.name.clone(), time: now() };
-        let value = serde_json::to_vec(&request).expect("a request always serializes to JSON");
-        let path = keyspace::gitops_request(group, name, action.as_str());
-        let txn =
-            Txn::new().when(Compare::exists(keyspace::object(&key))).then(Op::put(path, value));
+        let put = GITOPS_REQUESTS.key(((group, name), action.as_str())).put(&request);
+        let txn = Txn::new().when(OBJECTS.key(&key).exists()).then(put);
         let outcome = self.inner.store.txn(txn).await?;
         if !outcome.succeeded {
             return Err(Error::NoObject { key });
@@ -146,14 +145,12 @@ impl Control {
         if let Some(node) = self.older_node(Feature::ReleasedApplications)? {
             return Err(Error::OlderLeader { key: Box::new(key), node });
         }
-        let path = keyspace::object(&key);
-        let stored = self.inner.store.get(&path)?;
+        let stored = self.raw_row(&OBJECTS.key(&key))?;
         let seen = stored.ok_or_else(|| Error::NoObject { key: key.clone() })?.mod_revision;
-        let mut step = self.plan_delete(&key, path, seen, actor)?;
+        let mut step = self.plan_delete(&key, seen, actor)?;
         // The leader may be syncing right now; it sees this marker when it finishes.
         let request = GitopsRequest { by: actor.name.clone(), time: now() };
-        let value = serde_json::to_vec(&request).expect("a request always serializes to JSON");
-        step.ops.push(Op::put(keyspace::gitops_request(group, name, RELEASE_REQUEST), value));
+        step.ops.push(release_request(group, name).put(&request));
         let committed = self.commit(vec![step], None).await?;
         match committed.conflict {
             Some(key) => Err(Error::Contended { key }),
@@ -165,13 +162,15 @@ impl Control {
 
     /// Returns whether a deleted `gitops` object's application is to be kept, from the local copy.
     pub fn is_released(&self, group: &str, name: &str) -> Result<bool, Error> {
-        Ok(self.inner.store.get(&keyspace::gitops_request(group, name, RELEASE_REQUEST))?.is_some())
+        self.has_row(&release_request(group, name))
     }
 
     /// Deletes the release marker, once the `gitops` object is gone for good or has been recreated.
     pub async fn clear_release(&self, term: u64, group: &str, name: &str) -> Result<(), Error> {
-        let path = keyspace::gitops_request(group, name, RELEASE_REQUEST);
-        self.inner.store.txn_local(term, Txn::new().then(Op::delete(path))).await?;
+        self.inner
+            .store
+            .txn_local(term, Txn::new().then(release_request(group, name).delete()))
+            .await?;
         Ok(())
     }
 
@@ -179,11 +178,9 @@ impl Control {
     pub fn gitops_requests(&self, group: &str, name: &str) -> Result<Vec<PendingRequest>, Error> {
         let mut found = Vec::new();
         for action in GitopsAction::ALL {
-            let path = keyspace::gitops_request(group, name, action.as_str());
-            let Some(kv) = self.inner.store.get(&path)? else { continue };
-            let request = serde_json::from_slice(&kv.value)
-                .map_err(|source| Error::Damaged { key: path, source })?;
-            found.push((action, request, kv.mod_revision));
+            let request =
+                self.row_with_revision(&GITOPS_REQUESTS.key(((group, name), action.as_str())))?;
+            found.extend(request.map(|(request, seen)| (action, request, seen)));
         }
         Ok(found)
     }
@@ -196,13 +193,12 @@ impl Control {
         status: Option<&GitopsStatus>,
         events: Vec<Event>,
     ) -> Result<(), Error> {
-        let path = keyspace::gitops(&key.group, &key.name);
+        let path = GITOPS.key((&key.group, &key.name));
         let mut txn = Txn::new().then(match status {
             Some(status) => {
-                let value = gitops_record::encode(&path, status, &self.inner.data_key)?;
-                Op::put(path, value)
+                path.put_raw(gitops_record::encode(&path, status, &self.inner.data_key)?)
             }
-            None => Op::delete(path),
+            None => path.delete(),
         });
         if !events.is_empty() {
             txn = txn.then(self.event_op(&events).await?);
@@ -219,10 +215,8 @@ impl Control {
         done: &[PendingRequest],
     ) -> Result<(), Error> {
         for (action, _, seen) in done {
-            let path = keyspace::gitops_request(&key.group, &key.name, action.as_str());
-            let txn = Txn::new()
-                .when(Compare::mod_revision(path.clone(), CmpOp::Equal, *seen))
-                .then(Op::delete(path));
+            let path = GITOPS_REQUESTS.key(((&key.group, &key.name), action.as_str()));
+            let txn = Txn::new().when(path.unchanged(*seen)).then(path.delete());
             self.inner.store.txn_local(term, txn).await?;
         }
         Ok(())

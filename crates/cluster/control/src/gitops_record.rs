@@ -63,7 +63,7 @@ pub(crate) fn encode(
         record.sealed =
             Some(encrypted.map_err(|source| Error::Encryption { key: path.to_owned(), source })?);
     }
-    Ok(serde_json::to_vec(&record).expect("a status always serializes to JSON"))
+    Ok(smr_keyspace::encode(&record))
 }
 
 /// Decodes a stored status, masked according to `disclosure`.
@@ -73,7 +73,7 @@ pub(crate) fn decode(
     disclosure: Disclosure,
 ) -> Result<GitopsStatus, Error> {
     let damaged = |source| Error::Damaged { key: kv.key.clone(), source };
-    let StoredStatus { mut status, sealed } = serde_json::from_slice(&kv.value).map_err(damaged)?;
+    let StoredStatus { mut status, sealed } = smr_keyspace::decode(kv)?;
     if disclosure == Disclosure::Viewer {
         // Older versions stored the values unmasked.
         mask(&mut status);
@@ -95,8 +95,7 @@ impl Control {
     /// Returns the record with its variables encrypted, if an older version stored them in plain
     /// text.
     pub(crate) fn encrypted_gitops_status(&self, kv: &KeyValue) -> Result<Option<Vec<u8>>, Error> {
-        let damaged = |source| Error::Damaged { key: kv.key.clone(), source };
-        let StoredStatus { status, sealed } = serde_json::from_slice(&kv.value).map_err(damaged)?;
+        let StoredStatus { status, sealed } = smr_keyspace::decode(kv)?;
         if sealed.is_some() || mask(&mut status.clone()).is_empty() {
             return Ok(None);
         }

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use smr_keyspace::{HISTORY, OBJECTS};
 use smr_model::{Kind, ObjectKey, Rollout};
 use smr_placement::release::is_rollback_unstored;
-use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
+use smr_state::{KeyValue, Op};
 use smr_wire::{HistoryEntry, ReleaseOutcome};
 
 use crate::{
-    Control, DecryptedObject, Error, diff, generation_inputs::Versions, images, keyspace,
+    Control, DecryptedObject, Error, diff, generation_inputs::Versions, images,
     record::StoredRecord,
 };
 
@@ -35,12 +36,11 @@ impl Control {
         key: &ObjectKey,
         generation: u64,
     ) -> Result<Option<DecryptedObject>, Error> {
-        if let Some(kv) = self.inner.store.get(&keyspace::history(key, generation))? {
+        if let Some(kv) = self.raw_row(&HISTORY.key((key, generation)))? {
             return self.decode_history(&kv).map(Some);
         }
         // Records written by old single-node versions have no history.
-        let current = self.inner.store.get(&keyspace::object(key))?.map(|kv| self.decode(&kv));
-        Ok(current.transpose()?.filter(|object| object.generation == generation))
+        Ok(self.stored_object(key)?.filter(|object| object.generation == generation))
     }
 
     /// Returns all kept generations of an object from the local copy, decrypted and oldest first.
@@ -50,11 +50,10 @@ impl Control {
     }
 
     pub(crate) fn generations(&self, key: &ObjectKey) -> Result<Vec<DecryptedObject>, Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::history_of(key)))?;
+        let found = self.scan(HISTORY.under(key).query())?;
         let mut kept: Vec<DecryptedObject> =
             found.kvs.iter().map(|kv| self.decode_history(kv)).collect::<Result<_, _>>()?;
-        let current = self.inner.store.get(&keyspace::object(key))?;
-        if let Some(object) = current.map(|kv| self.decode(&kv)).transpose()?
+        if let Some(object) = self.stored_object(key)?
             && kept.last().is_none_or(|last| last.generation != object.generation)
         {
             kept.push(object);
@@ -62,12 +61,12 @@ impl Control {
         Ok(kept)
     }
 
-    /// Decodes and decrypts a history entry from a watch of [`keyspace::HISTORY`].
+    /// Decodes and decrypts a history entry from a watch of [`smr_keyspace::HISTORY`].
     pub fn decode_history(&self, kv: &KeyValue) -> Result<DecryptedObject, Error> {
-        let Some((object, _)) = keyspace::parse_history(&kv.key) else { return self.decode(kv) };
+        let Some((object, _)) = HISTORY.key_of(kv) else { return self.decode(kv) };
         // A history entry is a copy of the object's record, so it is encrypted for the object's
         // key.
-        let kv = KeyValue { key: keyspace::object(&object), ..kv.clone() };
+        let kv = KeyValue { key: OBJECTS.path(&object), ..kv.clone() };
         self.decode(&kv)
     }
 
@@ -83,13 +82,13 @@ impl Control {
         if key.kind != Kind::Containers {
             return Ok(Vec::new());
         }
-        let mut ops = vec![Op::put(keyspace::history(key, generation), value)];
-        let previous_key = keyspace::history(key, generation.saturating_sub(1));
+        let mut ops = vec![HISTORY.key((key, generation)).put_raw(value)];
+        let previous_key = HISTORY.key((key, generation.saturating_sub(1)));
         if let Some(before) = before
             && StoredRecord::decode(before).is_ok_and(|before| before.generation < generation)
-            && self.inner.store.get(&previous_key)?.is_none()
+            && !self.has_row(&previous_key)?
         {
-            ops.push(Op::put(previous_key, before.value.clone()));
+            ops.push(previous_key.put_raw(before.value.clone()));
         }
         if generation > KEPT_GENERATIONS {
             // Keep generations that replicas still run, for example during a paused rollout. They
@@ -102,12 +101,10 @@ impl Control {
             // along with the generation that records its outcome and versions.
             let kept = object.lineage.last_completed.map_or(0..0, |it| it..it + 2);
             let ranges = [(0, kept.start.min(oldest)), (kept.end, oldest)];
-            ops.extend(ranges.into_iter().filter(|(start, end)| start < end).map(
-                |(start, end)| {
-                    let (start, end) = (keyspace::history(key, start), keyspace::history(key, end));
-                    Op::delete_range(KeyRange::Range { start, end })
-                },
-            ));
+            let ranges = ranges.into_iter().filter(|(start, end)| start < end);
+            ops.extend(
+                ranges.map(|(start, end)| Op::delete_range(HISTORY.between(key, start, end))),
+            );
         }
         Ok(ops)
     }
@@ -141,11 +138,14 @@ impl Control {
     }
 
     fn live_numbers(&self, object: &DecryptedObject) -> Result<BTreeSet<u64>, Error> {
-        let rollout = self.stored_rollout(&object.key()).ok().flatten().map(|(it, _)| it);
         let is_needed = |it: &Rollout| !it.state.is_terminal() || is_rollback_unstored(it);
-        let assigned =
-            self.assigned_replicas(object)?.into_iter().map(|(.., generation)| generation);
-        Ok(assigned.chain(rollout.filter(is_needed).map(|it| it.from)).collect())
+        let from = match self.stored_rollout(&object.key()) {
+            Ok(rollout) => rollout.map(|(it, _)| it).filter(is_needed).map(|it| it.from),
+            // An unreadable rollout may return to any generation, so none is pruned.
+            Err(_) => Some(0),
+        };
+        let assigned = self.assigned_replicas(object)?.into_iter();
+        Ok(assigned.map(|(.., generation)| generation).chain(from).collect())
     }
 
     /// Returns the history of an object for users, newest first.
@@ -185,7 +185,7 @@ fn summary(before: &DecryptedObject, after: &DecryptedObject) -> String {
         .collect();
     fields.dedup();
     let objects = |versions: &Versions| {
-        versions.keys().filter_map(|path| keyspace::parse_object(path)).collect::<Vec<_>>()
+        versions.keys().filter_map(|path| OBJECTS.parse(path)).collect::<Vec<_>>()
     };
     if after.inputs.changed_at == after.generation {
         fields.extend(objects(&after.inputs.until).iter().map(ToString::to_string));
@@ -193,7 +193,7 @@ fn summary(before: &DecryptedObject, after: &DecryptedObject) -> String {
     if after.inputs.pins != before.inputs.pins && after.rollback().is_none() {
         let ended = before.inputs.pins.keys().filter(|it| !after.inputs.pins.contains_key(*it));
         let ended = ended.filter(|it| !after.inputs.until.contains_key(*it));
-        fields.extend(ended.filter_map(|path| Some(keyspace::parse_object(path)?.to_string())));
+        fields.extend(ended.filter_map(|path| Some(OBJECTS.parse(path)?.to_string())));
     } else if after.inputs.pins != before.inputs.pins {
         let pins = objects(&after.inputs.pins);
         fields.extend(pins.iter().map(|key| format!("previous version of {key}")));

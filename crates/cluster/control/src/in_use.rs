@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_keyspace::OBJECTS;
 use smr_model::{
     Definition, Kind, ObjectKey, Spec, docker_names,
     spec::{ContainersSpec, VolumeType},
 };
-use smr_state::{CmpOp, Compare, KeyRange, RangeQuery, Revision, Target};
+use smr_state::Compare;
 
-use crate::{Control, Error, keyspace};
+use crate::{Control, Error};
 
 impl Control {
     /// Rejects deleting objects that remaining containers need. Returns a compare that fails if any
@@ -22,11 +23,10 @@ impl Control {
         if users.is_empty() {
             return Ok(None);
         }
-        let found = self.scan(RangeQuery::prefix(keyspace::OBJECTS))?;
-        let stored: BTreeSet<ObjectKey> =
-            found.kvs.iter().filter_map(|kv| keyspace::parse_object(&kv.key)).collect();
+        let found = self.scan(OBJECTS.query())?;
+        let stored: BTreeSet<ObjectKey> = OBJECTS.keys(&found.kvs).into_iter().collect();
         for kv in &found.kvs {
-            let Some(key) = keyspace::parse_object(&kv.key) else { continue };
+            let Some(key) = OBJECTS.key_of(kv) else { continue };
             if key.kind != Kind::Containers || deleting.contains(&key) {
                 continue;
             }
@@ -51,7 +51,7 @@ impl Control {
         if !used.is_empty() {
             return Err(Error::InUse { used });
         }
-        Ok(Some(objects_unchanged(found.revision)))
+        Ok(Some(OBJECTS.unchanged_since(found.revision)))
     }
 
     /// Returns those of `keys` that cannot be deleted now, each with the objects that use it.
@@ -64,12 +64,6 @@ impl Control {
             checked => checked.map(|_| Vec::new()),
         }
     }
-}
-
-/// Returns a compare that fails if any object is written after `revision`.
-pub(crate) fn objects_unchanged(revision: Revision) -> Compare {
-    let range = KeyRange::prefix(keyspace::OBJECTS);
-    Compare { range, op: CmpOp::Less, target: Target::ModRevision(revision + 1) }
 }
 
 /// Returns the `httpauth` and `certkey` objects that the routes of a definition refer to.

@@ -2,7 +2,7 @@
 //!
 //! The stored definitions are the only record of who owns a route, so removing or changing an
 //! object releases its routes. Two concurrent requests could both find a route free, so every
-//! transaction that claims a route compares and rewrites [`keyspace::ROUTE_CLAIM`]. The request
+//! transaction that claims a route compares and rewrites [`smr_keyspace::ROUTE_CLAIM`]. The request
 //! whose compare fails repeats the check.
 
 mod certificates;
@@ -12,11 +12,12 @@ mod terms;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_keyspace::ROUTE_CLAIM;
 use smr_model::{DEFAULT_PREFIX, Definition, Kind, ObjectKey, Spec, spec::ContainersSpec};
 use smr_state::Revision;
 use smr_wire::Warning;
 
-use crate::{Control, Error, control::now, keyspace, steps::Step};
+use crate::{Control, Error, control::now, steps::Step};
 
 /// A requested definition and the stored one that it replaces.
 #[derive(Clone, Copy)]
@@ -28,7 +29,7 @@ pub(crate) struct Replacement<'a> {
 /// The result of admitting a request.
 #[derive(Default)]
 pub(crate) struct Admission {
-    /// Revision of [`keyspace::ROUTE_CLAIM`] before the objects were read.
+    /// Revision of [`smr_keyspace::ROUTE_CLAIM`] before the objects were read.
     seen: Revision,
     /// The objects that claim routes, or the ports that routes need.
     claimants: BTreeSet<ObjectKey>,
@@ -120,7 +121,7 @@ impl Control {
         if !request.iter().any(is_relevant) {
             return Ok(Admission::default());
         }
-        let seen = self.inner.store.get(keyspace::ROUTE_CLAIM)?.map_or(0, |kv| kv.mod_revision);
+        let seen = self.revision_of(&ROUTE_CLAIM)?;
         let objects = self.objects().await?.objects;
         let stored = objects.iter().map(|it| &it.definition);
         let all = stored.chain(request.iter().map(|it| it.wanted));

@@ -1,16 +1,15 @@
 //! The per-node status of networks and volumes.
 
+use smr_keyspace::INVENTORIES;
 use smr_model::{Event, Inventory, Kind};
-use smr_state::{Op, Txn};
 use smr_wire::{ApplyAction, ApplyResult, Warning};
 
-use crate::{Control, Error, cluster::encode, keyspace};
+use crate::{Control, Error};
 
 impl Control {
     /// Returns this node's last reported inventory from the local copy.
     pub fn inventory(&self) -> Result<Inventory, Error> {
-        let found = self.record(&keyspace::inventory(self.node_id()))?;
-        Ok(found.map(|(inventory, _)| inventory).unwrap_or_default())
+        Ok(self.row(&INVENTORIES.key(self.node_id()))?.unwrap_or_default())
     }
 
     /// Stores this node's inventory and its events in one transaction.
@@ -19,16 +18,14 @@ impl Control {
         inventory: &Inventory,
         mut events: Vec<Event>,
     ) -> Result<(), Error> {
-        let key = keyspace::inventory(self.node_id());
-        let mut txn = Txn::new().then(Op::put(key, encode(inventory)));
+        let mut ops = vec![INVENTORIES.key(self.node_id()).put(inventory)];
         if !events.is_empty() {
             for event in &mut events {
                 self.node_name().clone_into(&mut event.node);
             }
-            txn = txn.then(self.event_op(&events).await?);
+            ops.push(self.event_op(&events).await?);
         }
-        self.inner.store.txn(txn).await?;
-        Ok(())
+        self.write(ops).await.map(drop)
     }
 }
 

@@ -3,22 +3,17 @@
 //! Compose delivers configs and secrets this way, so the container needs them to run. The archives
 //! are stored encrypted until the object is deleted, and copied into each replacement container.
 
+use smr_keyspace::{KEPT_FILES, OBJECTS, RowKey, service_of};
 use smr_model::ObjectKey;
 use smr_pki::ExposeSecret as _;
-use smr_state::{KeyValue, Op, Txn};
+use smr_state::KeyValue;
 
-use crate::{
-    Control, DecryptedObject, Error,
-    cluster::{prefix_unchanged, unchanged},
-    keyspace,
-};
+use crate::{Control, DecryptedObject, Error};
 
 /// The maximum total size of the archives of one container.
 pub const MAX_KEPT_FILES_BYTES: usize = 1 << 20;
 /// The maximum number of archives of one container.
 const MAX_ARCHIVES: usize = 100;
-/// The maximum number of attempts when another client changes the same container concurrently.
-const MAX_ATTEMPTS: usize = 8;
 
 /// One request to unpack an archive.
 pub struct KeptArchive {
@@ -28,11 +23,6 @@ pub struct KeptArchive {
     pub bytes: Vec<u8>,
 }
 
-/// Returns the key prefix of an object's archives. Each key ends with a sequence number.
-pub(crate) fn prefix(key: &ObjectKey) -> String {
-    format!("/smr/put/{}/{}/", key.group, key.name)
-}
-
 impl Control {
     /// Stores an archive for an object. Returns `false` if that would exceed the limits.
     pub async fn keep_files(
@@ -40,14 +30,14 @@ impl Control {
         object: &DecryptedObject,
         archive: &KeptArchive,
     ) -> Result<bool, Error> {
-        let (key, store) = (object.key(), self.store());
-        let (prefix, object_path) = (prefix(&key), keyspace::object(&key));
+        let key = object.key();
+        let service = service_of(&key).ok_or_else(|| Error::NoObject { key: key.clone() })?;
+        let archives = KEPT_FILES.under(service);
         let plain = [archive.query.as_bytes(), b"\n", &archive.bytes].concat();
-        for _ in 0..MAX_ATTEMPTS {
-            self.strict_barrier().await?;
+        self.update(&key.to_string(), async |tx| {
             let current = self.object(&key).await?.filter(|it| it.uid == object.uid);
             let current = current.ok_or_else(|| Error::NoObject { key: key.clone() })?;
-            let stored = store.list(&prefix)?;
+            let stored = self.scan(archives.query())?;
             let mut size = plain.len();
             for kv in &stored.kvs {
                 let KeptArchive { query, bytes } = self.decrypt_archive(kv)?;
@@ -56,31 +46,34 @@ impl Control {
             if size > MAX_KEPT_FILES_BYTES || stored.kvs.len() >= MAX_ARCHIVES {
                 return Ok(false);
             }
-            let path = format!("{prefix}{:03}", stored.kvs.len());
+            let path = KEPT_FILES.key((service, stored.kvs.len() as u64));
             let encrypted = self.data_key().encrypt(&path, &plain);
             let encrypted =
-                encrypted.map_err(|source| Error::Encryption { key: path.clone(), source })?;
-            let txn = Txn::new()
-                .when(prefix_unchanged(&prefix, stored.revision))
-                // Fail if the object was deleted in the meantime. Otherwise, the orphaned files
-                // would be copied into a later container with the same name.
-                .when(unchanged(object_path.clone(), current.revision))
-                .then(Op::put(path, encrypted));
-            if store.txn(txn).await?.succeeded {
-                return Ok(true);
-            }
-        }
-        Err(Error::Contended { key: key.to_string() })
+                encrypted.map_err(|source| Error::Encryption { key: path.to_string(), source })?;
+            tx.require(archives.unchanged_since(stored.revision));
+            // Fail if the object was deleted in the meantime. Otherwise, the orphaned files would be
+            // copied into a later container with the same name.
+            tx.require(OBJECTS.key(&key).unchanged(current.revision));
+            tx.push(path.put_raw(encrypted));
+            Ok(true)
+        })
+        .await
     }
 
     /// Returns the archives of an object, oldest first, from the local copy.
     pub fn kept_files(&self, key: &ObjectKey) -> Result<Vec<KeptArchive>, Error> {
-        self.store().list(&prefix(key))?.kvs.iter().map(|kv| self.decrypt_archive(kv)).collect()
+        let Some(service) = service_of(key) else { return Ok(Vec::new()) };
+        self.scan(KEPT_FILES.under(service).query())?
+            .kvs
+            .iter()
+            .map(|kv| self.decrypt_archive(kv))
+            .collect()
     }
 
     fn decrypt_archive(&self, kv: &KeyValue) -> Result<KeptArchive, Error> {
-        let plain = self.data_key().decrypt(&kv.key, &String::from_utf8_lossy(&kv.value));
-        let plain = plain.map_err(|source| Error::Encryption { key: kv.key.clone(), source })?;
+        let path = RowKey::listed(kv);
+        let plain = self.data_key().decrypt(&path, &String::from_utf8_lossy(&kv.value));
+        let plain = plain.map_err(|source| Error::Encryption { key: path.into(), source })?;
         let mut parts = plain.expose_secret().splitn(2, |byte| *byte == b'\n');
         let query = String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned();
         Ok(KeptArchive { query, bytes: parts.next().unwrap_or_default().to_vec() })

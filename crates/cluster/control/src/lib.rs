@@ -70,12 +70,14 @@ mod replicas;
 mod report;
 mod rollback;
 mod rollouts;
+mod rows;
 mod runs;
 mod selector;
 mod steps;
 mod stops;
 mod stream;
 mod templates;
+mod update;
 mod volume_placement;
 mod volumes;
 mod watch;
@@ -86,7 +88,6 @@ pub use generation_inputs::GenerationInputs;
 pub use gitops::{PendingRequest, read_definitions};
 pub use history::KEPT_GENERATIONS;
 pub use kept_files::{KeptArchive, MAX_KEPT_FILES_BYTES};
-pub use members::RemovedMember;
 pub use network::{
     HostReservations, LeaseError, Listening, NetworkHandle, NetworkState, OverlayNetwork,
     OwnAnnouncement, PendingPeers, RangeChangePlan, network_objects,
@@ -103,10 +104,12 @@ pub use report::Report;
 pub use rollouts::{Rollouts, decode_rollout};
 pub use selector::Selector;
 pub use smr_control_interface::*;
+pub use smr_keyspace::RemovedMember;
 pub use smr_model::keyspace;
 pub use smr_placement::{
     AssignmentBatch, GroupName, RecordedImage, TagImages,
     release::{RollbackCause, is_rollback_unstored},
 };
 pub use smr_scheduler::{platform_arch, runs_natively};
-pub use volumes::{ClaimError, decode_location};
+pub use update::Transaction;
+pub use volumes::ClaimError;

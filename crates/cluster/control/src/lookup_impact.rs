@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::OBJECTS;
 use smr_model::{Definition, ObjectKey};
 use smr_wire::FieldChange;
 
-use crate::{generation_inputs::Versions, keyspace};
+use crate::generation_inputs::Versions;
 
 /// A change to an object that a `containers` object may look up.
 pub(crate) struct LookupChange {
@@ -51,9 +52,8 @@ impl LookupImpact {
 
     /// Returns the changed lookups in the form of field changes.
     pub(crate) fn changes(&self, changed: &BTreeMap<ObjectKey, LookupChange>) -> Vec<FieldChange> {
-        let relevant = changed
-            .iter()
-            .filter(|(key, _)| self.old_versions.contains_key(&keyspace::object(key)));
+        let relevant =
+            changed.iter().filter(|(key, _)| self.old_versions.contains_key(&OBJECTS.path(key)));
         let change = |(key, it): (&ObjectKey, &LookupChange)| FieldChange {
             op: "replace".to_owned(),
             path: key.to_string(),

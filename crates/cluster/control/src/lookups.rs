@@ -14,20 +14,19 @@ mod retention;
 use std::{
     cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
 };
 
 use serde::Deserialize;
-use smr_model::{DEFAULT_PREFIX, Definition, Kind, ObjectKey, Reason, ReplicaKey};
+use smr_keyspace::{ASSIGNMENTS, HISTORY, OBJECTS, decode, service_of};
+use smr_model::{Definition, Kind, ObjectKey, Reason, ReplicaKey};
 use smr_placement::release::Lineage;
 use smr_reconcile::{NodeFacts, Objects, Rendered, render};
-use smr_state::{KeyRange, KeyValue, RangeQuery};
+use smr_state::RangeQuery;
 
 pub(crate) use self::retention::{Referenced, Retained};
 use crate::{
-    Control, DecryptedObject, Error, decode_assignment,
+    Control, DecryptedObject, Error,
     generation_inputs::Versions,
-    keyspace,
     lookup_impact::{LookupChange, LookupImpact},
     record::StoredRecord,
 };
@@ -46,13 +45,6 @@ struct RecordInputs {
     inputs: crate::GenerationInputs,
     #[serde(default)]
     lineage: Lineage,
-}
-
-impl RecordInputs {
-    fn decode(kv: &KeyValue) -> Result<Self, Error> {
-        serde_json::from_slice(&kv.value)
-            .map_err(|source| Error::Damaged { key: kv.key.clone(), source })
-    }
 }
 
 /// Objects with some of them overridden.
@@ -86,8 +78,7 @@ struct Loaded {
 impl Objects for StoredObjects<'_> {
     fn get(&self, key: &ObjectKey) -> Option<&Definition> {
         let load = || {
-            let kv = self.0.inner.store.get(&keyspace::object(key)).ok().flatten();
-            let definition = kv.and_then(|kv| Some(self.0.decode(&kv).ok()?.definition));
+            let definition = self.0.stored_object(key).ok().flatten().map(|it| it.definition);
             Box::new(Loaded { key: key.clone(), definition, next: OnceCell::new() })
         };
         let mut loaded = self.1.get_or_init(load);
@@ -135,10 +126,9 @@ impl Control {
     pub fn lookups_at(&self, object: &DecryptedObject) -> Result<Overrides, Error> {
         let mut found = BTreeMap::new();
         for (path, version) in self.versions_at(object)? {
-            let key = keyspace::parse_object(&path).filter(|key| is_looked_up(key.kind));
+            let key = OBJECTS.parse(&path).filter(|key| is_looked_up(key.kind));
             let Some(key) = key else { continue };
-            if object.inputs.pins.contains_key(&path)
-                || self.stored_version(&path)? != Some(version)
+            if object.inputs.pins.contains_key(&path) || self.stored_version(&key)? != Some(version)
             {
                 let definition = self.version(&key, version)?.map(|object| object.definition);
                 found.insert(key, definition);
@@ -149,14 +139,12 @@ impl Control {
 
     /// Returns the recorded versions of the objects that a generation refers to.
     pub(crate) fn versions_at(&self, object: &DecryptedObject) -> Result<Versions, Error> {
-        let key = object.key();
-        let start = keyspace::history(&key, object.generation + 1);
-        let later = KeyRange::Range { start, end: keyspace::history(&key, u64::MAX) };
+        let later = HISTORY.between(object.key(), object.generation + 1, u64::MAX);
         let later = self.scan(RangeQuery::new(later))?;
         let mut versions = Versions::new();
         // Iterate newest first, so that the closest later generation wins.
         for kv in later.kvs.iter().rev() {
-            let record = RecordInputs::decode(kv)?;
+            let record = decode::<RecordInputs>(kv)?;
             if record.uid == object.uid {
                 versions.extend(record.inputs.until);
                 versions.extend(record.lineage.previous_versions);
@@ -166,8 +154,8 @@ impl Control {
         Ok(versions)
     }
 
-    fn stored_version(&self, path: &str) -> Result<Option<u64>, Error> {
-        let kv = self.inner.store.get(path)?;
+    fn stored_version(&self, key: &ObjectKey) -> Result<Option<u64>, Error> {
+        let kv = self.raw_row(&OBJECTS.key(key))?;
         Ok(kv.and_then(|kv| Some(StoredRecord::decode(&kv).ok()?.generation)))
     }
 
@@ -177,8 +165,8 @@ impl Control {
         let (own, stored) = (self.lookups_at(object)?, StoredObjects(self, OnceCell::new()));
         let (_, used) = render_replica(object, 1, self.node_name(), &Overlay(&own, &stored));
         let mut versions = Versions::new();
-        for path in used.iter().map(keyspace::object) {
-            versions.extend(self.stored_version(&path)?.map(|version| (path, version)));
+        for key in &used {
+            versions.extend(self.stored_version(key)?.map(|version| (OBJECTS.path(key), version)));
         }
         Ok(versions)
     }
@@ -206,13 +194,14 @@ impl Control {
         &self,
         object: &DecryptedObject,
     ) -> Result<Vec<(u32, u64, u64)>, Error> {
-        let meta = &object.definition.meta;
-        let prefix = format!("{}{}/{}/", keyspace::ASSIGNMENTS, meta.group, meta.name);
-        let found = self.scan(RangeQuery::prefix(prefix))?.kvs;
-        // Skip unreadable assignments. Their other readers report the error.
-        let assigned = found.iter().filter_map(|kv| decode_assignment(kv).ok().flatten());
-        let mut replicas: Vec<_> =
-            assigned.map(|(key, it)| (key.index, it.node.unwrap_or(0), it.generation)).collect();
+        let mut replicas = Vec::new();
+        if let Some(service) = service_of(&object.key()) {
+            let found = self.scan(ASSIGNMENTS.of_service(service.0, service.1).query())?.kvs;
+            let assigned = ASSIGNMENTS.readable(&found);
+            replicas.extend(
+                assigned.map(|(key, it, _)| (key.index, it.node.unwrap_or(0), it.generation)),
+            );
+        }
         if replicas.is_empty() {
             replicas.push((1, self.node_id(), object.generation));
         }
@@ -225,19 +214,16 @@ impl Control {
         key: &ObjectKey,
         generation: u64,
     ) -> Result<Option<DecryptedObject>, Error> {
-        if let Some(kv) = self.inner.store.get(&keyspace::object(key))? {
-            let current = self.decode(&kv)?;
-            if current.generation == generation {
-                return Ok(Some(current));
-            }
+        if let Some(current) = self.stored_object(key)?.filter(|it| it.generation == generation) {
+            return Ok(Some(current));
         }
-        let previous = self.inner.store.get(&keyspace::history(key, generation))?;
+        let previous = self.raw_row(&HISTORY.key((key, generation)))?;
         previous.map(|kv| self.decode_history(&kv)).transpose()
     }
 
     /// Returns the last version of a looked-up object that was deleted while in use.
     pub(crate) fn last_version(&self, key: &ObjectKey) -> Result<Option<DecryptedObject>, Error> {
-        let kept = self.scan(RangeQuery::prefix(keyspace::history_of(key)))?;
+        let kept = self.scan(HISTORY.under(key).query())?;
         kept.kvs.last().map(|kv| self.decode_history(kv)).transpose()
     }
 
@@ -265,17 +251,12 @@ impl Control {
             let (rendered, used) = render_with(&before);
             let used =
                 used.iter().filter(|key| before.0.contains_key(key) && !own.contains_key(key));
-            let used: Versions =
-                used.map(|key| (keyspace::object(key), changed[key].from)).collect();
+            let used: Versions = used.map(|key| (OBJECTS.path(key), changed[key].from)).collect();
             // The change may be to a key that this replica does not use.
             let is_same = !used.is_empty() && same_containers(&rendered, &render_with(&after).0);
             if is_same { Versions::new() } else { used }
         };
-        let runs = |object: &&Arc<DecryptedObject>| {
-            object.definition.kind() == Kind::Containers
-                && object.definition.prefix == DEFAULT_PREFIX
-        };
-        for object in objects.iter().filter(runs) {
+        for object in objects.iter().filter(|it| service_of(&it.key()).is_some()) {
             let mut impact = LookupImpact::default();
             let own = if object.inputs.pins.is_empty() {
                 Overrides::new()
@@ -287,7 +268,7 @@ impl Control {
                 let Some(change) = changed.get(key) else { continue };
                 let Some(after) = &change.after else { continue };
                 if change.differs() || pinned.as_ref().is_none_or(|it| it.spec != after.spec) {
-                    impact.current.insert(keyspace::object(key), change.from);
+                    impact.current.insert(OBJECTS.path(key), change.from);
                 }
             }
             let replicas =

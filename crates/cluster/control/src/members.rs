@@ -2,43 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
+use smr_keyspace::{HEALTH, MEMBERS, REMOVED, RemovedMember};
 use smr_model::{Member, NodeHealth};
 
-use crate::{ClusterError, Control, Error, keyspace};
-
-/// Tombstone of a removed member, stored under [`keyspace::REMOVED`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct RemovedMember {
-    /// Its id, which is never used again.
-    pub id: u64,
-    /// Its name, which may be reused.
-    pub name: String,
-    /// Id of its public key.
-    #[serde(default)]
-    pub key_id: String,
-    /// When it was removed.
-    pub at: Timestamp,
-    /// Name of the user who removed it.
-    pub by: String,
-}
+use crate::{ClusterError, Control, Error};
 
 impl Control {
     /// Returns all members in id order, from the local copy.
     pub fn members(&self) -> Result<Vec<Member>, Error> {
-        Ok(self.records_by_id(keyspace::MEMBERS)?.into_values().collect())
+        Ok(self.rows(&MEMBERS)?.into_values().collect())
     }
 
     /// Returns a member by id, from the local copy.
     pub fn member(&self, id: u64) -> Result<Option<Member>, Error> {
-        Ok(self.record(&keyspace::member(id))?.map(|(member, _)| member))
+        self.row(&MEMBERS.key(id))
     }
 
     /// Returns a removed member's tombstone from the local copy. Peers use it to reject that node.
     pub fn removed(&self, id: u64) -> Result<Option<RemovedMember>, Error> {
-        Ok(self.record(&keyspace::removed(id))?.map(|(removed, _)| removed))
+        self.row(&REMOVED.key(id))
     }
 
     /// Finds a member by id or name.
@@ -59,11 +41,11 @@ impl Control {
 
     /// Returns the node health records from the local copy.
     pub fn node_health(&self) -> Result<BTreeMap<u64, NodeHealth>, Error> {
-        self.records_by_id(keyspace::HEALTH)
+        self.rows(&HEALTH)
     }
 
     /// Returns whether the local copy marks a node as removed.
     pub fn is_removed(&self, node: u64) -> bool {
-        matches!(self.inner.store.get(&keyspace::removed(node)), Ok(Some(_)))
+        self.has_row(&REMOVED.key(node)).unwrap_or(false)
     }
 }

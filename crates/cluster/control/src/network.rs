@@ -9,18 +9,17 @@ mod range;
 
 use std::collections::BTreeSet;
 
+use smr_keyspace::{
+    KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, NETWORK_CONFIG, Raw, RowKey, SUBNETS, flannel_range,
+};
 use smr_mesh::{
-    CONFIG_KEY, Exhausted, Lease, Leases, LinkReport, NetworkConfig, NoSubnet, REPORTS_PREFIX,
-    Reports, SUBNETS_PREFIX, SubnetKey, choose_subnet, reserved,
+    Exhausted, Lease, Leases, LinkReport, NetworkConfig, NoSubnet, Reports, SubnetKey,
+    choose_subnet, reserved,
 };
 use smr_model::{Kind, ObjectKey};
-use smr_state::{Compare, Op, RangeQuery, Revision, Txn};
+use smr_state::{RangeQuery, Revision, Txn};
 
-use crate::{
-    Actor, Control, Error,
-    cluster::{MAX_ATTEMPTS, unchanged},
-    keyspace,
-};
+use crate::{Actor, Control, Error, Transaction};
 
 pub(crate) use conflict_check::ConflictCheck;
 pub use host_reservations::{HostReservations, Listening};
@@ -63,15 +62,18 @@ pub enum LeaseError {
     },
     /// The keyspace could not be read or written.
     #[error(transparent)]
-    Control(#[from] Error),
+    Control(Error),
     /// Every attempt conflicted with another node's lease.
     #[error("other nodes leased the free subnets first; retrying")]
     Contended,
 }
 
-impl From<smr_store::Error> for LeaseError {
-    fn from(error: smr_store::Error) -> Self {
-        Self::Control(error.into())
+impl From<Error> for LeaseError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Contended { .. } => Self::Contended,
+            error => Self::Control(error),
+        }
     }
 }
 
@@ -88,27 +90,49 @@ impl Control {
     }
 }
 
+fn lease_key(subnet: &SubnetKey) -> RowKey<Raw> {
+    SUBNETS.key(subnet.to_string())
+}
+
+/// Stores the lease of `subnet`, which was chosen at revision `seen`, and releases the rest of `own`.
+fn take_subnet(
+    tx: &mut Transaction,
+    seen: Revision,
+    subnet: SubnetKey,
+    lease: &Lease,
+    own: &[SubnetKey],
+) -> Result<(), Error> {
+    let (key, value) = (lease_key(&subnet), lease.to_json());
+    match tx.get_raw(&key)? {
+        Some(kv) if kv.mod_revision > seen => return Err(tx.retry()),
+        Some(kv) if kv.value == value.as_bytes() => {}
+        _ => tx.push(key.put_raw(value)),
+    }
+    tx.extend(own.iter().filter(|it| **it != subnet).map(|it| lease_key(it).delete()));
+    Ok(())
+}
+
 impl NetworkHandle<'_> {
     /// Reads the overlay's state from the local copy.
     pub fn state(self) -> Result<NetworkState, Error> {
-        let found = self.control.scan(RangeQuery::prefix("/coreos.com/network/"))?;
+        let found = self.control.scan(RangeQuery::new(flannel_range()))?;
         let mut state = NetworkState { revision: found.revision, ..NetworkState::default() };
         for kv in &found.kvs {
-            if kv.key == CONFIG_KEY {
+            if kv.key == NETWORK_CONFIG.as_str() {
                 match NetworkConfig::parse(&kv.value) {
                     Ok(config) => state.config = Some(config),
                     Err(error) => state.problems.push(error.to_string()),
                 }
-            } else if kv.key.starts_with(SUBNETS_PREFIX) {
+            } else if SUBNETS.contains(&kv.key) {
                 match (SubnetKey::parse(&kv.key), Lease::parse(&kv.key, &kv.value)) {
                     (Ok(subnet), Ok(lease)) => drop(state.leases.insert(subnet, lease)),
                     (Err(error), _) | (_, Err(error)) => state.problems.push(error.to_string()),
                 }
             }
         }
-        let reports = RangeQuery::prefix(REPORTS_PREFIX).at(found.revision);
+        let reports = LINK_REPORTS.query().at(found.revision);
         for kv in self.control.scan(reports)?.kvs {
-            let Some(id) = keyspace::parse_id(REPORTS_PREFIX, &kv.key) else { continue };
+            let Some(id) = LINK_REPORTS.key_of(&kv) else { continue };
             match LinkReport::parse(&kv.key, &kv.value) {
                 Ok(report) => drop(state.reports.insert(id, report)),
                 Err(error) => state.problems.push(error.to_string()),
@@ -123,9 +147,8 @@ impl NetworkHandle<'_> {
         if let Some(config) = self.state()?.config {
             return Ok(config);
         }
-        let txn = Txn::new()
-            .when(Compare::absent(CONFIG_KEY))
-            .then(Op::put(CONFIG_KEY, wanted.to_json().into_bytes()));
+        let txn =
+            Txn::new().when(NETWORK_CONFIG.absent()).then(NETWORK_CONFIG.put_raw(wanted.to_json()));
         self.control.store().txn(txn).await?;
         Ok(self.state()?.config.unwrap_or_else(|| wanted.clone()))
     }
@@ -138,62 +161,46 @@ impl NetworkHandle<'_> {
         previous: Option<SubnetKey>,
         lease: &Lease,
     ) -> Result<SubnetKey, LeaseError> {
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let state = self.state()?;
-            let own =
-                state.leases.iter().filter(|(_, it)| it.node() == Some(self.control.node_id()));
-            let (own, isolated): (Vec<_>, Vec<_>) = own.partition(|(_, it)| it.network().is_none());
-            let own: Vec<SubnetKey> = own.into_iter().map(|(subnet, _)| *subnet).collect();
-            let known = previous.filter(|it| own.contains(it)).or(own.first().copied());
-            // Address pools restrict only new leases; a subnet in use is kept.
-            let taken = match known {
-                Some(_) => state.leases.clone(),
-                None => reserved(&state.leases, &self.address_pools()?, None),
-            };
-            let free = |it: &SubnetKey| isolated.iter().all(|(subnet, _)| *subnet != it);
-            let previous = known.or(previous).filter(free);
-            let subnet = choose_subnet(config, &taken, previous, self.control.node_id())?;
-            let key = subnet.key();
-            let existing = self.control.store().get(&key)?;
-            let value = lease.to_json().into_bytes();
-            let is_new = existing.as_ref().is_none_or(|kv| kv.value != value);
-            let others: Vec<&SubnetKey> = own.iter().filter(|it| **it != subnet).collect();
-            // Update the node's isolated-network leases too: its endpoint is the same for all
-            // networks.
-            let isolated = isolated.into_iter().filter_map(|(subnet, existing)| {
-                let wanted = lease.clone().for_network(existing.network()?);
-                (*existing != wanted).then(|| Op::put(subnet.key(), wanted.to_json().into_bytes()))
-            });
-            let isolated: Vec<Op> = isolated.collect();
-            if !is_new && others.is_empty() && isolated.is_empty() {
-                return Ok(subnet);
-            }
-            let seen = existing.map_or(0, |kv| kv.mod_revision);
-            let mut txn = Txn::new().when(unchanged(key.as_str(), seen)).then(Op::put(key, value));
-            txn.then.extend(isolated);
-            for other in others {
-                txn = txn.then(Op::delete(other.key()));
-            }
-            if self.control.store().txn(txn).await?.succeeded {
-                return Ok(subnet);
-            }
-        }
-        Err(LeaseError::Contended)
+        self.control
+            .update("subnet", async |tx| {
+                let state = self.state()?;
+                let own =
+                    state.leases.iter().filter(|(_, it)| it.node() == Some(self.control.node_id()));
+                let (own, isolated): (Vec<_>, Vec<_>) =
+                    own.partition(|(_, it)| it.network().is_none());
+                let own: Vec<SubnetKey> = own.into_iter().map(|(subnet, _)| *subnet).collect();
+                let known = previous.filter(|it| own.contains(it)).or(own.first().copied());
+                // Address pools restrict only new leases; a subnet in use is kept.
+                let taken = match known {
+                    Some(_) => state.leases.clone(),
+                    None => reserved(&state.leases, &self.address_pools()?, None),
+                };
+                let free = |it: &SubnetKey| isolated.iter().all(|(subnet, _)| *subnet != it);
+                let previous = known.or(previous).filter(free);
+                let subnet = choose_subnet(config, &taken, previous, self.control.node_id())?;
+                take_subnet(tx, state.revision, subnet, lease, &own)?;
+                // Update the node's isolated-network leases too: its endpoint is the same for all
+                // networks.
+                tx.extend(isolated.into_iter().filter_map(|(subnet, existing)| {
+                    let wanted = lease.clone().for_network(existing.network()?);
+                    (*existing != wanted).then(|| lease_key(subnet).put_raw(wanted.to_json()))
+                }));
+                Ok(subnet)
+            })
+            .await
     }
 
     /// Stores this node's link report. An empty report deletes the record.
     pub async fn put_link_report(self, report: &LinkReport) -> Result<(), Error> {
-        let key = format!("{REPORTS_PREFIX}{}", self.control.node_id());
-        let existing = self.control.store().get(&key)?;
+        let key = LINK_REPORTS.key(self.control.node_id());
+        let existing = self.control.raw_row(&key)?;
         let op = match (*report == LinkReport::default(), existing) {
             (true, None) => return Ok(()),
-            (true, Some(_)) => Op::delete(key),
+            (true, Some(_)) => key.delete(),
             (false, Some(kv)) if kv.value == report.to_json().as_bytes() => return Ok(()),
-            (false, _) => Op::put(key, report.to_json().into_bytes()),
+            (false, _) => key.put_raw(report.to_json()),
         };
-        self.control.store().txn(Txn::new().then(op)).await?;
-        Ok(())
+        self.control.write(vec![op]).await.map(drop)
     }
 
     /// Returns the overlay keys left behind by removed nodes, each with its node id. Reads the
@@ -201,22 +208,17 @@ impl NetworkHandle<'_> {
     pub fn network_of_removed(
         self,
         removed: &BTreeSet<u64>,
-    ) -> Result<Vec<(u64, String)>, smr_store::Error> {
+    ) -> Result<Vec<(u64, RowKey<Raw>)>, smr_store::Error> {
         let mut keys = Vec::new();
-        for kv in self.control.store().list(SUBNETS_PREFIX)?.kvs {
+        for kv in self.control.store().range(&SUBNETS.query())?.kvs {
             let node = Lease::parse(&kv.key, &kv.value).ok().and_then(|lease| lease.node());
-            keys.extend(node.filter(|id| removed.contains(id)).map(|id| (id, kv.key)));
+            keys.extend(node.map(|id| (id, RowKey::listed(&kv))));
         }
-        for kv in self.control.store().range(&RangeQuery::prefix(REPORTS_PREFIX).keys_only())?.kvs {
-            let node = keyspace::parse_id(REPORTS_PREFIX, &kv.key);
-            keys.extend(node.filter(|id| removed.contains(id)).map(|id| (id, kv.key)));
+        for table in [LINK_REPORTS, KEYS_APPLIED.view(), KEY_REQUESTS.view()] {
+            let found = self.control.store().range(&table.query().keys_only())?.kvs;
+            keys.extend(table.keys(&found).into_iter().map(|id| (id, table.key(id))));
         }
-        for prefix in [keyspace::KEYS_APPLIED, keyspace::KEY_REQUESTS] {
-            for kv in self.control.store().range(&RangeQuery::prefix(prefix).keys_only())?.kvs {
-                let node = keyspace::parse_id(prefix, &kv.key);
-                keys.extend(node.filter(|id| removed.contains(id)).map(|id| (id, kv.key)));
-            }
-        }
+        keys.retain(|(id, _)| removed.contains(id));
         Ok(keys)
     }
 

@@ -1,9 +1,9 @@
 //! Rejects new fields while any member runs an older version that would ignore them.
 
+use smr_keyspace::{NODES, decode};
 use smr_model::{Definition, Feature, OlderNode, Support};
-use smr_state::RangeQuery;
 
-use crate::{Control, Error, cluster::parse, keyspace};
+use crate::{Control, Error};
 
 impl Control {
     /// Rejects definitions with fields that a member does not support.
@@ -22,9 +22,9 @@ impl Control {
     /// Returns the name of a member that lacks `feature`, if any, from the local copy.
     pub fn older_node(&self, feature: Feature) -> Result<Option<String>, Error> {
         let mut support = Support::default();
-        for kv in self.scan(RangeQuery::prefix(keyspace::NODES))?.kvs {
-            if let Some(id) = keyspace::parse_node(&kv.key) {
-                support.set(id, Some(parse(&kv).unwrap_or_default()));
+        for kv in self.scan(NODES.query())?.kvs {
+            if let Some(id) = NODES.key_of(&kv) {
+                support.set(id, Some(decode(&kv).unwrap_or_default()));
             }
         }
         Ok(support.require(feature).err().map(|OlderNode(name)| name))

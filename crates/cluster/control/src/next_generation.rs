@@ -1,19 +1,14 @@
 //! New generations from an existing definition: rolling restarts and changes in place.
 
+use smr_keyspace::OBJECTS;
 use smr_model::{Definition, Kind, ObjectKey, ReplicaKey};
 use smr_placement::release::RollbackCause;
 use smr_state::Revision;
 use smr_wire::{ApplyAction, RestartResponse};
 
 use crate::{
-    Actor, Control, DecryptedObject, Error,
-    control::now,
-    documents::Documents,
-    images::ResolvePolicy,
-    ingress::Replacement,
-    keyspace,
-    propose::{HomePolicy, MAX_ATTEMPTS},
-    runs::is_kept,
+    Actor, Control, DecryptedObject, Error, control::now, documents::Documents,
+    images::ResolvePolicy, ingress::Replacement, propose::HomePolicy, runs::is_kept,
 };
 
 impl Control {
@@ -31,7 +26,11 @@ impl Control {
             // restored.
             let is_rolled_back =
                 stored.lineage.rollback.is_some_and(|it| it.cause != RollbackCause::Undo);
-            let is_removed = |path: &str| matches!(self.inner.store.get(path), Ok(None));
+            let is_removed = |path: &str| {
+                OBJECTS
+                    .parse(path)
+                    .is_none_or(|key| matches!(self.has_row(&OBJECTS.key(key)), Ok(false)))
+            };
             let mut inputs =
                 stored.inputs.restarted(generation, |path| is_rolled_back || is_removed(path));
             // Another image would need another container.
@@ -113,9 +112,8 @@ impl Control {
         actor: &Actor,
         next: impl Fn(&DecryptedObject) -> Result<DecryptedObject, Error>,
     ) -> Result<(Revision, u64), Error> {
-        for _ in 0..MAX_ATTEMPTS {
-            self.strict_barrier().await?;
-            let kv = self.inner.store.get(&keyspace::object(key))?;
+        self.update(&key.to_string(), async |tx| {
+            let kv = self.raw_row(&OBJECTS.key(key))?;
             let kv = kv.ok_or_else(|| Error::NoObject { key: key.clone() })?;
             let stored = self.decode(&kv)?;
             let next = next(&stored)?;
@@ -125,11 +123,8 @@ impl Control {
             let event = self.event(event, key.clone(), verb, actor);
             let mut steps = vec![self.write_step(&next, Some(&kv), Some(event))?];
             admission.guard(&mut steps);
-            let committed = self.commit(steps, None).await?;
-            if let Some(revision) = committed.revision {
-                return Ok((revision, next.generation));
-            }
-        }
-        Err(Error::Contended { key: key.to_string() })
+            Ok((tx.commit_steps(steps).await?.unwrap_or_default(), next.generation))
+        })
+        .await
     }
 }

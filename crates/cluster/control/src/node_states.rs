@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use smr_model::{
-    Health, NodeHealth, ObjectKey, Reason, ReplicaKey, ReplicaStatus, StoppedReplicas,
-};
-use smr_state::RangeQuery;
+use smr_keyspace::{MEMBERS, NODES, STOPS, decode, service_object};
+use smr_model::{Health, ObjectKey, Reason, ReplicaKey, ReplicaStatus, StoppedReplicas};
 
-use crate::{Control, Error, keyspace};
+use crate::{Control, Error};
 
 /// Reason code of a replica whose node is down.
 const NODE_UNAVAILABLE: &str = "NodeUnavailable";
@@ -26,20 +24,11 @@ pub(crate) struct NodeStates {
 impl Control {
     /// Reads the node states from the local copy.
     pub(crate) fn node_states(&self) -> Result<NodeStates, Error> {
-        let mut down = BTreeMap::new();
-        for kv in self.scan(RangeQuery::prefix(keyspace::HEALTH))?.kvs {
-            let Some(id) = keyspace::parse_id(keyspace::HEALTH, &kv.key) else { continue };
-            let health: NodeHealth = serde_json::from_slice(&kv.value)
-                .map_err(|source| Error::Damaged { key: kv.key, source })?;
-            if health.state == Health::Down {
-                down.insert(id, health.message);
-            }
-        }
-        let stops = self.scan(RangeQuery::prefix(keyspace::STOPS))?.kvs;
-        let stops = stops.iter().filter_map(|kv| {
-            Some((keyspace::parse_stop(&kv.key)?, serde_json::from_slice(&kv.value).ok()?))
-        });
-        Ok(NodeStates { names: self.node_names()?, down, stops: stops.collect() })
+        let down = self.node_health()?.into_iter().filter(|(_, it)| it.state == Health::Down);
+        let down = down.map(|(id, it)| (id, it.message)).collect();
+        let stops = self.scan(STOPS.query())?.kvs;
+        let stops = STOPS.readable(&stops).map(|(key, it, _)| (service_object(key), it)).collect();
+        Ok(NodeStates { names: self.node_names()?, down, stops })
     }
 
     /// Returns the names of all known nodes.
@@ -50,10 +39,9 @@ impl Control {
             name: String,
         }
         let mut names = BTreeMap::new();
-        for prefix in [keyspace::NODES, keyspace::MEMBERS] {
-            for kv in self.scan(RangeQuery::prefix(prefix))?.kvs {
-                let node: Named = serde_json::from_slice(&kv.value)
-                    .map_err(|source| Error::Damaged { key: kv.key, source })?;
+        for query in [NODES.query(), MEMBERS.query()] {
+            for kv in self.scan(query)?.kvs {
+                let node: Named = decode(&kv)?;
                 names.insert(node.id, node.name);
             }
         }

@@ -2,33 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::{LOCATIONS, MEMBERS, OBJECTS, VOLUMES};
 use smr_model::{Definition, ListedVolume, LocatedVolume, NodeVolumes, Spec, VolumeOrigin};
-use smr_state::{Op, RangeQuery, Txn};
 use smr_wire::{VolumeView, Warning};
 
-use crate::{
-    Control, Error,
-    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
-    keyspace,
-    volumes::{decode_location, put_or_delete},
-};
+use crate::{Control, Error, Transaction, volumes::put_or_delete};
 
 impl Control {
     /// Stores this node's volume list, preserving forgotten marks. An unchanged list is rewritten
     /// only to advance its revision when a search is waiting for it (`is_awaited`).
     pub async fn put_node_volumes(
         &self,
-        mut found: NodeVolumes,
+        found: NodeVolumes,
         is_awaited: bool,
     ) -> Result<(), Error> {
-        let key = keyspace::volumes(self.node_id());
-        for attempt in 0..MAX_ATTEMPTS {
-            if attempt > 0 {
-                self.strict_barrier().await?;
-            }
-            let stored = self.record::<NodeVolumes>(&key)?;
-            let seen = stored.as_ref().map_or(0, |(_, seen)| *seen);
-            let stored = stored.map(|(stored, _)| stored).unwrap_or_default();
+        let key = VOLUMES.key(self.node_id());
+        self.update_optimistically(&key, async |tx| {
+            let (stored, mut found) = (tx.get(&key)?.unwrap_or_default(), found.clone());
             for (name, volume) in &mut found.volumes {
                 volume.is_forgotten = stored.volumes.get(name).is_some_and(|it| it.is_forgotten);
             }
@@ -38,17 +28,12 @@ impl Control {
             let is_same = stored.revision > 0
                 && stored.volumes == found.volumes
                 && stored.shared == found.shared;
-            if is_same && !must_advance {
-                return Ok(());
+            if !is_same || must_advance {
+                tx.put(&key, &found);
             }
-            let txn = Txn::new()
-                .when(unchanged(key.clone(), seen))
-                .then(Op::put(key.clone(), encode(&found)));
-            if self.inner.store.txn(txn).await?.succeeded {
-                return Ok(());
-            }
-        }
-        Err(Error::Contended { key })
+            Ok(())
+        })
+        .await
     }
 
     /// Deletes every mention of a volume that has been removed from its nodes. They do so too, but
@@ -56,58 +41,55 @@ impl Control {
     pub async fn forget_removed_volume(&self, name: &str) -> Result<(), Error> {
         /// The maximum number of location records per transaction.
         const MAX_RECORDS: usize = 200;
-        let mut conflicts = 0;
-        while conflicts < MAX_ATTEMPTS {
-            let mut txn = Txn::new();
-            for kv in self.scan(RangeQuery::prefix(keyspace::LOCATIONS))?.kvs {
-                let Some((replica, mut known)) = decode_location(&kv) else { continue };
+        let forget = async |tx: &mut Transaction| {
+            let (locations, mut records) = (self.scan(LOCATIONS.query())?.kvs, 0);
+            for (replica, mut known, seen) in LOCATIONS.readable(&locations) {
                 let count = known.volumes.len();
                 known.volumes.retain(|it| it.kind == VolumeOrigin::Bind || it.source != name);
                 // An existing replica has begun to use a new volume of this name.
                 if known.volumes.len() < count
-                    && txn.then.len() < MAX_RECORDS
-                    && self.inner.store.get(&keyspace::object(&replica.object()))?.is_none()
+                    && records < MAX_RECORDS
+                    && !self.has_row(&OBJECTS.key(replica.object()))?
                 {
-                    txn = txn
-                        .when(unchanged(kv.key.clone(), kv.mod_revision))
-                        .then(put_or_delete(&kv.key, &known));
+                    let key = LOCATIONS.key(replica);
+                    tx.require(key.unchanged(seen));
+                    tx.push(put_or_delete(&key, &known));
+                    records += 1;
                 }
             }
-            for kv in self.scan(RangeQuery::prefix(keyspace::VOLUMES))?.kvs {
-                let mut list: NodeVolumes = parse(&kv)?;
-                if list.volumes.remove(name).is_some() {
-                    txn = txn
-                        .when(unchanged(kv.key.clone(), kv.mod_revision))
-                        .then(Op::put(kv.key, encode(&list)));
+            for kv in self.scan(VOLUMES.query())?.kvs {
+                let mut list = VOLUMES.decode(&kv)?;
+                if let (Some(node), Some(_)) = (VOLUMES.key_of(&kv), list.volumes.remove(name)) {
+                    tx.require(VOLUMES.key(node).unchanged(kv.mod_revision));
+                    tx.put(&VOLUMES.key(node), &list);
                 }
             }
-            if txn.then.is_empty() {
-                return Ok(());
-            }
-            conflicts += usize::from(!self.inner.store.txn(txn).await?.succeeded);
+            Ok::<_, Error>(tx.has_writes())
+        };
+        while self.update_optimistically(&format!("volume {name}"), forget).await? {
             self.strict_barrier().await?;
         }
-        Err(Error::Contended { key: format!("volume {name}") })
+        Ok(())
     }
 
-    /// Adds to `txn` the operations that set or clear the forgotten mark of `volumes`.
+    /// Adds to `tx` the operations that set or clear the forgotten mark of `volumes`.
     pub(crate) fn set_forgotten(
         &self,
-        mut txn: Txn,
+        tx: &mut Transaction,
         volumes: &[LocatedVolume],
         is_forgotten: bool,
-    ) -> Result<Txn, Error> {
+    ) -> Result<(), Error> {
         let mut by_node: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
         for volume in volumes.iter().filter(|it| it.kind == VolumeOrigin::Volume) {
             by_node.entry(volume.node).or_default().push(&volume.source);
         }
         for (node, names) in by_node {
             // Removed nodes have no volume list.
-            if self.inner.store.get(&keyspace::member(node))?.is_none() {
+            if !self.has_row(&MEMBERS.key(node))? {
                 continue;
             }
-            let key = keyspace::volumes(node);
-            let (mut list, seen) = self.record::<NodeVolumes>(&key)?.unwrap_or_default();
+            let key = VOLUMES.key(node);
+            let (mut list, seen) = self.row_with_revision(&key)?.unwrap_or_default();
             let before = list.clone();
             for name in names {
                 match list.volumes.get_mut(name) {
@@ -120,10 +102,11 @@ impl Control {
                 }
             }
             if list != before {
-                txn = txn.when(unchanged(key.clone(), seen)).then(Op::put(key, encode(&list)));
+                tx.require(key.unchanged(seen));
+                tx.put(&key, &list);
             }
         }
-        Ok(txn)
+        Ok(())
     }
 
     /// Warns about other nodes that have a volume with a forgotten volume's name. One may be the
@@ -189,6 +172,6 @@ impl Control {
 
     /// Returns every node's volume list from the local copy.
     pub fn node_volumes(&self) -> Result<BTreeMap<u64, NodeVolumes>, Error> {
-        self.records_by_id(keyspace::VOLUMES)
+        self.rows(&VOLUMES)
     }
 }

@@ -2,19 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_model::{
-    Assignment, Availability, Kind, Member, NodeHealth, NodeSettings, NodeStatus, ObjectKey,
-    ReplicaKey, Spec,
+use smr_keyspace::{
+    ASSIGNMENTS, HEALTH, INVENTORIES, MEMBERS, NODE_SETTINGS, NODES, OBJECTS, STATUSES, encode,
 };
-use smr_state::{Op, RangeQuery, Revision, Txn};
+use smr_model::{Availability, Kind, Member, NodeStatus, ObjectKey, ReplicaKey, Spec};
+use smr_state::Revision;
 use smr_wire::{NodeList, NodeView};
 
-use crate::{
-    ClusterError, Control, Error,
-    cluster::{Consensus, parse},
-    keyspace,
-    record::StoredRecord,
-};
+use crate::{ClusterError, Control, Error, cluster::Consensus, record::StoredRecord};
 
 /// Replica counts and resource reservations on a node.
 #[derive(Debug, Clone, Copy, Default)]
@@ -43,12 +38,12 @@ impl Control {
 
     /// Stores a node's status. Writes nothing if it is unchanged.
     pub async fn put_node(&self, node: &NodeStatus) -> Result<Revision, Error> {
-        let key = keyspace::node(node.id);
-        let value = serde_json::to_vec(node).expect("a node status always serializes to JSON");
-        if self.inner.store.get(&key)?.is_some_and(|kv| kv.value == value) {
+        let key = NODES.key(node.id);
+        let value = encode(node);
+        if self.raw_row(&key)?.is_some_and(|kv| kv.value == value) {
             return Ok(self.revision());
         }
-        Ok(self.inner.store.txn(Txn::new().then(Op::put(key, value))).await?.revision)
+        self.write(vec![key.put(node)]).await
     }
 
     /// Like [`Control::node`], but reads the local copy without a read barrier.
@@ -64,14 +59,13 @@ impl Control {
     }
 
     pub(crate) fn node_views(&self) -> Result<Vec<NodeView>, Error> {
-        let mut members: BTreeMap<u64, Member> = self.records_by_id(keyspace::MEMBERS)?;
-        let mut health: BTreeMap<u64, NodeHealth> = self.records_by_id(keyspace::HEALTH)?;
-        let mut settings: BTreeMap<u64, NodeSettings> =
-            self.records_by_id(keyspace::NODE_SETTINGS)?;
+        let mut members = self.rows(&MEMBERS)?;
+        let mut health = self.rows(&HEALTH)?;
+        let mut settings = self.rows(&NODE_SETTINGS)?;
         let requested = self.node_loads()?;
-        let mut inventories = self.records_by_id(keyspace::INVENTORIES)?;
+        let mut inventories = self.rows(&INVENTORIES)?;
         let consensus = self.consensus();
-        let mut statuses: BTreeMap<u64, NodeStatus> = self.records_by_id(keyspace::NODES)?;
+        let mut statuses = self.rows(&NODES)?;
         for (id, member) in &members {
             statuses.entry(*id).or_insert_with(|| placeholder_status(member));
         }
@@ -102,10 +96,10 @@ impl Control {
         let mut nodes: BTreeMap<u64, NodeLoad> = BTreeMap::new();
         let mut placed: BTreeSet<(ReplicaKey, u64)> = BTreeSet::new();
         let mut staying: BTreeSet<(ReplicaKey, u64)> = BTreeSet::new();
-        let settings: BTreeMap<u64, NodeSettings> = self.records_by_id(keyspace::NODE_SETTINGS)?;
-        for kv in &self.scan(RangeQuery::prefix(keyspace::ASSIGNMENTS))?.kvs {
-            let Some(replica) = keyspace::parse_assignment(&kv.key) else { continue };
-            let assignment = parse::<Assignment>(kv)?;
+        let settings = self.rows(&NODE_SETTINGS)?;
+        for kv in &self.scan(ASSIGNMENTS.query())?.kvs {
+            let Some(replica) = ASSIGNMENTS.key_of(kv) else { continue };
+            let assignment = ASSIGNMENTS.decode(kv)?;
             let Some(node) = assignment.node else { continue };
             if settings.get(&node).is_some_and(|it| assignment.stays_on_drained(it)) {
                 staying.insert((replica.clone(), node));
@@ -126,8 +120,7 @@ impl Control {
         }
         // Also count replicas that were reassigned but still exist here, so that a node is empty
         // only when all are gone.
-        let statuses = self.scan(RangeQuery::prefix(keyspace::STATUSES).keys_only())?;
-        placed.extend(statuses.kvs.iter().filter_map(|kv| keyspace::parse_status(&kv.key)));
+        placed.extend(self.keys(&STATUSES)?);
         let is_drained = |node: &u64| {
             settings.get(node).is_some_and(|it| it.availability == Availability::Drain)
         };
@@ -144,7 +137,7 @@ impl Control {
 
     /// Returns the CPU (millicores) and memory (bytes) reserved per replica of an object.
     fn reserved_per_replica(&self, key: &ObjectKey) -> Result<(u64, u64), Error> {
-        let Some(kv) = self.inner.store.get(&keyspace::object(key))? else { return Ok((0, 0)) };
+        let Some(kv) = self.raw_row(&OBJECTS.key(key))? else { return Ok((0, 0)) };
         let spec = StoredRecord::decode(&kv)
             .ok()
             .and_then(|record| serde_json::from_value(record.definition).ok())

@@ -3,10 +3,10 @@
 //! A Compose file is converted without knowledge of the cluster. The adjustments happen before the definition is
 //! compared with the stored one, so applying the same file again changes nothing.
 
-use smr_model::{Definition, NodeStatus, Spec, spec::ContainersSpec};
-use smr_state::RangeQuery;
+use smr_keyspace::{LOCATIONS, NODES, OBJECTS, service_of};
+use smr_model::{Definition, Kind, Spec, spec::ContainersSpec};
 
-use crate::{Control, Error, keyspace};
+use crate::{Control, Error};
 
 impl Control {
     pub(crate) fn normalize(
@@ -14,6 +14,7 @@ impl Control {
         wanted: &mut Definition,
         stored: Option<&Definition>,
     ) -> Result<(), Error> {
+        let runs = service_of(&wanted.key()).is_some();
         let first = smr_model::ReplicaKey::new(&wanted.meta.group, &wanted.meta.name, 1);
         let Spec::Containers(spec, _) = &mut wanted.spec else { return Ok(()) };
         let stored = stored.and_then(|it| match &it.spec {
@@ -24,8 +25,8 @@ impl Control {
         spec.complete_on_success &= stored.is_none_or(|it| it.complete_on_success);
         self.resolve_port_modes(spec, stored)?;
         self.resolve_network_case(spec, stored)?;
-        if let Some(stored) = stored.filter(|it| it.volumes.iter().any(|it| it.movable))
-            && let Some((known, _)) = self.record(&keyspace::location(&first))?
+        if let Some(stored) = stored.filter(|it| runs && it.volumes.iter().any(|it| it.movable))
+            && let Some(known) = self.row(&LOCATIONS.key(&first))?
             && smr_reconcile::is_same_service(spec, stored, &known)
         {
             (**spec).clone_from(stored);
@@ -57,14 +58,12 @@ impl Control {
     }
 
     fn has_network_object(&self, name: &str) -> Result<bool, Error> {
-        let objects = self.scan(RangeQuery::prefix(crate::network::network_objects()))?;
-        let mut keys = objects.kvs.iter().filter_map(|kv| keyspace::parse_object(&kv.key));
-        Ok(keys.any(|key| key.name == name))
+        let objects = self.scan(OBJECTS.of_kind(Kind::Network).query().keys_only())?;
+        Ok(OBJECTS.keys(&objects.kvs).iter().any(|key| key.name == name))
     }
 
     fn has_external_network(&self, name: &str) -> Result<bool, Error> {
-        let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
-        let statuses = nodes.kvs.iter().map(|kv| serde_json::from_slice::<NodeStatus>(&kv.value));
-        Ok(statuses.flatten().any(|node| node.external_networks.contains(name)))
+        let nodes = self.scan(NODES.query())?;
+        Ok(NODES.readable(&nodes.kvs).any(|(_, node, _)| node.external_networks.contains(name)))
     }
 }

@@ -1,21 +1,18 @@
 //! Objects: get, list, delete.
 
+use smr_keyspace::OBJECTS;
 use smr_model::{Kind, Meta, ObjectKey, Owner};
-use smr_state::RangeQuery;
 use smr_wire::{DeleteResponse, Object, ObjectList, ObjectQuery};
 
-use crate::{
-    Actor, Control, Error, Selector, documents::Documents, keyspace, record::StoredRecord,
-};
+use crate::{Actor, Control, Error, Selector, documents::Documents, record::StoredRecord};
 
 impl Control {
     /// Returns one object. Confidential values are masked unless `reveal` is set, which the
     /// frontend must authorize.
     pub async fn get(&self, key: &ObjectKey, reveal: bool) -> Result<Object, Error> {
         self.barrier().await?;
-        let path = keyspace::object(key);
-        let kv =
-            self.inner.store.get(&path)?.ok_or_else(|| Error::NoObject { key: key.clone() })?;
+        let path = OBJECTS.key(key);
+        let kv = self.raw_row(&path)?.ok_or_else(|| Error::NoObject { key: key.clone() })?;
         let disclosure = self.disclosure(reveal);
         let record = StoredRecord::decode(&kv)?;
         let mut object = record.into_object(key.clone(), &kv, &self.inner.data_key, disclosure)?;
@@ -30,12 +27,11 @@ impl Control {
         let selector = Selector::parse(query.selector.as_deref().unwrap_or_default())?;
         self.barrier().await?;
         let group = query.group.as_deref();
-        let prefix = keyspace::objects_prefix(query.prefix.as_deref(), kind, group);
-        let found = self.scan(RangeQuery::prefix(prefix))?;
+        let found = self.scan(OBJECTS.selecting(query.prefix.as_deref(), kind, group).query())?;
         let disclosure = self.disclosure(query.reveal);
         let mut items = Vec::with_capacity(found.kvs.len());
         for kv in &found.kvs {
-            let Some(key) = keyspace::parse_object(&kv.key) else { continue };
+            let Some(key) = OBJECTS.key_of(kv) else { continue };
             if kind.is_some_and(|kind| kind != key.kind)
                 || group.is_some_and(|group| group != key.group)
                 || query.prefix.as_ref().is_some_and(|prefix| *prefix != key.prefix)

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::{ASSIGNMENTS, decode};
 use smr_model::{Assignment, ReplicaKey};
 use smr_placement::{AssignmentBatch, ObjectTxn};
-use smr_state::{KeyValue, RangeQuery, Revision};
+use smr_state::{KeyValue, Revision};
 
-use crate::{Control, Error, keyspace};
+use crate::{Control, Error};
 
 /// All assignments with their modification revisions.
 pub type Assignments = BTreeMap<ReplicaKey, (Assignment, Revision)>;
@@ -25,17 +26,9 @@ impl Control {
     /// Returns all assignments and the read revision, from the local copy. Unreadable ones are
     /// logged and skipped.
     pub async fn assignments(&self) -> Result<(Revision, Assignments), Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::ASSIGNMENTS))?;
-        let assignment = |kv: &KeyValue| {
-            let (replica, assignment) = decode_assignment(kv)
-                .inspect_err(|error| {
-                    let error = error as &dyn std::error::Error;
-                    tracing::error!(key = %kv.key, error, "assignment cannot be read");
-                })
-                .ok()??;
-            Some((replica, (assignment, kv.mod_revision)))
-        };
-        Ok((found.revision, found.kvs.iter().filter_map(assignment).collect()))
+        let found = self.scan(ASSIGNMENTS.query())?;
+        let rows = ASSIGNMENTS.readable(&found.kvs).map(|(key, it, seen)| (key, (it, seen)));
+        Ok((found.revision, rows.collect()))
     }
 
     /// Writes the leader's decisions. Succeeds only on the leader of `term` (see
@@ -86,11 +79,9 @@ impl Control {
     }
 }
 
-/// Decodes a key from a watch of [`keyspace::ASSIGNMENTS`]. Returns `None` if it is not an
+/// Decodes a key from a watch of [`smr_keyspace::ASSIGNMENTS`]. Returns `None` if it is not an
 /// assignment key.
 pub fn decode_assignment(kv: &KeyValue) -> Result<Option<(ReplicaKey, Assignment)>, Error> {
-    let Some(replica) = keyspace::parse_assignment(&kv.key) else { return Ok(None) };
-    let assignment = serde_json::from_slice(&kv.value)
-        .map_err(|source| Error::Damaged { key: kv.key.clone(), source })?;
-    Ok(Some((replica, assignment)))
+    let Some(replica) = ASSIGNMENTS.key_of(kv) else { return Ok(None) };
+    Ok(Some((replica, decode(kv)?)))
 }

@@ -6,15 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_keyspace::NODES;
 use smr_model::{Definition, Spec};
 use smr_placement::GenerationImages;
 use smr_scheduler::runs_natively;
-use smr_state::{KeyValue, RangeQuery};
 
 use crate::{
     Control, Error, GenerationInputs,
     digests::{Resolved, images},
-    keyspace,
     pushed_images::is_from_docker,
 };
 
@@ -97,9 +96,9 @@ impl Control {
         struct Brief {
             arch: String,
         }
-        let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
-        let arch = |kv: &KeyValue| serde_json::from_slice(&kv.value).ok().map(|it: Brief| it.arch);
-        Ok(nodes.kvs.iter().filter_map(|kv| keyspace::parse_node(&kv.key).zip(arch(kv))).collect())
+        let table = NODES.view::<Brief>();
+        let nodes = self.scan(table.query())?.kvs;
+        Ok(table.readable(&nodes).map(|(id, it, _)| (id, it.arch)).collect())
     }
 
     /// Drops platforms that no node has where the object may rely on emulation:

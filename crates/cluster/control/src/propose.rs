@@ -10,8 +10,9 @@ use std::{
     sync::OnceLock,
 };
 
+use smr_keyspace::OBJECTS;
 use smr_model::{Definition, Event, Kind, ObjectKey, Owner};
-use smr_state::{KeyValue, Op, Revision};
+use smr_state::{KeyValue, Revision};
 use smr_wire::{ApplyAction, ApplyResult, FieldChange, Warning};
 
 use self::engine_name::engine_name;
@@ -22,7 +23,6 @@ use crate::{
     digests::{self, Resolved},
     images,
     ingress::Replacement,
-    keyspace,
     lookup_impact::{LookupChange, LookupImpact},
     lookups::{Referenced, is_looked_up},
     network::ConflictCheck,
@@ -32,8 +32,9 @@ use crate::{
     steps::{MAX_STEP_BYTES, Step, merge_linked},
 };
 
-/// Maximum attempts for a request that conflicts with concurrent writes.
-pub(crate) const MAX_ATTEMPTS: usize = 16;
+/// Maximum attempts for a request that conflicts with concurrent writes. Applies and deletes do not
+/// use [`Control::update`]: they span transactions, and each attempt resumes where the last stopped.
+const MAX_ATTEMPTS: usize = 16;
 
 /// How a request chooses the home node, where replicas without placement rules run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -258,8 +259,7 @@ impl Control {
     fn existing_owner(&self, stored: &DecryptedObject) -> Result<Option<Owner>, Error> {
         let Some(owner) = &stored.definition.meta.owner else { return Ok(None) };
         let key = ObjectKey::new(owner.kind, &owner.group, &owner.name);
-        let found = self.inner.store.get(&keyspace::object(&key))?;
-        Ok(found.map(|_| owner.clone()))
+        Ok(self.has_row(&OBJECTS.key(key))?.then(|| owner.clone()))
     }
 
     /// Loads the stored object for a definition, checks ownership, and replaces masks with the
@@ -270,8 +270,8 @@ impl Control {
         owner: Option<&Owner>,
     ) -> Result<Comparison, Error> {
         let key = definition.key();
-        let path = keyspace::object(&key);
-        let kv = self.inner.store.get(&path)?;
+        let path = OBJECTS.key(&key);
+        let kv = self.raw_row(&path)?;
         let stored = kv.as_ref().map(|kv| self.decode(kv)).transpose()?;
         let live_owner =
             stored.as_ref().map(|stored| self.existing_owner(stored)).transpose()?.flatten();
@@ -293,7 +293,7 @@ impl Control {
                 ));
             }
             wanted = serde_json::from_value(value)
-                .map_err(|source| Error::Damaged { key: path.clone(), source })?;
+                .map_err(|source| Error::Damaged { key: path.into(), source })?;
         }
         self.normalize(&mut wanted, stored.as_ref().map(|it| &it.definition))?;
         let is_new = stored.is_none() && is_looked_up(key.kind);
@@ -319,7 +319,7 @@ impl Control {
             comparisons.iter().map(|(_, it)| it.wanted.key()).collect();
         let others = request.affected.keys().filter(|key| !requested.contains(key));
         for (index, key) in others.enumerate() {
-            let Some(kv) = self.inner.store.get(&keyspace::object(key))? else { continue };
+            let Some(kv) = self.raw_row(&OBJECTS.key(key))? else { continue };
             let stored = self.decode(&kv)?;
             let wanted = stored.definition.clone();
             let it = Comparison { kv: Some(kv), stored: Some(stored), former: None, wanted };
@@ -420,8 +420,7 @@ impl Control {
         if let Some(impact) = impact {
             result.changes.extend(impact.changes(&request.changed));
         }
-        let deferred =
-            stored.inputs.deferred.iter().filter_map(|path| keyspace::parse_object(path));
+        let deferred = stored.inputs.deferred.iter().filter_map(|path| OBJECTS.parse(path));
         result.changes.extend(deferred.map(|key| FieldChange {
             op: "replace".to_owned(),
             path: key.to_string(),
@@ -498,7 +497,7 @@ impl Control {
         actor: &Actor,
     ) -> DecryptedObject {
         let now = now();
-        let seed = format!("{} {}", keyspace::object(&definition.key()), now.as_nanosecond());
+        let seed = format!("{} {}", OBJECTS.path(definition.key()), now.as_nanosecond());
         let mut uid = self.inner.data_key.fingerprint("uid", seed.as_bytes());
         uid.truncate(32);
         DecryptedObject {
@@ -529,7 +528,7 @@ impl Control {
         let key = object.key();
         let mut step = self.write_step(object, before, event)?;
         step.indexes.push(index);
-        let path = keyspace::object(&key);
+        let path = OBJECTS.key(&key);
         if let Some(changed) = request.changed.get(&key) {
             if let Some(before) = before {
                 let referenced = get_or_try_init(&request.referenced, || self.referenced(&[]))?;
@@ -538,8 +537,7 @@ impl Control {
             step.links.insert(key.clone());
         }
         if let Some(impact) = request.affected.get(&key) {
-            step.links
-                .extend(impact.old_versions.keys().filter_map(|path| keyspace::parse_object(path)));
+            step.links.extend(impact.old_versions.keys().filter_map(|path| OBJECTS.parse(path)));
         }
         if step.bytes > MAX_STEP_BYTES {
             return Err(Error::TooLarge {
@@ -570,10 +568,10 @@ impl Control {
                 object.to_mut().lineage = self.next_lineage(&before, &object)?;
             }
         }
-        let path = keyspace::object(&key);
+        let path = OBJECTS.key(&key);
         let value = object.encode(&self.inner.data_key)?;
         let mut ops = self.history_ops(&object, &value, before)?;
-        ops.push(Op::put(path.clone(), value));
+        ops.push(path.put_raw(value));
         let mut step = Step::new(&path, before.map_or(0, |kv| kv.mod_revision), ops, event);
         self.reserve_container_name(&object.definition, before, &mut step)?;
         Ok(step)
@@ -617,7 +615,7 @@ impl Request<'_> {
         for impact in self.affected.values_mut().filter(|impact| impact.needs_generation) {
             let to =
                 |key: &ObjectKey| changed.get(key).filter(|it| it.differs()).map(|it| it.from + 1);
-            let pin = |path: &String| Some((path.clone(), to(&keyspace::parse_object(path)?)?));
+            let pin = |path: &String| Some((path.clone(), to(&OBJECTS.parse(path)?)?));
             impact.pins = impact.old_versions.keys().filter_map(pin).collect();
         }
     }

@@ -7,23 +7,20 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use smr_keyspace::{ImageName, RowKey, Table};
 use smr_model::{
     Definition, ObjectKey, RegistryAuth, Spec, annotations, full_image_name, registry_login,
     registry_of,
 };
-use smr_state::{Op, RangeQuery, Txn};
 
 use crate::{
     Actor, Control, Error, ReplicaView,
-    cluster::encode,
     control::now,
     digests::{Resolved, images},
-    keyspace,
 };
 
-/// Prefix of the tags that Docker clients pulled. Older versions would take them for pushed tags if
-/// they shared a prefix.
-const PULLED_IMAGES: &str = "/smr/pulled-image/";
+const IMAGES: Table<ImageName, PushedImage> = smr_keyspace::IMAGES.view();
+const PULLED_IMAGES: Table<ImageName, PushedImage> = smr_keyspace::PULLED_IMAGES.view();
 
 /// An image pushed or pulled to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,12 +63,12 @@ pub(crate) fn is_from_docker(definition: &Definition) -> bool {
     definition.meta.annotations.contains_key(annotations::DOCKER_ID)
 }
 
-fn pushed_key(image: &str) -> String {
-    keyspace::image(&full_image_name(image))
+fn pushed_key(image: &str) -> RowKey<PushedImage> {
+    IMAGES.key(full_image_name(image))
 }
 
-fn pulled_key(image: &str) -> String {
-    pushed_key(image).replacen(keyspace::IMAGES, PULLED_IMAGES, 1)
+fn pulled_key(image: &str) -> RowKey<PushedImage> {
+    PULLED_IMAGES.key(full_image_name(image))
 }
 
 /// Pushed images by fully qualified name.
@@ -95,21 +92,20 @@ pub(crate) fn resolve_pushed(definition: &Definition, pushed: &PushedImages) -> 
 impl Control {
     /// Returns the pushed image for a tag, from the local copy.
     pub fn pushed_image(&self, image: &str) -> Result<Option<PushedImage>, Error> {
-        let found = self.record(&pushed_key(image))?;
-        Ok(found.map(|(image, _)| image))
+        self.row(&pushed_key(image))
     }
 
     /// Returns the pushed or pulled image for a tag, from the local copy.
     pub fn tagged_image(&self, image: &str) -> Result<Option<PushedImage>, Error> {
         match self.pushed_image(image)? {
-            None => Ok(self.record(&pulled_key(image))?.map(|(image, _)| image)),
+            None => self.row(&pulled_key(image)),
             pushed => Ok(pushed),
         }
     }
 
     /// Returns all pushed and pulled images by fully qualified name.
     pub fn tagged_images(&self) -> Result<BTreeMap<String, PushedImage>, Error> {
-        let mut images = self.images_under(PULLED_IMAGES)?;
+        let mut images = self.images_in(&PULLED_IMAGES)?;
         images.extend(self.pushed_images()?);
         Ok(images)
     }
@@ -134,14 +130,13 @@ impl Control {
 
     /// Returns all pushed images by fully qualified name.
     pub fn pushed_images(&self) -> Result<BTreeMap<String, PushedImage>, Error> {
-        self.images_under(keyspace::IMAGES)
+        self.images_in(&IMAGES)
     }
 
-    fn images_under(&self, prefix: &str) -> Result<PushedImages, Error> {
-        let found = self.scan(RangeQuery::prefix(prefix))?;
+    fn images_in(&self, table: &Table<ImageName, PushedImage>) -> Result<PushedImages, Error> {
+        let found = self.scan(table.query())?;
         // Skip unreadable records; pushing again repairs them.
-        let images = found.kvs.iter().filter_map(|kv| serde_json::from_slice(&kv.value).ok());
-        Ok(images.map(|it: PushedImage| (full_image_name(&it.image), it)).collect())
+        Ok(table.readable(&found.kvs).map(|(_, it, _)| (full_image_name(&it.image), it)).collect())
     }
 
     /// Points a tag at `digest`, an image that this node has. Objects that use the tag pick it up
@@ -171,9 +166,7 @@ impl Control {
         let (pushed, pulled) = (pushed_key(&image.image), pulled_key(&image.image));
         let (key, other) =
             if image.registry_digest.is_empty() { (pushed, pulled) } else { (pulled, pushed) };
-        let txn = Txn::new().then(Op::put(key, encode(image))).then(Op::delete(other));
-        self.inner.store.txn(txn).await?;
-        Ok(())
+        self.write(vec![key.put(image), other.delete()]).await.map(drop)
     }
 
     /// Returns the objects that use the pushed tag but keep running another image until they are
@@ -202,9 +195,7 @@ impl Control {
     pub async fn forget_pushed_image(&self, image: &str) -> Result<bool, Error> {
         self.strict_barrier().await?;
         let is_known = self.tagged_image(image)?.is_some();
-        let txn =
-            Txn::new().then(Op::delete(pushed_key(image))).then(Op::delete(pulled_key(image)));
-        self.inner.store.txn(txn).await?;
+        self.write(vec![pushed_key(image).delete(), pulled_key(image).delete()]).await?;
         Ok(is_known)
     }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use smr_keyspace::OBJECTS;
 use smr_model::{
     Definition, Kind, MASK, ObjectKey, confidential, hide_login, mask_variables, redact,
     restore_variables, variable_fields,
@@ -17,7 +18,7 @@ use smr_placement::release::Lineage;
 use smr_state::{KeyValue, Revision};
 use smr_wire::Object;
 
-use crate::{Error, generation_inputs::GenerationInputs, keyspace};
+use crate::{Error, generation_inputs::GenerationInputs};
 
 /// The options of a volume may contain the password of a network file system.
 const DRIVER_OPTIONS: &str = "/spec/driver_opts";
@@ -140,7 +141,7 @@ impl DecryptedObject {
             sealed: None,
         };
         record.encrypt(&self.key(), data_key)?;
-        Ok(record.encode())
+        Ok(smr_keyspace::encode(&record))
     }
 
     /// Parses and decrypts a stored value.
@@ -169,12 +170,7 @@ impl DecryptedObject {
 impl StoredRecord {
     /// Parses a stored value without decrypting it.
     pub(crate) fn decode(kv: &KeyValue) -> Result<Self, Error> {
-        serde_json::from_slice(&kv.value)
-            .map_err(|source| Error::Damaged { key: kv.key.clone(), source })
-    }
-
-    fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a record always serializes to JSON")
+        Ok(smr_keyspace::decode(kv)?)
     }
 
     /// Encrypts the definition's confidential values, bound to the object's key.
@@ -200,7 +196,7 @@ impl StoredRecord {
             }
         }
         if !secrets.is_empty() {
-            let key = keyspace::object(key);
+            let key = OBJECTS.path(key);
             let encrypted = data_key.encrypt(&key, Value::Object(secrets).to_string().as_bytes());
             self.sealed = Some(encrypted.map_err(|source| Error::Encryption { key, source })?);
         }
@@ -222,7 +218,7 @@ impl StoredRecord {
         }
         let is_masked = |flag: Brief| flag.masked;
         if !matches!(key.kind, Kind::Containers | Kind::Volume)
-            || serde_json::from_slice(&kv.value).is_ok_and(is_masked)
+            || smr_keyspace::decode(kv).is_ok_and(is_masked)
         {
             return Ok(None);
         }
@@ -232,12 +228,12 @@ impl StoredRecord {
         if redacted == record.definition && redacted.pointer(DRIVER_OPTIONS).is_none() {
             return Ok(None);
         }
-        record.decrypt(&keyspace::object(key), data_key)?;
+        record.decrypt(&OBJECTS.path(key), data_key)?;
         record.encrypt(key, data_key)?;
         if record.begun == 0 {
             record.begun = kv.mod_revision;
         }
-        Ok(Some(record.encode()))
+        Ok(Some(smr_keyspace::encode(&record)))
     }
 
     /// Drops the definition, leaving only the metadata.

@@ -8,9 +8,12 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, future::select_all};
+use smr_keyspace::spanning;
 use smr_state::{Cache, KeyRange, RangeQuery, Revision};
 use smr_store::{Error, Store, Watch, WatchBatch};
 use tokio::time::Instant;
+
+use crate::Control;
 
 /// Delay between two full reads. It doubles while watches keep ending immediately, as they do when
 /// the store is shutting down.
@@ -85,11 +88,7 @@ impl Reflector {
     /// Creates a reflector over the prefixes of cache `C`, for use with [`update`](Self::update).
     pub fn for_cache<C: Cache>(store: &Store) -> Self {
         // Use a single range for all prefixes, so that changes arrive in commit order.
-        let start = C::PREFIXES.iter().min().map_or_else(String::new, |it| (*it).to_owned());
-        let last = C::PREFIXES.iter().max().copied().unwrap_or_default();
-        // Prefixes end with a slash, and `0` comes after it.
-        let end = format!("{}0", last.trim_end_matches('/'));
-        Self::new(store, [KeyRange::Range { start, end }])
+        Self::new(store, [spanning(C::PREFIXES)])
     }
 
     /// Waits for the next change. Each change is delivered once, in order within its range.
@@ -193,6 +192,18 @@ impl Reflector {
                 false
             }
         }
+    }
+}
+
+impl Control {
+    /// Returns a [`Reflector::new`] over the local copy.
+    pub fn reflector(&self, ranges: impl IntoIterator<Item = KeyRange>) -> Reflector {
+        Reflector::new(self.store(), ranges)
+    }
+
+    /// Returns a [`Reflector::since`] over the local copy.
+    pub fn reflector_since(&self, range: KeyRange, revision: Revision) -> Reflector {
+        Reflector::since(self.store(), range, revision)
     }
 }
 

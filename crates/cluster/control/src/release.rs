@@ -1,12 +1,13 @@
 //! The release that a generation belongs to: its outcome, and what is recorded when it is replaced.
 
+use smr_keyspace::{OBJECTS, SERVICE_ADDRESSES, service_of};
 use smr_model::{Definition, Feature, Kind, Owner, Spec, spec::EndpointMode};
 use smr_placement::release::{
     self, Generation, Lineage, Rollback, RollbackCause, differs_only_in_count,
 };
 use smr_wire::ReleaseOutcome;
 
-use crate::{Control, DecryptedObject, Error, keyspace};
+use crate::{Control, DecryptedObject, Error};
 
 impl DecryptedObject {
     /// Returns the rollback that stored this generation, if one did.
@@ -106,11 +107,10 @@ impl Control {
             lineage.last_completed = Some(before.generation);
         }
         if endpoint(before) != endpoint(next) {
-            let meta = &before.definition.meta;
-            let addresses =
-                self.inner.store.get(&keyspace::service_addresses(&meta.group, &meta.name))?;
+            let addresses = service_of(&before.key()).map(|it| SERVICE_ADDRESSES.key(it));
+            let has_vip = addresses.map_or(Ok(false), |it| self.has_row(&it))?;
             lineage.previous_endpoint =
-                Some(addresses.map_or(EndpointMode::Dns, |_| EndpointMode::Vip));
+                Some(if has_vip { EndpointMode::Vip } else { EndpointMode::Dns });
         }
         // An older node would replace these versions without keeping them.
         if !continues && self.older_node(Feature::Releases)?.is_none() {
@@ -127,7 +127,7 @@ impl Control {
         owner: Option<&Owner>,
     ) -> Result<Option<u64>, Error> {
         let key = definition.key();
-        let kv = self.inner.store.get(&keyspace::object(&key))?;
+        let kv = self.raw_row(&OBJECTS.key(&key))?;
         let Some(kv) = kv.filter(|_| key.kind == Kind::Containers) else { return Ok(None) };
         let stored = self.decode(&kv)?;
         let Some(rollback) = stored.lineage.rollback else { return Ok(None) };

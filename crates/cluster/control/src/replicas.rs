@@ -5,18 +5,19 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use smr_keyspace::{ASSIGNMENTS, RESTARTS, STATUSES, decode};
 use smr_model::{
     Assignment, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus, RunRequest, Spec,
     StopOptions, natural_cmp,
 };
-use smr_state::{KeyValue, Op, RangeQuery, Revision, Txn};
+use smr_state::{KeyValue, Revision};
 use smr_wire::{
     EventQuery, Image, ImageList, ReplicaDetail, ReplicaList, ReplicaQuery, RestartResponse,
 };
 
 use crate::{
-    Actor, Control, Error, control::now, endpoint_mode, events::Filter, keyspace,
-    node_states::NodeStates, placement::decode_assignment, runs::is_kept,
+    Actor, Control, Error, control::now, endpoint_mode, events::Filter, node_states::NodeStates,
+    runs::is_kept,
 };
 
 /// Number of events shown with a replica.
@@ -133,18 +134,18 @@ impl Control {
         };
         // The node id disambiguates simultaneous requests on different nodes.
         let token = format!("{}-{}", now().as_nanosecond(), self.node_id());
-        let mut txn = Txn::new();
+        let mut ops = Vec::new();
         let mut events = Vec::with_capacity(replicas.len());
         let mut names = Vec::with_capacity(replicas.len());
         for replica in replicas {
-            txn = txn.then(Op::put(keyspace::restart(&replica), token.clone()));
+            ops.push(RESTARTS.key(&replica).put_raw(token.as_str()));
             let generated = replica.generated_name();
             let object = ObjectKey::new(Kind::Containers, group, &generated);
             events.push(self.event("restart", object, "restart requested", actor));
             names.push(generated);
         }
-        txn = txn.then(self.event_op(&events).await?);
-        let revision = self.inner.store.txn(txn).await?.revision;
+        ops.push(self.event_op(&events).await?);
+        let revision = self.write(ops).await?;
         Ok(RestartResponse { revision, replicas: names, ..RestartResponse::default() })
     }
 
@@ -199,16 +200,9 @@ impl Control {
         name: Option<&str>,
         at: Revision,
     ) -> Result<BTreeMap<ReplicaKey, ReplicaRecords>, Error> {
-        let mut path = String::new();
-        for element in [group, name] {
-            let Some(element) = element else { break };
-            path.push_str(element);
-            path.push('/');
-        }
         let mut found: BTreeMap<ReplicaKey, ReplicaRecords> = BTreeMap::new();
-        for prefix in [keyspace::STATUSES, keyspace::ASSIGNMENTS] {
-            let query = RangeQuery::prefix(format!("{prefix}{path}")).at(at);
-            for kv in self.scan(query)?.kvs {
+        for span in [STATUSES.matching(group, name), ASSIGNMENTS.matching(group, name)] {
+            for kv in self.scan(span.query().at(at))?.kvs {
                 ReplicaRecords::put(&mut found, &kv)?;
             }
         }
@@ -253,13 +247,13 @@ impl ReplicaRecords {
         known: &mut BTreeMap<ReplicaKey, Self>,
         kv: &KeyValue,
     ) -> Result<Option<(ReplicaKey, bool)>, Error> {
-        if let Some((replica, assignment)) = decode_assignment(kv)? {
+        if let Some(replica) = ASSIGNMENTS.key_of(kv) {
+            let assignment = decode(kv)?;
             known.entry(replica.clone()).or_default().assignment = Some(assignment);
             return Ok(Some((replica, true)));
         }
-        let Some((replica, node)) = keyspace::parse_status(&kv.key) else { return Ok(None) };
-        let status = serde_json::from_slice(&kv.value)
-            .map_err(|source| Error::Damaged { key: kv.key.clone(), source })?;
+        let Some((replica, node)) = STATUSES.key_of(kv) else { return Ok(None) };
+        let status = decode(kv)?;
         let records = known.entry(replica.clone()).or_default();
         records.statuses.insert(node, status);
         Ok(Some((replica, records.uses_status_of(node))))
@@ -270,9 +264,9 @@ impl ReplicaRecords {
         known: &mut BTreeMap<ReplicaKey, Self>,
         path: &str,
     ) -> Option<(ReplicaKey, bool)> {
-        let (replica, node) = match keyspace::parse_assignment(path) {
+        let (replica, node) = match ASSIGNMENTS.parse(path) {
             Some(replica) => (replica, None),
-            None => keyspace::parse_status(path).map(|(replica, node)| (replica, Some(node)))?,
+            None => STATUSES.parse(path).map(|(replica, node)| (replica, Some(node)))?,
         };
         let records = known.entry(replica.clone()).or_default();
         let visible = match node {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::{RESTARTS, STATUSES};
 use smr_model::{Event, ReplicaKey, ReplicaStatus};
-use smr_state::{Op, RangeQuery, Revision, Txn};
+use smr_state::Revision;
 
-use crate::{Control, Error, keyspace};
+use crate::{Control, Error};
 
 /// Maximum operations per transaction.
 const OPS_PER_TXN: usize = 1000;
@@ -33,23 +34,17 @@ impl Control {
     /// moving replica has a status on both nodes (see [`ReplicaStatus::node_id`]);
     /// [`Control::replicas`] returns only the effective one.
     pub async fn statuses(&self) -> Result<(Revision, Vec<ReplicaStatus>), Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::STATUSES))?;
-        let statuses = found.kvs.iter().filter_map(|kv| {
-            serde_json::from_slice(&kv.value)
-                .inspect_err(|error| {
-                    tracing::error!(key = %kv.key, %error, "replica status cannot be read");
-                })
-                .ok()
-        });
+        let found = self.scan(STATUSES.query())?;
+        let statuses = STATUSES.readable(&found.kvs).map(|(_, status, _)| status);
         Ok((found.revision, statuses.collect()))
     }
 
     /// Returns all restart tokens from the local copy. A replica must be restarted if its status
     /// has a different token.
     pub async fn restart_tokens(&self) -> Result<BTreeMap<ReplicaKey, String>, Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::RESTARTS))?;
+        let found = self.scan(RESTARTS.query())?;
         let token = |kv: smr_state::KeyValue| {
-            Some((keyspace::parse_restart(&kv.key)?, String::from_utf8(kv.value).ok()?))
+            Some((RESTARTS.key_of(&kv)?, String::from_utf8(kv.value).ok()?))
         };
         Ok(found.kvs.into_iter().filter_map(token).collect())
     }
@@ -66,11 +61,10 @@ impl Control {
         }
         let mut ops = Vec::with_capacity(put.len() + remove.len() + 1);
         for replica in &remove {
-            ops.push(Op::delete(keyspace::status(replica, self.node_id())));
+            ops.push(STATUSES.key((replica, self.node_id())).delete());
         }
         for status in &put {
-            let value = serde_json::to_vec(status).expect("a status always serializes to JSON");
-            ops.push(Op::put(keyspace::status(&status.key, status.node_id), value));
+            ops.push(STATUSES.key((&status.key, status.node_id)).put(status));
         }
         for events in events.chunks(OPS_PER_TXN) {
             ops.push(self.event_op(events).await?);
@@ -78,9 +72,8 @@ impl Control {
         let mut revision = self.revision();
         let mut ops = ops.into_iter().peekable();
         while ops.peek().is_some() {
-            let mut txn = Txn::new();
-            txn.then.extend(ops.by_ref().take(OPS_PER_TXN));
-            revision = self.inner.store.txn(txn).await?.revision;
+            let batch = ops.by_ref().take(OPS_PER_TXN).collect();
+            revision = self.write(batch).await?;
         }
         Ok(revision)
     }

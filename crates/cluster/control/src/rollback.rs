@@ -7,18 +7,17 @@
 mod copy;
 mod targets;
 
+use smr_keyspace::{OBJECTS, ROLLOUTS};
 use smr_model::{Feature, Kind, ObjectKey, Rollout, RolloutState, Spec};
 use smr_placement::release::{RollbackCause, is_rollback_unstored};
-use smr_state::{Op, Revision};
+use smr_state::Revision;
 use smr_wire::{RollbackRequest, RollbackResponse, RollbackResult, RolloutResponse, Warning};
 
 use self::targets::{Selection, Target};
 use crate::{
     Actor, Control, Error,
-    cluster::{encode, unchanged},
     ingress::Replacement,
-    keyspace,
-    propose::{HomePolicy, MAX_ATTEMPTS},
+    propose::HomePolicy,
     steps::{Step, merge_linked},
 };
 
@@ -105,10 +104,7 @@ impl Control {
         dry_run: bool,
         actor: &Actor,
     ) -> Result<RollbackResponse, Error> {
-        let mut conflict = None;
-        for _ in 0..MAX_ATTEMPTS {
-            self.strict_barrier().await?;
-            let revision = self.revision();
+        self.update("rollback", async |tx| {
             let Selection { targets, notes } = select()?;
             let copies = targets.iter().map(|target| self.copy(target, cause, actor));
             let copies = copies.collect::<Result<Vec<_>, _>>()?;
@@ -144,16 +140,16 @@ impl Control {
                 return Err(Error::Rollback { problem, hint });
             };
             admission.guard(&mut steps);
-            let committed = self.commit(if dry_run { Vec::new() } else { steps }, None).await?;
-            conflict = committed.conflict;
-            if conflict.is_none() {
-                let notes = notes.into_iter().map(|message| Warning { message });
-                let warnings = notes.chain(admission.warnings).collect();
-                let revision = committed.revision.unwrap_or(revision);
-                return Ok(RollbackResponse { revision, results, warnings });
-            }
-        }
-        Err(Error::Contended { key: conflict.unwrap_or_default() })
+            let written = tx.commit_steps(if dry_run { Vec::new() } else { steps }).await?;
+            let notes = notes.into_iter().map(|message| Warning { message });
+            let warnings = notes.chain(admission.warnings).collect();
+            Ok(RollbackResponse {
+                revision: written.unwrap_or(tx.start_revision()),
+                results,
+                warnings,
+            })
+        })
+        .await
     }
 
     fn restore_step(
@@ -163,7 +159,7 @@ impl Control {
         actor: &Actor,
     ) -> Result<Step, Error> {
         let key = copy.key();
-        let kv = self.inner.store.get(&keyspace::object(&key))?;
+        let kv = self.raw_row(&OBJECTS.key(&key))?;
         let stored = kv.as_ref().map(|kv| self.decode(kv)).transpose()?;
         if stored.is_none_or(|it| it.uid != copy.uid || it.generation + 1 != copy.generation) {
             return Err(Error::Contended { key: key.to_string() });
@@ -180,10 +176,10 @@ impl Control {
         // that were written back by another release.
         step.links.insert(ObjectKey::new(Kind::Containers, "", ""));
         if let Some((rollout, seen)) = &target.rollout {
-            let path = keyspace::rollout(&key.group, &key.name);
+            let path = ROLLOUTS.key((&key.group, &key.name));
             let rollout = Rollout { restored: Some(copy.generation), ..rollout.clone() };
-            step.compares.push(unchanged(path.clone(), *seen));
-            step.add([Op::put(path, encode(&rollout))]);
+            step.compares.push(path.unchanged(*seen));
+            step.add([path.put(&rollout)]);
         }
         Ok(step)
     }

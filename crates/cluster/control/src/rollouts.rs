@@ -2,36 +2,24 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::{ROLLOUTS, decode, service_of};
 use smr_model::{Kind, ObjectKey, Rollout, RolloutState};
 use smr_placement::GroupName;
-use smr_state::{CmpOp, Compare, KeyValue, Op, RangeQuery, Revision, Txn};
+use smr_state::{KeyValue, Revision};
 use smr_wire::{RolloutAction, RolloutReplica, RolloutResponse, RolloutView};
 
-use crate::{
-    Actor, Control, DecryptedObject, Error, control::now, keyspace, replicas::ReplicaView,
-};
+use crate::{Actor, Control, DecryptedObject, Error, control::now, replicas::ReplicaView};
 
 /// All rollouts with their modification revisions, by group and name.
 pub type Rollouts = BTreeMap<GroupName, (Rollout, Revision)>;
-
-/// Maximum attempts for a change that conflicts with the leader's writes.
-const MAX_ATTEMPTS: usize = 16;
 
 impl Control {
     /// Returns all rollouts and the read revision, from the local copy. Unreadable ones are logged
     /// and skipped.
     pub async fn rollouts(&self) -> Result<(Revision, Rollouts), Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::ROLLOUTS))?;
-        let rollout = |kv: &KeyValue| {
-            let (object, rollout) = decode_rollout(kv)
-                .inspect_err(|error| {
-                    let error = error as &dyn std::error::Error;
-                    tracing::error!(key = %kv.key, error, "rollout cannot be read");
-                })
-                .ok()??;
-            Some((object, (rollout, kv.mod_revision)))
-        };
-        Ok((found.revision, found.kvs.iter().filter_map(rollout).collect()))
+        let found = self.scan(ROLLOUTS.query())?;
+        let rows = ROLLOUTS.readable(&found.kvs).map(|(key, it, seen)| (key, (it, seen)));
+        Ok((found.revision, rows.collect()))
     }
 
     /// Returns the rollout status and history of a `containers` object.
@@ -75,42 +63,31 @@ impl Control {
         if action == RolloutAction::Undo {
             return self.undo(&key, to, actor).await;
         }
-        for _ in 0..MAX_ATTEMPTS {
-            self.strict_barrier().await?;
+        self.update(&key.to_string(), async |tx| {
             let object = self.require_object(&key).await?;
-            let (mut rollout, seen) =
-                self.stored_rollout(&key)?.ok_or_else(|| Error::NoRollout { key: key.clone() })?;
-            let path = keyspace::rollout(group, name);
-            let mut revision = self.revision();
+            let path = ROLLOUTS.key((group, name));
+            let mut rollout =
+                tx.get(&path)?.ok_or_else(|| Error::NoRollout { key: key.clone() })?;
             if apply_action(&mut rollout, &key, action, &actor.name)? {
                 rollout.since = now();
-                let value =
-                    serde_json::to_vec(&rollout).expect("a rollout always serializes to JSON");
+
                 let verb = match action {
                     RolloutAction::Pause => "paused",
                     RolloutAction::Resume => "resumed",
                     _ => "promoted",
                 };
-                let event = self.event(&format!("rollout_{verb}"), key.clone(), verb, actor);
-                let txn = Txn::new()
-                    .when(Compare::mod_revision(path.clone(), CmpOp::Equal, seen))
-                    .then(Op::put(path, value))
-                    .then(self.event_op(&[event]).await?);
-                let outcome = self.inner.store.txn(txn).await?;
-                if !outcome.succeeded {
-                    continue;
-                }
-                revision = outcome.revision;
+                tx.put(&path, &rollout);
+                tx.event(self.event(&format!("rollout_{verb}"), key.clone(), verb, actor));
             }
-            let generation = object.generation;
-            return Ok(RolloutResponse {
+            let (revision, generation) = (tx.commit().await?, object.generation);
+            Ok(RolloutResponse {
                 revision,
                 generation,
                 rollout: Some(rollout),
                 warnings: Vec::new(),
-            });
-        }
-        Err(Error::Contended { key: key.to_string() })
+            })
+        })
+        .await
     }
 
     pub(crate) async fn require_object(&self, key: &ObjectKey) -> Result<DecryptedObject, Error> {
@@ -121,19 +98,14 @@ impl Control {
         &self,
         key: &ObjectKey,
     ) -> Result<Option<(Rollout, Revision)>, Error> {
-        let kv = self.inner.store.get(&keyspace::rollout(&key.group, &key.name))?;
-        let Some(kv) = kv else { return Ok(None) };
-        let found = decode_rollout(&kv)?;
-        Ok(found.map(|(_, rollout)| (rollout, kv.mod_revision)))
+        service_of(key).map_or(Ok(None), |service| self.row_with_revision(&ROLLOUTS.key(service)))
     }
 }
 
-/// Decodes a key from a watch of [`keyspace::ROLLOUTS`]. Returns `None` if it is not a rollout key.
+/// Decodes a key from a watch of [`smr_keyspace::ROLLOUTS`]. Returns `None` if it is not a rollout key.
 pub fn decode_rollout(kv: &KeyValue) -> Result<Option<(GroupName, Rollout)>, Error> {
-    let Some(object) = keyspace::parse_rollout(&kv.key) else { return Ok(None) };
-    let rollout = serde_json::from_slice(&kv.value)
-        .map_err(|source| Error::Damaged { key: kv.key.clone(), source })?;
-    Ok(Some((object, rollout)))
+    let Some(object) = ROLLOUTS.key_of(kv) else { return Ok(None) };
+    Ok(Some((object, decode(kv)?)))
 }
 
 /// Applies `action` to the rollout and returns whether it changed.

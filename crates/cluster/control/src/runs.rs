@@ -1,33 +1,29 @@
 //! Starts, stops and removes kept containers (`keepContainer`).
 
+use smr_keyspace::{ASSIGNMENTS, LOCATIONS, OBJECTS, RUNS, STATUSES, STOPS};
 use smr_model::{
-    Assignment, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus,
-    ReplicaVolumes, RunIntent, RunRequest, RunState, Spec, StoppedReplicas, VolumeOrigin,
-    annotations::DOCKER_REQUEST, docker_names,
+    Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, RunIntent, RunRequest,
+    RunState, Spec, StoppedReplicas, VolumeOrigin, annotations::DOCKER_REQUEST, docker_names,
 };
 use smr_reconcile::image_volume;
-use smr_state::{Compare, Op, Revision, Txn};
+use smr_state::{Compare, Revision};
 
 use crate::{
-    Actor, Control, DecryptedObject, Error,
-    cluster::{MAX_ATTEMPTS, encode, unchanged},
-    control::now,
-    keyspace,
-    stops::write_stops,
+    Actor, Control, DecryptedObject, Error, Transaction, control::now, stops::write_stops,
     volumes::put_or_delete,
 };
 
 impl Control {
     /// Returns the run state of a replica and its revision, from the local copy.
     pub fn run_state(&self, replica: &ReplicaKey) -> Result<(RunState, Revision), Error> {
-        Ok(self.record(&keyspace::run(replica))?.unwrap_or_default())
+        Ok(self.row_with_revision(&RUNS.key(replica))?.unwrap_or_default())
     }
 
     /// Returns the status of a replica on its assigned node, from the local copy.
     pub fn assigned_status(&self, replica: &ReplicaKey) -> Result<Option<ReplicaStatus>, Error> {
-        let assignment = self.record::<Assignment>(&keyspace::assignment(replica))?;
-        let Some(node) = assignment.and_then(|(it, _)| it.node) else { return Ok(None) };
-        Ok(self.record(&keyspace::status(replica, node))?.map(|(status, _)| status))
+        let assignment = self.row(&ASSIGNMENTS.key(replica))?;
+        let Some(node) = assignment.and_then(|it| it.node) else { return Ok(None) };
+        self.row(&STATUSES.key((replica, node)))
     }
 
     /// Stores a start, stop or restart request for a kept container and returns the resulting
@@ -39,52 +35,48 @@ impl Control {
         request: &RunRequest,
         actor: &Actor,
     ) -> Result<RunState, Error> {
-        let (key, path) = (replica.object(), keyspace::run(replica));
+        let (key, path) = (replica.object(), RUNS.key(replica));
         let verb = match request {
             RunRequest::Start => "start",
             RunRequest::Restart(_) => "restart",
             RunRequest::Stop(_) | RunRequest::NoRestart => "stop",
         };
-        for _ in 0..MAX_ATTEMPTS {
+        self.update_optimistically(&key.to_string(), async |tx| {
             let object = self.require_object(&key).await?;
-            let (mut before, seen) = self.run_state(replica)?;
-            let stops_path = keyspace::stop(&key.group, &key.name);
-            let (mut stops, stops_seen) =
-                self.record::<StoppedReplicas>(&stops_path)?.unwrap_or_default();
-            let mut txn = Txn::new()
-                .when(unchanged(path.clone(), seen))
-                .when(unchanged(stops_path.clone(), stops_seen))
-                .when(unchanged(keyspace::object(&key), object.revision));
-            if verb != "stop" && stops.contains(replica.index) {
+            tx.require(OBJECTS.key(&key).unchanged(object.revision));
+            let mut before = tx.get(&path)?.unwrap_or_default();
+            let stops_path = STOPS.key((&key.group, &key.name));
+            let mut stops = tx.get(&stops_path)?.unwrap_or_default();
+            let ends_stop = verb != "stop" && stops.contains(replica.index);
+            if ends_stop {
                 before.intent = RunIntent::Stop;
-                stops.set(Some(replica.index), false);
-                txn = txn.then(write_stops(stops_path, &stops));
             }
             let run = self.assigned_status(replica)?.and_then(|status| status.run);
             let after = before.after(request, is_manual(&object), run.as_ref());
             if after == before {
                 return Ok(after);
             }
+            if ends_stop {
+                stops.set(Some(replica.index), false);
+                tx.push(write_stops(&stops_path, &stops));
+            }
             let subject = ObjectKey::new(Kind::Containers, &key.group, replica.generated_name());
             let (kind, message) = (format!("{verb}_requested"), format!("{verb} requested"));
-            let txn = txn.then(Op::put(path.clone(), encode(&after)));
-            let event = self.event(&kind, subject, &message, actor);
-            if self.commit_with_event(txn, event).await?.is_some() {
-                return Ok(after);
-            }
-            self.strict_barrier().await?;
-        }
-        Err(Error::Contended { key: key.to_string() })
+            tx.put(&path, &after);
+            tx.event(self.event(&kind, subject, &message, actor));
+            Ok(after)
+        })
+        .await
     }
 
-    /// Adds to `txn` a start request for each kept container that is stopped or was never started.
+    /// Adds to `tx` a start request for each kept container that is stopped or was never started.
     /// Containers that have completed or failed are not run again.
     pub(crate) fn start_kept(
         &self,
-        mut txn: Txn,
+        tx: &mut Transaction,
         replicas: &[ReplicaKey],
         stops: &StoppedReplicas,
-    ) -> Result<Txn, Error> {
+    ) -> Result<(), Error> {
         for replica in replicas {
             let (mut state, seen) = self.run_state(replica)?;
             let status = self.assigned_status(replica)?;
@@ -96,11 +88,12 @@ impl Control {
             let run = status.and_then(|status| status.run);
             let after = state.after(&RunRequest::Start, true, run.as_ref());
             if after != state {
-                let path = keyspace::run(replica);
-                txn = txn.when(unchanged(path.clone(), seen)).then(Op::put(path, encode(&after)));
+                let path = RUNS.key(replica);
+                tx.require(path.unchanged(seen));
+                tx.put(&path, &after);
             }
         }
-        Ok(txn)
+        Ok(())
     }
 
     /// Deletes an object with `removeWhenDone`, and its anonymous volumes, if all its replicas have
@@ -119,7 +112,7 @@ impl Control {
         let mut idle = Vec::new();
         for view in views {
             let (status, (state, seen)) = (&view.status, self.run_state(&view.status.key)?);
-            let stored = self.inner.store.get(&keyspace::status(&status.key, status.node_id))?;
+            let stored = self.raw_row(&STATUSES.key((&status.key, status.node_id)))?;
             // The status may belong to a deleted object with the same name.
             let is_current = view.assignment.as_ref().is_some_and(|it| it.uid == object.uid)
                 && status.generation == object.generation
@@ -127,7 +120,7 @@ impl Control {
             if !is_current || !state.is_done(spec.manual_start, status) {
                 return Ok(true);
             }
-            idle.push(unchanged(keyspace::run(&status.key), seen));
+            idle.push(RUNS.key(&status.key).unchanged(seen));
         }
         self.delete_with_volumes(&object, true, idle, actor).await
     }
@@ -143,7 +136,7 @@ impl Control {
         actor: &Actor,
     ) -> Result<bool, Error> {
         let replica = ReplicaKey::new(&key.group, &key.name, 1);
-        for _ in 0..MAX_ATTEMPTS {
+        self.update_optimistically(&key.to_string(), async |tx| {
             let Some(object) = self.object(key).await? else { return Ok(true) };
             let (state, seen) = self.run_state(&replica)?;
             let run = self.assigned_status(&replica)?.and_then(|status| status.run);
@@ -152,13 +145,11 @@ impl Control {
             if !is_forced && (is_starting || run.is_some_and(|run| run.is_active())) {
                 return Ok(false);
             }
-            let idle = vec![unchanged(keyspace::run(&replica), seen)];
-            if self.delete_with_volumes(&object, with_volumes, idle, actor).await? {
-                return Ok(true);
-            }
-            self.strict_barrier().await?;
-        }
-        Err(Error::Contended { key: key.to_string() })
+            let idle = vec![RUNS.key(&replica).unchanged(seen)];
+            let is_deleted = self.delete_with_volumes(&object, with_volumes, idle, actor).await?;
+            if is_deleted { Ok(true) } else { Err(tx.retry()) }
+        })
+        .await
     }
 
     /// Deletes an object if it is unchanged and `compares` hold, and returns whether it did.
@@ -174,7 +165,7 @@ impl Control {
         actor: &Actor,
     ) -> Result<bool, Error> {
         let key = object.key();
-        let mut step = self.plan_delete(&key, keyspace::object(&key), object.revision, actor)?;
+        let mut step = self.plan_delete(&key, object.revision, actor)?;
         step.compares.extend(compares);
         let mut volume_objects = Vec::new();
         let request = object.definition.meta.annotations.get(DOCKER_REQUEST);
@@ -185,8 +176,8 @@ impl Control {
                 && request.is_some_and(|request| !request.contains(name))
         };
         for view in self.replica_views(Some(&key.group), Some(&key.name))?.1 {
-            let (status, path) = (&view.status, keyspace::location(&view.status.key));
-            let (before, seen) = self.record::<ReplicaVolumes>(&path)?.unwrap_or_default();
+            let (status, path) = (&view.status, LOCATIONS.key(&view.status.key));
+            let (before, seen) = self.row_with_revision(&path)?.unwrap_or_default();
             let mut after = before.clone();
             for mount in status.container.mounts.iter().filter(|_| with_volumes) {
                 let declared = image_volume(&status.key.generated_name(), &mount.destination);
@@ -217,7 +208,7 @@ impl Control {
             // Drop bind mount records: they describe no volume, and a Docker id is never reused.
             after.volumes.retain(|volume| volume.kind != VolumeOrigin::Bind || request.is_none());
             if after != before {
-                step.compares.push(unchanged(path.clone(), seen));
+                step.compares.push(path.unchanged(seen));
                 step.add([put_or_delete(&path, &after)]);
             }
         }

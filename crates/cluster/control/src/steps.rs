@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use smr_keyspace::ROUTE_CLAIM;
 use smr_model::{Event, ObjectKey};
 use smr_state::{CmpOp, Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
-use crate::{Control, Error, keyspace};
+use crate::{Control, Error};
 
 /// Maximum operations per transaction; larger requests use several.
 pub(crate) const OPS_PER_TXN: usize = 1000;
@@ -23,7 +24,7 @@ pub(crate) struct Step {
     pub(crate) events: Vec<Event>,
     /// Looked-up objects that the step changes or uses. Steps that share one are merged.
     pub(crate) links: BTreeSet<ObjectKey>,
-    /// If the step claims a route: the revision of [`keyspace::ROUTE_CLAIM`] that it was checked at.
+    /// If the step claims a route: the revision of [`smr_keyspace::ROUTE_CLAIM`] that it was checked at.
     pub(crate) route_claim: Option<Revision>,
 }
 
@@ -144,8 +145,8 @@ impl Control {
             txn.compares.extend(condition.cloned());
             if let Some(seen) = route_claim {
                 let seen = own_claim.unwrap_or(seen);
-                txn.compares.push(Compare::mod_revision(keyspace::ROUTE_CLAIM, CmpOp::Equal, seen));
-                txn.then.push(Op::put(keyspace::ROUTE_CLAIM, ""));
+                txn.compares.push(ROUTE_CLAIM.unchanged(seen));
+                txn.then.push(ROUTE_CLAIM.put_raw(""));
             }
             if !events.is_empty() {
                 txn.then.push(self.event_op(&events).await?);

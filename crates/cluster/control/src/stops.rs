@@ -1,15 +1,11 @@
 //! Stopping and starting replicas without changing their definition.
 
+use smr_keyspace::{OBJECTS, RowKey, STOPS};
 use smr_model::{Feature, Kind, ObjectKey, StoppedReplicas};
-use smr_state::{Op, Txn};
+use smr_state::Op;
 use smr_wire::StopResponse;
 
-use crate::{
-    Actor, Control, Error,
-    cluster::{MAX_ATTEMPTS, encode, unchanged},
-    keyspace,
-    runs::is_kept,
-};
+use crate::{Actor, Control, Error, runs::is_kept};
 
 impl Control {
     /// Stops or starts the replica with this generated name, or all replicas of the `containers` object of that name.
@@ -20,62 +16,44 @@ impl Control {
         is_stopped: bool,
         actor: &Actor,
     ) -> Result<StopResponse, Error> {
-        for _ in 0..MAX_ATTEMPTS {
-            self.strict_barrier().await?;
+        self.update(&format!("{}/{group}/{name}", Kind::Containers), async |tx| {
             let replica = self.find_replica(group, name).await.map(|status| status.key);
             let requested = ObjectKey::new(Kind::Containers, group, name);
             let key =
                 replica.as_ref().map_or_else(|_| requested.clone(), |replica| replica.object());
-            let object_path = keyspace::object(&key);
-            let Some(object) = self.inner.store.get(&object_path)? else {
+            // A record that outlived its object would stop the next object of that name.
+            let Some(object) = tx.get_raw(&OBJECTS.key(&key))? else {
                 return Err(replica.err().unwrap_or(Error::NoObject { key }));
             };
             let (index, replicas) = match replica {
                 Ok(replica) => (Some(replica.index), vec![replica]),
                 Err(_) => (None, self.replicas_of(&key, &self.decode(&object)?.definition.spec)?),
             };
-            let path = keyspace::stop(&key.group, &key.name);
-            let (before, seen) = self.record::<StoppedReplicas>(&path)?.unwrap_or_default();
+            let path = STOPS.key((&key.group, &key.name));
+            let before = tx.get(&path)?.unwrap_or_default();
             let mut after = before.clone();
             after.set(index, is_stopped);
-            let mut txn = Txn::new();
+
             if !is_stopped && self.decode(&object).is_ok_and(|object| is_kept(&object)) {
-                txn = self.start_kept(txn, &replicas, &before)?;
+                self.start_kept(tx, &replicas, &before)?;
             }
-            if after == before && txn.then.is_empty() {
+            if after == before && !tx.has_writes() {
                 return Ok(StopResponse { revision: self.revision(), replicas, changed: false });
             }
             if is_stopped && let Some(node) = self.older_node(Feature::StoppedReplicas)? {
                 return Err(Error::OlderNodeCannotStop { key: Box::new(key), node });
             }
-            let write = write_stops(path.clone(), &after);
+            tx.push(write_stops(&path, &after));
             let verb = if is_stopped { "stop" } else { "start" };
-            let event = self.event(
-                &format!("{verb}_requested"),
-                requested,
-                &format!("{verb} requested"),
-                actor,
-            );
-            let txn = txn
-                .when(unchanged(path, seen))
-                // A record that outlived its object would stop the next object of that name.
-                .when(unchanged(object_path, object.mod_revision))
-                .then(write)
-                .then(self.event_op(&[event]).await?);
-            let outcome = self.inner.store.txn(txn).await?;
-            if outcome.succeeded {
-                return Ok(StopResponse { revision: outcome.revision, replicas, changed: true });
-            }
-        }
-        Err(Error::Contended { key: format!("{}/{group}/{name}", Kind::Containers) })
+            let (kind, message) = (format!("{verb}_requested"), format!("{verb} requested"));
+            tx.event(self.event(&kind, requested, &message, actor));
+            Ok(StopResponse { revision: tx.commit().await?, replicas, changed: true })
+        })
+        .await
     }
 }
 
 /// Returns the operation that stores the record, or deletes it if nothing is stopped.
-pub(crate) fn write_stops(path: String, stops: &StoppedReplicas) -> Op {
-    if *stops == StoppedReplicas::default() {
-        Op::delete(path)
-    } else {
-        Op::put(path, encode(stops))
-    }
+pub(crate) fn write_stops(path: &RowKey<StoppedReplicas>, stops: &StoppedReplicas) -> Op {
+    if *stops == StoppedReplicas::default() { path.delete() } else { path.put(stops) }
 }

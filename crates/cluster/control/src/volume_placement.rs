@@ -3,18 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_keyspace::{LOCATIONS, MEMBERS};
 use smr_model::{
     Kind, LocatedVolume, Member, ObjectKey, ReplicaKey, ReplicaVolumes, Spec, VolumeOrigin,
 };
 use smr_reconcile::named_volumes;
-use smr_state::{RangeQuery, Revision, Txn};
+use smr_state::Revision;
 use smr_wire::VolumePlaced;
 
 use crate::{
-    Actor, Control, Error,
-    cluster::{MAX_ATTEMPTS, unchanged},
+    Actor, Control, Error, Transaction,
     control::now,
-    keyspace,
     volumes::{put_or_delete, view},
 };
 
@@ -37,55 +36,58 @@ impl Control {
         node: &str,
         actor: &Actor,
     ) -> Result<VolumePlaced, Error> {
-        let mut placed = BTreeMap::new();
-        for _ in 0..MAX_ATTEMPTS {
-            self.strict_barrier().await?;
-            let member = self.find_member(node)?;
+        // An attempt may commit some of its transactions before it meets a conflict.
+        let placed = tokio::sync::Mutex::new(BTreeMap::new());
+        self.update(&format!("volume {volume}"), async |tx| {
+            let (member, mut placed) = (self.find_member(node)?, placed.lock().await);
             // Read the revisions first, so that a record that changes while the updates are
             // computed fails the compare.
-            let records = self.scan(RangeQuery::prefix(keyspace::LOCATIONS).keys_only())?.kvs;
-            let revisions = records.into_iter().map(|kv| (kv.key, kv.mod_revision)).collect();
+            let records = self.scan(LOCATIONS.query().keys_only())?.kvs;
+            let revisions = records
+                .iter()
+                .filter_map(|kv| Some((LOCATIONS.key_of(kv)?, kv.mod_revision)))
+                .collect();
             let changes = self.plan_placements(volume, &member).await?;
             if changes.is_empty() && placed.is_empty() {
                 return Err(self.nothing_to_place(volume)?);
             }
-            if self.write_placements(&member, &changes, &revisions, &mut placed, actor).await? {
-                let names = self.node_names()?;
-                let items = placed.iter().map(|(replica, it)| view(replica, it, &names)).collect();
-                return Ok(VolumePlaced { revision: self.revision(), items });
+            for changes in changes.chunks(MAX_TXN_REPLICAS) {
+                self.write_placements(tx, &member, changes, &revisions, actor)?;
+                tx.commit().await?;
+                placed.extend(changes.iter().map(|(replica, _, it)| (replica.clone(), it.clone())));
             }
-        }
-        Err(Error::Contended { key: format!("volume {volume}") })
+            let names = self.node_names()?;
+            let items = placed.iter().map(|(replica, it)| view(replica, it, &names)).collect();
+            Ok(VolumePlaced { revision: self.revision(), items })
+        })
+        .await
     }
 
-    /// Writes the changes. Returns `false` on a conflict with a concurrent write.
-    async fn write_placements(
+    /// Adds the changes to `tx`.
+    fn write_placements(
         &self,
+        tx: &mut Transaction,
         member: &Member,
         changes: &[Change],
-        revisions: &BTreeMap<String, Revision>,
-        placed: &mut BTreeMap<ReplicaKey, LocatedVolume>,
+        revisions: &BTreeMap<ReplicaKey, Revision>,
         actor: &Actor,
-    ) -> Result<bool, Error> {
-        for changes in changes.chunks(MAX_TXN_REPLICAS) {
-            let mut txn = Txn::new().when(smr_state::Compare::exists(keyspace::member(member.id)));
-            for (replica, known, _) in changes {
-                let key = keyspace::location(replica);
-                let seen = revisions.get(&key).copied().unwrap_or(0);
-                txn = txn.when(unchanged(key.clone(), seen)).then(put_or_delete(&key, known));
-            }
-            let volumes: Vec<_> = changes.iter().map(|(_, _, it)| it.clone()).collect();
-            let txn = self.set_forgotten(txn, &volumes[..1], false)?;
-            let (replica, _, volume) = &changes[0];
-            let object = ObjectKey::new(Kind::Containers, &replica.group, replica.generated_name());
-            let mut event = self.event("volume_placed", object, "placed", actor);
-            event.message = format!("`{}` is on {}; {}", volume.source, member.name, event.message);
-            if self.commit_with_event(txn, event).await?.is_none() {
-                return Ok(false);
-            }
-            placed.extend(changes.iter().map(|(replica, _, it)| (replica.clone(), it.clone())));
+    ) -> Result<(), Error> {
+        tx.require(MEMBERS.key(member.id).exists());
+        for (replica, known, _) in changes {
+            let key = LOCATIONS.key(replica);
+            // The plan skips unreadable records, so this read must refuse to replace one.
+            self.row(&key)?;
+            let seen = revisions.get(replica).copied().unwrap_or(0);
+            tx.require(key.unchanged(seen));
+            tx.push(put_or_delete(&key, known));
         }
-        Ok(true)
+        let (replica, _, volume) = &changes[0];
+        self.set_forgotten(tx, std::slice::from_ref(volume), false)?;
+        let object = ObjectKey::new(Kind::Containers, &replica.group, replica.generated_name());
+        let mut event = self.event("volume_placed", object, "placed", actor);
+        event.message = format!("`{}` is on {}; {}", volume.source, member.name, event.message);
+        tx.event(event);
+        Ok(())
     }
 
     async fn plan_placements(&self, volume: &str, member: &Member) -> Result<Vec<Change>, Error> {

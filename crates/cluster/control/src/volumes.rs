@@ -5,19 +5,16 @@ mod admission;
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::{LOCATIONS, OBJECTS, RowKey};
 use smr_model::{
-    Feature, LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeClaim, VolumeOrigin, VolumeScope,
-    natural_cmp,
+    Feature, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeClaim, VolumeOrigin,
+    VolumeScope, natural_cmp,
 };
 use smr_placement::{ClaimCheck, check_claims};
-use smr_state::{Compare, KeyValue, Op, RangeQuery, Txn};
+use smr_state::{Op, RangeQuery};
 use smr_wire::{DeleteResponse, VolumeForgotten, VolumeList, VolumeView, Warning};
 
-use crate::{
-    Actor, Control, Error,
-    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
-    keyspace,
-};
+use crate::{Actor, Control, Error};
 
 /// Why a node must not start a replica with its volumes.
 #[derive(Debug, thiserror::Error)]
@@ -42,8 +39,8 @@ impl Control {
     /// Returns the volume records of all replicas from the local copy. Unreadable ones are logged
     /// and skipped.
     pub fn replica_volumes(&self) -> Result<BTreeMap<ReplicaKey, ReplicaVolumes>, Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::LOCATIONS))?;
-        Ok(found.kvs.iter().filter_map(decode_location).collect())
+        let found = self.scan(LOCATIONS.query())?;
+        Ok(LOCATIONS.readable(&found.kvs).map(|(replica, it, _)| (replica, it)).collect())
     }
 
     /// Records that this node has a replica's volumes and returns the replica's full record. Writes
@@ -57,7 +54,7 @@ impl Control {
         replica: &ReplicaKey,
         claims: &[VolumeClaim],
     ) -> Result<ReplicaVolumes, ClaimError> {
-        let key = keyspace::location(replica);
+        let key = LOCATIONS.key(replica);
         let mut claims = claims.to_vec();
         if self.older_node(Feature::Failover)?.is_some() {
             // That node would neither take such a replica over nor stop it without a quorum.
@@ -68,21 +65,18 @@ impl Control {
         // Any number of nodes may be the first to use shared storage.
         let is_local = |it: &&VolumeClaim| it.volume.facts.scope != Some(VolumeScope::Shared);
         let local: Vec<VolumeClaim> = claims.iter().filter(is_local).cloned().collect();
-        for attempt in 0..MAX_ATTEMPTS {
-            if attempt > 0 {
-                self.strict_barrier().await?;
-            }
-            let (mut known, seen) = self.record::<ReplicaVolumes>(&key)?.unwrap_or_default();
+        self.update_optimistically(&key, async |tx| {
+            let mut known = tx.get(&key)?.unwrap_or_default();
             let read = |query: &RangeQuery| self.scan(query.clone());
             let check = match known.claim(&claims) {
                 Ok(false) => return Ok(known),
                 Ok(true) => check_claims(replica, self.node_id(), &local, read)?,
                 Err(volume) => ClaimCheck::Elsewhere(volume),
             };
-            let txn = match check {
+            let allowed = match check {
                 ClaimCheck::Allowed(txn) => txn,
                 // The local copy may be stale: retry after a read barrier.
-                _ if attempt == 0 => continue,
+                _ if !tx.is_fresh() => return Err(tx.retry().into()),
                 ClaimCheck::Reassigned => return Err(ClaimError::Reassigned),
                 ClaimCheck::Elsewhere(volume) => {
                     let names = self.node_names()?;
@@ -93,15 +87,16 @@ impl Control {
                     return Err(ClaimError::Elsewhere { volume, on });
                 }
             };
-            let txn =
-                txn.when(unchanged(key.clone(), seen)).then(Op::put(key.clone(), encode(&known)));
-            let claimed: Vec<_> = claims.iter().map(|claim| claim.volume.clone()).collect();
-            let txn = self.set_forgotten(txn, &claimed, false)?;
-            if self.inner.store.txn(txn).await.map_err(Error::from)?.succeeded {
-                return Ok(known);
+            for compare in allowed.compares {
+                tx.require(compare);
             }
-        }
-        Err(Error::Contended { key }.into())
+            tx.extend(allowed.then);
+            tx.put(&key, &known);
+            let claimed: Vec<_> = claims.iter().map(|claim| claim.volume.clone()).collect();
+            self.set_forgotten(tx, &claimed, false)?;
+            Ok(known)
+        })
+        .await
     }
 
     /// Changes a replica's record, if it has one. With `if_gone`, does so only if the object no
@@ -112,30 +107,20 @@ impl Control {
         update: impl Fn(&mut ReplicaVolumes),
         if_gone: bool,
     ) -> Result<bool, Error> {
-        let (key, object) = (keyspace::location(replica), keyspace::object(&replica.object()));
-        for _ in 0..MAX_ATTEMPTS {
-            if if_gone && self.inner.store.get(&object)?.is_some() {
+        let (key, object) = (LOCATIONS.key(replica), OBJECTS.key(&replica.object()));
+        self.update_optimistically(&key, async |tx| {
+            if if_gone && tx.get_raw(&object)?.is_some() {
                 return Ok(false);
             }
-            let Some((mut known, seen)) = self.record::<ReplicaVolumes>(&key)? else {
-                return Ok(true);
-            };
-            let before = known.clone();
+            let Some(before) = tx.get(&key)? else { return Ok(true) };
+            let mut known = before.clone();
             update(&mut known);
-            if known == before {
-                return Ok(true);
+            if known != before {
+                tx.push(put_or_delete(&key, &known));
             }
-            let mut txn =
-                Txn::new().when(unchanged(key.clone(), seen)).then(put_or_delete(&key, &known));
-            if if_gone {
-                txn = txn.when(Compare::absent(object.clone()));
-            }
-            if self.inner.store.txn(txn).await?.succeeded {
-                return Ok(true);
-            }
-            self.strict_barrier().await?;
-        }
-        Err(Error::Contended { key })
+            Ok(true)
+        })
+        .await
     }
 
     /// Completes a user's delete: warns about the image-declared volumes that remain, or with
@@ -235,37 +220,8 @@ impl Control {
             if replica.group != group || !is_match {
                 continue;
             }
-            let key = keyspace::location(&replica);
-            let mut done = false;
-            for _ in 0..MAX_ATTEMPTS {
-                let Some((mut known, seen)) = self.record::<ReplicaVolumes>(&key)? else { break };
-                let (removed, kept) = known.volumes.into_iter().partition(is_selected);
-                known.volumes = kept;
-                let removed: Vec<LocatedVolume> = removed;
-                done = removed.is_empty();
-                if done {
-                    break;
-                }
-                let txn =
-                    Txn::new().when(unchanged(key.clone(), seen)).then(put_or_delete(&key, &known));
-                // The node keeps reporting the volumes while they exist, so mark them as forgotten.
-                let txn = self.set_forgotten(txn, &removed, true)?;
-                let object = smr_model::ObjectKey::new(
-                    smr_model::Kind::Containers,
-                    &replica.group,
-                    replica.generated_name(),
-                );
-                let event = self.event("volume_forgotten", object, "forgotten", actor);
-                if self.commit_with_event(txn, event).await?.is_some() {
-                    forgotten.extend(removed.iter().map(|volume| view(&replica, volume, &names)));
-                    done = true;
-                    break;
-                }
-                self.strict_barrier().await?;
-            }
-            if !done && self.record::<ReplicaVolumes>(&key)?.is_some() {
-                return Err(Error::Contended { key });
-            }
+            let removed = self.forget_selected(&replica, &is_selected, actor).await?;
+            forgotten.extend(removed.iter().map(|volume| view(&replica, volume, &names)));
         }
         if forgotten.is_empty() {
             let is_known = known_names.iter().any(|it| it == name);
@@ -287,22 +243,35 @@ impl Control {
         let warnings = self.same_name_warnings(&forgotten)?;
         Ok(VolumeForgotten { revision: self.revision(), items: forgotten, warnings })
     }
-}
 
-/// Decodes a replica's volume record. Returns `None` for other keys and for unreadable records,
-/// which are logged.
-pub fn decode_location(kv: &KeyValue) -> Option<(ReplicaKey, ReplicaVolumes)> {
-    let replica = keyspace::parse_location(&kv.key)?;
-    let volumes = parse(kv).inspect_err(|error: &Error| {
-        let error = error as &dyn std::error::Error;
-        tracing::error!(key = %kv.key, error, "failed to read volume locations");
-    });
-    Some((replica, volumes.ok()?))
+    /// Removes volumes from a replica's record, and returns them.
+    async fn forget_selected(
+        &self,
+        replica: &ReplicaKey,
+        is_selected: &(dyn Fn(&LocatedVolume) -> bool + Sync),
+        actor: &Actor,
+    ) -> Result<Vec<LocatedVolume>, Error> {
+        let key = LOCATIONS.key(replica);
+        self.update_optimistically(&key, async |tx| {
+            let mut known = tx.get(&key)?.unwrap_or_default();
+            let removed: Vec<_> = known.volumes.extract_if(.., |it| is_selected(it)).collect();
+            if !removed.is_empty() {
+                tx.push(put_or_delete(&key, &known));
+                // The node keeps reporting the volumes while they exist, so mark them as forgotten.
+                self.set_forgotten(tx, &removed, true)?;
+                let object =
+                    ObjectKey::new(Kind::Containers, &replica.group, replica.generated_name());
+                tx.event(self.event("volume_forgotten", object, "forgotten", actor));
+            }
+            Ok(removed)
+        })
+        .await
+    }
 }
 
 /// Returns the operation that stores the record, or deletes it if it is empty.
-pub(crate) fn put_or_delete(key: &str, known: &ReplicaVolumes) -> Op {
-    if known.is_empty() { Op::delete(key) } else { Op::put(key, encode(known)) }
+pub(crate) fn put_or_delete(key: &RowKey<ReplicaVolumes>, known: &ReplicaVolumes) -> Op {
+    if known.is_empty() { key.delete() } else { key.put(known) }
 }
 
 pub(crate) fn view(

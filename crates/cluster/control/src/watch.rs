@@ -6,8 +6,9 @@ mod scope;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::StreamExt as _;
+use smr_keyspace::{EVENTS, HEALTH, OBJECTS, ROLLOUTS, STOPS, service_object};
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaStatus};
-use smr_state::{Event, EventKind, KeyRange, KeyValue, RangeQuery, Revision};
+use smr_state::{Event, EventKind, KeyValue, Revision};
 use smr_store::WatchBatch;
 use smr_wire::{EventQuery, StreamItem, WatchEvent, WatchKind, WatchQuery, Watched};
 
@@ -15,11 +16,9 @@ use self::{nodes::SentNodes, scope::Scope};
 use crate::{
     Control, Error,
     events::{self, Filter},
-    keyspace,
     node_states::NodeStates,
     record::StoredRecord,
     replicas::ReplicaRecords,
-    rollouts::decode_rollout,
     stream::{Items, Translate, follow},
 };
 
@@ -35,7 +34,7 @@ impl Control {
             return Ok(futures_util::stream::iter(items).boxed());
         }
         let from = query.from.unwrap_or(0).max(past.revision + 1);
-        let range = KeyRange::prefix(keyspace::EVENTS);
+        let range = EVENTS.range();
         follow(self.store(), items, range, from, move |batch: WatchBatch| -> Result<_, Error> {
             let written = batch.events.iter().filter(|event| event.kind == EventKind::Put);
             let happened = written.flat_map(|event| events::decode(&event.kv));
@@ -129,7 +128,7 @@ impl WatchState {
     fn snapshot(&mut self, revision: Revision) -> Result<Vec<WatchEvent>, Error> {
         let mut events = Vec::new();
         if self.scope.includes(Watched::Objects) {
-            let found = self.control.scan(RangeQuery::prefix(keyspace::OBJECTS).at(revision))?;
+            let found = self.control.scan(OBJECTS.query().at(revision))?;
             for kv in &found.kvs {
                 events.extend(self.object(kv)?);
             }
@@ -138,7 +137,7 @@ impl WatchState {
         let views = records.filter_map(|(key, records)| records.merge(key, &self.states));
         events.extend(views.map(|view| self.replica(view.status, revision)));
         if self.scope.includes(Watched::Rollouts) {
-            let found = self.control.scan(RangeQuery::prefix(keyspace::ROLLOUTS).at(revision))?;
+            let found = self.control.scan(ROLLOUTS.query().at(revision))?;
             for kv in &found.kvs {
                 events.extend(self.rollout(kv)?);
             }
@@ -158,13 +157,13 @@ impl WatchState {
         for Event { kind, kv, .. } in batch.events.iter() {
             let is_delete = *kind == EventKind::Delete;
             let path = &kv.key;
-            if path.starts_with(keyspace::OBJECTS) {
+            if OBJECTS.contains(path) {
                 events.extend(match self.scope.object(path).filter(|_| is_delete) {
                     Some(key) => Some(self.deleted(Watched::Objects, key, revision)),
                     None if is_delete => None,
                     None => self.object(kv)?,
                 });
-            } else if path.starts_with(keyspace::ROLLOUTS) {
+            } else if ROLLOUTS.contains(path) {
                 events.extend(match self.scope.rollout(path).filter(|_| is_delete) {
                     Some(key) => Some(self.deleted(Watched::Rollouts, key, revision)),
                     None if is_delete => None,
@@ -178,13 +177,13 @@ impl WatchState {
                 };
                 changed.extend(touched.filter(|(_, visible)| *visible).map(|(key, _)| key));
             } else if self.scope.includes(Watched::Replicas)
-                && let Some(node) = keyspace::parse_id(keyspace::HEALTH, path)
+                && let Some(node) = HEALTH.parse(path)
             {
                 // The node went down or came back, which changes the views of its replicas.
                 reload_states = true;
                 let on_node = self.known.iter().filter(|(_, records)| records.is_on(node));
                 changed.extend(on_node.map(|(key, _)| key.clone()));
-            } else if let Some(object) = keyspace::parse_stop(path) {
+            } else if let Some(object) = STOPS.parse(path).map(service_object) {
                 let known = self.known.iter().filter(|(_, records)| records.has_no_node());
                 for (key, _) in known.filter(|(key, _)| key.object() == object) {
                     reload_states = true;
@@ -225,7 +224,7 @@ impl WatchState {
     /// Returns the event for a written rollout, or `None` if it is out of scope.
     fn rollout(&self, kv: &KeyValue) -> Result<Option<WatchEvent>, Error> {
         let Some(key) = self.scope.rollout(&kv.key) else { return Ok(None) };
-        let rollout = decode_rollout(kv)?.map(|(_, rollout)| rollout);
+        let rollout = Some(ROLLOUTS.decode(kv)?);
         let event = self.event(WatchKind::Put, Watched::Rollouts, key, kv.mod_revision);
         Ok(Some(WatchEvent { rollout, ..event }))
     }

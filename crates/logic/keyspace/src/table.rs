@@ -69,6 +69,11 @@ impl<K: Key, V> Table<K, V> {
         K::take(&mut rest).filter(|_| rest.is_empty())
     }
 
+    /// Takes apart the key of a listed row, if it is of this table.
+    pub fn key_of(&self, kv: &KeyValue) -> Option<K::Parsed> {
+        self.parse(&kv.key)
+    }
+
     /// Takes apart the keys of a listing.
     pub fn keys(&self, kvs: &[KeyValue]) -> Vec<K::Parsed> {
         kvs.iter().filter_map(|kv| self.parse(&kv.key)).collect()
@@ -77,6 +82,11 @@ impl<K: Key, V> Table<K, V> {
     /// Returns the range of all rows, to watch.
     pub fn range(&self) -> KeyRange {
         KeyRange::prefix(self.prefix)
+    }
+
+    /// Returns the operation that deletes all rows.
+    pub fn delete_all(&self) -> Op {
+        Op::delete_range(self.range())
     }
 
     /// Returns the query for all rows.
@@ -257,6 +267,11 @@ impl<V: Serialize> RowKey<V> {
 }
 
 impl RowKey<Raw> {
+    /// Returns the key of a listed row of any table.
+    pub fn listed(kv: &KeyValue) -> Self {
+        Self { text: kv.key.clone().into(), value: PhantomData }
+    }
+
     /// Returns the operation that writes a value which the caller has encoded.
     pub fn put_raw(&self, value: impl Into<Vec<u8>>) -> Op {
         Op::put(self.as_str(), value)

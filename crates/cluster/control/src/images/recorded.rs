@@ -6,19 +6,18 @@
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
+use smr_keyspace::HISTORY;
 use smr_model::{
     Definition, ImageOffer, ObjectKey, Spec, annotations::FORCE_LABEL, spec::PullPolicy,
 };
 use smr_placement::{ReplicaNode, TagImages};
 use smr_scheduler::platform_arch;
-use smr_state::{CmpOp, Compare, KeyValue, Op, Txn};
+use smr_state::KeyValue;
 use smr_wire::Warning;
 
 use crate::{
     Control, DecryptedObject, Error, ReplicaView,
     digests::{Resolved, images},
-    keyspace,
-    propose::MAX_ATTEMPTS,
     pushed_images::resolve_pushed,
     record::StoredRecord,
     runs::is_kept,
@@ -51,7 +50,7 @@ impl Control {
         tag: &str,
         change: impl Fn(&mut TagImages),
     ) -> Result<TagImages, Error> {
-        for _ in 0..MAX_ATTEMPTS {
+        self.update_optimistically(&key.to_string(), async |tx| {
             let kept = self.generations(key)?;
             let (earlier, later) =
                 kept.split_at(kept.partition_point(|it| it.generation < generation));
@@ -65,24 +64,21 @@ impl Control {
             let before = nearest.find_map(recorded).unwrap_or_default();
             let mut after = before.clone();
             change(&mut after);
-            let mut txn = Txn::new();
+
             let heirs = later.iter().take_while(|it| recorded(it).is_none_or(|it| it == before));
             for object in heirs.filter(|it| recorded(it).unwrap_or_default() != after) {
-                let path = keyspace::history(key, object.generation);
-                let seen = self.inner.store.get(&path)?.map_or(0, |_| object.revision);
+                let path = HISTORY.key((key, object.generation));
+                let seen = if self.has_row(&path)? { object.revision } else { 0 };
                 let mut object = (*object).clone();
                 object.inputs.recorded.0.insert(tag.to_owned(), after.clone());
-                txn.compares.push(Compare::mod_revision(path.clone(), CmpOp::Equal, seen));
-                txn.then.push(Op::put(path, object.encode(&self.inner.data_key)?));
+                tx.require(path.unchanged(seen));
+                tx.push(path.put_raw(object.encode(&self.inner.data_key)?));
             }
-            let next = keyspace::history(key, kept.last().map_or(0, |it| it.generation + 1));
-            txn.compares.push(Compare::mod_revision(next, CmpOp::Equal, 0));
-            if txn.then.is_empty() || self.inner.store.txn(txn).await?.succeeded {
-                return Ok(after);
-            }
-            self.strict_barrier().await?;
-        }
-        Err(Error::Contended { key: key.to_string() })
+            let next = kept.last().map_or(0, |it| it.generation + 1);
+            tx.require(HISTORY.key((key, next)).unchanged(0));
+            Ok(after)
+        })
+        .await
     }
 
     /// Returns `object` with the recorded images that it inherits from `before`, the record that it
@@ -97,9 +93,8 @@ impl Control {
         else {
             return Ok(Cow::Borrowed(object));
         };
-        let path = keyspace::history(&object.key(), StoredRecord::decode(before)?.generation);
-        let previous =
-            StoredRecord::decode(self.inner.store.get(&path)?.as_ref().unwrap_or(before))?;
+        let path = HISTORY.key((object.key(), StoredRecord::decode(before)?.generation));
+        let previous = StoredRecord::decode(self.raw_row(&path)?.as_ref().unwrap_or(before))?;
         let mut next = object.clone();
         let (inputs, previous) = (&mut next.inputs, previous.inputs);
         inputs.recorded = inputs.recorded.following(&previous.recorded, object.unpinned_tags());

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_keyspace::OBJECTS;
 use smr_model::{ObjectKey, Protocol, ingress_ports, port_ranges, spec::ContainersSpec};
 use smr_state::Revision;
 use smr_wire::Warning;
 
 use super::{Definitions, Replacement, containers};
-use crate::{Control, Error, keyspace};
+use crate::{Control, Error};
 
 /// Returns an object's fixed host ports among `wanted`, each with whether it is an ingress port.
 fn host_ports(spec: &ContainersSpec, wanted: &BTreeSet<u16>) -> BTreeMap<(u16, Protocol), bool> {
@@ -78,9 +79,13 @@ impl Control {
     ) -> Result<Option<&'k ObjectKey>, Error> {
         let mut created = BTreeSet::new();
         for key in keys {
-            let path = keyspace::object(key);
-            let kv = self.inner.store.get(&path)?;
-            created.insert((kv.map_or(Revision::MAX, |kv| kv.create_revision), path, key));
+            let path = OBJECTS.key(key);
+            let kv = self.raw_row(&path)?;
+            created.insert((
+                kv.map_or(Revision::MAX, |kv| kv.create_revision),
+                String::from(path),
+                key,
+            ));
         }
         Ok(created.first().map(|(_, _, key)| *key))
     }

@@ -1,5 +1,6 @@
 //! Warns that the first route with a public host name implies accepting a CA's terms of service.
 
+use smr_keyspace::ACME_SETTINGS;
 use smr_model::{
     Definition,
     spec::{Route, RouteTls},
@@ -7,7 +8,7 @@ use smr_model::{
 use smr_wire::{AcmeSettings, Warning};
 
 use super::{Replacement, containers};
-use crate::{Control, Error, keyspace};
+use crate::{Control, Error};
 
 fn acme_route(definition: &Definition) -> Option<&Route> {
     let mut routes = containers(definition)?.routes.iter();
@@ -25,9 +26,9 @@ impl Control {
         let Some(route) = route.filter(|_| stored.all(|it| acme_route(it).is_none())) else {
             return Ok(None);
         };
-        let settings = self.record::<AcmeSettings>(keyspace::ACME_SETTINGS)?;
+        let settings = self.row(&ACME_SETTINGS.view::<AcmeSettings>())?;
         // Only administrators may see the ACME directory URL, because it can identify an account.
-        let ca = if settings.is_some_and(|(it, _)| !it.directory.is_empty()) {
+        let ca = if settings.is_some_and(|it| !it.directory.is_empty()) {
             "the CA that was chosen with `smrctl acme set`"
         } else {
             "Let's Encrypt (https://letsencrypt.org/repository/)"

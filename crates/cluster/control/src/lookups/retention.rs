@@ -3,14 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_model::{DEFAULT_PREFIX, Kind, ObjectKey};
-use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
+use smr_keyspace::{HISTORY, OBJECTS, decode};
+use smr_model::{Kind, ObjectKey};
+use smr_state::{KeyValue, Op};
 use smr_wire::PurgeResponse;
 
 use super::{RecordInputs, is_looked_up};
 use crate::{
-    Actor, Control, DecryptedObject, Error, generation_inputs::Versions, keyspace,
-    lookup_impact::LookupChange, propose::MAX_ATTEMPTS, steps::Step,
+    Actor, Control, DecryptedObject, Error, generation_inputs::Versions,
+    lookup_impact::LookupChange, steps::Step,
 };
 
 /// Versions that generations refer to, as keyspace key and generation.
@@ -23,12 +24,12 @@ impl Referenced {
     }
 
     fn has(&self, key: &ObjectKey, version: u64) -> bool {
-        self.0.contains(&(keyspace::object(key), version))
+        self.0.contains(&(OBJECTS.path(key), version))
     }
 
     /// Returns the newest version of an object that is referred to.
     fn newest(&self, key: &ObjectKey) -> Option<u64> {
-        let path = keyspace::object(key);
+        let path = OBJECTS.path(key);
         self.0.range((path.clone(), 0)..=(path, u64::MAX)).next_back().map(|(_, version)| *version)
     }
 }
@@ -45,19 +46,15 @@ fn is_retained(kind: Kind) -> bool {
     is_looked_up(kind) || kind == Kind::Network
 }
 
-fn history_of_kind(kind: Kind) -> RangeQuery {
-    RangeQuery::prefix(format!("{}{DEFAULT_PREFIX}/{kind}/", keyspace::HISTORY))
-}
-
 impl Control {
     /// Returns the versions that the kept generations of all objects but `except` refer to.
     pub(crate) fn referenced(&self, except: &[ObjectKey]) -> Result<Referenced, Error> {
         let except: BTreeSet<&ObjectKey> = except.iter().collect();
         let mut referenced = Referenced::default();
-        for kv in self.scan(history_of_kind(Kind::Containers))?.kvs {
+        for kv in self.scan(HISTORY.of_kind(Kind::Containers).query())?.kvs {
             // An unreadable generation cannot be restored either.
-            let Ok(record) = RecordInputs::decode(&kv) else { continue };
-            if keyspace::parse_history(&kv.key).is_some_and(|(key, _)| !except.contains(&key)) {
+            let Ok(record) = decode::<RecordInputs>(&kv) else { continue };
+            if HISTORY.key_of(&kv).is_some_and(|(key, _)| !except.contains(&key)) {
                 referenced.add(record.inputs.until);
                 referenced.add(record.inputs.pins);
                 referenced.add(record.lineage.previous_versions);
@@ -78,15 +75,14 @@ impl Control {
     ) -> Result<Vec<Op>, Error> {
         let mut ops =
             self.prune_ops(key, |version| version == from || referenced.has(key, version))?;
-        ops.push(Op::put(keyspace::history(key, from), before.value.clone()));
+        ops.push(HISTORY.key((key, from)).put_raw(before.value.clone()));
         Ok(ops)
     }
 
     fn prune_ops(&self, key: &ObjectKey, keeps: impl Fn(u64) -> bool) -> Result<Vec<Op>, Error> {
-        let kept = self.scan(RangeQuery::prefix(keyspace::history_of(key)).keys_only())?.kvs;
-        let is_unused =
-            |kv: &KeyValue| keyspace::parse_history(&kv.key).is_none_or(|(_, it)| !keeps(it));
-        Ok(kept.into_iter().filter(is_unused).map(|kv| Op::delete(kv.key)).collect())
+        let kept = self.scan(HISTORY.under(key).query().keys_only())?.kvs;
+        let unused = HISTORY.keys(&kept).into_iter().filter(|(_, version)| !keeps(*version));
+        Ok(unused.map(|row| HISTORY.key(row).delete()).collect())
     }
 
     /// Plans what remains of deleted objects. Removal hides an object from new definitions, but
@@ -97,9 +93,9 @@ impl Control {
             deleted.iter().filter(|key| is_retained(key.kind)).cloned().collect();
         // The last generation that referred to an object deleted earlier may be gone by now.
         for kind in Kind::ALL.into_iter().filter(|kind| is_retained(*kind)) {
-            for kv in self.scan(history_of_kind(kind).keys_only())?.kvs {
-                let Some((key, _)) = keyspace::parse_history(&kv.key) else { continue };
-                if self.inner.store.get(&keyspace::object(&key))?.is_none() {
+            for kv in self.scan(HISTORY.of_kind(kind).query().keys_only())?.kvs {
+                let Some((key, _)) = HISTORY.key_of(&kv) else { continue };
+                if !self.has_row(&OBJECTS.key(&key))? {
                     removed.insert(key);
                 }
             }
@@ -118,7 +114,7 @@ impl Control {
         }
         let mut referenced = self.referenced(deleted)?;
         for (key, mut impact) in self.affected_by(&changed).await? {
-            let kv = self.inner.store.get(&keyspace::object(&key))?;
+            let kv = self.raw_row(&OBJECTS.key(&key))?;
             let Some(kv) = kv.filter(|_| !deleted.contains(&key)) else { continue };
             let stored = self.decode(&kv)?;
             impact.keep_generation();
@@ -133,14 +129,14 @@ impl Control {
         }
         for key in removed {
             let mut ops = self.prune_ops(&key, |version| referenced.has(&key, version))?;
-            let path = keyspace::object(&key);
+            let path = OBJECTS.key(&key);
             // A looked-up object that is created again continues its numbering from this version.
             let version = match key.kind {
                 Kind::Network => referenced.newest(&key),
-                _ => referenced.newest(&key).and(self.stored_version(&path)?),
+                _ => referenced.newest(&key).and(self.stored_version(&key)?),
             };
-            if let Some((kv, version)) = self.inner.store.get(&path)?.zip(version) {
-                ops.push(Op::put(keyspace::history(&key, version), kv.value));
+            if let Some((kv, version)) = self.raw_row(&path)?.zip(version) {
+                ops.push(HISTORY.key((&key, version)).put_raw(kv.value));
             }
             retained.history.extend((!ops.is_empty()).then_some((key, ops)));
         }
@@ -154,21 +150,21 @@ impl Control {
             let allowed = "a `secret`, `configuration` or `resource`".to_owned();
             return Err(Error::Parameter { name: "object", value: key.to_string(), allowed });
         }
-        let (path, history) = (keyspace::object(key), keyspace::history_of(key));
-        for _ in 0..MAX_ATTEMPTS {
-            self.strict_barrier().await?;
-            let (unchanged, objects) =
-                (crate::in_use::objects_unchanged(self.revision()), self.objects().await?.objects);
-            let versions =
-                self.scan(RangeQuery::prefix(history.clone()).keys_only())?.kvs.len() as u64;
-            let seen = self.inner.store.get(&path)?.map_or(0, |kv| kv.mod_revision);
-            if versions == 0 && seen == 0 {
+        let (path, history) = (OBJECTS.key(key), HISTORY.under(key));
+        self.update(&key.to_string(), async |tx| {
+            tx.require(OBJECTS.unchanged_since(tx.start_revision()));
+            let objects = self.objects().await?.objects;
+            let versions = self.scan(history.query().keys_only())?.kvs.len() as u64;
+            if tx.get_raw(&path)?.is_none() && versions == 0 {
                 return Err(Error::NoObject { key: key.clone() });
             }
-            let stored = self.stored_version(&path)?;
+            let stored = self.stored_version(key)?;
             for object in objects.iter().filter(|it| it.definition.kind() == Kind::Containers) {
                 for live in self.live_generations(object)? {
-                    if self.versions_at(&live)?.get(&path).is_some_and(|it| Some(*it) != stored)
+                    if self
+                        .versions_at(&live)?
+                        .get(path.as_str())
+                        .is_some_and(|it| Some(*it) != stored)
                         && self.render_replicas(&live, &self.lookups_at(&live)?)?.1.contains(key)
                     {
                         let problem =
@@ -179,15 +175,10 @@ impl Control {
                     }
                 }
             }
-            let ops = vec![Op::delete_range(KeyRange::prefix(history.clone()))];
-            let event = self.event("purged", key.clone(), "earlier versions erased", actor);
-            let committed = self
-                .commit(vec![Step::new(&path, seen, ops, Some(event))], Some(&unchanged))
-                .await?;
-            if let Some(revision) = committed.revision {
-                return Ok(PurgeResponse { revision, versions });
-            }
-        }
-        Err(Error::Contended { key: key.to_string() })
+            tx.push(history.delete());
+            tx.event(self.event("purged", key.clone(), "earlier versions erased", actor));
+            Ok(PurgeResponse { revision: tx.commit().await?, versions })
+        })
+        .await
     }
 }

@@ -7,14 +7,14 @@ use std::{
 };
 
 use ipnet::IpNet;
+use smr_keyspace::OBJECTS;
 use smr_mesh::{EssentialAddress, occupied, overlaps};
 use smr_model::{
-    Definition, ObjectKey, PortBinding, Spec, port_ranges,
+    Definition, Kind, ObjectKey, PortBinding, Spec, port_ranges,
     spec::{ContainersSpec, NetworkSpec, VolumeType},
 };
-use smr_state::RangeQuery;
 
-use super::{HostReservations, Listening, network_objects};
+use super::{HostReservations, Listening};
 use crate::{Control, Error};
 
 /// The network driver that adds a route on the host.
@@ -93,7 +93,7 @@ impl Control {
         if definitions.iter().any(|it| range(it).is_some()) {
             check.essential = self.network().essential_addresses()?;
             check.overlay = self.network().state()?.config.map(|config| config.network.into());
-            for kv in &self.scan(RangeQuery::prefix(network_objects()))?.kvs {
+            for kv in &self.scan(OBJECTS.of_kind(Kind::Network).query())?.kvs {
                 // The agent reports unreadable objects.
                 let Ok(object) = self.decode(kv) else { continue };
                 let range = range(&object.definition);

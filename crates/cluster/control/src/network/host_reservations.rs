@@ -7,16 +7,12 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use smr_keyspace::{HOST_RESERVATIONS, encode};
 use smr_mesh::{AddressOwner, EssentialAddress};
 use smr_model::Protocol;
-use smr_state::{Op, RangeQuery, Txn};
 
 use super::NetworkHandle;
-use crate::{
-    Error,
-    cluster::{encode, parse},
-    keyspace,
-};
+use crate::Error;
 
 /// The addresses, ports and paths that a node and its host depend on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,10 +87,9 @@ fn normalize_path(path: &str) -> PathBuf {
 impl NetworkHandle<'_> {
     /// Stores this node's reserved resources. Writes nothing if they are unchanged.
     pub async fn put_host_reservations(self, reservations: &HostReservations) -> Result<(), Error> {
-        let (key, value) =
-            (keyspace::host_reservations(self.control.node_id()), encode(reservations));
-        if self.control.store().get(&key)?.is_none_or(|kv| kv.value != value) {
-            self.control.store().txn(Txn::new().then(Op::put(key, value))).await?;
+        let (key, value) = (HOST_RESERVATIONS.key(self.control.node_id()), encode(reservations));
+        if self.control.raw_row(&key)?.is_none_or(|kv| kv.value != value) {
+            self.control.write(vec![key.put_raw(value)]).await?;
         }
         Ok(())
     }
@@ -104,13 +99,10 @@ impl NetworkHandle<'_> {
     pub(crate) fn host_reservations(
         self,
     ) -> Result<BTreeMap<String, Option<HostReservations>>, Error> {
-        let mut reported: BTreeMap<u64, HostReservations> = BTreeMap::new();
-        for kv in self.control.scan(RangeQuery::prefix(keyspace::HOST_RESERVATIONS))?.kvs {
-            if let Some(id) = keyspace::parse_id(keyspace::HOST_RESERVATIONS, &kv.key) {
-                // Skip records in a newer, unreadable format.
-                reported.extend(parse(&kv).ok().map(|reservations| (id, reservations)));
-            }
-        }
+        let table = HOST_RESERVATIONS.view::<HostReservations>();
+        let found = self.control.scan(table.query())?.kvs;
+        let mut reported: BTreeMap<_, _> =
+            table.readable(&found).map(|(id, it, _)| (id, it)).collect();
         let members = self.control.members()?.into_iter();
         Ok(members.map(|member| (member.name, reported.remove(&member.id))).collect())
     }

@@ -2,16 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::OBJECTS;
 use smr_mesh::{Lease, Pools, SubnetKey, check_pool, choose_isolated};
 use smr_model::{Definition, Kind, ObjectKey, Spec, spec::NetworkSpec};
-use smr_state::{Compare, Op, RangeQuery, Txn};
+use smr_state::Txn;
 
-use super::{LeaseError, NetworkHandle};
-use crate::{
-    Control, Error,
-    cluster::{MAX_ATTEMPTS, unchanged},
-    keyspace,
-};
+use super::{LeaseError, NetworkHandle, lease_key, take_subnet};
+use crate::{Control, Error};
 
 /// Name of the cluster network, which isolated networks cannot use.
 const CLUSTER_NETWORK: &str = "cluster";
@@ -45,8 +42,7 @@ impl OverlayNetwork {
 
 /// Returns the key prefix of all network objects.
 pub fn network_objects() -> String {
-    let prefix = ObjectKey::new(Kind::Network, "", "").prefix;
-    keyspace::objects_prefix(Some(&prefix), Some(Kind::Network), None)
+    OBJECTS.of_kind(Kind::Network).prefix()
 }
 
 /// Returns the address pools of the networks that define one.
@@ -60,7 +56,7 @@ fn pools(networks: &BTreeMap<String, OverlayNetwork>) -> Pools {
 impl NetworkHandle<'_> {
     /// Returns the networks with driver `overlay` by name, from the local copy.
     pub fn overlay_networks(self) -> Result<BTreeMap<String, OverlayNetwork>, Error> {
-        let found = self.control.scan(RangeQuery::prefix(network_objects()))?;
+        let found = self.control.scan(OBJECTS.of_kind(Kind::Network).query())?;
         let mut networks = BTreeMap::new();
         for kv in &found.kvs {
             // The agent reports unreadable objects.
@@ -85,66 +81,61 @@ impl NetworkHandle<'_> {
         previous: Option<SubnetKey>,
     ) -> Result<SubnetKey, LeaseError> {
         let own_id = self.control.node_id();
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let state = self.state()?;
-            let networks = self.overlay_networks()?;
-            let own = state
-                .leases
-                .values()
-                .find(|it| it.node() == Some(own_id) && it.network().is_none());
-            let (Some(config), Some(own)) = (&state.config, own) else {
-                return Err(LeaseError::NoClusterSubnet);
-            };
-            let Some(network) = networks.get(name) else {
-                return Err(LeaseError::NoNetwork { name: name.to_owned() });
-            };
-            let is_mine =
-                |lease: &Lease| lease.node() == Some(own_id) && lease.network() == Some(name);
-            let own_subnets: Vec<SubnetKey> = state
-                .leases
-                .iter()
-                .filter(|(_, it)| is_mine(it))
-                .map(|(subnet, _)| *subnet)
-                .collect();
-            let known =
-                previous.filter(|it| own_subnets.contains(it)).or(own_subnets.first().copied());
-            let pools = pools(&networks);
-            let subnet =
-                choose_isolated(config, &state.leases, &pools, name, known.or(previous), own_id)?;
-            let key = subnet.key();
-            let existing = self.control.store().get(&key)?;
-            let value = own.clone().for_network(name).to_json().into_bytes();
-            let is_new = existing.as_ref().is_none_or(|kv| kv.value != value);
-            let others: Vec<&SubnetKey> = own_subnets.iter().filter(|it| **it != subnet).collect();
-            if !is_new && others.is_empty() {
-                return Ok(subnet);
-            }
-            let seen = existing.map_or(0, |kv| kv.mod_revision);
-            let mut txn = Txn::new()
-                .when(unchanged(key.as_str(), seen))
-                .when(Compare::exists(keyspace::object(&network.key)))
-                .then(Op::put(key, value));
-            for other in others {
-                txn = txn.then(Op::delete(other.key()));
-            }
-            if self.control.store().txn(txn).await?.succeeded {
-                return Ok(subnet);
-            }
-        }
-        Err(LeaseError::Contended)
+        self.control
+            .update("subnet", async |tx| {
+                let state = self.state()?;
+                let networks = self.overlay_networks()?;
+                let own = state
+                    .leases
+                    .values()
+                    .find(|it| it.node() == Some(own_id) && it.network().is_none());
+                let (Some(config), Some(own)) = (&state.config, own) else {
+                    return Err(LeaseError::NoClusterSubnet);
+                };
+                let Some(network) = networks.get(name) else {
+                    return Err(LeaseError::NoNetwork { name: name.to_owned() });
+                };
+                let is_mine =
+                    |lease: &Lease| lease.node() == Some(own_id) && lease.network() == Some(name);
+                let own_subnets: Vec<SubnetKey> = state
+                    .leases
+                    .iter()
+                    .filter(|(_, it)| is_mine(it))
+                    .map(|(subnet, _)| *subnet)
+                    .collect();
+                let known =
+                    previous.filter(|it| own_subnets.contains(it)).or(own_subnets.first().copied());
+                let pools = pools(&networks);
+                let subnet = choose_isolated(
+                    config,
+                    &state.leases,
+                    &pools,
+                    name,
+                    known.or(previous),
+                    own_id,
+                )?;
+                take_subnet(
+                    tx,
+                    state.revision,
+                    subnet,
+                    &own.clone().for_network(name),
+                    &own_subnets,
+                )?;
+                tx.require(OBJECTS.key(&network.key).exists());
+                Ok(subnet)
+            })
+            .await
     }
 
     /// Releases this node's subnet of an isolated network. Ignores subnets of the cluster network.
     pub async fn release_network(self, subnet: &SubnetKey) -> Result<(), LeaseError> {
-        let key = subnet.key();
-        let Some(kv) = self.control.store().get(&key)? else { return Ok(()) };
+        let key = lease_key(subnet);
+        let Some(kv) = self.control.raw_row(&key)? else { return Ok(()) };
         let is_mine = Lease::parse(&key, &kv.value)
             .is_ok_and(|it| it.node() == Some(self.control.node_id()) && it.network().is_some());
         if is_mine {
-            let txn =
-                Txn::new().when(unchanged(key.as_str(), kv.mod_revision)).then(Op::delete(key));
-            self.control.store().txn(txn).await?;
+            let txn = Txn::new().when(key.unchanged(kv.mod_revision)).then(key.delete());
+            self.control.store().txn(txn).await.map_err(Error::from)?;
         }
         Ok(())
     }

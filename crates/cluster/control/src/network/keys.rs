@@ -3,18 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-use smr_mesh::{Lease, SUBNETS_PREFIX, rotation::AnnouncedKeys};
+use smr_keyspace::{
+    KEY_REQUESTS, KEYS_APPLIED, KeysApplied, Raw, RotationRequest, RowKey, SUBNETS,
+};
+use smr_mesh::{Lease, rotation::AnnouncedKeys};
 use smr_model::Health;
-use smr_state::{Op, Revision, Txn};
+use smr_state::{Revision, Txn};
 use smr_wire::{KeyRotation, KeyRotationRequest};
 
 use super::NetworkHandle;
-use crate::{
-    Actor, ClusterError, Error,
-    cluster::{encode, unchanged},
-    keyspace,
-};
+use crate::{Actor, ClusterError, Error};
 
 /// The keys that this node announces in its leases.
 #[derive(Debug, Clone)]
@@ -26,7 +24,7 @@ pub struct OwnAnnouncement {
     /// Revision of the most recent lease change.
     pub revision: Revision,
     /// The leases, with their keyspace keys and revisions.
-    leases: Vec<(String, Revision, Lease)>,
+    leases: Vec<(RowKey<Raw>, Revision, Lease)>,
 }
 
 /// The peers that have yet to acknowledge this node's announcement.
@@ -38,25 +36,14 @@ pub struct PendingPeers {
     pub has_foreign: bool,
 }
 
-/// The revision up to which a node has applied its peers' keys.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-struct Applied {
-    revision: Revision,
-}
-
-/// A request to rotate a node's key.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-struct RotationRequest {
-    by: String,
-}
-
 impl NetworkHandle<'_> {
     /// Returns this node's announced keys from the local copy, or `None` if it has no lease with a
     /// key.
     pub fn own_announcement(self) -> Result<Option<OwnAnnouncement>, Error> {
         let mut own: Option<OwnAnnouncement> = None;
-        for kv in self.control.store().list(SUBNETS_PREFIX)?.kvs {
-            let Ok(lease) = Lease::parse(&kv.key, &kv.value) else { continue };
+        for kv in self.control.scan(SUBNETS.query())?.kvs {
+            let key = RowKey::listed(&kv);
+            let Ok(lease) = Lease::parse(&key, &kv.value) else { continue };
             let Some(keys) = AnnouncedKeys::from_lease(&lease)
                 .filter(|_| lease.node() == Some(self.control.node_id()))
             else {
@@ -65,7 +52,7 @@ impl NetworkHandle<'_> {
             // The cluster network's lease is authoritative: it is written before those of isolated
             // networks.
             let is_main = lease.network().is_none();
-            let entry = (kv.key, kv.mod_revision, lease);
+            let entry = (key, kv.mod_revision, lease);
             match &mut own {
                 None => {
                     let revision = entry.1;
@@ -95,18 +82,18 @@ impl NetworkHandle<'_> {
     ) -> Result<bool, Error> {
         let mut txn = Txn::new();
         for (key, revision, lease) in &own.leases {
-            let value = lease.clone().with_keys(keys).to_json().into_bytes();
-            txn = txn.when(unchanged(key.as_str(), *revision)).then(Op::put(key.clone(), value));
+            let value = lease.clone().with_keys(keys).to_json();
+            txn = txn.when(key.unchanged(*revision)).then(key.put_raw(value));
         }
         if own.keys.in_use == keys.in_use {
             return Ok(self.control.store().txn(txn).await?.succeeded);
         }
-        let path = keyspace::key_request(self.control.node_id());
-        let request = self.control.record::<RotationRequest>(&path)?;
+        let path = KEY_REQUESTS.key(self.control.node_id());
+
         let mut actor = Actor::node(self.control.node_name());
-        if let Some((request, _)) = request {
+        if let Some(request) = self.control.row(&path)? {
             actor.name = request.by;
-            txn = txn.then(Op::delete(path));
+            txn = txn.then(path.delete());
         }
         let name = self.control.node_name().to_owned();
         let event = self.control.cluster_event(
@@ -121,10 +108,7 @@ impl NetworkHandle<'_> {
 
     /// Returns whether a key rotation was requested for this node.
     pub fn is_key_rotation_requested(self) -> bool {
-        matches!(
-            self.control.store().get(&keyspace::key_request(self.control.node_id())),
-            Ok(Some(_))
-        )
+        self.control.has_row(&KEY_REQUESTS.key(self.control.node_id())).unwrap_or(false)
     }
 
     /// Returns the peers that have not applied this node's announcement at `revision`.
@@ -149,8 +133,8 @@ impl NetworkHandle<'_> {
             {
                 continue;
             }
-            let applied = self.control.record::<Applied>(&keyspace::keys_applied(node))?;
-            if applied.is_none_or(|(applied, _)| applied.revision < revision) {
+            let applied = self.control.row(&KEYS_APPLIED.key(node))?;
+            if applied.is_none_or(|applied| applied.revision < revision) {
                 pending.behind.push(node);
             }
         }
@@ -161,24 +145,20 @@ impl NetworkHandle<'_> {
     /// waiting for that.
     pub async fn put_keys_applied(self, revision: Revision) -> Result<(), Error> {
         let mut awaited = 0;
-        for kv in self.control.store().list(SUBNETS_PREFIX)?.kvs {
-            let Ok(lease) = Lease::parse(&kv.key, &kv.value) else { continue };
+        for kv in self.control.scan(SUBNETS.query())?.kvs {
+            let key = RowKey::listed(&kv);
+            let Ok(lease) = Lease::parse(&key, &kv.value) else { continue };
             let changing = AnnouncedKeys::from_lease(&lease).is_some_and(|keys| keys.is_rotating());
             if changing && lease.node().is_some_and(|node| node != self.control.node_id()) {
                 awaited = awaited.max(kv.mod_revision);
             }
         }
-        let path = keyspace::keys_applied(self.control.node_id());
-        let reported =
-            self.control.record::<Applied>(&path)?.map_or(0, |(applied, _)| applied.revision);
+        let path = KEYS_APPLIED.key(self.control.node_id());
+        let reported = self.control.row(&path)?.map_or(0, |applied| applied.revision);
         if awaited <= reported || revision < awaited {
             return Ok(());
         }
-        self.control
-            .store()
-            .txn(Txn::new().then(Op::put(path, encode(&Applied { revision }))))
-            .await?;
-        Ok(())
+        self.control.write(vec![path.put(&KeysApplied { revision })]).await.map(drop)
     }
 
     /// Requests a WireGuard key rotation on this node, the named nodes, or all nodes. Each rotates
@@ -217,9 +197,8 @@ impl NetworkHandle<'_> {
         let health = self.control.node_health()?;
         let mut response = KeyRotation::default();
         for member in members {
-            let path = keyspace::key_request(member.id);
-            let value = encode(&RotationRequest { by: actor.name.clone() });
-            self.control.store().txn(Txn::new().then(Op::put(path, value))).await?;
+            let request = RotationRequest { by: actor.name.clone() };
+            self.control.write(vec![KEY_REQUESTS.key(member.id).put(&request)]).await?;
             let is_down = health.get(&member.id).is_some_and(|it| it.state == Health::Down);
             if is_down {
                 response.down.push(member.name);

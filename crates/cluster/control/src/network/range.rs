@@ -1,18 +1,13 @@
 //! Checking and changing the address range of the cluster network.
 
 use ipnet::Ipv4Net;
-use smr_mesh::{
-    CONFIG_KEY, ChangeRejected, FixedRange, NetworkConfig, RangeUsers, SUBNETS_PREFIX, check_change,
-};
+use smr_keyspace::{MEMBERS, NETWORK_CONFIG, OBJECTS, SUBNETS};
+use smr_mesh::{ChangeRejected, FixedRange, NetworkConfig, RangeUsers, check_change};
 use smr_model::{Kind, Spec};
-use smr_state::{Op, Revision, Txn};
+use smr_state::{Revision, Txn};
 
-use super::{NetworkHandle, network_objects};
-use crate::{
-    Actor, ClusterError, Error,
-    cluster::{prefix_unchanged, unchanged},
-    keyspace,
-};
+use super::NetworkHandle;
+use crate::{Actor, ClusterError, Error};
 
 /// Group and name of the cluster network's object.
 const CLUSTER_NETWORK: (&str, &str) = ("internal", "cluster");
@@ -50,7 +45,7 @@ impl NetworkHandle<'_> {
     ) -> Result<RangeChangePlan, Error> {
         self.control.strict_barrier().await?;
         let state = self.state()?;
-        let seen = self.control.store().get(CONFIG_KEY)?.map_or(0, |kv| kv.mod_revision);
+        let seen = self.control.revision_of(&NETWORK_CONFIG)?;
         let Some(current) = state.config else { return Err(ClusterError::NoNetwork.into()) };
         let mut wanted = current.clone();
         wanted.network = range;
@@ -96,11 +91,11 @@ impl NetworkHandle<'_> {
         }
         // Fail if a lease, network or member has appeared that the check did not cover.
         let txn = Txn::new()
-            .when(unchanged(CONFIG_KEY, *seen))
-            .when(prefix_unchanged(SUBNETS_PREFIX, *revision))
-            .when(prefix_unchanged(&network_objects(), *revision))
-            .when(prefix_unchanged(keyspace::MEMBERS, *revision))
-            .then(Op::put(CONFIG_KEY, wanted.to_json().into_bytes()));
+            .when(NETWORK_CONFIG.unchanged(*seen))
+            .when(SUBNETS.unchanged_since(*revision))
+            .when(OBJECTS.of_kind(Kind::Network).unchanged_since(*revision))
+            .when(MEMBERS.unchanged_since(*revision))
+            .then(NETWORK_CONFIG.put_raw(wanted.to_json()));
         let what = format!(
             "range changed from {} (/{} subnets) to {} (/{} subnets)",
             current.network,
@@ -117,7 +112,7 @@ impl NetworkHandle<'_> {
         );
         match self.control.commit_with_event(txn, event).await? {
             Some(revision) => Ok(revision),
-            None => Err(Error::Contended { key: CONFIG_KEY.to_owned() }),
+            None => Err(Error::Contended { key: NETWORK_CONFIG.to_string() }),
         }
     }
 

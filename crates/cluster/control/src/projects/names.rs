@@ -5,21 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use smr_keyspace::{PROJECT_NAMES, PROJECTS, ProjectName};
 use smr_model::{
-    Definition, Kind, ObjectKey, Spec,
+    Definition, Kind, Spec,
     annotations::{DOCKER_REQUEST, SWARM_ID},
     docker_names,
 };
 
-use crate::{Control, Error, cluster::encode, documents::Documents, keyspace};
-
-/// The value under [`keyspace::project_name`].
-#[derive(Default, PartialEq, Serialize, Deserialize)]
-struct Holder {
-    name: String,
-    objects: BTreeSet<ObjectKey>,
-}
+use crate::{Control, Error, documents::Documents};
 
 fn group_of(project: &str) -> String {
     project.replace('_', "-").trim_matches('-').to_owned()
@@ -54,7 +47,7 @@ impl Control {
         definitions: &[&Definition],
         dry_run: bool,
     ) -> Result<(), Error> {
-        let mut claims: Vec<(String, Holder)> = Vec::new();
+        let mut claims: Vec<(String, ProjectName)> = Vec::new();
         for name in names.split(',').filter(|it| !it.is_empty()) {
             let group = group_of(name);
             let own: Vec<_> = definitions.iter().filter(|it| it.meta.group == group).collect();
@@ -63,12 +56,11 @@ impl Control {
             let all = self.objects().await?.objects;
             let all = all.iter().map(|it| &it.definition);
             let stored: Vec<_> = all.clone().filter(|it| it.meta.group == group).collect();
-            let path = keyspace::project_name(&group);
-            let known: Holder = self.record(&path)?.unwrap_or_default().0;
+            let known = self.row(&PROJECT_NAMES.key(&group))?.unwrap_or_default();
             let existing = stored.iter().map(|it| it.key());
             let mut objects: BTreeSet<_> =
                 existing.filter(|it| known.objects.contains(it)).collect();
-            let holder = if let Some((_, earlier)) = claims.iter().find(|(it, _)| *it == path) {
+            let holder = if let Some((_, earlier)) = claims.iter().find(|(it, _)| *it == group) {
                 Some(earlier.name.as_str())
             } else if !objects.is_empty() {
                 Some(known.name.as_str())
@@ -108,11 +100,12 @@ impl Control {
                 return Err(Error::invalid(&other.key(), "meta.group", message, hint));
             }
             objects.extend(own.iter().map(|it| it.key()));
-            claims.push((path, Holder { name: name.to_owned(), objects }));
+            claims.push((group, ProjectName { name: name.to_owned(), objects }));
         }
-        for (path, holder) in claims.into_iter().filter(|_| !dry_run) {
-            if self.record::<Holder>(&path)?.is_none_or(|(known, _)| known != holder) {
-                self.inner.store.put(path, encode(&holder)).await?;
+        for (group, holder) in claims.into_iter().filter(|_| !dry_run) {
+            let key = PROJECT_NAMES.key(group);
+            if self.row(&key)?.as_ref() != Some(&holder) {
+                self.write(vec![key.put(&holder)]).await?;
             }
         }
         Ok(())
@@ -136,8 +129,8 @@ impl Control {
     /// name would have, from the local copy.
     pub async fn project_in(&self, name: &str) -> Result<Option<String>, Error> {
         let group = &group_of(name);
-        let holder: Holder = self.record(&keyspace::project_name(group))?.unwrap_or_default().0;
-        let listed: BTreeSet<_> = self.record(&keyspace::project(group))?.unwrap_or_default().0;
+        let holder = self.row(&PROJECT_NAMES.key(group))?.unwrap_or_default();
+        let listed = self.row(&PROJECTS.key(group))?.unwrap_or_default();
         for key in holder.objects.union(&listed).filter(|it| it.kind == Kind::Containers) {
             if self.object(key).await?.is_some_and(|it| !is_from_stack(&it.definition)) {
                 let name = if holder.name.is_empty() { group } else { &holder.name };

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::{NAMES, OBJECTS, Raw, RowKey};
 use smr_model::{Definition, Kind, ObjectKey, Spec};
-use smr_state::{CmpOp, Compare, KeyValue, Op};
+use smr_state::KeyValue;
 
-use crate::{Control, Error, keyspace, steps::Step};
+use crate::{Control, Error, steps::Step};
 
 fn container_name(definition: &Definition) -> Option<&str> {
     let Spec::Containers(spec, _) = &definition.spec else { return None };
@@ -17,12 +18,13 @@ fn container_name(definition: &Definition) -> Option<&str> {
 
 /// Returns the key that reserves a name. The `=` prefix avoids collisions with the keys that
 /// reserve `<group>-<name>`.
-fn reservation(name: &str) -> String {
-    keyspace::engine_name(Kind::Containers, &format!("={name}"))
+fn reservation(name: &str) -> RowKey<Raw> {
+    NAMES.key((Kind::Containers, format!("={name}")))
 }
 
-fn holder(kv: &KeyValue) -> Option<ObjectKey> {
-    std::str::from_utf8(&kv.value).ok().and_then(keyspace::parse_object)
+/// Returns the object that a row of [`NAMES`] names.
+pub(super) fn holder(kv: &KeyValue) -> Option<ObjectKey> {
+    OBJECTS.parse(std::str::from_utf8(&kv.value).ok()?)
 }
 
 fn taken(key: ObjectKey, other: ObjectKey) -> Error {
@@ -45,9 +47,9 @@ pub(super) fn check_distinct(definitions: &[Definition]) -> Result<(), Error> {
 impl Control {
     /// Returns the object whose container has this `engineName`, from the local copy.
     pub fn object_with_container_name(&self, name: &str) -> Result<Option<ObjectKey>, Error> {
-        let reserved = self.inner.store.get(&reservation(name))?;
+        let reserved = self.raw_row(&reservation(name))?;
         let Some(key) = reserved.as_ref().and_then(holder) else { return Ok(None) };
-        let Some(kv) = self.inner.store.get(&keyspace::object(&key))? else { return Ok(None) };
+        let Some(kv) = self.raw_row(&OBJECTS.key(&key))? else { return Ok(None) };
         // An unreadable object may still have the name.
         let has_name =
             self.decode(&kv).ok().is_none_or(|it| container_name(&it.definition) == Some(name));
@@ -68,7 +70,7 @@ impl Control {
         }
         let Some(name) = name else { return Ok(()) };
         // Read the revision before the holder, so that a concurrent reservation fails the compare.
-        let seen = self.inner.store.get(&reservation(name))?.map_or(0, |kv| kv.mod_revision);
+        let seen = self.revision_of(&reservation(name))?;
         let other = match self.object_with_container_name(name)? {
             Some(holder) if holder == key => return Ok(()),
             Some(holder) => Some(holder),
@@ -77,8 +79,8 @@ impl Control {
         if let Some(other) = other {
             return Err(taken(key, other));
         }
-        step.compares.push(Compare::mod_revision(reservation(name), CmpOp::Equal, seen));
-        step.add([Op::put(reservation(name), keyspace::object(&key))]);
+        step.compares.push(reservation(name).unchanged(seen));
+        step.add([reservation(name).put_raw(OBJECTS.path(&key))]);
         Ok(())
     }
 
@@ -92,9 +94,9 @@ impl Control {
         let Ok(object) = self.decode(stored) else { return Ok(()) };
         let name = container_name(&object.definition).filter(|name| Some(*name) != kept);
         if let Some(path) = name.map(reservation)
-            && self.inner.store.get(&path)?.is_some_and(|kv| kv.value == stored.key.as_bytes())
+            && self.raw_row(&path)?.is_some_and(|kv| kv.value == stored.key.as_bytes())
         {
-            step.add([Op::delete(path)]);
+            step.add([path.delete()]);
         }
         Ok(())
     }
@@ -103,8 +105,8 @@ impl Control {
     fn object_with_replica_name(&self, name: &str) -> Result<Option<ObjectKey>, Error> {
         let parts = name.rsplit_once('-').filter(|(_, index)| index.parse::<u32>().is_ok());
         let Some((prefix, _)) = parts else { return Ok(None) };
-        let reserved = self.inner.store.get(&keyspace::engine_name(Kind::Containers, prefix))?;
+        let reserved = self.raw_row(&NAMES.key((Kind::Containers, prefix)))?;
         let Some(key) = reserved.as_ref().and_then(holder) else { return Ok(None) };
-        Ok(self.inner.store.get(&keyspace::object(&key))?.map(|_| key))
+        Ok(self.raw_row(&OBJECTS.key(&key))?.map(|_| key))
     }
 }

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_model::{Kind, ObjectKey, Owner};
-use smr_state::{KeyRange, Op, Revision};
+use smr_keyspace::{NAMES, OBJECTS, removals};
+use smr_model::{ObjectKey, Owner};
+use smr_state::Revision;
 use smr_wire::{DeleteResponse, Warning};
 
 use super::{MAX_ATTEMPTS, engine_name};
 use crate::{
-    Actor, Control, Error, keyspace,
+    Actor, Control, Error,
     lookups::Retained,
     owners::{check_owner, recreation_warning},
     steps::Step,
@@ -49,15 +50,14 @@ impl Control {
             self.strict_barrier().await?;
             let mut steps = Vec::new();
             for key in &keys {
-                let path = keyspace::object(key);
-                let Some(kv) = self.inner.store.get(&path)? else { continue };
+                let Some(kv) = self.raw_row(&OBJECTS.key(key))? else { continue };
                 // An unreadable object can still be deleted.
                 if let Ok(stored) = self.decode(&kv) {
                     let live_owner = self.existing_owner(&stored)?;
                     check_owner(key, live_owner.as_ref(), owner)?;
                     owned.extend(live_owner.map(|owner| (key.clone(), owner)));
                 }
-                steps.push(self.plan_delete(key, path, kv.mod_revision, actor)?);
+                steps.push(self.plan_delete(key, kv.mod_revision, actor)?);
             }
             let found: Vec<ObjectKey> =
                 steps.iter().flat_map(|step| &step.events).map(|it| it.object.clone()).collect();
@@ -94,30 +94,23 @@ impl Control {
     pub(crate) fn plan_delete(
         &self,
         key: &ObjectKey,
-        path: String,
+
         seen: Revision,
         actor: &Actor,
     ) -> Result<Step, Error> {
-        let mut ops = vec![Op::delete(path.clone())];
-        if key.kind == Kind::Containers {
-            let tokens = keyspace::restarts_of(&key.group, &key.name);
-            ops.push(Op::delete_range(KeyRange::prefix(tokens)));
-            ops.push(Op::delete_range(KeyRange::prefix(keyspace::history_of(key))));
-            ops.push(Op::delete_range(KeyRange::prefix(crate::kept_files::prefix(key))));
-            ops.push(Op::delete(keyspace::rollout(&key.group, &key.name)));
-            ops.push(Op::delete(keyspace::stop(&key.group, &key.name)));
-            ops.push(Op::delete_range(KeyRange::prefix(keyspace::runs_of(&key.group, &key.name))));
-        }
+        let path = OBJECTS.key(key);
+        let mut ops = vec![path.delete()];
+        ops.extend(removals(key));
         if let Some((kind, name)) = engine_name(key) {
-            let reserved = keyspace::engine_name(kind, &name);
-            let kv = self.inner.store.get(&reserved)?;
+            let reserved = NAMES.key((kind, &name));
+            let kv = self.raw_row(&reserved)?;
             if kv.is_some_and(|kv| kv.value == path.as_bytes()) {
-                ops.push(Op::delete(reserved));
+                ops.push(reserved.delete());
             }
         }
         let event = self.event("deleted", key.clone(), "deleted", actor);
         let mut step = Step::new(&path, seen, ops, Some(event));
-        if let Some(stored) = self.inner.store.get(&path)? {
+        if let Some(stored) = self.raw_row(&path)? {
             self.release_container_name(&stored, None, &mut step)?;
         }
         self.remove_service_addresses(key, &mut step)?;

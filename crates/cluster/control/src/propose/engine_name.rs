@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::{NAMES, OBJECTS};
 use smr_model::{Definition, Kind, ObjectKey, annotations::DOCKER_ID};
-use smr_state::{CmpOp, Compare, Op, RangeQuery};
+use smr_state::{Compare, Op};
 
-use crate::{Control, Error, keyspace};
+use super::container_name::holder;
+use crate::{Control, Error};
 
 impl Control {
     /// Reserves the object's engine name in the same transaction, so that no other object can take
@@ -17,15 +19,14 @@ impl Control {
         ops: &mut Vec<Op>,
     ) -> Result<Option<Compare>, Error> {
         let Some((kind, name)) = engine_name(key) else { return Ok(None) };
-        let reserved = keyspace::engine_name(kind, &name);
-        let kv = self.inner.store.get(&reserved)?;
+        let reserved = NAMES.key((kind, &name));
+        let kv = self.raw_row(&reserved)?;
         if let Some(kv) = &kv {
-            let holder = std::str::from_utf8(&kv.value).ok().and_then(keyspace::parse_object);
-            match holder {
+            match holder(kv) {
                 Some(other) if other == *key => return Ok(None),
                 // A reservation counts only while its object exists. Stale ones can remain, for
                 // example after a manual restore.
-                Some(other) if self.inner.store.get(&keyspace::object(&other))?.is_some() => {
+                Some(other) if self.has_row(&OBJECTS.key(&other))? => {
                     let key = Box::new(key.clone());
                     return Err(Error::NameTaken { key, other: Box::new(other) });
                 }
@@ -33,9 +34,8 @@ impl Control {
             }
         }
         let seen = kv.map_or(0, |kv| kv.mod_revision);
-        let compare = Compare::mod_revision(reserved.clone(), CmpOp::Equal, seen);
-        ops.push(Op::put(reserved, path));
-        Ok(Some(compare))
+        ops.push(reserved.put_raw(path));
+        Ok(Some(reserved.unchanged(seen)))
     }
 
     /// Maps engine names to objects, covering stored objects and those in the request.
@@ -54,13 +54,11 @@ impl Control {
         let fresh = wanted
             .iter()
             .filter(|key| engine_name(key).is_some())
-            .any(|key| !matches!(self.inner.store.get(&keyspace::object(key)), Ok(Some(_))));
+            .any(|key| !self.has_row(&OBJECTS.key(key)).unwrap_or(false));
         if !fresh {
             return Ok(names);
         }
-        let found = self.scan(RangeQuery::prefix(keyspace::OBJECTS).keys_only())?;
-        let stored = found.kvs.iter().filter_map(|kv| keyspace::parse_object(&kv.key));
-        for key in stored.chain(wanted) {
+        for key in self.keys(&OBJECTS)?.into_iter().chain(wanted) {
             if let Some(name) = engine_name(&key) {
                 names.entry(name).or_insert(key);
             }

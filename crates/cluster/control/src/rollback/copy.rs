@@ -1,5 +1,6 @@
 //! Builds the copy of a generation that a rollback stores, and checks that it can still start.
 
+use smr_keyspace::{MEMBERS, OBJECTS};
 use smr_model::{Definition, Kind, ObjectKey};
 use smr_placement::release::{Rollback, RollbackCause, differs_only_in_count, with_count_of};
 use smr_wire::FieldChange;
@@ -7,7 +8,7 @@ use smr_wire::FieldChange;
 use super::targets::Target;
 use crate::{
     Actor, Control, DecryptedObject, Error, control::now, diff, generation_inputs::Versions,
-    images, in_use::route_credentials, keyspace, lookups::is_looked_up,
+    images, in_use::route_credentials, lookups::is_looked_up,
 };
 
 /// The next generation of an object that is rolled back.
@@ -51,7 +52,7 @@ impl Control {
         };
         definition.meta.owner.clone_from(&current.definition.meta.owner);
         let generation = current.generation + 1;
-        let is_member = self.inner.store.get(&keyspace::member(original.home))?.is_some();
+        let is_member = self.has_row(&MEMBERS.key(original.home))?;
         let mut object = DecryptedObject {
             definition,
             generation,
@@ -86,9 +87,7 @@ impl Control {
         let (old, new) = (&current.inputs.pins, &object.inputs.pins);
         let unpinned = old.keys().filter(|path| !new.contains_key(*path));
         let paths = new.keys().filter(|path| old.get(*path) != new.get(*path)).chain(unpinned);
-        paths
-            .filter_map(|path| keyspace::parse_object(path))
-            .for_each(|it| restored(it.to_string()));
+        paths.filter_map(|path| OBJECTS.parse(path)).for_each(|it| restored(it.to_string()));
         if object.home != current.home {
             restored("node".to_owned());
         }
@@ -110,13 +109,11 @@ impl Control {
 
     fn references(&self, object: &DecryptedObject) -> Result<References, Error> {
         let mut found = References::default();
-        let stored = |key: &ObjectKey| {
-            self.inner.store.get(&keyspace::object(key))?.map(|kv| self.decode(&kv)).transpose()
-        };
+        let stored = |key: &ObjectKey| self.stored_object(key);
         let mut lookups = self.lookups_at(object)?;
         let (rendered, used) = self.render_replicas(object, &lookups)?;
         for (path, version) in self.versions_at(object)? {
-            let Some(key) = keyspace::parse_object(&path).filter(|it| used.contains(it)) else {
+            let Some(key) = OBJECTS.parse(&path).filter(|it| used.contains(it)) else {
                 continue;
             };
             match (self.version(&key, version)?, stored(&key)?) {

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use smr_keyspace::{OBJECTS, PROJECTS};
 use smr_model::{
     DEFAULT_PREFIX, Kind, ObjectKey, Rollout, annotations::SWARM_ID, spec::EndpointMode,
 };
 use smr_placement::release::{self, RollbackCause};
-use smr_state::{RangeQuery, Revision};
+use smr_state::Revision;
 use smr_wire::RollbackRequest;
 
-use crate::{Control, DecryptedObject, Error, keyspace};
+use crate::{Control, DecryptedObject, Error};
 
 /// Why a service that the last apply created is not rolled back.
 const IS_NEW: &str = "has no earlier release, and stays";
@@ -152,12 +153,11 @@ impl Control {
         group: &str,
         notes: &mut Vec<String>,
     ) -> Result<Vec<ObjectKey>, Error> {
-        let prefix =
-            keyspace::objects_prefix(Some(DEFAULT_PREFIX), Some(Kind::Containers), Some(group));
-        let found = self.scan(RangeQuery::prefix(prefix).keys_only())?.kvs;
+        let objects = OBJECTS.selecting(Some(DEFAULT_PREFIX), Some(Kind::Containers), Some(group));
+        let found = self.scan(objects.query().keys_only())?.kvs;
         // The revision of each object's last release, and why it stays, if it does.
         let mut releases = Vec::new();
-        for key in found.iter().filter_map(|kv| keyspace::parse_object(&kv.key)) {
+        for key in OBJECTS.keys(&found) {
             let kept = self.generations(&key)?;
             if kept.iter().any(|it| it.definition.meta.annotations.contains_key(SWARM_ID)) {
                 let problem =
@@ -192,10 +192,9 @@ impl Control {
             });
         }
         // Orphans stay on the project's list until its next apply.
-        let listed =
-            self.record::<BTreeSet<ObjectKey>>(&keyspace::project(group))?.unwrap_or_default().0;
+        let listed = self.row(&PROJECTS.key(group))?.unwrap_or_default();
         for key in listed.iter().filter(|it| it.kind == Kind::Containers) {
-            if self.inner.store.get(&keyspace::object(key))?.is_none() {
+            if !self.has_row(&OBJECTS.key(key))? {
                 notes.push(format!("`{key}` was removed, and is not restored; apply the earlier file to get it back"));
             }
         }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use smr_model::{DEFAULT_PREFIX, Definition, Kind, ObjectKey, ReplicaKey, Spec};
+use smr_keyspace::{HOLDS, LOCATIONS, OBJECTS, service_of};
+use smr_model::{Definition, Kind, ObjectKey, ReplicaKey, Spec};
 use smr_pki::Role;
 use smr_reconcile::{DeployFacts, Hold, Writer, deploy_notes, is_in_stack};
-use smr_state::{Op, RangeQuery};
 use smr_wire::Warning;
 
-use crate::{Actor, Control, Error, cluster::encode, keyspace, steps::Step};
+use crate::{Actor, Control, Error, steps::Step};
 
 impl Control {
     /// Checks the volumes of an apply before it is stored, and returns its warnings.
@@ -40,16 +40,15 @@ impl Control {
         if self.members()?.len() < 2 {
             return Ok(Vec::new());
         }
-        let prefix = keyspace::objects_prefix(Some(DEFAULT_PREFIX), Some(Kind::Volume), None);
-        let stored = self.scan(RangeQuery::prefix(prefix))?.kvs;
+        let stored = self.scan(OBJECTS.of_kind(Kind::Volume).query())?.kvs;
         let stored = stored.iter().filter_map(|kv| Some(self.decode(kv).ok()?.definition));
         let applied = definitions.iter().filter(|it| it.kind() == Kind::Volume).cloned();
         let objects: BTreeMap<_, _> = stored.chain(applied).map(|it| (it.key(), it)).collect();
         let lists = self.node_volumes()?;
         let is_shared = &|name: &str| lists.values().any(|list| list.shared.contains(name));
-        for wanted in definitions.iter().filter(|it| it.kind() == Kind::Containers) {
+        for wanted in definitions.iter().filter(|it| service_of(&it.key()).is_some()) {
             let first = ReplicaKey::new(&wanted.meta.group, &wanted.meta.name, 1);
-            let recorded = &self.record(&keyspace::location(&first))?.unwrap_or_default().0;
+            let recorded = &self.row(&LOCATIONS.key(first))?.unwrap_or_default();
             let stored = self.object(&wanted.key()).await.ok().flatten();
             // `docker stack deploy` prints the warnings of updates only, so it has yet to show these.
             let is_told = |it: &crate::DecryptedObject| it.generation > 1 || !is_in_stack(wanted);
@@ -126,8 +125,10 @@ impl Control {
         let (mut warnings, mut steps) = (Vec::new(), Vec::new());
         for (definition, before) in definitions.iter().zip(before) {
             let Some(writer) = Writer::new(definition, &volumes) else { continue };
-            let path = keyspace::hold(&definition.meta.group, &definition.meta.name);
-            let (known, _) = self.record::<Hold>(&path)?.unwrap_or_default();
+            let Some(path) = service_of(&definition.key()).map(|it| HOLDS.key(it)) else {
+                continue;
+            };
+            let known = self.row(&path)?.unwrap_or_default();
             let mut hold = Hold::new();
             for (key, (uid, other)) in
                 omitted.iter().filter(|it| it.0.group == definition.meta.group)
@@ -152,8 +153,7 @@ impl Control {
                 }
             }
             if hold != known && !dry_run {
-                let op =
-                    if hold.is_empty() { Op::delete(path) } else { Op::put(path, encode(&hold)) };
+                let op = if hold.is_empty() { path.delete() } else { path.put(&hold) };
                 steps.push(Step::unconditional(op));
             }
         }

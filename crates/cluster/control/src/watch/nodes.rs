@@ -3,11 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::{
+    ASSIGNMENTS, HEALTH, INVENTORIES, MEMBERS, NODE_SETTINGS, NODES, OBJECTS, REMOVED, STATUSES,
+};
 use smr_model::Availability;
-use smr_state::{Event, EventKind, RangeQuery, Revision};
+use smr_state::{Event, EventKind, Revision};
 use smr_wire::{NodeView, WatchEvent, WatchKind, Watched};
 
-use crate::{Control, Error, cluster::Consensus, keyspace};
+use crate::{Control, Error, cluster::Consensus};
 
 /// The node views that a watch last sent.
 #[derive(Debug, Default)]
@@ -63,9 +66,9 @@ impl SentNodes {
         self.outdated = false;
         let mut events = Vec::new();
         if let Some(from) = self.removed_from.take() {
-            let removed = control.scan(RangeQuery::prefix(keyspace::REMOVED).keys_only())?.kvs;
+            let removed = control.scan(REMOVED.query().keys_only())?.kvs;
             let recent = removed.iter().filter(|kv| kv.mod_revision >= from);
-            let ids = recent.filter_map(|kv| keyspace::parse_id(keyspace::REMOVED, &kv.key));
+            let ids = recent.filter_map(|kv| REMOVED.key_of(kv));
             events.extend(ids.map(|id| node_event(id, WatchKind::Delete, revision)));
         }
         let views = control.node_views()?.into_iter().map(|view| (view.status.id, view)).collect();
@@ -95,11 +98,11 @@ fn urgency(event: &Event, is_draining: bool) -> Urgency {
     let key = &event.kv.key;
     let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
     let own = [
-        keyspace::NODES,
-        keyspace::MEMBERS,
-        keyspace::HEALTH,
-        keyspace::NODE_SETTINGS,
-        keyspace::INVENTORIES,
+        NODES.prefix(),
+        MEMBERS.prefix(),
+        HEALTH.prefix(),
+        NODE_SETTINGS.prefix(),
+        INVENTORIES.prefix(),
     ];
     if has_prefix(&own) {
         return Urgency::Immediate;
@@ -107,8 +110,8 @@ fn urgency(event: &Event, is_draining: bool) -> Urgency {
     // A status matters only when it is created or deleted, except during a drain, where finishing
     // matters too.
     let counts = event.kind == EventKind::Delete || event.kv.version == 1 || is_draining;
-    let placed = has_prefix(&[keyspace::ASSIGNMENTS, keyspace::OBJECTS])
-        || (counts && key.starts_with(keyspace::STATUSES));
+    let placed =
+        has_prefix(&[ASSIGNMENTS.prefix(), OBJECTS.prefix()]) || (counts && STATUSES.contains(key));
     if placed { Urgency::NextPoll } else { Urgency::Never }
 }
 

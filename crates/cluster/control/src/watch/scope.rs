@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use smr_keyspace::{ASSIGNMENTS, HEALTH, OBJECTS, ROLLOUTS, STATUSES, STOPS, own_range, spanning};
 use smr_model::{Kind, ObjectKey};
 use smr_state::KeyRange;
 use smr_wire::{WatchQuery, Watched};
 
-use crate::{Error, keyspace, objects::kind_parameter};
+use crate::{Error, objects::kind_parameter};
 
 /// The resources that a watch reports.
 #[derive(Debug, Clone)]
@@ -54,37 +55,38 @@ impl Scope {
     pub(super) fn range(&self) -> KeyRange {
         use Watched as W;
         match self.what.iter().collect::<Vec<_>>()[..] {
-            [W::Objects] => KeyRange::prefix(keyspace::OBJECTS),
-            [W::Rollouts] => KeyRange::prefix(keyspace::ROLLOUTS),
-            // One range from node health to statuses, which includes assignments and rollouts. The
-            // other keys in it rarely change.
-            [W::Replicas] | [W::Replicas, W::Rollouts] => KeyRange::Range {
-                start: keyspace::HEALTH.to_owned(),
-                end: format!("{}\u{7f}", keyspace::STATUSES),
-            },
-            _ => KeyRange::prefix("/smr/"),
+            [W::Objects] => OBJECTS.range(),
+            [W::Rollouts] => ROLLOUTS.range(),
+            // The other keys in this range rarely change.
+            [W::Replicas] | [W::Replicas, W::Rollouts] => spanning(&[
+                STATUSES.prefix(),
+                ASSIGNMENTS.prefix(),
+                HEALTH.prefix(),
+                STOPS.prefix(),
+                ROLLOUTS.prefix(),
+            ]),
+            _ => own_range(),
         }
     }
 
     /// Parses an object key, if it is in scope.
     pub(super) fn object(&self, path: &str) -> Option<ObjectKey> {
-        let key = keyspace::parse_object(path).filter(|_| self.includes(Watched::Objects))?;
+        let key = OBJECTS.parse(path).filter(|_| self.includes(Watched::Objects))?;
         let admitted = self.kind.is_none_or(|kind| kind == key.kind) && self.has_group(&key.group);
         admitted.then_some(key)
     }
 
     /// Returns whether a key is a status or assignment in scope.
     pub(super) fn has_replica(&self, path: &str) -> bool {
-        let replica = keyspace::parse_assignment(path)
-            .or_else(|| keyspace::parse_status(path).map(|(replica, _)| replica));
+        let replica =
+            ASSIGNMENTS.parse(path).or_else(|| STATUSES.parse(path).map(|(replica, _)| replica));
         self.includes(Watched::Replicas)
             && replica.is_some_and(|replica| self.has_group(&replica.group))
     }
 
     /// Returns the object of a rollout key, if it is in scope.
     pub(super) fn rollout(&self, path: &str) -> Option<ObjectKey> {
-        let (group, name) =
-            keyspace::parse_rollout(path).filter(|_| self.includes(Watched::Rollouts))?;
+        let (group, name) = ROLLOUTS.parse(path).filter(|_| self.includes(Watched::Rollouts))?;
         self.has_group(&group).then(|| ObjectKey::new(Kind::Containers, group, name))
     }
 

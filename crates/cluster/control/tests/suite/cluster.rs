@@ -6,7 +6,8 @@ use crate::support::{
     containers, kim,
 };
 use smr_cluster_admin::{ControlExt as _, Registration, RegistrationRefused};
-use smr_control::{Control, Options, keyspace};
+use smr_control::{Control, Options};
+use smr_keyspace::{ASSIGNMENTS, CERTIFICATES, HEALTH, MEMBERS};
 use smr_model::{Availability, Health, NodeHealth, NodeRole};
 use smr_pki::{DataKey, Role, Subject};
 use smr_wire::{
@@ -30,7 +31,7 @@ pub(crate) async fn second(it: &Fixture) -> (Control, Machine) {
 
 async fn say(it: &Control, id: u64, state: Health) {
     let health = NodeHealth { state, since: now(), cause: None, message: String::new() };
-    it.store().put(keyspace::health(id), serde_json::to_vec(&health).unwrap()).await.unwrap();
+    it.store().put(HEALTH.path(id), serde_json::to_vec(&health).unwrap()).await.unwrap();
 }
 
 #[tokio::test]
@@ -84,7 +85,7 @@ async fn resource_requests_on_a_node_are_summed() {
         let assignment = serde_json::json!({
             "node": 1, "uid": "u", "generation": 1, "since": "2026-01-01T00:00:00Z",
         });
-        let key = keyspace::assignment(&smr_model::ReplicaKey::new("g", "web", index));
+        let key = ASSIGNMENTS.path(&smr_model::ReplicaKey::new("g", "web", index));
         it.store().put(key, assignment.to_string()).await.unwrap();
     }
     let view = it.node("1").await.unwrap();
@@ -110,7 +111,7 @@ async fn node_removal_is_permanent() {
     assert_eq!((removed.id, removed.by.as_str()), (2, "kim"));
     assert_eq!(it.removed(2).unwrap().unwrap(), removed);
     assert_eq!(it.nodes().await.unwrap().items.len(), 1);
-    assert!(it.store().get(&keyspace::health(2)).unwrap().is_none());
+    assert!(it.store().get(&HEALTH.path(2)).unwrap().is_none());
     assert_eq!(it.admin().revoked_serials().unwrap().len(), 1);
 
     let mut own = facts(7, "again");
@@ -247,7 +248,7 @@ async fn certificates_of_machines_are_listed_and_revoked_one_by_one() {
     let made = it.admin().issue_user("admin", Role::Admin, DAY, &kim(), now()).await.unwrap();
     let serial = made.identity().serial.clone();
     // A certificate issued locally by a node starts out unrecorded.
-    it.store().delete(&keyspace::certificate(&serial)).await.unwrap();
+    it.store().delete(&CERTIFICATES.path(&serial)).await.unwrap();
     for _ in 0..2 {
         it.admin().record_local(&made, now()).await.unwrap();
     }
@@ -378,7 +379,7 @@ async fn ca_rotation_steps_wait_for_all_nodes() {
     let mut member = it.member(1).unwrap().unwrap();
     member.key_id = founder.key.id();
     let member = serde_json::to_vec(&member).unwrap();
-    it.store().put(keyspace::member(1), member).await.unwrap();
+    it.store().put(MEMBERS.path(1), member).await.unwrap();
     first.key_id = founder.key.id();
     for (node, control, mut caller) in
         [(&founder, &*it, first.clone()), (&two, &second, identity("two", Role::Node))]

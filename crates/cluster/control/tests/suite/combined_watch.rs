@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use crate::support::{control, kim, node_status, status};
 use futures_util::{FutureExt as _, StreamExt as _, stream::BoxStream};
 use smr_cluster_admin::ControlExt as _;
-use smr_control::{Control, Report, keyspace};
+use smr_control::{Control, Report};
+use smr_keyspace::{ASSIGNMENTS, NODE_SETTINGS, NODES, REMOVED, ROLLOUTS};
 use smr_model::{
     Assignment, Availability, Kind, ObjectKey, ReplicaKey, ReplicaStatus, Rollout, RolloutState,
 };
@@ -154,11 +155,11 @@ async fn happen(it: &Control, chance: &mut Chance) {
                 has_started: false,
                 since,
             };
-            store.put(&keyspace::assignment(&key), json(&to)).await.unwrap();
+            store.put(&ASSIGNMENTS.path(&key), json(&to)).await.unwrap();
         }
-        7 => drop(store.delete(&keyspace::assignment(&key)).await.unwrap()),
+        7 => drop(store.delete(&ASSIGNMENTS.path(&key)).await.unwrap()),
         8 => {
-            let path = keyspace::rollout(&key.group, &key.name);
+            let path = ROLLOUTS.path((&key.group, &key.name));
             store.put(&path, json(&rollout(chance.below(99)))).await.unwrap();
         }
         9 => drop(it.put_node(&node_status(node)).await.unwrap()),
@@ -170,9 +171,9 @@ async fn happen(it: &Control, chance: &mut Chance) {
         }
         _ => {
             let txn = Txn::new()
-                .then(Op::put(keyspace::removed(node), "{}"))
-                .then(Op::delete(keyspace::node(node)))
-                .then(Op::delete(keyspace::node_settings(node)));
+                .then(Op::put(REMOVED.path(node), "{}"))
+                .then(Op::delete(NODES.path(node)))
+                .then(Op::delete(NODE_SETTINGS.path(node)));
             store.txn(txn).await.unwrap();
         }
     }

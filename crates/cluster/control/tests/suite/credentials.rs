@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use smr_cluster_admin::ControlExt as _;
-use smr_control::{Control, Reflector, keyspace};
+use smr_control::{Control, Reflector};
+use smr_keyspace::CERTIFICATES;
 use smr_pki::{Credentials, LocalAdmin, RevocationList, Role, generate_local_admin};
 use smr_state::KeyRange;
 use smr_wire::{RotateAction, RotateRequest, TokenCreate};
@@ -111,7 +112,7 @@ async fn the_expiry_deletes_a_certificate_that_expired_long_ago() {
     let it = founded().await;
     let issued = jiff::Timestamp::now() - DAY * 3;
     let user = it.admin().issue_user("ann", Role::Viewer, DAY, &kim(), issued).await.unwrap();
-    let key = keyspace::certificate(&user.identity().serial);
+    let key = CERTIFICATES.path(&user.identity().serial);
     let mut changes = Reflector::new(it.store(), [KeyRange::key(key.as_str())]);
     let deleted = async {
         while it.store().get(&key).unwrap().is_some() {

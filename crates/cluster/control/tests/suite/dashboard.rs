@@ -3,6 +3,7 @@
 use crate::support::cluster::{at, founded, identity, now};
 use smr_cluster_admin::ControlExt as _;
 use smr_control::{Control, Options};
+use smr_keyspace::DASHBOARD_LINKS;
 use smr_model::NodeStatus;
 use smr_pki::{DataKey, Role};
 use smr_wire::{ApiError, Code, DashboardLinkCreate};
@@ -106,7 +107,7 @@ async fn a_viewer_has_a_quota_of_links_and_adds_one_event_a_day() {
         let error = it.admin().create_dashboard_link(&request, &ann, at(hour)).await.unwrap_err();
         assert_eq!(error.code(), Code::Conflict, "{error}");
     }
-    let stored = it.store().list(smr_control::keyspace::DASHBOARD_LINKS).unwrap().kvs.len();
+    let stored = it.store().list(DASHBOARD_LINKS.prefix()).unwrap().kvs.len();
     assert_eq!((stored, events().await), (33, 1));
     let bob = smr_pki::Identity { serial: "0b".to_owned(), ..identity("bob", Role::Viewer) };
     it.admin().create_dashboard_link(&request, &bob, at(1)).await.unwrap();

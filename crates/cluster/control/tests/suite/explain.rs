@@ -1,7 +1,8 @@
 //! Placement explanations and plans.
 
 use crate::support::{control, kim};
-use smr_control::{AssignmentBatch, Control, keyspace};
+use smr_control::{AssignmentBatch, Control};
+use smr_keyspace::{HEALTH, MEMBERS, NODES};
 use smr_model::{
     Assignment, Health, Member, NodeHealth, NodeRole, NodeStatus, ObjectKey, ReplicaKey,
 };
@@ -32,8 +33,8 @@ async fn node(it: &Control, id: u64, memory: u64) {
     status["labels"] = serde_json::json!({"zone": if id == 1 { "a" } else { "b" }});
     let status: NodeStatus = serde_json::from_value(status).unwrap();
     let store = it.store();
-    store.put(keyspace::member(id), serde_json::to_vec(&member).unwrap()).await.unwrap();
-    store.put(keyspace::node(id), serde_json::to_vec(&status).unwrap()).await.unwrap();
+    store.put(MEMBERS.path(id), serde_json::to_vec(&member).unwrap()).await.unwrap();
+    store.put(NODES.path(id), serde_json::to_vec(&status).unwrap()).await.unwrap();
 }
 
 fn cache(replicas: u32, zone: &str) -> String {
@@ -129,7 +130,7 @@ async fn the_verdict_of_the_leader_counts() {
     let verdict =
         NodeHealth { state: Health::Down, since: at(), cause: None, message: String::new() };
     let value = serde_json::to_vec(&verdict).unwrap();
-    it.store().put(keyspace::health(2), value).await.unwrap();
+    it.store().put(HEALTH.path(2), value).await.unwrap();
     it.apply(&cache(1, "b"), "c.yaml", false, &kim()).await.unwrap();
     let whole = it.explain_placement("g", "cache").await.unwrap();
     assert_eq!(whole.replicas[0].node_id, None);

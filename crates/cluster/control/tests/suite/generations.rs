@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use crate::support::{containers, control, kim, node_status};
 use futures_util::future::BoxFuture;
-use smr_control::{Control, GenerationInputs, Registries, Report, keyspace};
+use smr_control::{Control, GenerationInputs, Registries, Report};
+use smr_keyspace::{HISTORY, OBJECTS};
 use smr_model::{Definition, Kind, ObjectKey, RegistryAuth, Spec};
 use smr_wire::{ApplyAction, ApplyResponse, Code, RolloutAction};
 
@@ -49,8 +50,7 @@ async fn a_changed_secret_starts_a_generation_of_its_consumers() {
     let it = control().await;
     let first = apply(&it, &(secret("key", "one") + &web("web") + &containers("g", "other"))).await;
     assert!(first.followers.is_empty());
-    let text =
-        it.store().get(&keyspace::object(&object(Kind::Containers, "web"))).unwrap().unwrap();
+    let text = it.store().get(&OBJECTS.path(&object(Kind::Containers, "web"))).unwrap().unwrap();
     assert!(
         !String::from_utf8(text.value).unwrap().contains("mark"),
         "as versions before write it"
@@ -109,7 +109,7 @@ async fn a_deleted_and_recreated_secret_is_a_change() {
     // The history is deleted once nothing uses it.
     it.delete_all(vec![s], None, &kim()).await.unwrap();
     it.delete_all(vec![object(Kind::Containers, "web")], None, &kim()).await.unwrap();
-    let left = smr_state::RangeQuery::prefix(keyspace::HISTORY);
+    let left = HISTORY.query();
     assert_eq!(it.store().range(&left).unwrap().kvs.len(), 0);
 }
 

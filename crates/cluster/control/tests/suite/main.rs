@@ -22,4 +22,5 @@ mod releases;
 mod shared;
 mod streams;
 mod support;
+mod update;
 mod variables;

@@ -8,7 +8,8 @@ use crate::support::{
     control, kim,
 };
 use smr_cluster_admin::{ControlExt as _, Registration, RegistrationRefused};
-use smr_control::{Control, Options, keyspace};
+use smr_control::{Control, Options};
+use smr_keyspace::{CLUSTER_ID, MEMBERS};
 use smr_model::NodeRole;
 use smr_pki::{DataKey, Role};
 use smr_wire::{ApiError, Code, JoinRequest, TokenCreate, TokenState};
@@ -82,7 +83,7 @@ async fn two_processes_with_one_epoch_never_both_register() {
 #[tokio::test]
 async fn a_node_from_before_clustering_becomes_the_first_member() {
     let it = control().await;
-    it.store().put(keyspace::CLUSTER_ID, "old").await.unwrap();
+    it.store().put(CLUSTER_ID.as_str(), "old").await.unwrap();
     let member = registered(it.admin().register_founder(&facts(1, "first"), now()).await.unwrap());
     assert_eq!((member.id, member.epoch, member.role), (1, 1, NodeRole::Voter));
     assert_eq!(it.cluster_id().unwrap().unwrap(), "old", "its containers are of this cluster");
@@ -321,7 +322,7 @@ async fn joining_fails_without_a_ca() {
     let it = control().await;
     let error = join(&it, &machine(None, "192.0.2.2"), &admin()).await.unwrap_err();
     assert_eq!((error.code(), error.is_transient()), (Code::Unavailable, true));
-    assert!(it.store().list(keyspace::MEMBERS).unwrap().kvs.is_empty());
+    assert!(it.store().list(MEMBERS.prefix()).unwrap().kvs.is_empty());
 }
 
 #[tokio::test]

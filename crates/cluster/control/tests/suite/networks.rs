@@ -1,7 +1,8 @@
 //! Subnet leases of the cluster network and of isolated networks, on a real store.
 
 use crate::support::{Fixture, control, kim};
-use smr_control::{LeaseError, network_objects};
+use smr_control::LeaseError;
+use smr_keyspace::OBJECTS;
 use smr_mesh::{CONFIG_KEY, Lease, NetworkConfig, PublicKey, SubnetKey};
 use smr_model::{Kind, ObjectKey};
 use smr_state::{Op, Txn};
@@ -142,5 +143,5 @@ async fn a_remembered_subnet_leased_to_a_network_is_not_reused_for_the_node() {
         it.network().state().unwrap().config.is_some() && CONFIG_KEY.starts_with("/coreos.com/")
     );
     let key = ObjectKey::new(Kind::Network, "shop", "back");
-    assert!(smr_control::keyspace::object(&key).starts_with(&network_objects()));
+    assert!(OBJECTS.of_kind(Kind::Network).range().contains(&OBJECTS.key(&key)));
 }

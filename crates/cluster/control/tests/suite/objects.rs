@@ -3,6 +3,7 @@
 use crate::support::{Fixture, configuration, containers, control, kim, open, secret};
 use serde_json::json;
 use smr_control::Error;
+use smr_keyspace::{NAMES, SERVICE_ADDRESSES};
 use smr_model::{Kind, ObjectKey, Owner};
 use smr_wire::{ApplyAction, Code, ObjectQuery};
 
@@ -302,7 +303,7 @@ async fn a_container_name_has_one_holder_at_a_time() {
     assert!(!is_applied(named("d", "Same") + &named("e", "Same")).await);
     assert!(!is_applied(named("d", "g-c-1")).await, "the name of a replica");
     it.delete_all(vec![holder, key(Kind::Containers, "c")], None, &kim()).await.unwrap();
-    let left = it.scan(smr_state::RangeQuery::prefix(smr_control::keyspace::NAMES)).unwrap();
+    let left = it.scan(NAMES.query()).unwrap();
     assert!(left.kvs.is_empty());
 }
 
@@ -445,4 +446,17 @@ async fn more_objects_are_removed_than_fit_into_a_transaction() {
     it.apply(&text, "many.yaml", false, &kim()).await.unwrap();
     assert_eq!(it.remove(&text, "many.yaml", &kim()).await.unwrap().deleted.len(), 1500);
     assert!(it.list(&ObjectQuery::default()).await.unwrap().items.is_empty());
+}
+
+#[tokio::test]
+async fn only_containers_that_run_get_a_virtual_address() {
+    let it = control().await;
+    let service = |prefix: &str, name: &str| {
+        format!(
+            "prefix: {prefix}\nkind: containers\nmeta: {{group: g, name: {name}}}\nspec: {{image: web, tag: \"1\", endpoint: vip}}\n---\n"
+        )
+    };
+    let body = service(smr_model::DEFAULT_PREFIX, "own") + &service("other.io/v1", "foreign");
+    it.apply(&body, "a.yaml", false, &kim()).await.unwrap();
+    assert_eq!(it.keys(&SERVICE_ADDRESSES).unwrap(), [("g".to_owned(), "own".to_owned())]);
 }

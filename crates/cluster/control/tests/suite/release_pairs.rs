@@ -5,9 +5,9 @@
 //! without a change here. If no generated value is valid for it, the test says so.
 
 use serde_json::{Value, json};
-use smr_control::{ApplyOptions, Control, keyspace, read_definitions};
+use smr_control::{ApplyOptions, Control, read_definitions};
+use smr_keyspace::HISTORY;
 use smr_model::{Definition, Kind, ObjectKey, Owner, RolloutState};
-use smr_state::RangeQuery;
 use smr_wire::{RollbackRequest, RolloutAction};
 
 use crate::{
@@ -297,7 +297,7 @@ async fn every_rollback_restores_all_of_the_first_release() {
 
         let all = objects.iter().map(Definition::key).chain([key.clone()]).collect();
         it.delete_all(all, None, &kim()).await.unwrap();
-        let left = it.store().range(&RangeQuery::prefix(keyspace::HISTORY)).unwrap().kvs;
+        let left = it.store().range(&HISTORY.query()).unwrap().kvs;
         assert!(left.is_empty(), "{} outlives its releases; {context}", left[0].key);
     }
 }

@@ -1,8 +1,9 @@
 //! Which release a rollback returns to, and how long what a release refers to is kept.
 
-use smr_control::{Control, DecryptedObject, Error, KEPT_GENERATIONS, Report, keyspace};
+use smr_control::{Control, DecryptedObject, Error, KEPT_GENERATIONS, Report};
+use smr_keyspace::{HISTORY, ROLLOUTS};
 use smr_model::{Kind, NodeStatus, ObjectKey, Rollout, RolloutState, Spec};
-use smr_state::{Op, RangeQuery, Txn};
+use smr_state::{Op, Txn};
 use smr_wire::{
     ApplyAction, ApplyResponse, ReleaseOutcome, RollbackRequest, RollbackResponse, RolloutAction,
 };
@@ -82,7 +83,7 @@ pub(crate) async fn fail(it: &Control, key: &ObjectKey, from: u64, state: Rollou
         "uid": object.uid, "from": from, "to": object.generation, "state": state, "failed": [1],
         "started": object.updated, "since": object.updated,
     });
-    let put = Op::put(keyspace::rollout(&key.group, &key.name), rollout.to_string());
+    let put = Op::put(ROLLOUTS.path((&key.group, &key.name)), rollout.to_string());
     it.store().txn(Txn::new().then(put)).await.unwrap();
 }
 
@@ -97,7 +98,7 @@ async fn roll_back(it: &Control) -> Result<RollbackResponse, Error> {
 }
 
 fn versions(it: &Control, key: &ObjectKey) -> usize {
-    it.store().range(&RangeQuery::prefix(keyspace::history_of(key))).unwrap().kvs.len()
+    it.store().range(&HISTORY.under(key).query()).unwrap().kvs.len()
 }
 
 #[tokio::test]

@@ -2,14 +2,12 @@
 
 use crate::support::{Fixture, control, kim, open, status};
 use futures_util::StreamExt as _;
-use smr_control::{
-    ApplyOptions, AssignmentBatch, Control, Error, KEPT_GENERATIONS, Report, keyspace,
-};
+use smr_control::{ApplyOptions, AssignmentBatch, Control, Error, KEPT_GENERATIONS, Report};
+use smr_keyspace::{HISTORY, MEMBERS, NAMES, NODES, OBJECTS, STATUSES};
 use smr_model::{
     Assignment, EngineState, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus,
     Rollout, RolloutState,
 };
-use smr_state::RangeQuery;
 use smr_wire::{
     Code, ObjectQuery, ReplicaQuery, RolloutAction, StreamItem, WatchEvent, WatchKind, WatchQuery,
 };
@@ -100,14 +98,14 @@ async fn recent_generations_are_kept_and_can_be_decrypted() {
     let present = it.object(&web_key()).await.unwrap();
     assert_eq!(it.object_at(&web_key(), 13).await.unwrap(), present);
 
-    let found = it.store().range(&RangeQuery::prefix(keyspace::HISTORY)).unwrap();
+    let found = it.store().range(&HISTORY.query()).unwrap();
     assert_eq!(found.kvs.len(), 10);
     assert!(found.kvs.iter().all(|kv| !String::from_utf8_lossy(&kv.value).contains("dTow")));
     assert_eq!(it.decode_history(&found.kvs[1]).unwrap(), five);
 
     it.delete(&web_key(), None, &kim()).await.unwrap();
-    assert_eq!(it.store().range(&RangeQuery::prefix(keyspace::HISTORY)).unwrap().kvs, []);
-    assert_eq!(it.store().range(&RangeQuery::prefix(keyspace::NAMES)).unwrap().kvs, []);
+    assert_eq!(it.store().range(&HISTORY.query()).unwrap().kvs, []);
+    assert_eq!(it.store().range(&NAMES.query()).unwrap().kvs, []);
     assert!(it.history(&web_key()).await.unwrap().is_empty());
 }
 
@@ -151,14 +149,14 @@ async fn the_generation_that_an_unfinished_rollout_started_from_is_kept() {
 async fn only_containers_have_a_history() {
     let it = control().await;
     apply(&it, &crate::support::configuration("a", "x")).await;
-    assert_eq!(it.store().range(&RangeQuery::prefix(keyspace::HISTORY)).unwrap().kvs, []);
+    assert_eq!(it.store().range(&HISTORY.query()).unwrap().kvs, []);
 }
 
 #[tokio::test]
 async fn an_old_record_gets_its_history_with_the_next_change() {
     let it = control().await;
     apply(&it, &web("1")).await;
-    it.store().delete(&keyspace::history(&web_key(), 1)).await.unwrap();
+    it.store().delete(&HISTORY.path((&web_key(), 1))).await.unwrap();
     let old = it.object_at(&web_key(), 1).await.unwrap().unwrap();
     assert_eq!(old.generation, 1, "the present definition needs no history");
     apply(&it, &web("2")).await;
@@ -170,7 +168,7 @@ async fn an_old_record_gets_its_history_with_the_next_change() {
 async fn a_change_at_another_node_moves_an_object_only_on_request() {
     let it = control().await;
     let member = br#"{"id": 1, "name": "n1"}"#;
-    it.store().put(format!("{}1", keyspace::NODES), member.to_vec()).await.unwrap();
+    it.store().put(NODES.path(1), member.to_vec()).await.unwrap();
     apply(&it, &web("1")).await;
     let options = smr_control::Options { node_id: 2, node_name: "n2".to_owned() };
     let second = Control::new(it.store().clone(), smr_pki::DataKey::from_bytes(&[7; 32]), options);
@@ -224,9 +222,9 @@ async fn a_name_is_free_again_when_its_object_is_gone() {
     let it = control().await;
     apply(&it, &crate::support::containers("a-b", "c")).await;
     let key = ObjectKey::new(Kind::Containers, "a-b", "c");
-    let reserved = keyspace::engine_name(Kind::Containers, "a-b-c");
+    let reserved = NAMES.path((Kind::Containers, "a-b-c"));
     let kv = it.store().get(&reserved).unwrap().unwrap();
-    assert_eq!(kv.value, keyspace::object(&key).as_bytes());
+    assert_eq!(kv.value, OBJECTS.path(&key).as_bytes());
     it.delete(&key, None, &kim()).await.unwrap();
     apply(&it, &crate::support::containers("a", "b-c")).await;
 }
@@ -272,7 +270,7 @@ async fn a_replica_is_shown_as_its_assigned_node_reports_it() {
 async fn node_names_come_from_member_records() {
     let it = control().await;
     let record = br#"{"id": 2, "name": "berlin"}"#;
-    it.store().put(&keyspace::member(2), record.to_vec()).await.unwrap();
+    it.store().put(&MEMBERS.path(2), record.to_vec()).await.unwrap();
     assign(&it, 1, Some(to(Some(2), 1))).await;
     assert_eq!(list(&it).await[0].node, "berlin");
 }
@@ -301,7 +299,7 @@ async fn a_watch_follows_the_assigned_node_of_a_moving_replica() {
     report(&it, &[on(2, 1)]).await;
     it.report(Report { remove: vec![replica(1)], ..Report::default() }).await.unwrap();
     assign(&it, 1, None).await;
-    it.store().delete(&keyspace::status(&replica(1), 2)).await.unwrap();
+    it.store().delete(&STATUSES.path((&replica(1), 2))).await.unwrap();
     let query =
         WatchQuery { from: Some(from), what: Some("replicas".to_owned()), ..WatchQuery::default() };
     let reported: Vec<(WatchKind, u64, String)> = changes(&it, &query, 5)

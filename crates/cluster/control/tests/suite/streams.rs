@@ -2,7 +2,8 @@
 
 use crate::support::{Fixture, configuration, containers, control, kim, open, secret, status};
 use futures_util::StreamExt as _;
-use smr_control::{Report, keyspace};
+use smr_control::Report;
+use smr_keyspace::EVENTS;
 use smr_model::{Event, Kind, ObjectKey, ReplicaKey};
 use smr_wire::{Code, EventQuery, ReplicaQuery, StreamItem, WatchKind, WatchQuery};
 
@@ -63,8 +64,8 @@ async fn the_event_ring_survives_a_restart_and_drops_the_oldest() {
     drop(it);
     let it = open(&dir).await;
     it.report(Report { events: vec![running("g-web-2")], ..Report::default() }).await.unwrap();
-    let slots = it.store().list(keyspace::EVENTS).unwrap().kvs;
-    assert_eq!(slots.last().unwrap().key, keyspace::event(1, 3));
+    let slots = it.store().list(EVENTS.prefix()).unwrap().kvs;
+    assert_eq!(slots.last().unwrap().key, EVENTS.path((1, 3)));
     let query = EventQuery { limit: Some(1), ..EventQuery::default() };
     let last = it.events(&query).await.unwrap();
     assert_eq!(last.items[0].object.name, "g-web-2");

@@ -2,7 +2,8 @@
 
 use crate::support::{Fixture, containers, control, kim};
 use serde_json::{Value, json};
-use smr_control::{Control, keyspace};
+use smr_control::Control;
+use smr_keyspace::{GITOPS, HISTORY, OBJECTS};
 use smr_model::{Kind, ObjectKey};
 use smr_pki::Role;
 use smr_state::RangeQuery;
@@ -40,7 +41,7 @@ async fn shown(control: &Control) -> Value {
 
 /// Rewrites the object and repository records in the old format, which encrypted only credentials.
 async fn make_old(it: &Fixture) {
-    for prefix in [keyspace::OBJECTS, keyspace::HISTORY] {
+    for prefix in [OBJECTS.prefix(), HISTORY.prefix()] {
         for kv in it.store().range(&RangeQuery::prefix(prefix)).unwrap().kvs {
             let open = it.decode_history(&kv).unwrap();
             let mut record: Value = serde_json::from_slice(&kv.value).unwrap();
@@ -52,7 +53,7 @@ async fn make_old(it: &Fixture) {
         }
     }
     let status = serde_json::to_vec(&repository()).unwrap();
-    it.store().put(keyspace::gitops("g", "app"), status).await.unwrap();
+    it.store().put(GITOPS.path(("g", "app")), status).await.unwrap();
 }
 
 fn repository() -> GitopsStatus {
