@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use smr_endpoints::{CLUSTER, Endpoint, Endpoints, ExposedPorts, LocalEndpoints};
 use smr_ingress::Exposures;
+use smr_keyspace::list_together;
 use smr_model::{ListedVolume, NodeVolumes, ReplicaKey, ReplicaVolumes, VolumeClaim};
 use smr_reconcile::{
     Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, Outcome, Role,
 };
 use smr_replicas::{Command, Controller, ListedContainer, PREFIXES};
-use smr_state::{Cache as _, Event, KeyValue, MemoryView, RangeQuery};
+use smr_state::{Cache as _, Event, KeyValue, MemoryView};
 
 use self::reporter::Reporter;
 use crate::{
@@ -70,14 +71,8 @@ fn read_all(view: &MemoryView) -> (u64, Vec<KeyValue>) {
 }
 
 fn read(view: &MemoryView, prefixes: &[&str]) -> (u64, Vec<KeyValue>) {
-    let (mut revision, mut kvs) = (0, Vec::new());
-    for prefix in prefixes {
-        let found = smr_state::range(view, &RangeQuery::prefix(*prefix));
-        let found = found.expect("reading an in-memory map cannot fail");
-        revision = found.revision;
-        kvs.extend(found.kvs);
-    }
-    (revision, kvs)
+    let found = list_together(prefixes, |query| smr_state::range(view, query));
+    found.expect("reading an in-memory map cannot fail")
 }
 
 fn read_exposures(view: &MemoryView) -> Exposures {

@@ -25,6 +25,8 @@ pub enum Check {
     CopiesAgree,
     /// Only the leader of the term writes assignments.
     LeaderAssigns,
+    /// Only the declared writers of a table put its rows.
+    DeclaredWriters,
     /// Nothing new is assigned to a node that is not schedulable.
     SchedulableNodesOnly,
     /// A replica with data starts only on the node that has the data.

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_keyspace::{ASSIGNMENTS, TABLES, Writer, own_range};
 use smr_model::ReplicaKey;
-use smr_state::{Command, KeyRange, MemoryView, Op};
+use smr_state::{Command, KeyRange, MemoryView, Op, Txn};
 
 use crate::{
     check::{Check, Failure},
-    keyspace,
     log::{Entry, Payload},
     mirror::Mirror,
     replica::State,
@@ -48,6 +48,25 @@ impl InvariantChecker {
     /// Returns the number of committed entries.
     pub(crate) fn committed_count(&self) -> u64 {
         self.committed.len() as u64
+    }
+
+    /// Checks that `node`, in one of `roles`, is a writer of the table of each row that it puts.
+    pub(crate) fn check_writer(&mut self, node: u64, roles: &[Writer], txn: &Txn) {
+        for op in &txn.then {
+            let Op::Put(put) = op else { continue };
+            // The registers of the linearizability check are in no table.
+            if !own_range().contains(&put.key) {
+                continue;
+            }
+            let is_its_own = put.key.ends_with(&format!("/{node}"));
+            let may_write =
+                |it: &Writer| roles.contains(it) && (*it != Writer::NodeInKey || is_its_own);
+            let table = TABLES.iter().find(|table| table.owns(&put.key));
+            if !table.is_some_and(|table| table.rules.writers.iter().any(may_write)) {
+                let why = format!("n{node} writes `{}` as one of {roles:?}", put.key);
+                self.fail(Check::DeclaredWriters, why);
+            }
+        }
     }
 
     /// Checks a newly elected leader: it is the only one in its term and has every committed entry.
@@ -259,12 +278,32 @@ pub(crate) fn assigned(
     };
     ops.iter().filter_map(|op| match op {
         Op::Put(put) => {
-            let key = keyspace::parse_assignment(&put.key)?;
+            let key = ASSIGNMENTS.parse(&put.key)?;
             Some((key, serde_json::from_slice(&put.value).ok()))
         }
-        Op::DeleteRange { range: KeyRange::Key(key), .. } => {
-            Some((keyspace::parse_assignment(key)?, None))
-        }
+        Op::DeleteRange { range: KeyRange::Key(key), .. } => Some((ASSIGNMENTS.parse(key)?, None)),
         Op::DeleteRange { .. } | Op::Range(_) | Op::Txn(_) => None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use smr_keyspace::{INSTANCES, RESTARTS};
+
+    use super::*;
+
+    #[test]
+    fn a_row_is_put_only_by_a_writer_of_its_table() {
+        let restart = RESTARTS.key(ReplicaKey::new("g", "n", 1));
+        for (role, row, is_allowed) in [
+            (Writer::NodeInKey, INSTANCES.key(1), true),
+            (Writer::NodeInKey, INSTANCES.key(11), false),
+            (Writer::User, restart.clone(), true),
+            (Writer::Leader, restart, false),
+        ] {
+            let mut checker = InvariantChecker::default();
+            checker.check_writer(1, &[role], &Txn::new().then(row.put_raw("")));
+            assert_eq!(checker.failure().is_none(), is_allowed, "{role:?} {row}");
+        }
+    }
 }

@@ -39,8 +39,6 @@ mod user;
 mod voter_config;
 mod world;
 
-use smr_model::keyspace;
-
 pub use bug::Bug;
 pub use check::{Check, Failure};
 pub use ingress::ConnectionCounts;

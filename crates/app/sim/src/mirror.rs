@@ -7,6 +7,10 @@ use std::{
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use smr_keyspace::{
+    ASSIGNMENTS, Change, HEALTH, HISTORY, LOCATIONS, MEMBERS, NODE_SETTINGS, NODES, OBJECTS,
+    REMOVED, ROLLOUTS, STATUSES, own_range,
+};
 use smr_model::{
     Assignment, Definition, EngineSpec, Health, Member, NodeHealth, NodeSettings, NodeStatus,
     ObjectKey, Reason, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout, Spec,
@@ -15,9 +19,9 @@ use smr_model::{
 use smr_reconcile::{OtherNode, RemoteStatus};
 use smr_replicas::{ObjectView, Records};
 use smr_scheduler::Node;
-use smr_state::{Commit, EventKind, KeyValue, MemoryView, RangeQuery};
+use smr_state::{Commit, KeyValue, MemoryView, RangeQuery};
 
-use crate::{keyspace, random::fnv};
+use crate::random::fnv;
 
 /// A stored object: the fields of the real record, without encryption.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -101,11 +105,11 @@ impl Mirror {
     /// Loads the full keyspace.
     pub(crate) fn load(view: &MemoryView) -> Self {
         let mut mirror = Self::default();
-        let Ok(found) = smr_state::range(view, &RangeQuery::prefix("/smr/")) else {
+        let Ok(found) = smr_state::range(view, &RangeQuery::new(own_range())) else {
             return mirror;
         };
         for kv in found.kvs {
-            mirror.put(&kv.key, Some(&kv));
+            mirror.put(Change::from(&kv));
         }
         mirror.revision = found.revision;
         mirror
@@ -115,7 +119,7 @@ impl Mirror {
     pub(crate) fn apply(&mut self, commit: &Commit) {
         self.revision = commit.revision;
         for event in &commit.events {
-            self.put(&event.kv.key, (event.kind == EventKind::Put).then_some(&event.kv));
+            self.put(event.into());
         }
     }
 
@@ -130,36 +134,35 @@ impl Mirror {
         by_node.map(other).collect()
     }
 
-    fn put(&mut self, key: &str, kv: Option<&KeyValue>) {
-        let id = |prefix: &str| keyspace::parse_id(prefix, key);
-        if let Some((replica, node)) = keyspace::parse_status(key) {
+    fn put(&mut self, Change { path: key, written: kv }: Change<'_>) {
+        if let Some((replica, node)) = STATUSES.parse(key) {
             let of_replica = self.statuses.entry(replica.clone()).or_default();
             put(of_replica, node, kv);
             if of_replica.is_empty() {
                 self.statuses.remove(&replica);
             }
-        } else if let Some(replica) = keyspace::parse_assignment(key) {
+        } else if let Some(replica) = ASSIGNMENTS.parse(key) {
             put(&mut self.assignments, replica, kv);
-        } else if let Some(replica) = keyspace::parse_location(key) {
+        } else if let Some(replica) = LOCATIONS.parse(key) {
             put(&mut self.locations, replica, kv);
-        } else if let Some(object) = keyspace::parse_object(key) {
+        } else if let Some(object) = OBJECTS.parse(key) {
             put_object(&mut self.objects, object, kv);
-        } else if let Some(previous) = keyspace::parse_history(key) {
+        } else if let Some(previous) = HISTORY.parse(key) {
             put_object(&mut self.history, previous, kv);
-        } else if let Some(name) = keyspace::parse_rollout(key) {
+        } else if let Some(name) = ROLLOUTS.parse(key) {
             put(&mut self.rollouts, name, kv);
-        } else if let Some(id) = id(keyspace::HEALTH) {
+        } else if let Some(id) = HEALTH.parse(key) {
             put(&mut self.health, id, kv);
-        } else if let Some(id) = id(keyspace::NODE_SETTINGS) {
+        } else if let Some(id) = NODE_SETTINGS.parse(key) {
             put(&mut self.settings, id, kv);
-        } else if let Some(id) = id(keyspace::MEMBERS) {
+        } else if let Some(id) = MEMBERS.parse(key) {
             put(&mut self.members, id, kv);
-        } else if let Some(id) = id(keyspace::NODES) {
+        } else if let Some(id) = NODES.parse(key) {
             match kv.and_then(read) {
                 Some(status) => drop(self.node_statuses.insert(id, status)),
                 None => drop(self.node_statuses.remove(&id)),
             }
-        } else if let Some(id) = id(keyspace::REMOVED) {
+        } else if let Some(id) = REMOVED.parse(key) {
             self.removed.insert(id);
         }
     }
@@ -193,7 +196,7 @@ impl Mirror {
 }
 
 fn read<T: DeserializeOwned>(kv: &KeyValue) -> Option<T> {
-    serde_json::from_slice(&kv.value).ok()
+    smr_keyspace::decode(kv).ok()
 }
 
 fn put<K: Ord, T: DeserializeOwned>(

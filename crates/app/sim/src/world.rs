@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::MEMBERS;
 use smr_model::{MountKind, ReplicaKey};
 
 use crate::{
@@ -13,7 +14,6 @@ use crate::{
     engine::{EngineOp, Job},
     ingress::Clients,
     invariants::InvariantChecker,
-    keyspace,
     log::{Entry, Message, Payload},
     mirror::json,
     network::Network,
@@ -292,7 +292,7 @@ fn genesis(count: u64) -> smr_state::Command {
             "epoch": 1,
             "joined": "2026-01-01T00:00:00Z",
         });
-        txn = txn.then(smr_state::Op::put(keyspace::member(id), json(&member)));
+        txn = txn.then(MEMBERS.view().key(id).put_raw(json(&member)));
     }
     smr_state::Command::Txn(txn)
 }

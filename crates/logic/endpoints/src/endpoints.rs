@@ -7,11 +7,13 @@ use std::{
 };
 
 use ipnet::IpNet;
-use smr_mesh::{CONFIG_KEY, Lease, NetworkConfig, SUBNETS_PREFIX};
-use smr_model::{
-    Health, Kind, Member, NodeHealth, PortMapping, ReplicaKey, ServiceAddresses, keyspace,
+use smr_keyspace::{
+    Change, FLANNEL_PREFIX, HEALTH, MEMBERS, NETWORK_CONFIG, OBJECTS, Row, SERVICE_ADDRESSES,
+    STATUSES, SUBNETS, service_of,
 };
-use smr_state::{Cache, Event, EventKind, KeyValue, Revision};
+use smr_mesh::{Lease, NetworkConfig};
+use smr_model::{Health, Member, PortMapping, ReplicaKey};
+use smr_state::{Cache, Event, KeyValue, Revision};
 
 use crate::{
     CLUSTER, LocalEndpoints,
@@ -76,18 +78,18 @@ pub struct EndpointChanges {
 
 impl Cache for Endpoints {
     const PREFIXES: &'static [&'static str] = &[
-        "/coreos.com/network/",
-        keyspace::HEALTH,
-        keyspace::MEMBERS,
-        keyspace::OBJECTS,
-        keyspace::SERVICE_ADDRESSES,
-        keyspace::STATUSES,
+        FLANNEL_PREFIX,
+        HEALTH.prefix(),
+        MEMBERS.prefix(),
+        OBJECTS.prefix(),
+        SERVICE_ADDRESSES.prefix(),
+        STATUSES.prefix(),
     ];
 
     fn replace(&mut self, revision: Revision, kvs: &[KeyValue]) {
         *self = Self { revision, ..Self::new(self.me) };
         for kv in kvs {
-            self.put(kv);
+            self.set(kv.into());
         }
         self.changed = EndpointChanges {
             all: true,
@@ -102,10 +104,7 @@ impl Cache for Endpoints {
         }
         self.revision = revision;
         for event in events {
-            match event.kind {
-                EventKind::Put => self.put(&event.kv),
-                EventKind::Delete => self.delete(&event.kv.key),
-            }
+            self.set(event.into());
         }
     }
 }
@@ -134,88 +133,77 @@ impl Endpoints {
         }
     }
 
-    fn put(&mut self, kv: &KeyValue) {
-        if let Some(id) = keyspace::parse_status(&kv.key) {
+    fn set(&mut self, change: Change<'_>) {
+        if let Some((id, row)) = change.row(&STATUSES.view::<Status>()) {
             self.changed.replicas.insert(id.0.clone());
-            match serde_json::from_slice(&kv.value) {
-                Ok(status) => drop(self.statuses.insert(id, status)),
-                Err(_) => self.changed.unreadable.push(kv.key.clone()),
+            match row {
+                Row::Unreadable(error) => self.changed.unreadable.push(error.key),
+                row => row.update(&mut self.statuses, id),
             }
-        } else if let Some(object) = keyspace::parse_object(&kv.key) {
-            if object.kind == Kind::Containers {
-                // An unreadable object is assumed to be on the default network.
-                let read = serde_json::from_slice::<Object>(&kv.value).unwrap_or_default();
-                let key = (object.group, object.name);
-                match NetworkAliases::new(&read.definition) {
-                    aliases if aliases.by_network.is_empty() => {
-                        drop(self.network_aliases.remove(&key))
-                    }
-                    aliases => drop(self.network_aliases.insert(key.clone(), aliases)),
-                }
-                let mut spec = read.definition.spec;
-                match std::mem::take(&mut spec.aliases) {
-                    names if names.is_empty() => drop(self.aliases.remove(&key)),
-                    names => drop(self.aliases.insert(key.clone(), names)),
-                }
-                if spec.dns.is_empty() {
-                    self.with_dns.remove(&key);
-                } else {
-                    self.with_dns.insert(key.clone());
-                }
-                self.changed.objects.insert(key.clone());
-                self.objects.insert(key, spec.networks());
+        } else if let Some(object) = change.key(&OBJECTS) {
+            if service_of(&object).is_some() {
+                self.set_object((object.group, object.name), Row::new(change.written));
             }
-        } else if let Some(object) = keyspace::parse_service_addresses(&kv.key) {
+        } else if let Some((object, row)) = change.row(&SERVICE_ADDRESSES) {
             // For an unreadable record, the name resolves to the replicas directly.
-            let record = serde_json::from_slice::<ServiceAddresses>(&kv.value).unwrap_or_default();
-            self.service_addresses.insert(object.clone(), record.addresses);
+            match row.readable() {
+                Some(record) => self.service_addresses.insert(object.clone(), record.addresses),
+                None => self.service_addresses.remove(&object),
+            };
             self.changed.objects.insert(object);
-        } else if let Some(node) = keyspace::parse_id(keyspace::HEALTH, &kv.key) {
-            let state = serde_json::from_slice::<NodeHealth>(&kv.value).map(|health| health.state);
-            self.set_node_down(node, matches!(state, Ok(Health::Down)));
-        } else if let Some(node) = keyspace::parse_id(keyspace::MEMBERS, &kv.key)
-            && let Ok(member) = serde_json::from_slice::<Member>(&kv.value)
-        {
-            let host = member.peer.rsplit_once(':').map_or("", |(host, _)| host);
-            let address = host.trim_matches(['[', ']']).parse().ok();
-            self.changed.members = true;
-            self.members.insert(node, (member.name, address));
-        } else if kv.key.starts_with(SUBNETS_PREFIX) {
-            let lease = Lease::parse(&kv.key, &kv.value).ok();
+        } else if let Some((node, row)) = change.row(&HEALTH) {
+            self.set_node_down(node, row.readable().is_some_and(|it| it.state == Health::Down));
+        } else if let Some((node, row)) = change.row(&MEMBERS) {
+            self.set_member(node, row);
+        } else if SUBNETS.contains(change.path) {
+            let lease = change.written.and_then(|kv| Lease::parse(change.path, &kv.value).ok());
             // Leases of isolated networks only repeat the node's address.
             let lease = lease.filter(|lease| lease.network().is_none());
-            self.set_node_lease(&kv.key, lease.and_then(|it| Some((it.node()?, it.address()))));
-        } else if kv.key == CONFIG_KEY
-            && let Ok(config) = NetworkConfig::parse(&kv.value)
+            self.set_node_lease(change.path, lease.and_then(|it| Some((it.node()?, it.address()))));
+        } else if change.path == NETWORK_CONFIG.as_str()
+            && let Some(Ok(config)) = change.written.map(|kv| NetworkConfig::parse(&kv.value))
         {
             config.networks().into_iter().for_each(|range| self.add_range(range));
         }
     }
 
-    fn delete(&mut self, key: &str) {
-        if let Some(id) = keyspace::parse_status(key) {
-            self.statuses.remove(&id);
-            self.changed.replicas.insert(id.0);
-        } else if let Some(object) = keyspace::parse_object(key) {
-            if object.kind == Kind::Containers {
-                let key = (object.group, object.name);
-                self.objects.remove(&key);
-                self.aliases.remove(&key);
-                self.network_aliases.remove(&key);
-                self.with_dns.remove(&key);
-                self.changed.objects.insert(key);
-            }
-        } else if let Some(object) = keyspace::parse_service_addresses(key) {
-            self.service_addresses.remove(&object);
-            self.changed.objects.insert(object);
-        } else if let Some(node) = keyspace::parse_id(keyspace::HEALTH, key) {
-            self.set_node_down(node, false);
-        } else if let Some(node) = keyspace::parse_id(keyspace::MEMBERS, key) {
-            self.changed.members = true;
-            self.members.remove(&node);
-        } else if key.starts_with(SUBNETS_PREFIX) {
-            self.set_node_lease(key, None);
+    fn set_object(&mut self, key: (String, String), row: Row<Object>) {
+        self.changed.objects.insert(key.clone());
+        self.objects.remove(&key);
+        self.aliases.remove(&key);
+        self.network_aliases.remove(&key);
+        self.with_dns.remove(&key);
+        let definition = match row {
+            Row::Present(object) => object.definition,
+            Row::Deleted => return,
+            // It is assumed to be on the default network.
+            Row::Unreadable(_) => Object::default().definition,
+        };
+        let network_aliases = NetworkAliases::new(&definition);
+        if !network_aliases.by_network.is_empty() {
+            self.network_aliases.insert(key.clone(), network_aliases);
         }
+        let mut spec = definition.spec;
+        if !spec.aliases.is_empty() {
+            self.aliases.insert(key.clone(), std::mem::take(&mut spec.aliases));
+        }
+        if !spec.dns.is_empty() {
+            self.with_dns.insert(key.clone());
+        }
+        self.objects.insert(key, spec.networks());
+    }
+
+    fn set_member(&mut self, node: u64, row: Row<Member>) {
+        match row {
+            Row::Present(member) => {
+                let host = member.peer.rsplit_once(':').map_or("", |(host, _)| host);
+                let address = host.trim_matches(['[', ']']).parse().ok();
+                self.members.insert(node, (member.name, address));
+            }
+            Row::Deleted => drop(self.members.remove(&node)),
+            Row::Unreadable(_) => return,
+        }
+        self.changed.members = true;
     }
 
     fn set_node_lease(&mut self, key: &str, lease: Option<(u64, IpAddr)>) {

@@ -84,7 +84,8 @@ pub(crate) fn best<'a, K: Ord>(
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
-    use smr_model::{EngineState, ReplicaState, ReplicaStatus, keyspace};
+    use smr_keyspace::STATUSES;
+    use smr_model::{EngineState, ReplicaState, ReplicaStatus};
     use smr_state::{Cache as _, KeyValue};
 
     use super::*;
@@ -115,7 +116,7 @@ mod tests {
         {
             let statuses: Vec<_> = (1..).zip(kinds.chars()).map(|(i, it)| status(i, it)).collect();
             let stored = |it: &ReplicaStatus| KeyValue {
-                key: keyspace::status(&it.key, it.node_id),
+                key: STATUSES.path((&it.key, it.node_id)),
                 value: serde_json::to_vec(it).unwrap(),
                 ..KeyValue::default()
             };

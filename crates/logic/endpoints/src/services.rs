@@ -8,14 +8,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
+use smr_keyspace::{
+    Change, FLANNEL_PREFIX, FORMER_SERVICE_ADDRESSES, NODES, OBJECTS, Row, SERVICE_ADDRESSES,
+    SUBNETS, service_object, service_of,
+};
 use smr_mesh::{
     Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, Service, ServicePlan,
     ServiceView, SubnetKey, allocate_addresses,
 };
 use smr_model::{
-    Feature, FormerServiceAddresses, Kind, ServiceAddresses, Support, keyspace, spec::OVERLAY,
+    Feature, FormerServiceAddresses, Kind, NodeFeatures, ObjectKey, ServiceAddresses, Support,
+    spec::OVERLAY,
 };
-use smr_state::{Cache, CmpOp, Compare, Event, EventKind, KeyValue, Op, Revision, Txn};
+use smr_state::{Cache, CmpOp, Compare, Event, KeyValue, Revision, Txn};
 
 use crate::{
     CLUSTER,
@@ -36,6 +41,8 @@ pub struct Services {
     /// Isolated networks.
     isolated: BTreeSet<String>,
     current: BTreeMap<Service, (ServiceAddresses, Revision)>,
+    /// The objects whose record in `current` is unreadable, and has the last known addresses.
+    unreadable: BTreeSet<Service>,
     former: BTreeMap<Service, (FormerServiceAddresses, Revision)>,
     support: Support,
     revision: Revision,
@@ -45,8 +52,7 @@ pub struct Services {
 /// The fields of an object that affect its addresses.
 #[derive(Debug, PartialEq, Eq)]
 struct ObjectInfo {
-    /// The object's key in the keyspace.
-    key: String,
+    is_readable: bool,
     networks: BTreeSet<String>,
     /// Whether the network mode is the engine's default, which isolated networks replace.
     is_default_mode: bool,
@@ -76,17 +82,17 @@ pub struct ServiceChanges {
 
 impl Cache for Services {
     const PREFIXES: &'static [&'static str] = &[
-        "/coreos.com/network/",
-        keyspace::NODES,
-        keyspace::OBJECTS,
-        keyspace::FORMER_SERVICE_ADDRESSES,
-        keyspace::SERVICE_ADDRESSES,
+        FLANNEL_PREFIX,
+        NODES.prefix(),
+        OBJECTS.prefix(),
+        FORMER_SERVICE_ADDRESSES.prefix(),
+        SERVICE_ADDRESSES.prefix(),
     ];
 
     fn replace(&mut self, revision: Revision, kvs: &[KeyValue]) {
         *self = Self { revision, has_changed: true, ..Self::default() };
         for kv in kvs {
-            self.put(kv);
+            self.set(kv.into());
         }
     }
 
@@ -96,10 +102,7 @@ impl Cache for Services {
         }
         self.revision = revision;
         for event in events {
-            match event.kind {
-                EventKind::Put => self.put(&event.kv),
-                EventKind::Delete => self.delete(&event.kv.key),
-            }
+            self.set(event.into());
         }
     }
 }
@@ -115,64 +118,72 @@ impl Services {
         std::mem::take(&mut self.has_changed)
     }
 
-    fn put(&mut self, kv: &KeyValue) {
-        let changed = if let Some(object) = keyspace::parse_object(&kv.key) {
-            let read = || serde_json::from_slice::<Object>(&kv.value).unwrap_or_default();
-            match object.kind {
-                Kind::Containers => {
-                    let known = ObjectInfo::new(kv.key.clone(), read().definition.spec);
-                    let service = (object.group, object.name);
-                    let changed = self.objects.get(&service) != Some(&known);
-                    self.objects.insert(service, known);
-                    changed
+    fn set(&mut self, change: Change<'_>) {
+        let revision = change.written.map_or(0, |kv| kv.mod_revision);
+        let changed = if let Some(object) = change.key(&OBJECTS) {
+            self.set_object(object, change)
+        } else if let Some((service, row)) = change.row(&SERVICE_ADDRESSES) {
+            self.unreadable.remove(&service);
+            match row {
+                Row::Present(record) => drop(self.current.insert(service, (record, revision))),
+                Row::Deleted => drop(self.current.remove(&service)),
+                Row::Unreadable(_) => {
+                    self.current.entry(service.clone()).or_default().1 = revision;
+                    self.unreadable.insert(service);
                 }
-                Kind::Network if object.name != CLUSTER => {
-                    if read().definition.spec.driver == OVERLAY {
-                        self.isolated.insert(object.name);
-                    } else {
-                        self.isolated.remove(&object.name);
-                    }
-                    true
-                }
-                _ => false,
             }
-        } else if let Some(service) = keyspace::parse_service_addresses(&kv.key) {
-            let record = serde_json::from_slice(&kv.value).unwrap_or_default();
-            self.current.insert(service, (record, kv.mod_revision));
             true
-        } else if let Some(service) = keyspace::parse_former_service_addresses(&kv.key) {
-            // Treat an unreadable record as expired.
-            let record = serde_json::from_slice(&kv.value).unwrap_or(FormerServiceAddresses {
-                addresses: Addresses::new(),
-                since: Timestamp::UNIX_EPOCH,
-            });
-            self.former.insert(service, (record, kv.mod_revision));
+        } else if let Some((service, row)) = change.row(&FORMER_SERVICE_ADDRESSES) {
+            match row {
+                Row::Present(record) => self.former.insert(service, (record, revision)),
+                Row::Deleted => self.former.remove(&service),
+                // No object uses these addresses, so the reservation may as well expire.
+                Row::Unreadable(_) => {
+                    let (addresses, since) = (Addresses::new(), Timestamp::UNIX_EPOCH);
+                    self.former
+                        .insert(service, (FormerServiceAddresses { addresses, since }, revision))
+                }
+            };
             true
-        } else if let Some(node) = keyspace::parse_node(&kv.key) {
-            self.support.set(node, Some(serde_json::from_slice(&kv.value).unwrap_or_default()))
+        } else if let Some((node, row)) = change.row(&NODES.view::<NodeFeatures>()) {
+            // A node with an unreadable status counts as the oldest version.
+            self.support.set(node, change.written.map(|_| row.readable().unwrap_or_default()))
         } else {
-            kv.key.starts_with(Self::PREFIXES[0])
+            change.path.starts_with(FLANNEL_PREFIX)
         };
         self.has_changed |= changed;
     }
 
-    fn delete(&mut self, key: &str) {
-        let changed = if let Some(object) = keyspace::parse_object(key) {
-            match object.kind {
-                Kind::Containers => self.objects.remove(&(object.group, object.name)).is_some(),
-                Kind::Network => self.isolated.remove(&object.name),
-                _ => false,
+    /// Returns whether the change matters.
+    fn set_object(&mut self, object: ObjectKey, change: Change<'_>) -> bool {
+        if service_of(&object).is_some() {
+            let service = (object.group, object.name);
+            let known = match Row::<Object>::new(change.written) {
+                Row::Deleted => return self.objects.remove(&service).is_some(),
+                row => ObjectInfo::new(row.readable().map(|it| it.definition.spec)),
+            };
+            let changed = self.objects.get(&service) != Some(&known);
+            self.objects.insert(service, known);
+            return changed;
+        }
+        if object.kind != Kind::Network || object.name == CLUSTER {
+            return false;
+        }
+        match Row::<Object>::new(change.written) {
+            Row::Present(it) if it.definition.spec.driver == OVERLAY => {
+                self.isolated.insert(object.name)
             }
-        } else if let Some(service) = keyspace::parse_service_addresses(key) {
-            self.current.remove(&service).is_some()
-        } else if let Some(service) = keyspace::parse_former_service_addresses(key) {
-            self.former.remove(&service).is_some()
-        } else if let Some(node) = keyspace::parse_node(key) {
-            self.support.set(node, None)
-        } else {
-            key.starts_with(Self::PREFIXES[0])
+            Row::Present(_) | Row::Deleted => self.isolated.remove(&object.name),
+            Row::Unreadable(_) => return false,
         };
-        self.has_changed |= changed;
+        true
+    }
+
+    /// Returns whether an object or its record is unreadable. Clients may use the addresses in such
+    /// a record, so it is left as it is.
+    fn is_unreadable(&self, service: &Service) -> bool {
+        self.unreadable.contains(service)
+            || self.objects.get(service).is_some_and(|object| !object.is_readable)
     }
 
     /// Returns the objects that should have virtual addresses, each with its networks.
@@ -184,11 +195,14 @@ impl Services {
             _ => self.current.contains_key(service),
         };
         let objects = self.objects.iter().filter(|(service, object)| needs_vip(service, object));
-        objects.map(|(service, object)| (service.clone(), self.networks(object))).collect()
+        objects.map(|(service, object)| (service.clone(), self.networks(service, object))).collect()
     }
 
-    /// Returns the networks of an object's containers.
-    fn networks(&self, object: &ObjectInfo) -> BTreeSet<String> {
+    /// Returns the networks in which an object is to get an address.
+    fn networks(&self, service: &Service, object: &ObjectInfo) -> BTreeSet<String> {
+        if self.is_unreadable(service) {
+            return BTreeSet::new();
+        }
         let mut networks = object.networks.clone();
         if object.is_default_mode && networks.iter().any(|name| self.isolated.contains(name)) {
             networks.retain(|name| name != "bridge");
@@ -227,7 +241,7 @@ impl Services {
         let mut changes = ServiceChanges::default();
         changes.txns.extend((!lease.is_empty()).then(|| lease_subnets_txn(&lease)));
         let mut records = Vec::new();
-        for (service, networks) in &services {
+        for (service, networks) in services.iter().filter(|(it, _)| !self.is_unreadable(it)) {
             let addresses = addresses.remove(service).unwrap_or_default();
             let is_incomplete = networks.iter().any(|name| !addresses.contains_key(name));
             let problem = if is_incomplete { problem.clone() } else { String::new() };
@@ -238,10 +252,9 @@ impl Services {
         changes.count = records.len();
         if records.is_empty() {
             records.extend(self.former.iter().filter_map(|(service, (former, revision))| {
-                let key = keyspace::former_service_addresses(&service.0, &service.1);
+                let key = FORMER_SERVICE_ADDRESSES.key(service);
                 let is_expired = age(former.since) >= RESERVATION_PERIOD;
-                is_expired
-                    .then(|| Txn::new().when(unchanged(&key, *revision)).then(Op::delete(key)))
+                is_expired.then(|| Txn::new().when(key.unchanged(*revision)).then(key.delete()))
             }));
         }
         changes.txns.extend(records.chunks(MAX_RECORDS_PER_TXN).map(|chunk| {
@@ -251,7 +264,9 @@ impl Services {
                 merged
             })
         }));
-        changes.txns.extend((!release.is_empty()).then(|| release_subnets_txn(&release)));
+        // An unreadable record may have addresses in any subnet.
+        let may_release = !release.is_empty() && self.unreadable.is_empty();
+        changes.txns.extend(may_release.then(|| release_subnets_txn(&release)));
         changes
     }
 
@@ -268,20 +283,20 @@ impl Services {
             Some((previous, revision)) => (previous.addresses.clone(), *revision),
             None => (Addresses::new(), 0),
         };
-        let key = keyspace::service_addresses(&service.0, &service.1);
+        let key = SERVICE_ADDRESSES.key(service);
         let txn = Txn::new()
-            .when(unchanged(&key, revision))
-            .when(Compare::exists(self.objects.get(service)?.key.clone()))
-            .then(Op::put(key, encode(&record)));
+            .when(key.unchanged(revision))
+            .when(OBJECTS.key(service_object(service.clone())).exists())
+            .then(key.put(&record));
         Some(self.reserve_former(txn, service, previous, &record.addresses, now))
     }
 
     /// Returns the transaction that removes the record of an object that no longer has virtual
     /// addresses.
     fn release_txn(&self, service: &Service, now: Timestamp) -> Txn {
-        let key = keyspace::service_addresses(&service.0, &service.1);
+        let key = SERVICE_ADDRESSES.key(service);
         let (previous, revision) = self.current.get(service).cloned().unwrap_or_default();
-        let txn = Txn::new().when(unchanged(&key, revision)).then(Op::delete(key));
+        let txn = Txn::new().when(key.unchanged(revision)).then(key.delete());
         self.reserve_former(txn, service, previous.addresses, &Addresses::new(), now)
     }
 
@@ -305,42 +320,36 @@ impl Services {
         if reserved == existing {
             return txn;
         }
-        let key = keyspace::former_service_addresses(&service.0, &service.1);
-        let txn = txn.when(unchanged(&key, revision));
+        let key = FORMER_SERVICE_ADDRESSES.key(service);
+        let txn = txn.when(key.unchanged(revision));
         if reserved.is_empty() {
-            return txn.then(Op::delete(key));
+            return txn.then(key.delete());
         }
         let record = FormerServiceAddresses { addresses: reserved, since: now };
-        txn.then(Op::put(key, encode(&record)))
+        txn.then(key.put(&record))
     }
 }
 
 impl ObjectInfo {
-    fn new(key: String, spec: Spec) -> Self {
+    /// `spec` is `None` if the object is unreadable.
+    fn new(spec: Option<Spec>) -> Self {
+        let (is_readable, spec) = (spec.is_some(), spec.unwrap_or_default());
         let (is_default_mode, endpoint) = (spec.is_default_mode(), spec.endpoint.clone());
-        Self { key, networks: spec.networks(), is_default_mode, endpoint }
+        Self { is_readable, networks: spec.networks(), is_default_mode, endpoint }
     }
-}
-
-fn unchanged(key: &str, revision: Revision) -> Compare {
-    Compare::mod_revision(key, CmpOp::Equal, revision)
-}
-
-fn encode(record: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(record).expect("a record always serializes to JSON")
 }
 
 fn lease_subnets_txn(subnets: &[SubnetKey]) -> Txn {
     subnets.iter().fold(Txn::new(), |txn, subnet| {
-        let value = Lease::services().to_json().into_bytes();
-        txn.when(Compare::absent(subnet.key())).then(Op::put(subnet.key(), value))
+        let (key, value) = (SUBNETS.key(subnet.to_string()), Lease::services().to_json());
+        txn.when(key.absent()).then(key.put_raw(value))
     })
 }
 
 fn release_subnets_txn(subnets: &[SubnetKey]) -> Txn {
     subnets.iter().fold(Txn::new(), |txn, subnet| {
-        let value = Lease::services().to_json().into_bytes();
-        txn.when(Compare::value(subnet.key(), CmpOp::Equal, value)).then(Op::delete(subnet.key()))
+        let (key, value) = (SUBNETS.key(subnet.to_string()), Lease::services().to_json());
+        txn.when(Compare::value(key.as_str(), CmpOp::Equal, value.into_bytes())).then(key.delete())
     })
 }
 

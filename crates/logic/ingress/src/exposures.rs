@@ -6,13 +6,16 @@ use std::{
 };
 
 use serde::Deserialize;
+use smr_keyspace::{
+    CLUSTER_SETTINGS, Change, HEALTH, NODE_SETTINGS, OBJECTS, Row, STATUSES, decode,
+};
 use smr_mesh::HostPort;
 use smr_model::{
     Availability, ContainerFacts, DEFAULT_PREFIX, DownCause, Exposure, Health, IngressPort, Kind,
-    NodeHealth, NodeSettings, PortMapping, ReplicaKey, keyspace,
+    PortMapping, ReplicaKey,
     spec::{Port, Route},
 };
-use smr_state::{Cache, Event, EventKind, KeyValue, Revision};
+use smr_state::{Cache, Event, KeyValue, Revision};
 
 use crate::replica::{Addresses, ContainerPorts, by_host_port};
 
@@ -111,17 +114,17 @@ struct StoredClusterSettings {
 
 impl Cache for Exposures {
     const PREFIXES: &'static [&'static str] = &[
-        keyspace::CLUSTER_SETTINGS,
-        keyspace::HEALTH,
-        keyspace::NODE_SETTINGS,
-        keyspace::OBJECTS,
-        keyspace::STATUSES,
+        CLUSTER_SETTINGS.as_str(),
+        HEALTH.prefix(),
+        NODE_SETTINGS.prefix(),
+        OBJECTS.prefix(),
+        STATUSES.prefix(),
     ];
 
     fn replace(&mut self, revision: Revision, kvs: &[KeyValue]) {
         *self = Self { revision, is_changed: true, ..Self::default() };
         for kv in kvs {
-            self.set(&kv.key, Some(kv));
+            self.set(kv.into());
         }
     }
 
@@ -131,7 +134,7 @@ impl Cache for Exposures {
         }
         self.revision = revision;
         for event in events {
-            self.set(&event.kv.key, (event.kind == EventKind::Put).then_some(&event.kv));
+            self.set(event.into());
         }
     }
 }
@@ -226,11 +229,11 @@ impl Exposures {
         std::mem::take(&mut self.is_changed)
     }
 
-    /// Applies a put, or a delete if `kv` is `None`.
-    fn set(&mut self, key: &str, kv: Option<&KeyValue>) {
-        if let Some(id) = keyspace::parse_status(key) {
+    fn set(&mut self, change: Change<'_>) {
+        let kv = change.written;
+        if let Some(id) = change.key(&STATUSES) {
             self.is_changed |= replace(&mut self.replicas, id, kv.and_then(parse_replica));
-        } else if let Some(object) = keyspace::parse_object(key) {
+        } else if let Some(object) = change.key(&OBJECTS) {
             self.is_changed |= match object.kind {
                 // Such objects are only stored: no node runs them, and their routes are not checked.
                 _ if object.prefix != DEFAULT_PREFIX => false,
@@ -244,19 +247,17 @@ impl Exposures {
                 }
                 kind => kind == Kind::Httpauth,
             };
-        } else if let Some(node) = keyspace::parse_id(keyspace::HEALTH, key) {
-            let health = kv.and_then(|kv| serde_json::from_slice::<NodeHealth>(&kv.value).ok());
-            let down = health.filter(|health| health.state == Health::Down);
+        } else if let Some((node, health)) = change.row(&HEALTH) {
+            let down = health.readable().filter(|health| health.state == Health::Down);
             self.is_changed |= set_member(&mut self.down, node, down.is_some());
             let is_silent = down.is_some_and(|it| it.cause == Some(DownCause::Silence));
             self.is_changed |= set_member(&mut self.silent, node, is_silent);
-        } else if let Some(node) = keyspace::parse_id(keyspace::NODE_SETTINGS, key) {
-            let settings = kv.and_then(|kv| serde_json::from_slice::<NodeSettings>(&kv.value).ok());
-            let is_drained = settings.is_some_and(|it| it.availability == Availability::Drain);
+        } else if let Some((node, settings)) = change.row(&NODE_SETTINGS) {
+            let is_drained =
+                settings.readable().is_some_and(|it| it.availability == Availability::Drain);
             self.is_changed |= set_member(&mut self.drained, node, is_drained);
-        } else if key == keyspace::CLUSTER_SETTINGS {
-            let settings: Option<StoredClusterSettings> =
-                kv.and_then(|kv| serde_json::from_slice(&kv.value).ok());
+        } else if change.path == CLUSTER_SETTINGS.as_str() {
+            let settings = Row::<StoredClusterSettings>::new(kv).readable();
             self.down_after =
                 settings.and_then(|it| it.down_after_millis).map(Duration::from_millis);
         }
@@ -279,7 +280,7 @@ fn replace<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, V>, key: K, value: Option
 }
 
 fn parse_object(kv: &KeyValue) -> Option<ExposedObject> {
-    let spec = serde_json::from_slice::<StoredObject>(&kv.value).ok()?.definition.spec;
+    let spec = decode::<StoredObject>(kv).ok()?.definition.spec;
     let ports: BTreeMap<_, _> = by_host_port(&spec.ports).collect();
     let is_exposed = !ports.is_empty() || !spec.routes.is_empty();
     let routes = spec.routes.iter().map(|route| (route.clone(), route.container_port(&spec.ports)));
@@ -291,7 +292,7 @@ fn parse_object(kv: &KeyValue) -> Option<ExposedObject> {
 }
 
 fn parse_replica(kv: &KeyValue) -> Option<ExposedReplica> {
-    let status = serde_json::from_slice::<StoredStatus>(&kv.value).ok()?;
+    let status = decode::<StoredStatus>(kv).ok()?;
     let ports = ContainerPorts::new(&status.ports, status.route_ports);
     let has_ipv6 = !status.serving_v6.is_empty();
     (ports != ContainerPorts::default() || status.exposure.is_some()).then_some(ExposedReplica {

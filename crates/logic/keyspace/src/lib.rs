@@ -11,6 +11,7 @@
 //! Invariants: no two tables overlap; the text of a key never changes, because it is stored and
 //! encrypted values are bound to it; an unreadable row is never reported as absent.
 
+mod change;
 mod key;
 mod row;
 mod rules;
@@ -20,6 +21,7 @@ mod tables;
 mod tests;
 mod values;
 
+pub use change::{Change, list_together};
 pub use key::{
     AsKey, ImageName, Key, OfService, Padded, Service, Text, service_object, service_of,
 };

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use smr_model::{Assignment, Event, ObjectKey, ReplicaKey, ReplicaVolumes, Rollout, keyspace};
-use smr_state::{CmpOp, Compare, MAX_TXN_BYTES, Op, Revision, Txn};
+use serde::Serialize;
+use smr_keyspace::{ASSIGNMENTS, LOCATIONS, OBJECTS, RESTARTS, ROLLOUTS, RowKey, STATUSES};
+use smr_model::{Assignment, Event, ObjectKey, ReplicaKey, ReplicaVolumes, Rollout};
+use smr_state::{Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
 /// Maximum operations, and compares, per transaction.
 const MAX_OPS: usize = 1000;
@@ -75,16 +77,17 @@ impl AssignmentBatch {
 
     /// Writes an assignment. `revision` is the revision of the one it replaces, 0 when there was none.
     pub fn put(&mut self, replica: &ReplicaKey, assignment: &Assignment, revision: Revision) {
-        let value =
-            serde_json::to_vec(assignment).expect("an assignment always serializes to JSON");
-        let key = keyspace::assignment(replica);
-        self.writes_for(&replica.group, &replica.name).put(key, value, revision);
+        self.writes_for(&replica.group, &replica.name).put(
+            &ASSIGNMENTS.key(replica),
+            assignment,
+            revision,
+        );
     }
 
     /// Removes the assignment that was last changed at revision `revision`.
     pub fn delete(&mut self, replica: &ReplicaKey, revision: Revision) {
-        let key = keyspace::assignment(replica);
-        self.writes_for(&replica.group, &replica.name).delete(key, Some(revision));
+        let key = ASSIGNMENTS.key(replica);
+        self.writes_for(&replica.group, &replica.name).delete(&key, Some(revision));
     }
 
     /// Writes a replica's volume locations, replacing the record at revision `revision`.
@@ -94,48 +97,41 @@ impl AssignmentBatch {
         volumes: &ReplicaVolumes,
         revision: Revision,
     ) {
-        let key = keyspace::location(replica);
+        let key = LOCATIONS.key(replica);
         let writes = self.writes_for(&replica.group, &replica.name);
         if volumes.is_empty() {
-            return writes.delete(key, Some(revision));
+            return writes.delete(&key, Some(revision));
         }
-        let value = serde_json::to_vec(volumes).expect("a volume record always serializes to JSON");
-        writes.put(key, value, revision);
+        writes.put(&key, volumes, revision);
     }
 
     /// Writes the rollout of an object. `revision` is the revision of the one it replaces, 0 when there
     /// was none.
     pub fn put_rollout(&mut self, group: &str, name: &str, rollout: &Rollout, revision: Revision) {
-        let value = serde_json::to_vec(rollout).expect("a rollout always serializes to JSON");
-        self.writes_for(group, name).put(keyspace::rollout(group, name), value, revision);
+        self.writes_for(group, name).put(&ROLLOUTS.key((group, name)), rollout, revision);
     }
 
     /// Removes the rollout that was last changed at revision `revision`.
     pub fn delete_rollout(&mut self, group: &str, name: &str, revision: Revision) {
-        self.writes_for(group, name).delete(keyspace::rollout(group, name), Some(revision));
+        self.writes_for(group, name).delete(&ROLLOUTS.key((group, name)), Some(revision));
     }
 
     /// Removes the restart token of a replica that is no longer wanted.
     pub fn delete_restart(&mut self, replica: &ReplicaKey) {
-        let key = keyspace::restart(replica);
-        self.writes_for(&replica.group, &replica.name).delete(key, None);
+        let key = RESTARTS.key(replica);
+        self.writes_for(&replica.group, &replica.name).delete(&key, None);
     }
 
     /// Removes the status a removed node left.
     pub fn delete_status(&mut self, replica: &ReplicaKey, node: u64) {
-        let key = keyspace::status(replica, node);
-        self.writes_for(&replica.group, &replica.name).delete(key, None);
+        let key = STATUSES.key((replica, node));
+        self.writes_for(&replica.group, &replica.name).delete(&key, None);
     }
 
     /// Makes an object's writes conditional on its revision; 0 means that it must not exist.
     pub fn require(&mut self, object: &ObjectKey, revision: Revision) {
-        let compare = Compare::mod_revision(keyspace::object(object), CmpOp::Equal, revision);
+        let compare = OBJECTS.key(object).unchanged(revision);
         self.writes_for(&object.group, &object.name).require(compare);
-    }
-
-    /// Makes an object's writes conditional on the revision of another key.
-    pub fn require_key(&mut self, group: &str, name: &str, key: String, revision: Revision) {
-        self.writes_for(group, name).require(Compare::mod_revision(key, CmpOp::Equal, revision));
     }
 
     /// Adds an event to commit with an object's writes.
@@ -171,17 +167,15 @@ impl AssignmentBatch {
 }
 
 impl ObjectWrites {
-    fn put(&mut self, key: String, value: Vec<u8>, revision: Revision) {
-        let bytes = 2 * key.len() + value.len();
-        let compare = Compare::mod_revision(key.clone(), CmpOp::Equal, revision);
-        self.writes.push(Write { compare: Some(compare), op: Op::put(key, value), bytes });
+    fn put<V: Serialize>(&mut self, key: &RowKey<V>, value: &V, revision: Revision) {
+        let op = key.put(value);
+        let bytes = 2 * key.len() + if let Op::Put(put) = &op { put.value.len() } else { 0 };
+        self.writes.push(Write { compare: Some(key.unchanged(revision)), op, bytes });
     }
 
-    fn delete(&mut self, key: String, revision: Option<Revision>) {
-        let bytes = 2 * key.len();
-        let compare =
-            revision.map(|revision| Compare::mod_revision(key.clone(), CmpOp::Equal, revision));
-        self.writes.push(Write { compare, op: Op::delete(key), bytes });
+    fn delete<V>(&mut self, key: &RowKey<V>, revision: Option<Revision>) {
+        let compare = revision.map(|revision| key.unchanged(revision));
+        self.writes.push(Write { compare, op: key.delete(), bytes: 2 * key.len() });
     }
 
     fn require(&mut self, compare: Compare) {

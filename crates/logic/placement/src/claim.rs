@@ -7,13 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use smr_model::{
-    Assignment, LocatedVolume, NodeVolumes, ReplicaKey, ReplicaVolumes, VolumeClaim, VolumeOrigin,
-    keyspace,
-};
-use smr_state::{CmpOp, Compare, KeyValue, Op, RangeOutcome, RangeQuery, Txn};
-
-use crate::parse;
+use serde::de::DeserializeOwned;
+use smr_keyspace::{ASSIGNMENTS, LOCATIONS, MEMBERS, Row, RowKey, VOLUMES, volume_claim};
+use smr_model::{LocatedVolume, ReplicaKey, VolumeClaim, VolumeOrigin};
+use smr_state::{KeyValue, RangeOutcome, RangeQuery, Revision, Txn};
 
 /// The result of [`check_claims`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,12 +34,12 @@ pub fn check_claims<E>(
     claims: &[VolumeClaim],
     read: impl Fn(&RangeQuery) -> Result<RangeOutcome, E>,
 ) -> Result<ClaimCheck, E> {
-    let stored = get(keyspace::assignment(replica), &read)?;
-    let assignment = stored.as_ref().and_then(parse::<Assignment>);
+    let key = ASSIGNMENTS.key(replica);
+    let (assignment, revision) = get(&key, &read)?;
     let Some(assignment) = assignment.filter(|it| it.node == Some(node)) else {
         return Ok(ClaimCheck::Reassigned);
     };
-    let mut txn = Txn::new().when(unchanged(keyspace::assignment(replica), stored.as_ref()));
+    let mut txn = Txn::new().when(key.unchanged(revision));
     let mut locks = BTreeMap::new();
     for VolumeClaim { volume, .. } in claims {
         let is_first_use = volume.kind == VolumeOrigin::Volume
@@ -51,17 +48,17 @@ pub fn check_claims<E>(
             continue;
         }
         // Read before the records: a claim that commits between the two reads then fails the comparison.
-        let lock_key = keyspace::volume_claim(&volume.source);
-        let lock = get(lock_key.clone(), &read)?;
+        let lock = volume_claim(&volume.source);
+        let seen = read(&lock.query())?.kvs.first().map_or(0, |kv| kv.mod_revision);
         match recorded_locations(&volume.source, &read)?.as_slice() {
-            [] => drop(locks.entry(lock_key).or_insert(lock)),
+            [] => drop(locks.entry(lock.to_string()).or_insert((lock, seen))),
             [only] if only.node != node => return Ok(ClaimCheck::Elsewhere(only.clone())),
             // It is on this node, or a `global` or spread object has one on each of several nodes.
             _ => {}
         }
     }
-    for (key, lock) in locks {
-        txn = txn.when(unchanged(key.clone(), lock.as_ref())).then(Op::put(key, "{}"));
+    for (lock, seen) in locks.into_values() {
+        txn = txn.when(lock.unchanged(seen)).then(lock.put_raw("{}"));
     }
     Ok(ClaimCheck::Allowed(txn))
 }
@@ -71,11 +68,11 @@ fn recorded_locations<E>(
     source: &str,
     read: &impl Fn(&RangeQuery) -> Result<RangeOutcome, E>,
 ) -> Result<Vec<LocatedVolume>, E> {
-    let records = read(&RangeQuery::prefix(keyspace::LOCATIONS))?.kvs;
+    let records = read(&LOCATIONS.query())?.kvs;
     // Volume names need no JSON escaping, so a substring search can skip most records without
     // parsing.
     let mentions = |kv: &&KeyValue| str::from_utf8(&kv.value).is_ok_and(|it| it.contains(source));
-    let records = records.iter().filter(mentions).filter_map(parse::<ReplicaVolumes>);
+    let records = records.iter().filter(mentions).filter_map(|kv| LOCATIONS.decode(kv).ok());
     let by_node: BTreeMap<u64, LocatedVolume> = records
         .flat_map(|record| record.volumes)
         .filter(|volume| volume.kind == VolumeOrigin::Volume && volume.source == source)
@@ -83,9 +80,10 @@ fn recorded_locations<E>(
         .collect();
     let mut locations = Vec::new();
     for (node, volume) in by_node {
-        let list = get(keyspace::volumes(node), read)?.as_ref().and_then(parse::<NodeVolumes>);
+        let (list, _) = get(&VOLUMES.key(node), read)?;
         let listed = list.as_ref().and_then(|list| list.volumes.get(source));
-        if listed.is_none_or(|it| !it.is_forgotten) && get(keyspace::member(node), read)?.is_some()
+        if listed.is_none_or(|it| !it.is_forgotten)
+            && !read(&MEMBERS.key(node).query())?.kvs.is_empty()
         {
             locations.push(volume);
         }
@@ -93,21 +91,19 @@ fn recorded_locations<E>(
     Ok(locations)
 }
 
-fn get<E>(
-    key: String,
+/// Returns the value of a row, if it is readable, and its revision.
+fn get<V: DeserializeOwned, E>(
+    key: &RowKey<V>,
     read: &impl Fn(&RangeQuery) -> Result<RangeOutcome, E>,
-) -> Result<Option<KeyValue>, E> {
-    Ok(read(&RangeQuery::key(key))?.kvs.pop())
-}
-
-fn unchanged(key: String, seen: Option<&KeyValue>) -> Compare {
-    Compare::mod_revision(key, CmpOp::Equal, seen.map_or(0, |kv| kv.mod_revision))
+) -> Result<(Option<V>, Revision), E> {
+    let stored = read(&key.query())?.kvs.pop();
+    Ok((Row::new(stored.as_ref()).readable(), stored.map_or(0, |kv| kv.mod_revision)))
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use smr_state::MemoryView;
+    use smr_state::{MemoryView, Op};
 
     use super::*;
     use crate::garbage::tests::write;
@@ -126,8 +122,8 @@ mod tests {
     fn assign(view: &mut MemoryView, index: u32, node: u64, unused: &[&str]) {
         let assignment = json!({"node": node, "uid": "u", "generation": 1, "unusedVolumes": unused,
             "since": "2026-01-01T00:00:00Z"});
-        let put = Op::put(keyspace::assignment(&replica(index)), assignment.to_string());
-        write(view, Txn::new().then(put).then(Op::put(keyspace::member(node), "{}")));
+        let put = Op::put(ASSIGNMENTS.path(replica(index)), assignment.to_string());
+        write(view, Txn::new().then(put).then(Op::put(MEMBERS.path(node), "{}")));
     }
 
     fn check(view: &MemoryView, index: u32) -> ClaimCheck {
@@ -139,10 +135,10 @@ mod tests {
     /// Commits a claim that was checked earlier, and returns whether it is recorded.
     fn commit(view: &mut MemoryView, index: u32, check: ClaimCheck) -> bool {
         let ClaimCheck::Allowed(txn) = check else { panic!("{check:?}") };
-        let key = keyspace::location(&replica(index));
+        let key = LOCATIONS.key(replica(index));
         let record = json!({"volumes": [volume(index)]}).to_string();
-        write(view, txn.then(Op::put(key.clone(), record)));
-        !smr_state::range(&*view, &RangeQuery::key(key)).unwrap().kvs.is_empty()
+        write(view, txn.then(Op::put(key.as_str(), record)));
+        !smr_state::range(&*view, &key.query()).unwrap().kvs.is_empty()
     }
 
     #[test]
@@ -155,7 +151,7 @@ mod tests {
         assert!(!commit(&mut view, 2, second));
         assert_eq!(check(&view, 2), ClaimCheck::Elsewhere(volume(1)));
 
-        write(&mut view, Txn::new().then(Op::delete(keyspace::member(1))));
+        write(&mut view, Txn::new().then(MEMBERS.key(1).delete()));
         let again = check(&view, 2);
         assert!(commit(&mut view, 2, again), "a removed node holds no volume");
     }

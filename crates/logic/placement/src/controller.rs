@@ -7,16 +7,17 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_model::{
-    Assignment, DEFAULT_PREFIX, Kind, NodeVolumes, ObjectKey, ReplicaKey, ReplicaStatus,
-    ReplicaVolumes, Rollout, keyspace,
+use smr_keyspace::{
+    ASSIGNMENTS, Change, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, REMOVED, RESTARTS, ROLLOUTS,
+    Row, STATUSES, VOLUMES, service_of,
 };
+use smr_model::{Assignment, Kind, ObjectKey, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout};
 use smr_scheduler::{KeptContainer, Node, Scheduler};
 use smr_state::{KeyValue, Revision};
 
 use crate::{
     AppliedObject, GroupName, NODE_PREFIXES, Nodes, VolumeDirectory,
-    nodes::{Changed, parse},
+    nodes::Changed,
     object::{CurrentGeneration, DesiredState, Object, ObservedStatus, PreviousGeneration},
     port_conflicts::PortConflicts,
 };
@@ -106,15 +107,14 @@ impl Controller {
 
     /// Returns the key prefixes that the controller must load and watch.
     pub fn prefixes() -> Vec<String> {
-        let objects = [Kind::Containers, Kind::Volume]
-            .map(|kind| keyspace::objects_prefix(Some(DEFAULT_PREFIX), Some(kind), None));
+        let objects = [Kind::Containers, Kind::Volume].map(|kind| OBJECTS.of_kind(kind).prefix());
         let others = [
-            keyspace::ASSIGNMENTS,
-            keyspace::ROLLOUTS,
-            keyspace::STATUSES,
-            keyspace::LOCATIONS,
-            keyspace::RESTARTS,
-            keyspace::VOLUMES,
+            ASSIGNMENTS.prefix(),
+            ROLLOUTS.prefix(),
+            STATUSES.prefix(),
+            LOCATIONS.prefix(),
+            RESTARTS.prefix(),
+            VOLUMES.prefix(),
         ];
         let all = NODE_PREFIXES.into_iter().chain(others).map(str::to_owned);
         all.chain(objects).collect()
@@ -128,8 +128,8 @@ impl Controller {
         now: Timestamp,
     ) {
         self.is_loading = true;
-        for kv in kvs {
-            self.apply(&kv.key, Some(kv), now);
+        for change in kvs.map(Change::from) {
+            self.apply(change.path, change.written, now);
         }
         self.is_loading = false;
         self.loaded_at = now;
@@ -143,27 +143,26 @@ impl Controller {
 
     /// Applies a put, or a delete if `kv` is `None`. Returns whether the key concerns nodes.
     pub fn apply(&mut self, key: &str, kv: Option<&KeyValue>, now: Timestamp) -> bool {
-        if let Some(kv) = kv {
-            self.revision = self.revision.max(kv.mod_revision);
-        }
-        if key.starts_with(keyspace::STATUSES) {
-            self.apply_status(key, kv, now);
-        } else if key.starts_with(keyspace::ASSIGNMENTS) {
-            self.apply_assignment(key, kv);
-        } else if key.starts_with(keyspace::ROLLOUTS) {
-            self.apply_rollout(key, kv);
-        } else if key.starts_with(keyspace::LOCATIONS) {
-            self.apply_location(key, kv);
-        } else if key.starts_with(keyspace::OBJECTS) {
-            self.apply_object(key, kv);
-        } else if let Some(node) = keyspace::parse_id(keyspace::VOLUMES, key) {
-            match kv.map(parse::<NodeVolumes>) {
-                // Keep the last known value if the record is unreadable.
-                Some(None) => {}
-                list => self.volumes.set_list(node, list.flatten()),
+        let revision = kv.map_or(0, |kv| kv.mod_revision);
+        self.advance_to(revision);
+        if let Some((id, row)) = STATUSES.row(key, kv) {
+            self.apply_status(id, row, now);
+        } else if let Some((replica, row)) = ASSIGNMENTS.row(key, kv) {
+            self.apply_assignment(replica, row, revision);
+        } else if let Some((name, row)) = ROLLOUTS.row(key, kv) {
+            self.apply_rollout(name, row, revision);
+        } else if let Some((replica, row)) = LOCATIONS.row(key, kv) {
+            self.apply_location(&replica, row, revision);
+        } else if let Some(object) = OBJECTS.parse(key) {
+            self.apply_object(object, kv);
+        } else if let Some((node, row)) = VOLUMES.row(key, kv) {
+            match row {
+                // Keep the last known value.
+                Row::Unreadable(_) => {}
+                list => self.volumes.set_list(node, list.readable()),
             }
             self.mark_searches_dirty();
-        } else if let Some(replica) = keyspace::parse_restart(key) {
+        } else if let Some(replica) = RESTARTS.parse(key) {
             match kv {
                 Some(_) => drop(self.restarts.insert(replica)),
                 None => drop(self.restarts.remove(&replica)),
@@ -264,7 +263,7 @@ impl Controller {
             None => return false,
             Some(Changed::Settings) => {}
             Some(Changed::Node(id)) => {
-                let is_removal = kv.is_some() && key.starts_with(keyspace::REMOVED);
+                let is_removal = kv.is_some() && REMOVED.contains(key);
                 self.has_garbage |= is_removal;
                 match self.nodes.node(id) {
                     Some(node) => {
@@ -285,12 +284,12 @@ impl Controller {
                 let growing =
                     self.objects.iter().filter(|(_, it)| it.may_add_replica_with_volumes());
                 self.dirty.extend(growing.map(|(object, _)| (object.clone(), Scope::Placement)));
-                if key.starts_with(keyspace::NODE_SETTINGS) && self.nodes.is_drained(id) {
+                if NODE_SETTINGS.contains(key) && self.nodes.is_drained(id) {
                     let replicas = self.scheduler.replicas_on(id).into_iter();
                     self.dirty.extend(replicas.map(|it| ((it.group, it.name), Scope::Placement)));
                 }
                 // Rollouts depend only on whether nodes are reachable, not on their statuses.
-                if !key.starts_with(keyspace::NODES) {
+                if !NODES.contains(key) {
                     // An image-declared volume stops pinning its replica once the node is removed.
                     let bound = self.objects.iter().filter(|(_, it)| it.has_image_volume_on(id));
                     for object in bound.map(|(object, _)| object.clone()).collect::<Vec<_>>() {
@@ -308,12 +307,11 @@ impl Controller {
         true
     }
 
-    fn apply_object(&mut self, key: &str, kv: Option<&KeyValue>) {
-        let Some(key) = keyspace::parse_object(key) else { return };
+    fn apply_object(&mut self, key: ObjectKey, kv: Option<&KeyValue>) {
         if key == ObjectKey::new(Kind::Volume, &key.group, &key.name) {
             return self.apply_volume(key, kv);
         }
-        if key != ObjectKey::new(Kind::Containers, &key.group, &key.name) {
+        if service_of(&key).is_none() {
             return;
         }
         let name = (key.group, key.name);
@@ -352,15 +350,14 @@ impl Controller {
         }
     }
 
-    fn apply_assignment(&mut self, key: &str, kv: Option<&KeyValue>) {
-        let Some(replica) = keyspace::parse_assignment(key) else { return };
+    fn apply_assignment(&mut self, replica: ReplicaKey, row: Row<Assignment>, revision: Revision) {
         let name = (replica.group, replica.name);
         let object = self.objects.entry(name.clone()).or_default();
-        let mut new = None;
-        if let Some(kv) = kv {
-            let Some(assignment) = parse::<Assignment>(kv) else { return };
-            new = Some((assignment, kv.mod_revision));
-        }
+        let new = match row {
+            Row::Present(assignment) => Some((assignment, revision)),
+            Row::Deleted => None,
+            Row::Unreadable(_) => return,
+        };
         let is_own_write = object.written.remove(&replica.index)
             == Some(new.as_ref().map(|(assignment, _)| assignment.clone()));
         match new {
@@ -378,11 +375,11 @@ impl Controller {
         }
     }
 
-    fn apply_rollout(&mut self, key: &str, kv: Option<&KeyValue>) {
-        let Some(name) = keyspace::parse_rollout(key) else { return };
+    fn apply_rollout(&mut self, name: GroupName, row: Row<Rollout>, revision: Revision) {
         let object = self.objects.entry(name.clone()).or_default();
         let written = object.written_rollout.take();
-        object.rollout = kv.and_then(|kv| Some((parse::<Rollout>(kv)?, kv.mod_revision)));
+        // An unreadable record is not replaced: that write would compare with revision 0.
+        object.rollout = row.readable().map(|rollout| (rollout, revision));
         self.needs_history.insert(name.clone());
         let is_own_write =
             written.is_some() && written == object.rollout.as_ref().map(|(it, _)| it.clone());
@@ -391,22 +388,25 @@ impl Controller {
         }
     }
 
-    fn apply_location(&mut self, key: &str, kv: Option<&KeyValue>) {
-        let Some(replica) = keyspace::parse_location(key) else { return };
+    fn apply_location(
+        &mut self,
+        replica: &ReplicaKey,
+        row: Row<ReplicaVolumes>,
+        revision: Revision,
+    ) {
         let name = (replica.group.clone(), replica.name.clone());
         let object = self.objects.entry(name.clone()).or_default();
         let before = object.locations.get(&replica.index);
-        match kv {
-            // If the record is unreadable, keep the replica pinned to its last known location.
-            Some(kv) => {
-                if let Some(volumes) = parse::<ReplicaVolumes>(kv) {
-                    self.volumes.set_record(&replica, before, Some(&volumes));
-                    object.locations.insert(replica.index, volumes);
-                    object.location_revisions.insert(replica.index, kv.mod_revision);
-                }
+        match row {
+            Row::Present(volumes) => {
+                self.volumes.set_record(replica, before, Some(&volumes));
+                object.locations.insert(replica.index, volumes);
+                object.location_revisions.insert(replica.index, revision);
             }
-            None => {
-                self.volumes.set_record(&replica, before, None);
+            // Keep the replica pinned to its last known location.
+            Row::Unreadable(_) => {}
+            Row::Deleted => {
+                self.volumes.set_record(replica, before, None);
                 object.locations.remove(&replica.index);
                 object.location_revisions.remove(&replica.index);
             }
@@ -422,13 +422,21 @@ impl Controller {
         }
     }
 
-    fn apply_status(&mut self, key: &str, kv: Option<&KeyValue>, now: Timestamp) {
-        let Some((replica, node)) = keyspace::parse_status(key) else { return };
+    fn apply_status(
+        &mut self,
+        (replica, node): (ReplicaKey, u64),
+        row: Row<ReplicaStatus>,
+        now: Timestamp,
+    ) {
+        let new = match row {
+            // Keep the last known status: without one, a finished replica could be placed again.
+            Row::Unreadable(_) => return,
+            row => row.readable(),
+        };
         let name = (replica.group, replica.name);
         let object = self.objects.entry(name.clone()).or_default();
         let statuses = object.statuses.entry(replica.index).or_default();
         let before = statuses.remove(&node);
-        let new = kv.and_then(parse::<ReplicaStatus>);
         let ports_changed = new
             .as_ref()
             .is_some_and(|status| self.port_conflicts.observe(&name, node, status, now));

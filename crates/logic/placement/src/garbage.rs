@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
-use smr_model::{
-    Kind, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeOrigin, docker_names, keyspace,
+use smr_keyspace::{
+    ASSIGNMENTS, Change, HEALTH, HISTORY, HOLDS, INSTANCES, LOCATIONS, NODE_SETTINGS, NODES,
+    OBJECTS, REMOVED, RESTARTS, RowKey, STATUSES, TOKENS, VOLUMES, service_object,
 };
-use smr_reconcile::Hold;
-use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, RangeOutcome, RangeQuery, Revision, Txn};
+use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeOrigin, docker_names};
+use smr_state::{Compare, Op, RangeOutcome, RangeQuery, Revision, Txn};
 
 use crate::Nodes;
 
@@ -33,14 +34,13 @@ struct Token {
 
 impl Removal {
     /// Deletes a key left behind by a removed node.
-    pub fn of_node(id: u64, key: String) -> Self {
-        Self { compare: Compare::exists(keyspace::removed(id)), op: Op::delete(key) }
+    pub fn of_node<V>(id: u64, key: &RowKey<V>) -> Self {
+        Self { compare: REMOVED.key(id).exists(), op: key.delete() }
     }
 
     /// Deletes a key if it is unchanged since revision `revision`.
-    fn unchanged(key: String, revision: Revision) -> Self {
-        let compare = Compare::mod_revision(key.clone(), CmpOp::Equal, revision);
-        Self { compare, op: Op::delete(key) }
+    fn unchanged<V>(key: &RowKey<V>, revision: Revision) -> Self {
+        Self { compare: key.unchanged(revision), op: key.delete() }
     }
 
     /// Groups removals into transactions. A concurrent change fails its transaction, which the next
@@ -69,84 +69,68 @@ pub fn garbage<E>(
     read: impl Fn(&RangeQuery) -> Result<RangeOutcome, E>,
     has_ended: impl Fn(&ReplicaKey, u64) -> bool,
 ) -> Result<Vec<Removal>, E> {
-    let keys = |prefix: &str| {
-        let found = read(&RangeQuery::prefix(prefix).keys_only())?;
-        Ok::<_, E>(found.kvs.into_iter().map(|kv| (kv.key, kv.mod_revision)))
-    };
-    let exists = |key: String| Ok::<_, E>(!read(&RangeQuery::key(key).keys_only())?.kvs.is_empty());
+    let keys = |query: RangeQuery| Ok::<_, E>(read(&query.keys_only())?.kvs);
+    let exists = |query: RangeQuery| Ok::<_, E>(!keys(query)?.is_empty());
+    let is_stored = |object: &ObjectKey| exists(OBJECTS.key(object).query());
     let mut removals = Vec::new();
     if !nodes.removed.is_empty() {
-        let of_node = [
-            keyspace::HEALTH,
-            keyspace::NODE_SETTINGS,
-            keyspace::NODES,
-            keyspace::INSTANCES,
-            keyspace::VOLUMES,
-        ];
-        for prefix in of_node {
-            let ids = keys(prefix)?.filter_map(|(key, _)| {
-                let id = keyspace::parse_id(prefix, &key)?;
-                nodes.removed.contains(&id).then(|| Removal::of_node(id, key))
-            });
-            removals.extend(ids);
+        for table in [HEALTH.view(), NODE_SETTINGS.view(), NODES.view(), INSTANCES, VOLUMES.view()]
+        {
+            let ids = table.keys(&keys(table.query())?).into_iter();
+            let removed = ids.filter(|id| nodes.removed.contains(id));
+            removals.extend(removed.map(|id| Removal::of_node(id, &table.key(id))));
         }
-        let statuses = keys(keyspace::STATUSES)?.filter_map(|(key, _)| {
-            let (replica, id) = keyspace::parse_status(&key)?;
-            let is_orphaned = nodes.removed.contains(&id) && !has_ended(&replica, id);
-            is_orphaned.then(|| Removal::of_node(id, key))
-        });
-        removals.extend(statuses);
+        for (replica, id) in STATUSES.keys(&keys(STATUSES.query())?) {
+            if nodes.removed.contains(&id) && !has_ended(&replica, id) {
+                removals.push(Removal::of_node(id, &STATUSES.key((replica, id))));
+            }
+        }
     }
     let (mut deleted, mut last) = (BTreeSet::new(), None::<ObjectKey>);
-    for (key, _) in keys(keyspace::HISTORY)? {
-        let Some((object, _)) = keyspace::parse_history(&key) else { continue };
+    for (object, _) in HISTORY.keys(&keys(HISTORY.query())?) {
         // The last version of a deleted secret, configuration or resource is kept for the replicas
         // that still use it. Deleting those removes it.
         if object.kind == Kind::Containers && last.as_ref() != Some(&object) {
-            if !exists(keyspace::object(&object))? {
+            if !is_stored(&object)? {
                 deleted.insert(object.clone());
             }
             last = Some(object);
         }
     }
     removals.extend(deleted.into_iter().map(|object| Removal {
-        compare: Compare::absent(keyspace::object(&object)),
-        op: Op::delete_range(KeyRange::prefix(keyspace::history_of(&object))),
+        compare: OBJECTS.key(&object).absent(),
+        op: HISTORY.under(&object).delete(),
     }));
     // Restart tokens of replicas that no longer exist.
-    for (key, revision) in keys(keyspace::RESTARTS)? {
-        let Some(replica) = keyspace::parse_restart(&key) else { continue };
-        if !exists(keyspace::object(&replica.object()))? && !exists(keyspace::assignment(&replica))?
-        {
-            removals.push(Removal::unchanged(key, revision));
+    for kv in &keys(RESTARTS.query())? {
+        let Some(replica) = Change::from(kv).key(&RESTARTS) else { continue };
+        if !is_stored(&replica.object())? && !exists(ASSIGNMENTS.key(&replica).query())? {
+            removals.push(Removal::unchanged(&RESTARTS.key(replica), kv.mod_revision));
         }
     }
     // Holds that wait only for deleted objects. The held object may not be stored yet.
-    for kv in read(&RangeQuery::prefix(keyspace::HOLDS))?.kvs {
-        let Some(held) = keyspace::parse_hold(&kv.key) else { continue };
+    for (held, hold, revision) in HOLDS.readable(&read(&HOLDS.query())?.kvs) {
         let mut is_needed = false;
-        for name in crate::parse::<Hold>(&kv).unwrap_or_default().into_keys() {
-            is_needed |= exists(keyspace::object(&ObjectKey { name, ..held.clone() }))?;
+        for name in hold.into_keys() {
+            is_needed |= is_stored(&service_object((held.0.clone(), name)))?;
         }
         if !is_needed {
-            removals.push(Removal::unchanged(kv.key, kv.mod_revision));
+            removals.push(Removal::unchanged(&HOLDS.key(held), revision));
         }
     }
-    let locations = format!("{}{}/", keyspace::LOCATIONS, docker_names::GROUP);
+    let locations = read(&LOCATIONS.matching(Some(docker_names::GROUP), None).query())?.kvs;
     let mut of_deleted = Vec::new();
-    for kv in read(&RangeQuery::prefix(locations))?.kvs {
-        let Some(replica) = keyspace::parse_location(&kv.key) else { continue };
+    for (replica, record, revision) in LOCATIONS.readable(&locations) {
         // Other objects may come back under their names.
-        let is_named_by_id = smr_model::docker_names::is_container_key(&replica.object());
-        if is_named_by_id && !exists(keyspace::object(&replica.object()))? {
-            of_deleted.push(kv);
+        let is_named_by_id = docker_names::is_container_key(&replica.object());
+        if is_named_by_id && !is_stored(&replica.object())? {
+            of_deleted.push((replica, record, revision));
         }
     }
     removals.extend(redundant_locations(of_deleted));
-    for kv in read(&RangeQuery::prefix(keyspace::TOKENS))?.kvs {
-        let token = serde_json::from_slice::<Token>(&kv.value);
-        if token.is_ok_and(|token| now.duration_since(token.expires) > EXPIRED_TOKEN_RETENTION) {
-            removals.push(Removal::unchanged(kv.key, kv.mod_revision));
+    for (id, token, revision) in TOKENS.view::<Token>().readable(&read(&TOKENS.query())?.kvs) {
+        if now.duration_since(token.expires) > EXPIRED_TOKEN_RETENTION {
+            removals.push(Removal::unchanged(&TOKENS.key(id), revision));
         }
     }
     Ok(removals)
@@ -154,17 +138,16 @@ pub fn garbage<E>(
 
 /// Selects among the location records of deleted Docker containers. Each `docker run` has a new
 /// name, so they would pile up. One record is enough to find a volume, and a host path needs none.
-fn redundant_locations(mut records: Vec<KeyValue>) -> Vec<Removal> {
-    records.sort_by_key(|kv| std::cmp::Reverse(kv.mod_revision));
+fn redundant_locations(mut records: Vec<(ReplicaKey, ReplicaVolumes, Revision)>) -> Vec<Removal> {
+    records.sort_by_key(|(_, _, revision)| std::cmp::Reverse(*revision));
     let mut seen = BTreeSet::new();
-    records.retain(|kv| {
-        let Some(record) = crate::parse::<ReplicaVolumes>(kv) else { return false };
+    let redundant = records.into_iter().filter_map(|(replica, record, revision)| {
         let count = seen.len();
         let volumes = record.volumes.into_iter().filter(|it| it.kind != VolumeOrigin::Bind);
         seen.extend(volumes.map(|it| (it.source, it.node)));
-        seen.len() == count
+        (seen.len() == count).then(|| Removal::unchanged(&LOCATIONS.key(replica), revision))
     });
-    records.into_iter().map(|kv| Removal::unchanged(kv.key, kv.mod_revision)).collect()
+    redundant.collect()
 }
 
 #[cfg(test)]
@@ -211,18 +194,18 @@ pub(crate) mod tests {
 
     #[test]
     fn of_removed_nodes_only_statuses_of_completed_replicas_are_kept() {
-        let status = |name, node| (keyspace::status(&ReplicaKey::new("g", name, 1), node), "{}");
+        let status = |name, node| (STATUSES.path((ReplicaKey::new("g", name, 1), node)), "{}");
         let kept = [
-            (keyspace::removed(2), ""),
-            (keyspace::health(1), "{}"),
-            (keyspace::node(1), "{}"),
+            (REMOVED.path(2), ""),
+            (HEALTH.path(1), "{}"),
+            (NODES.path(1), "{}"),
             status("web", 1),
             status("done", 2),
         ];
         let deleted = [
-            (keyspace::health(2), "{}"),
-            (keyspace::node(2), "{}"),
-            (keyspace::node_settings(2), "{}"),
+            (HEALTH.path(2), "{}"),
+            (NODES.path(2), "{}"),
+            (NODE_SETTINGS.path(2), "{}"),
             status("web", 2),
         ];
         check(&kept, &deleted, &[2]);
@@ -234,32 +217,34 @@ pub(crate) mod tests {
             ObjectKey::new(Kind::Containers, "g", "a"),
             ObjectKey::new(Kind::Containers, "g", "b"),
         );
-        let restart = |name| (keyspace::restart(&ReplicaKey::new("g", name, 1)), "x");
+        let restart = |name| (RESTARTS.path(ReplicaKey::new("g", name, 1)), "x");
         let kept = [
-            (keyspace::object(&live), "{}"),
-            (keyspace::history(&live, 1), "{}"),
-            (keyspace::history(&ObjectKey::new(Kind::Secret, "g", "deleted"), 1), "{}"),
+            (OBJECTS.path(&live), "{}"),
+            (HISTORY.path((&live, 1)), "{}"),
+            (HISTORY.path((ObjectKey::new(Kind::Secret, "g", "deleted"), 1)), "{}"),
             restart("a"),
-            (keyspace::hold("g", "c"), r#"{"a": "u", "b": "u"}"#),
-            (keyspace::token("new"), r#"{"expires": "2026-03-02T01:00:00Z"}"#),
+            (HOLDS.path(("g", "c")), r#"{"a": "u", "b": "u"}"#),
+            (HOLDS.path(("g", "unreadable")), "["),
+            (TOKENS.path("new"), r#"{"expires": "2026-03-02T01:00:00Z"}"#),
         ];
         let deleted = [
-            (keyspace::history(&removed, 1), "{}"),
-            (keyspace::history(&removed, 2), "{}"),
+            (HISTORY.path((&removed, 1)), "{}"),
+            (HISTORY.path((&removed, 2)), "{}"),
             restart("b"),
-            (keyspace::hold("g", "a"), r#"{"b": "u"}"#),
-            (keyspace::token("old"), r#"{"expires": "2026-03-01T23:00:00Z"}"#),
+            (HOLDS.path(("g", "a")), r#"{"b": "u"}"#),
+            (TOKENS.path("old"), r#"{"expires": "2026-03-01T23:00:00Z"}"#),
         ];
         check(&kept, &deleted, &[]);
     }
 
     #[test]
     fn the_newest_record_of_each_volume_of_deleted_docker_containers_stays() {
-        let record = |mod_revision: u64, kind: &str, source: &str| {
+        let replica = |at: u64| ReplicaKey::new("docker", at.to_string(), 1);
+        let record = |at: u64, kind: &str, source: &str| {
             let volume = serde_json::json!({"type": kind, "source": source, "mountPoint": "/a", "node": 1,
                 "since": Timestamp::UNIX_EPOCH});
-            let value = serde_json::json!({ "volumes": [volume] }).to_string().into_bytes();
-            KeyValue { key: mod_revision.to_string(), value, mod_revision, ..KeyValue::default() }
+            let record = serde_json::from_value(serde_json::json!({ "volumes": [volume] }));
+            (replica(at), record.unwrap(), at)
         };
         let records = [
             (1, "volume", "a"),
@@ -270,6 +255,6 @@ pub(crate) mod tests {
         ];
         let removals =
             redundant_locations(records.map(|(at, kind, source)| record(at, kind, source)).into());
-        assert_eq!(removals, [4, 1].map(|at| Removal::unchanged(at.to_string(), at)));
+        assert_eq!(removals, [4, 1].map(|at| Removal::unchanged(&LOCATIONS.key(replica(at)), at)));
     }
 }

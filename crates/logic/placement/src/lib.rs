@@ -37,7 +37,7 @@ pub use controller::{Controller, Decode};
 pub use garbage::{Removal, garbage};
 pub use images::{GenerationImages, RecordedImage, RecordedImages, ReplicaNode, TagImages};
 pub use membership::RaftMembers;
-pub use nodes::{NODE_PREFIXES, Nodes, parse};
+pub use nodes::{NODE_PREFIXES, Nodes};
 pub use object::{AppliedObject, GenerationCause};
 pub use volumes::{
     UnlocatedReplica, VOLUME_SEARCH, VOLUME_UNCLEAR, VolumeDirectory, VolumeNode, VolumePlacement,

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_keyspace::{HEALTH, MEMBERS, REMOVED};
 use smr_membership::{MemberState, MembershipState};
-use smr_model::{Member, NodeHealth, keyspace};
-use smr_state::{CmpOp, Compare, Op, Txn};
+use smr_model::{Member, NodeHealth};
+use smr_state::Txn;
 
 use crate::Nodes;
 
@@ -34,17 +35,14 @@ impl Nodes {
 
     /// Builds the transaction that stores a node's health. It fails if the health record changed or
     /// the member was removed in the meantime.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the record cannot be serialized.
-    pub fn health_txn(&self, node: u64, health: &NodeHealth) -> Result<Txn, serde_json::Error> {
+    pub fn health_txn(&self, node: u64, health: &NodeHealth) -> Txn {
         let revision = self.health.get(&node).map_or(0, |(_, revision)| *revision);
-        Ok(Txn::new()
-            .when(Compare::mod_revision(keyspace::health(node), CmpOp::Equal, revision))
-            .when(Compare::exists(keyspace::member(node)))
-            .when(Compare::absent(keyspace::removed(node)))
-            .then(Op::put(keyspace::health(node), serde_json::to_vec(health)?)))
+        let key = HEALTH.key(node);
+        Txn::new()
+            .when(key.unchanged(revision))
+            .when(MEMBERS.key(node).exists())
+            .when(REMOVED.key(node).absent())
+            .then(key.put(health))
     }
 
     /// Returns the input for voter selection, or `None` until the leader itself has registered and

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use serde::de::DeserializeOwned;
+use smr_keyspace::{CLUSTER_SETTINGS, HEALTH, MEMBERS, NODE_SETTINGS, NODES, REMOVED, Row};
 use smr_model::{
     Availability, Feature, Health, Member, NodeFeatures, NodeHealth, NodeSettings, NodeStatus,
-    Support, keyspace,
+    Support,
 };
 use smr_scheduler::Node;
 use smr_state::{KeyValue, Revision};
@@ -16,12 +16,12 @@ use crate::VolumeNode;
 
 /// Key prefixes of node records.
 pub const NODE_PREFIXES: [&str; 6] = [
-    keyspace::MEMBERS,
-    keyspace::REMOVED,
-    keyspace::HEALTH,
-    keyspace::NODE_SETTINGS,
-    keyspace::NODES,
-    keyspace::CLUSTER_SETTINGS,
+    MEMBERS.prefix(),
+    REMOVED.prefix(),
+    HEALTH.prefix(),
+    NODE_SETTINGS.prefix(),
+    NODES.prefix(),
+    CLUSTER_SETTINGS.as_str(),
 ];
 
 /// All node records, by id.
@@ -55,32 +55,35 @@ impl Nodes {
     /// Applies a put, or a delete if `kv` is `None`. Returns `None` if the key does not concern
     /// nodes.
     pub fn apply(&mut self, key: &str, kv: Option<&KeyValue>) -> Option<Changed> {
-        if key == keyspace::CLUSTER_SETTINGS {
-            self.cluster = kv.and_then(parse).unwrap_or_default();
+        if key == CLUSTER_SETTINGS.as_str() {
+            match Row::new(kv) {
+                Row::Unreadable(_) => {}
+                row => self.cluster = row.readable().unwrap_or_default(),
+            }
             return Some(Changed::Settings);
         }
-        let id = |prefix: &str| keyspace::parse_id(prefix, key);
-        if let Some(id) = id(keyspace::MEMBERS) {
-            put(&mut self.members, id, kv);
+        if let Some((id, row)) = MEMBERS.row(key, kv) {
+            row.update(&mut self.members, id);
             return Some(Changed::Node(id));
         }
-        if let Some(id) = id(keyspace::HEALTH) {
-            match kv.and_then(|kv| Some((parse(kv)?, kv.mod_revision))) {
+        if let Some((id, row)) = HEALTH.row(key, kv) {
+            // An unreadable record is not replaced: that write would compare with revision 0.
+            match row.readable().zip(kv.map(|kv| kv.mod_revision)) {
                 Some(health) => self.health.insert(id, health),
                 None => self.health.remove(&id),
             };
             return Some(Changed::Node(id));
         }
-        if let Some(id) = id(keyspace::NODE_SETTINGS) {
-            put(&mut self.settings, id, kv);
+        if let Some((id, row)) = NODE_SETTINGS.row(key, kv) {
+            row.update(&mut self.settings, id);
             return Some(Changed::Node(id));
         }
-        if let Some(id) = id(keyspace::NODES) {
-            put(&mut self.statuses, id, kv);
+        if let Some((id, row)) = NODES.row(key, kv) {
+            row.update(&mut self.statuses, id);
             self.support.set(id, self.statuses.get(&id).map(NodeFeatures::from));
             return Some(Changed::Node(id));
         }
-        let id = id(keyspace::REMOVED)?;
+        let id = REMOVED.parse(key)?;
         if kv.is_some() {
             self.removed.insert(id)
         } else {
@@ -176,20 +179,4 @@ impl Nodes {
     pub fn first_member(&self) -> u64 {
         self.members.keys().next().copied().unwrap_or(1)
     }
-}
-
-fn put<T: DeserializeOwned>(map: &mut BTreeMap<u64, T>, id: u64, kv: Option<&KeyValue>) {
-    match kv.map(|kv| parse(kv)) {
-        Some(Some(value)) => drop(map.insert(id, value)),
-        // Keep the last known value if the record is unreadable.
-        Some(None) => {}
-        None => drop(map.remove(&id)),
-    }
-}
-
-/// Parses a record, logging it if it is unreadable.
-pub fn parse<T: DeserializeOwned>(kv: &KeyValue) -> Option<T> {
-    serde_json::from_slice(&kv.value)
-        .inspect_err(|error| tracing::error!(key = %kv.key, %error, "record cannot be read"))
-        .ok()
 }

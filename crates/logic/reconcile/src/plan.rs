@@ -4,6 +4,7 @@
 //! it. [`outcome`] records the outcome of an action in the replica, and then `plan` runs again.
 
 mod action;
+mod facts;
 mod in_place;
 mod kept;
 mod observe;
@@ -30,7 +31,7 @@ use steps::Planner;
 
 use self::replica::to_signed;
 pub use self::replica::{DesiredReplica, Plan, PlannerState, RenderedTarget, Replica};
-use crate::{container_details::update_facts, observed_container::ObservedContainer, role::Role};
+use crate::{observed_container::ObservedContainer, role::Role};
 
 /// Reason code: a referenced object does not exist.
 pub(crate) const MISSING_OBJECT: &str = "MissingObject";
@@ -54,7 +55,7 @@ const PEER_DELAY: SignedDuration = SignedDuration::from_secs(10);
 /// The result is deterministic. Planning an unchanged replica again produces no transition and no
 /// second action.
 pub fn plan(now: Timestamp, replica: &mut Replica) -> Plan {
-    update_facts(replica);
+    facts::update_facts(replica);
     let mut planner = Planner::new(now, replica);
     planner.observe();
     planner.note_last_run();

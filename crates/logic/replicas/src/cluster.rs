@@ -2,13 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::Deserialize;
+use smr_keyspace::{
+    ASSIGNMENTS, Change, HEALTH, HOLDS, LOCATIONS, MEMBERS, NODES, OBJECTS, RESTARTS, RUNS, Row,
+    STATUSES, STOPS, spanning,
+};
 use smr_model::{
-    Assignment, EngineState, Health, LocatedVolume, NodeHealth, ReplicaKey, ReplicaState,
-    ReplicaVolumes, VolumeOrigin, keyspace,
+    Assignment, EngineState, Health, LocatedVolume, ReplicaKey, ReplicaState, ReplicaVolumes,
+    VolumeOrigin,
 };
 use smr_reconcile::{OtherNode, RemoteStatus, has_container};
-use smr_state::{Event, EventKind, KeyRange, KeyValue};
+use smr_state::KeyRange;
 
 /// The status fields that other nodes need.
 #[derive(Deserialize)]
@@ -64,24 +68,23 @@ pub(crate) enum Effect {
 
 /// The key prefixes that the controller needs.
 pub const PREFIXES: [&str; 11] = [
-    keyspace::HOLDS,
-    keyspace::OBJECTS,
-    keyspace::STOPS,
-    keyspace::RESTARTS,
-    keyspace::RUNS,
-    keyspace::ASSIGNMENTS,
-    keyspace::STATUSES,
-    keyspace::HEALTH,
-    keyspace::MEMBERS,
-    keyspace::NODES,
-    keyspace::LOCATIONS,
+    HOLDS.prefix(),
+    OBJECTS.prefix(),
+    STOPS.prefix(),
+    RESTARTS.prefix(),
+    RUNS.prefix(),
+    ASSIGNMENTS.prefix(),
+    STATUSES.prefix(),
+    HEALTH.prefix(),
+    MEMBERS.prefix(),
+    NODES.prefix(),
+    LOCATIONS.prefix(),
 ];
 
 /// Returns a single range that covers all of [`PREFIXES`], so that changes arrive in commit order.
 /// The other keys in the range rarely change.
 pub fn watch_range() -> KeyRange {
-    let after = format!("{}0", keyspace::STATUSES.trim_end_matches('/'));
-    KeyRange::Range { start: keyspace::HEALTH.to_owned(), end: after }
+    spanning(&PREFIXES)
 }
 
 impl Cluster {
@@ -96,91 +99,78 @@ impl Cluster {
         Self { me, searches_changed: true, ..Self::default() }
     }
 
-    /// Applies one change.
-    pub(crate) fn apply(&mut self, event: &Event) -> Effect {
-        match event.kind {
-            EventKind::Put => self.put(&event.kv),
-            EventKind::Delete => self.delete(&event.kv.key),
-        }
-    }
-
-    /// Applies a key that was written.
-    pub(crate) fn put(&mut self, kv: &KeyValue) -> Effect {
-        if let Some((replica, node)) = keyspace::parse_status(&kv.key) {
+    /// Applies one change. An unreadable row leaves the last known value.
+    pub(crate) fn apply(&mut self, change: Change<'_>) -> Effect {
+        if let Some((replica, node)) = change.key(&STATUSES) {
             // This node already has its own statuses.
             if node == self.me {
                 return Effect::Nothing;
             }
-            let Some(summary) = read::<StatusSummary>(kv) else { return Effect::Nothing };
-            let StatusSummary { state, ready, generation, engine_state, container_id } = summary;
-            let container = has_container(state, engine_state, &container_id);
-            let status = RemoteStatus { state, ready, generation, has_container: container };
-            let of_replica = self.statuses.entry(replica.clone()).or_default();
-            let before = of_replica.insert(node, status);
-            if before == Some(status) {
-                return Effect::Nothing;
-            }
-            let affects_dependents =
-                before.as_ref().map(dependency_view) != Some(dependency_view(&status));
-            return Effect::Reported(replica, affects_dependents);
+            return match Row::new(change.written) {
+                Row::Present(summary) => self.put_status(replica, node, summary),
+                Row::Deleted => self.delete_status(replica, node),
+                Row::Unreadable(_) => Effect::Nothing,
+            };
         }
-        if let Some(replica) = keyspace::parse_assignment(&kv.key) {
-            let Some(assignment) = read::<Assignment>(kv) else { return Effect::Nothing };
-            let searches = assignment.search.is_some();
-            let before = self.assignments.insert(replica.clone(), assignment);
-            self.searches_changed |= searches || before.is_some_and(|it| it.search.is_some());
-            self.assigned_at.insert(replica.clone(), kv.mod_revision);
+        if let Some((replica, row)) = change.row(&ASSIGNMENTS) {
+            let before = match row {
+                Row::Present(assignment) => {
+                    self.searches_changed |= assignment.search.is_some();
+                    self.assigned_at
+                        .extend(change.written.map(|kv| (replica.clone(), kv.mod_revision)));
+                    self.assignments.insert(replica.clone(), assignment)
+                }
+                Row::Deleted => {
+                    self.assigned_at.remove(&replica);
+                    self.assignments.remove(&replica)
+                }
+                Row::Unreadable(_) => return Effect::Nothing,
+            };
+            self.searches_changed |= before.is_some_and(|it| it.search.is_some());
             return Effect::Assigned(replica);
         }
-        if kv.key.starts_with(keyspace::LOCATIONS) {
-            let Some(replica) = keyspace::parse_location(&kv.key) else { return Effect::Nothing };
-            let Some(volumes) = read(kv) else { return Effect::Nothing };
-            self.locations.insert(replica.clone(), volumes);
+        if let Some((replica, row)) = change.row(&LOCATIONS) {
+            row.update(&mut self.locations, replica.clone());
             return Effect::Located(replica);
         }
-        if let Some(node) = keyspace::parse_id(keyspace::HEALTH, &kv.key) {
-            let Some(health) = read::<NodeHealth>(kv) else { return Effect::Nothing };
-            let changed = match health.state {
-                Health::Down => self.down.insert(node),
-                Health::Ready => self.down.remove(&node),
+        if let Some((node, row)) = change.row(&HEALTH) {
+            let changed = match row {
+                Row::Present(health) if health.state == Health::Down => self.down.insert(node),
+                Row::Present(_) | Row::Deleted => self.down.remove(&node),
+                Row::Unreadable(_) => false,
             };
             return if changed { self.node_health_effect(node) } else { Effect::Nothing };
         }
-        if let Some(node) = parse_node_id(&kv.key)
-            && let Some(NodeName { name }) = read(kv)
-        {
+        let named = change.row(&NODES.view()).or_else(|| change.row(&MEMBERS.view()));
+        if let Some((node, Row::Present(NodeName { name }))) = named {
             self.names.insert(node, name);
         }
         Effect::Nothing
     }
 
-    fn delete(&mut self, key: &str) -> Effect {
-        if let Some((replica, node)) = keyspace::parse_status(key) {
-            let Some(of_replica) = self.statuses.get_mut(&replica) else { return Effect::Nothing };
-            if of_replica.remove(&node).is_none() {
-                return Effect::Nothing;
-            }
-            if of_replica.is_empty() {
-                self.statuses.remove(&replica);
-            }
-            return Effect::Reported(replica, true);
+    fn put_status(&mut self, replica: ReplicaKey, node: u64, summary: StatusSummary) -> Effect {
+        let StatusSummary { state, ready, generation, engine_state, container_id } = summary;
+        let container = has_container(state, engine_state, &container_id);
+        let status = RemoteStatus { state, ready, generation, has_container: container };
+        let of_replica = self.statuses.entry(replica.clone()).or_default();
+        let before = of_replica.insert(node, status);
+        if before == Some(status) {
+            return Effect::Nothing;
         }
-        if let Some(replica) = keyspace::parse_assignment(key) {
-            let before = self.assignments.remove(&replica);
-            self.searches_changed |= before.is_some_and(|it| it.search.is_some());
-            self.assigned_at.remove(&replica);
-            return Effect::Assigned(replica);
+        let affects_dependents =
+            before.as_ref().map(dependency_view) != Some(dependency_view(&status));
+        Effect::Reported(replica, affects_dependents)
+    }
+
+    fn delete_status(&mut self, replica: ReplicaKey, node: u64) -> Effect {
+        let Some(of_replica) = self.statuses.get_mut(&replica) else { return Effect::Nothing };
+        if of_replica.remove(&node).is_none() {
+            return Effect::Nothing;
         }
-        if let Some(replica) = keyspace::parse_location(key) {
-            self.locations.remove(&replica);
-            return Effect::Located(replica);
+        if of_replica.is_empty() {
+            self.statuses.remove(&replica);
         }
-        if let Some(node) = keyspace::parse_id(keyspace::HEALTH, key)
-            && self.down.remove(&node)
-        {
-            return self.node_health_effect(node);
-        }
-        Effect::Nothing
+        Effect::Reported(replica, true)
     }
 
     /// Returns an effect that lists the replicas `node` has a status for.
@@ -275,29 +265,18 @@ pub(crate) fn dependency_view(status: &RemoteStatus) -> (bool, Option<ReplicaSta
     (status.ready, is_relevant.then_some(state), is_finished.then_some(status.generation))
 }
 
-fn parse_node_id(key: &str) -> Option<u64> {
-    keyspace::parse_node(key).or_else(|| keyspace::parse_id(keyspace::MEMBERS, key))
-}
-
-pub(crate) fn read<T: DeserializeOwned>(kv: &KeyValue) -> Option<T> {
-    serde_json::from_slice(&kv.value)
-        .inspect_err(|error| tracing::error!(key = %kv.key, %error, "cannot decode stored value"))
-        .ok()
-}
-
 #[cfg(test)]
 mod tests {
+    use smr_keyspace::{CERTIFICATES, EVENTS};
+
     use super::*;
 
     #[test]
     fn all_needed_keys_are_watched_and_events_are_not() {
-        let KeyRange::Range { start, end } = watch_range() else { panic!("one range") };
-        let inside = |prefix: &str| start.as_str() <= prefix && prefix < end.as_str();
+        let range = watch_range();
         for prefix in PREFIXES {
-            assert!(inside(prefix), "{prefix}");
+            assert!(range.contains(prefix) && range.contains(&format!("{prefix}~")), "{prefix}");
         }
-        let status = keyspace::status(&ReplicaKey::new("zz", "zz", 9), 9);
-        assert!(inside(&status));
-        assert!(!inside(keyspace::EVENTS) && !inside(keyspace::CERTIFICATES));
+        assert!(!range.contains(EVENTS.prefix()) && !range.contains(CERTIFICATES.prefix()));
     }
 }

@@ -6,9 +6,10 @@ use std::{
 };
 
 use jiff::Timestamp;
+use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STOPS, service_object};
 use smr_model::{
     Definition, Event, Kind, ObjectKey, REGISTRIES_GROUP, Reason, ReplicaKey, ReplicaState,
-    ReplicaStatus, keyspace,
+    ReplicaStatus,
 };
 use smr_reconcile::{
     ActionError, ActionErrorKind, ActionKind, Outcome, Plan, RemoteStatus, needs_relist, plan,
@@ -17,7 +18,7 @@ use smr_state::{EventKind, KeyValue};
 
 use crate::{
     Command, Infrastructure, Records, Report,
-    cluster::{Effect, dependency_view, read},
+    cluster::{Effect, dependency_view},
     engine::PULLING,
     node_state::NodeState,
     replica_entry::{ReplicaEntry, stopped_by},
@@ -175,37 +176,29 @@ impl<R: Records> Controller<R> {
         self.state.revision = revision;
         let (mut infrastructure, mut groups) = (false, BTreeSet::new());
         for event in events {
-            let key = &event.kv.key;
-            if let Some(object) = keyspace::parse_object(key) {
+            let change = Change::from(event);
+            if let Some(object) = change.key(&OBJECTS) {
                 self.changed_revision = revision;
                 infrastructure |= self.object_changed(&object, event, records);
-            } else if let Some(replica) = keyspace::parse_restart(key) {
+            } else if let Some(replica) = change.key(&RESTARTS) {
                 self.changed_revision = revision;
                 self.restart_requested(replica, event);
-            } else if let Some(replica) = keyspace::parse_run(key) {
+            } else if let Some((replica, row)) = change.row(&RUNS) {
                 self.changed_revision = revision;
                 self.dirty.insert(replica.clone());
-                match event.kind {
-                    EventKind::Put => {
-                        self.state.runs.extend(read(&event.kv).map(|it| (replica, it)))
-                    }
-                    EventKind::Delete => drop(self.state.runs.remove(&replica)),
-                }
-            } else if let Some(object) = keyspace::parse_stop(key) {
+                row.update(&mut self.state.runs, replica);
+            } else if let Some((service, row)) = change.row(&STOPS) {
                 self.changed_revision = revision;
+                let object = service_object(service);
                 self.dirty.extend(self.state.affected_by(&object));
-                self.state.set_stopped(object, (event.kind == EventKind::Put).then_some(&event.kv));
-            } else if let Some(object) = keyspace::parse_hold(key) {
+                row.update(&mut self.state.stops, object);
+            } else if let Some((service, row)) = change.row(&HOLDS) {
                 self.changed_revision = revision;
+                let object = service_object(service);
                 self.dirty.extend(self.state.replicas_of(&object));
-                match event.kind {
-                    EventKind::Put => {
-                        self.state.holds.extend(read(&event.kv).map(|it| (object, it)))
-                    }
-                    EventKind::Delete => drop(self.state.holds.remove(&object)),
-                }
+                row.update(&mut self.state.holds, object);
             } else {
-                match self.state.cluster.apply(event) {
+                match self.state.cluster.apply(change) {
                     Effect::Nothing => {}
                     Effect::Assigned(replica) => {
                         self.changed_revision = revision;

@@ -6,17 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
 use smr_model::{EngineSpec, EngineState, Reason, ReplicaKey, spec::RestartPolicy};
 use smr_reconcile::ObservedContainer;
 
-use crate::{Records, node_state::NodeState};
-
-/// One run of a container that owns a namespace.
-pub(crate) struct OwnerRun {
-    id: String,
-    started_at: Option<Timestamp>,
-}
+use crate::{Records, node_state::NodeState, replica_entry::OwnerRun};
 
 impl OwnerRun {
     /// Returns whether `follower` missed this run. `joined` is the run that it started in, which is

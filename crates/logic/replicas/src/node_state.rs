@@ -4,18 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STATUSES, STOPS, service_object};
 use smr_model::{
     Definition, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, RunState,
-    Spec, StoppedReplicas, keyspace,
+    Spec, StoppedReplicas,
 };
 use smr_reconcile::{DependencyState, Hold, NodeFacts, Objects, Peer, Peers, RemoteStatus, is_job};
 use smr_state::KeyValue;
 
-use crate::{
-    ObjectView, Records,
-    cluster::{Cluster, read},
-    replica_entry::ReplicaEntry,
-};
+use crate::{ObjectView, Records, cluster::Cluster, replica_entry::ReplicaEntry};
 
 /// The state of each network and volume object: `Ok` if it exists on the engine, otherwise the
 /// error.
@@ -33,7 +30,7 @@ pub(crate) struct NodeState<R: Records> {
     /// The requested starts and stops of kept containers.
     pub(crate) runs: BTreeMap<ReplicaKey, RunState>,
     /// Stopped replicas, by object.
-    stops: BTreeMap<ObjectKey, StoppedReplicas>,
+    pub(crate) stops: BTreeMap<ObjectKey, StoppedReplicas>,
     /// The writers that objects wait for.
     pub(crate) holds: BTreeMap<ObjectKey, Hold>,
     /// Replicas that wait for another writer of their volumes.
@@ -149,22 +146,23 @@ impl<R: Records> NodeState<R> {
         self.previous_generations.clear();
         self.dependency_states.clear();
         for kv in kvs {
-            if let Some(key) = keyspace::parse_object(&kv.key) {
+            let change = Change::from(kv);
+            if let Some(key) = change.key(&OBJECTS) {
                 match records.decode(kv) {
                     Some(object) => drop(self.objects.insert(key, object)),
                     None => drop(self.unreadable.insert(key)),
                 }
-            } else if let Some(replica) = keyspace::parse_restart(&kv.key) {
+            } else if let Some(replica) = change.key(&RESTARTS) {
                 let request = String::from_utf8_lossy(&kv.value).into_owned();
                 self.restarts.insert(replica, request);
-            } else if let Some(replica) = keyspace::parse_run(&kv.key) {
-                self.runs.extend(read(kv).map(|state| (replica, state)));
-            } else if let Some(object) = keyspace::parse_stop(&kv.key) {
-                self.set_stopped(object, Some(kv));
-            } else if let Some(object) = keyspace::parse_hold(&kv.key) {
-                self.holds.extend(read(kv).map(|hold| (object, hold)));
+            } else if let Some((replica, row)) = change.row(&RUNS) {
+                row.update(&mut self.runs, replica);
+            } else if let Some((service, row)) = change.row(&STOPS) {
+                row.update(&mut self.stops, service_object(service));
+            } else if let Some((service, row)) = change.row(&HOLDS) {
+                row.update(&mut self.holds, service_object(service));
             } else {
-                self.cluster.put(kv);
+                self.cluster.apply(change);
             }
         }
         // Any object may have changed, so invalidate all renderings.
@@ -182,28 +180,15 @@ impl<R: Records> NodeState<R> {
     /// replicas get cleaned up.
     pub(crate) fn load_statuses(&mut self, kvs: &[KeyValue]) {
         for kv in kvs {
-            let Some((key, node)) = keyspace::parse_status(&kv.key) else { continue };
+            let Some((key, node)) = Change::from(kv).key(&STATUSES) else { continue };
             if node != self.node_id || self.entries.contains_key(&key) {
                 continue;
             }
-            match serde_json::from_slice::<ReplicaStatus>(&kv.value) {
-                Ok(status) => {
-                    let mut entry = ReplicaEntry::new(status.clone());
-                    entry.reported = Some(status);
-                    self.entries.insert(key, entry);
-                }
-                Err(error) => {
-                    tracing::error!(key = %kv.key, %error, "cannot decode a replica status")
-                }
+            if let Ok(status) = STATUSES.decode(kv) {
+                let mut entry = ReplicaEntry::new(status.clone());
+                entry.reported = Some(status);
+                self.entries.insert(key, entry);
             }
-        }
-    }
-
-    /// Sets the stopped replicas of an object. Without a record, none is stopped.
-    pub(crate) fn set_stopped(&mut self, object: ObjectKey, record: Option<&KeyValue>) {
-        match record.and_then(read) {
-            Some(stopped) => drop(self.stops.insert(object, stopped)),
-            None => drop(self.stops.remove(&object)),
         }
     }
 

@@ -11,7 +11,7 @@ use smr_reconcile::{
     Action, ActionKind, ContainerSlot, Mask, Outcome, RenderedTarget, Replica, record_outcome,
 };
 
-use crate::{ListedContainer, namespaces::OwnerRun, secrets::SecretRewrite, seeds::SeedSync};
+use crate::ListedContainer;
 
 /// Addresses by network name.
 pub(crate) type Addresses = BTreeMap<String, String>;
@@ -60,6 +60,35 @@ pub(crate) struct Rendering {
     pub(crate) target: Result<Arc<RenderedTarget>, Reason>,
     /// The container's digest without image pinning; `None` if no image is pinned.
     pub(crate) unpinned_hash: Option<String>,
+}
+
+/// One run of a container that owns a namespace.
+pub(crate) struct OwnerRun {
+    pub(crate) id: String,
+    pub(crate) started_at: Option<Timestamp>,
+}
+
+/// The progress of rewriting a replica's secrets.
+#[derive(Default)]
+pub(crate) struct SecretRewrite {
+    /// The container id and rendered spec of the last rewrite; `None` if it failed.
+    pub(crate) last: Option<(String, Arc<RenderedTarget>)>,
+    /// Whether a rewrite is in progress. Only one runs at a time, so that an older value cannot
+    /// overwrite a newer one.
+    pub(crate) is_running: bool,
+    /// The last reported error, which retries do not report again.
+    pub(crate) error: Option<String>,
+}
+
+/// The progress of syncing a replica's seeds.
+#[derive(Default)]
+pub(crate) struct SeedSync {
+    /// The rendering of the last sync, unless it failed.
+    pub(crate) last: Option<Arc<RenderedTarget>>,
+    /// Only one sync runs at a time, so that older files cannot overwrite newer ones.
+    pub(crate) is_running: bool,
+    /// A newer rendering is waiting for the running sync to finish.
+    pub(crate) is_outdated: bool,
 }
 
 impl ReplicaEntry {

@@ -12,18 +12,6 @@ use smr_reconcile::{ObservedContainer, RenderedTarget, Replica};
 
 use crate::{Command, Controller, Records, controller::event};
 
-/// The progress of rewriting a replica's secrets.
-#[derive(Default)]
-pub(crate) struct SecretRewrite {
-    /// The container id and rendered spec of the last rewrite; `None` if it failed.
-    last: Option<(String, Arc<RenderedTarget>)>,
-    /// Whether a rewrite is in progress. Only one runs at a time, so that an older value cannot
-    /// overwrite a newer one.
-    is_running: bool,
-    /// The last reported error, which retries do not report again.
-    error: Option<String>,
-}
-
 fn target(replica: &Replica) -> Option<&Arc<RenderedTarget>> {
     replica.wanted.as_ref()?.target.as_ref().ok()
 }

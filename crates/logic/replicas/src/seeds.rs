@@ -7,20 +7,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use smr_model::{EngineState, ReplicaKey};
-use smr_reconcile::RenderedTarget;
 
-use crate::{Command, Controller, Records, controller::event};
-
-/// The progress of syncing a replica's seeds.
-#[derive(Default)]
-pub(crate) struct SeedSync {
-    /// The rendering of the last sync, unless it failed.
-    last: Option<Arc<RenderedTarget>>,
-    /// Only one sync runs at a time, so that older files cannot overwrite newer ones.
-    is_running: bool,
-    /// A newer rendering is waiting for the running sync to finish.
-    is_outdated: bool,
-}
+use crate::{Command, Controller, Records, controller::event, replica_entry::SeedSync};
 
 impl<R: Records> Controller<R> {
     /// Queues a sync of the replica's seeds, unless they were already synced for the current

@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
+use smr_keyspace::{ASSIGNMENTS, LOCATIONS, OBJECTS, RESTARTS, STOPS};
 use smr_model::{
     Assignment, Definition, EngineSpec, EngineState, ObjectKey, Reason, ReplicaKey, SourceName,
-    keyspace, parse,
+    parse,
 };
 use smr_reconcile::{
     Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, ObservedContainer, Outcome,
@@ -75,7 +76,7 @@ fn stored(text: &str, generation: u64) -> Vec<KeyValue> {
         .into_iter()
         .map(|document| {
             let definition = document.definition;
-            kv(keyspace::object(&definition.key()), &Object { definition, generation })
+            kv(OBJECTS.path(definition.key()), &Object { definition, generation })
         })
         .collect();
     let assignment = Assignment {
@@ -88,7 +89,7 @@ fn stored(text: &str, generation: u64) -> Vec<KeyValue> {
         has_started: false,
         since: Timestamp::UNIX_EPOCH,
     };
-    kvs.push(kv(keyspace::assignment(&web()), &assignment));
+    kvs.push(kv(ASSIGNMENTS.path(web()), &assignment));
     kvs
 }
 
@@ -377,7 +378,7 @@ fn a_list_taken_before_a_removal_does_not_bring_the_replica_back() {
 fn assignment(name: &str, change: impl FnOnce(&mut Assignment)) -> KeyValue {
     let mut assignment = serde_json::from_slice(&stored("", 1).pop().unwrap().value).unwrap();
     change(&mut assignment);
-    kv(keyspace::assignment(&ReplicaKey::new("g", name, 1)), &assignment)
+    kv(ASSIGNMENTS.path(ReplicaKey::new("g", name, 1)), &assignment)
 }
 
 impl Node {
@@ -432,6 +433,17 @@ fn a_release_that_has_started_does_not_wait_for_its_dependencies() {
 }
 
 #[test]
+fn a_stopped_replica_does_not_start_when_its_stop_becomes_unreadable() {
+    let mut node = Node::ready(&definition("1"));
+    let stop = STOPS.path(("g", "web"));
+    node.put(kv(stop.clone(), &smr_model::StoppedReplicas::Only([1].into())));
+    node.put(kv(stop.clone(), &"damaged"));
+    assert_eq!(node.started(), [""; 0]);
+    node.put(kv(stop, &smr_model::StoppedReplicas::default()));
+    assert_eq!(node.started(), ["web"]);
+}
+
+#[test]
 fn a_replica_starts_after_the_owner_of_its_network_and_is_recreated_with_it() {
     let text = |tag| {
         let app = definition("1").replace("name: web", "name: app");
@@ -441,7 +453,7 @@ fn a_replica_starts_after_the_owner_of_its_network_and_is_recreated_with_it() {
     let mut node = Node::ready(&text("1"));
     node.put(assignment("app", |_| {}));
     assert_eq!(node.started(), ["web", "app"]);
-    node.put(kv(keyspace::restart(&web()), &"again"));
+    node.put(kv(RESTARTS.path(web()), &"again"));
     assert_eq!(node.started(), ["web", "app"]);
     // The clock is set back, so only the container id shows that the owner was replaced.
     node.now -= SignedDuration::from_hours(1);

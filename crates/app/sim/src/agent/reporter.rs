@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use smr_keyspace::{NODES, STATUSES, VOLUMES};
 use smr_model::{NodeStatus, NodeVolumes, ReplicaKey, ReplicaStatus};
 use smr_replicas::Report;
-use smr_state::{Command, Op, Txn};
+use smr_state::{Command, Txn};
 
-use crate::{keyspace, mirror::json, time::Ms};
+use crate::time::Ms;
 
 /// The retry delay for a failed write.
 const RETRY_DELAY: Ms = 200;
@@ -66,17 +67,17 @@ impl Reporter {
         let mut txn = Txn::new();
         if std::mem::take(&mut self.node_dirty) {
             let node = NodeStatus { engine_ready: self.engine_ready, ..node.clone() };
-            txn = txn.then(Op::put(keyspace::node(self.me), json(&node)));
+            txn = txn.then(NODES.key(self.me).put(&node));
             if let Some(volumes) = &self.volumes {
-                txn = txn.then(Op::put(keyspace::volumes(self.me), json(volumes)));
+                txn = txn.then(VOLUMES.key(self.me).put(volumes));
             }
         }
         let statuses = std::mem::take(&mut self.statuses);
         for (key, status) in &statuses {
-            let path = keyspace::status(key, self.me);
+            let row = STATUSES.key((key, self.me));
             txn = txn.then(match status {
-                Some(status) => Op::put(path, json(status)),
-                None => Op::delete(path),
+                Some(status) => row.put(status),
+                None => row.delete(),
             });
         }
         self.in_flight = Some(statuses);

@@ -92,11 +92,7 @@ impl Leader {
             return None;
         }
         let health = NodeHealth { state, since: clock, cause, message };
-        let txn = self
-            .placement
-            .nodes()
-            .health_txn(node, &health)
-            .expect("a record always serializes to JSON");
+        let txn = self.placement.nodes().health_txn(node, &health);
         Some((WriteKind::Verdict(node, state, cause), Command::Txn(txn)))
     }
 

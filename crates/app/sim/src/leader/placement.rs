@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use smr_keyspace::{Change, list_together};
 use smr_placement::{AppliedObject, Controller, NODE_PREFIXES};
-use smr_state::{Command, Commit, EventKind, KeyValue, MemoryView, RangeQuery};
+use smr_state::{Command, Commit, KeyValue, MemoryView};
 
 use super::Leader;
 use crate::mirror::{Mirror, Object, ObjectName};
@@ -15,18 +16,12 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Creates a controller loaded with everything in `view`.
 pub(super) fn controller(me: u64, view: &MemoryView, clock: Timestamp) -> Controller {
     let decode = Box::new(|kv: &KeyValue| {
-        let object: Object = serde_json::from_slice(&kv.value).ok()?;
+        let object: Object = smr_keyspace::decode(kv).ok()?;
         Some(applied(&Object { revision: kv.mod_revision, ..object }))
     });
     let mut controller = Controller::new(format!("n{me}"), READY_TIMEOUT, decode);
-    let mut revision = 0;
-    let mut kvs = Vec::new();
-    for prefix in Controller::prefixes() {
-        if let Ok(found) = smr_state::range(view, &RangeQuery::prefix(prefix)) {
-            revision = found.revision;
-            kvs.extend(found.kvs);
-        }
-    }
+    let found = list_together(&Controller::prefixes(), |query| smr_state::range(view, query));
+    let (revision, kvs) = found.expect("reading an in-memory map cannot fail");
     controller.load(revision, kvs.iter(), clock);
     controller
 }
@@ -52,14 +47,12 @@ fn applied(object: &Object) -> AppliedObject {
 impl Leader {
     /// Applies keyspace changes.
     pub(crate) fn apply(&mut self, commit: &Commit, clock: Timestamp) {
-        for event in &commit.events {
-            let key = event.kv.key.as_str();
+        for Change { path, written } in commit.events.iter().map(Change::from) {
             // Injected bug: keep the node state from the start of the term.
-            if self.is_stale && NODE_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+            if self.is_stale && NODE_PREFIXES.iter().any(|prefix| path.starts_with(prefix)) {
                 continue;
             }
-            let kv = (event.kind == EventKind::Put).then_some(&event.kv);
-            self.placement.apply(key, kv, clock);
+            self.placement.apply(path, written, clock);
         }
         self.placement.advance_to(commit.revision);
     }

@@ -2,20 +2,19 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
+use smr_keyspace::{LOCATIONS, Writer};
 use smr_model::ReplicaVolumes;
 use smr_placement::{ClaimCheck, check_claims};
 use smr_reconcile::{DATA_ELSEWHERE, NOT_CLAIMED};
-use smr_state::{CmpOp, Command, CommandResult, Compare, Op, RangeQuery, Response};
+use smr_state::{Command, CommandResult, RangeQuery, Response};
 
 use super::Node;
 use crate::{
     agent::Claim,
     bug::Bug,
     context::{Context, WorldEffect},
-    keyspace,
     leader::WriteKind,
     log::{Entry, LeaderRequest, LeaderResponse, Message, Origin, Payload},
-    mirror::json,
     time::Ms,
 };
 
@@ -35,6 +34,17 @@ pub(crate) enum Purpose {
     User,
     /// A controller of the leader of this term.
     Leader(u64, WriteKind),
+}
+
+impl Purpose {
+    /// Returns the roles in which a node writes for this purpose.
+    fn roles(&self) -> &'static [Writer] {
+        match self {
+            Self::Report | Self::Claim(_) | Self::Barrier => &[Writer::NodeInKey, Writer::AnyNode],
+            Self::User => &[Writer::User, Writer::Admin],
+            Self::Leader(..) => &[Writer::Leader],
+        }
+    }
 }
 
 /// The requests of one process lifetime.
@@ -76,6 +86,9 @@ impl Node {
         ask: LeaderRequest,
         cx: &mut Context<'_>,
     ) -> u64 {
+        if let LeaderRequest::Propose(Command::Txn(txn), _) = &ask {
+            cx.checker.check_writer(self.id, purpose.roles(), txn);
+        }
         let request = self.requests.next;
         self.requests.next += 1;
         self.requests.pending.insert(request, (purpose, cx.now + REQUEST_TIMEOUT));
@@ -270,7 +283,7 @@ impl Node {
 
     /// Records that the volumes are on this node, before anything is written to them.
     pub(super) fn claim(&mut self, claim: Claim, cx: &mut Context<'_>) {
-        let path = keyspace::location(&claim.key);
+        let row = LOCATIONS.key(&claim.key);
         let stored = self.mirror.locations.get(&claim.key);
         let (mut known, seen) = stored.cloned().unwrap_or_default();
         let mut claims = claim.claims.clone();
@@ -293,9 +306,7 @@ impl Node {
             }
             ClaimCheck::Reassigned => self.agent.on_claim_result(&claim, Err(NOT_CLAIMED), clock),
             ClaimCheck::Allowed(txn) => {
-                let txn = txn
-                    .when(Compare::mod_revision(path.clone(), CmpOp::Equal, seen))
-                    .then(Op::put(path, json(&known)));
+                let txn = txn.when(row.unchanged(seen)).then(row.put(&known));
                 let purpose = Purpose::Claim(Box::new((claim, known)));
                 self.send_request(purpose, LeaderRequest::Propose(Command::Txn(txn), None), cx);
             }

@@ -2,6 +2,9 @@
 
 use std::rc::Rc;
 
+use smr_keyspace::{
+    HISTORY, MEMBERS, NODE_SETTINGS, OBJECTS, REMOVED, RESTARTS, ROLLOUTS, RUNS, removals,
+};
 use smr_model::{
     Availability, DEFAULT_PREFIX, Definition, GoDuration, Kind, Member, Meta, NodeRole,
     NodeSettings, ObjectKey, ReplicaKey, RolloutState, RunState, Spec,
@@ -10,11 +13,11 @@ use smr_model::{
         Volume, VolumeType,
     },
 };
-use smr_state::{CmpOp, Compare, KeyRange, Op, Txn};
+use smr_state::{Op, Txn};
 
 use crate::{
     engine::READINESS_LABEL,
-    ingress, keyspace,
+    ingress,
     mirror::{Object, json},
     node::Node,
     random::Random,
@@ -158,10 +161,6 @@ fn spec(random: &mut Random) -> ContainersSpec {
     spec
 }
 
-fn unchanged(key: String, seen: u64) -> Compare {
-    Compare::mod_revision(key, CmpOp::Equal, seen)
-}
-
 impl Change {
     /// Returns the transaction that the node would write from its current state, or `None` if there
     /// is nothing to do.
@@ -205,11 +204,9 @@ impl Change {
                     .get(id)
                     .map_or((NodeSettings::default(), 0), |(it, seen)| (it.clone(), *seen));
                 settings.availability = *availability;
-                let path = keyspace::node_settings(*id);
-                let txn = Txn::new()
-                    .when(unchanged(path.clone(), seen))
-                    .when(Compare::exists(keyspace::member(*id)));
-                Some(txn.then(Op::put(path, json(&settings))))
+                let row = NODE_SETTINGS.key(*id);
+                let txn = Txn::new().when(row.unchanged(seen)).when(MEMBERS.key(*id).exists());
+                Some(txn.then(row.put(&settings)))
             }
             Self::RemoveNode(id) => {
                 let (_, seen) = mirror.members.get(id)?;
@@ -221,12 +218,12 @@ impl Change {
                 if !node.raft.config.majority(remains_up) {
                     return None;
                 }
-                let path = keyspace::member(*id);
-                let mut txn = Txn::new().when(unchanged(path.clone(), *seen));
+                let row = MEMBERS.key(*id);
+                let mut txn = Txn::new().when(row.unchanged(*seen));
                 for other in mirror.members.keys() {
-                    txn = txn.when(Compare::exists(keyspace::member(*other)));
+                    txn = txn.when(MEMBERS.key(*other).exists());
                 }
-                Some(txn.then(Op::delete(path)).then(Op::put(keyspace::removed(*id), "{}")))
+                Some(txn.then(row.delete()).then(REMOVED.view().key(*id).put_raw("{}")))
             }
             Self::Role(id, role) => {
                 let (member, seen) = mirror.members.get(id)?;
@@ -236,9 +233,9 @@ impl Change {
                 if !mirror.members.iter().any(votes) {
                     return None;
                 }
-                let path = keyspace::member(*id);
-                let txn = Txn::new().when(unchanged(path.clone(), *seen));
-                Some(txn.then(Op::put(path, json(&Member { role: *role, ..member.clone() }))))
+                let row = MEMBERS.key(*id);
+                let txn = Txn::new().when(row.unchanged(*seen));
+                Some(txn.then(row.put(&Member { role: *role, ..member.clone() })))
             }
             Self::Rollout(name, to) => {
                 let (rollout, seen) =
@@ -259,9 +256,9 @@ impl Change {
                 rollout.failed.clear();
                 "by a user".clone_into(&mut rollout.message);
                 rollout.since = node.clock(now);
-                let path = keyspace::rollout(GROUP, name);
-                let txn = Txn::new().when(unchanged(path.clone(), *seen));
-                Some(txn.then(Op::put(path, json(&rollout))))
+                let row = ROLLOUTS.key((GROUP, name));
+                let txn = Txn::new().when(row.unchanged(*seen));
+                Some(txn.then(row.put(&rollout)))
             }
             Self::RestartAll(name) => {
                 apply(node, now, name, stored(name)?.spec()?, StoreReason::Restart)
@@ -270,13 +267,13 @@ impl Change {
                 let key = ReplicaKey::new(GROUP, *name, *index);
                 let is_kept = stored(name)?.spec()?.keep_container;
                 mirror.assignments.get(&key)?;
-                let txn = Txn::new().when(Compare::exists(keyspace::object(&object(name))));
+                let txn = Txn::new().when(OBJECTS.key(object(name)).exists());
                 if is_kept {
                     // Any higher number requests a start.
                     let state = RunState { starts: now, ..RunState::default() };
-                    return Some(txn.then(Op::put(keyspace::run(&key), json(&state))));
+                    return Some(txn.then(RUNS.key(&key).put(&state)));
                 }
-                Some(txn.then(Op::put(keyspace::restart(&key), format!("token {now}"))))
+                Some(txn.then(RESTARTS.key(&key).put_raw(format!("token {now}"))))
             }
         }
     }
@@ -284,14 +281,8 @@ impl Change {
 
 fn delete(name: &str, seen: u64) -> Txn {
     let key = ObjectKey::new(Kind::Containers, GROUP, name);
-    let path = keyspace::object(&key);
-    Txn::new()
-        .when(unchanged(path.clone(), seen))
-        .then(Op::delete(path))
-        .then(Op::delete_range(KeyRange::prefix(keyspace::restarts_of(GROUP, name))))
-        .then(Op::delete_range(KeyRange::prefix(keyspace::runs_of(GROUP, name))))
-        .then(Op::delete_range(KeyRange::prefix(keyspace::history_of(&key))))
-        .then(Op::delete(keyspace::rollout(GROUP, name)))
+    let row = OBJECTS.key(&key);
+    removals(&key).fold(Txn::new().when(row.unchanged(seen)).then(row.delete()), Txn::then)
 }
 
 fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: StoreReason) -> Option<Txn> {
@@ -320,12 +311,12 @@ fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: StoreReas
         updated: node.clock(now),
         revision: 0,
     };
-    let path = keyspace::object(&key);
+    let row = OBJECTS.key(&key);
     let seen = stored.map_or(0, |it| it.revision);
     let mut txn = Txn::new()
-        .when(unchanged(path.clone(), seen))
-        .then(Op::put(path, json(&object)))
-        .then(Op::put(keyspace::history(&key, generation), json(&object)));
+        .when(row.unchanged(seen))
+        .then(row.put_raw(json(&object)))
+        .then(HISTORY.key((&key, generation)).put_raw(json(&object)));
     if generation > KEPT_GENERATIONS {
         // Keep every generation that is still assigned, however old.
         let assigned = node.mirror.assignments.iter().filter(|(it, _)| it.object() == key);
@@ -334,10 +325,7 @@ fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: StoreReas
         let in_use = assigned.map(|(_, (it, _))| it.generation);
         let in_use = in_use.chain(unfinished.map(|(it, _)| it.from));
         let oldest = in_use.fold(generation - KEPT_GENERATIONS + 1, u64::min);
-        txn = txn.then(Op::delete_range(KeyRange::Range {
-            start: keyspace::history_of(&key),
-            end: keyspace::history(&key, oldest),
-        }));
+        txn = txn.then(Op::delete_range(HISTORY.between(&key, 0, oldest)));
     }
     Some(txn)
 }

@@ -3,8 +3,7 @@
 use std::net::Ipv4Addr;
 
 use serde_json::json;
-
-use smr_state::KeyRange;
+use smr_state::{EventKind, KeyRange, Op};
 
 use super::*;
 
@@ -64,16 +63,16 @@ impl Cluster {
     }
 
     fn node(&mut self, id: u64, definitions: u32) {
-        self.put(&keyspace::node(id), &json!({"definitions": definitions}));
+        self.put(&NODES.path(id), &json!({"definitions": definitions}));
     }
 
     fn object(&mut self, name: &str, spec: &serde_json::Value) {
-        let key = format!("/smr/object/simplecontainer.io/v1/containers/shop/{name}");
+        let key = OBJECTS.path(ObjectKey::new(Kind::Containers, "shop", name));
         self.put(&key, &json!({"definition": {"spec": spec}}));
     }
 
     fn remove(&mut self, name: &str) {
-        let key = format!("/smr/object/simplecontainer.io/v1/containers/shop/{name}");
+        let key = OBJECTS.path(ObjectKey::new(Kind::Containers, "shop", name));
         self.write(&[Op::delete(key)]);
     }
 
@@ -82,7 +81,7 @@ impl Cluster {
         let mut count = 0;
         while self.services.take_changed() {
             let of_leases = |(key, kv): (&String, &KeyValue)| {
-                let subnet = SubnetKey::parse(key.strip_prefix(smr_mesh::SUBNETS_PREFIX)?).ok()?;
+                let subnet = SubnetKey::parse(&SUBNETS.parse(key)?).ok()?;
                 Some((subnet, Lease::parse(key, &kv.value).ok()?))
             };
             let leases = self.stored.iter().filter_map(of_leases).collect();
@@ -103,7 +102,7 @@ impl Cluster {
     }
 
     fn addresses(&self, name: &str) -> Option<Addresses> {
-        let kv = self.stored.get(&keyspace::service_addresses("shop", name))?;
+        let kv = self.stored.get(&SERVICE_ADDRESSES.path(("shop", name)))?;
         Some(serde_json::from_slice::<ServiceAddresses>(&kv.value).unwrap().addresses)
     }
 
@@ -117,7 +116,7 @@ fn an_explicit_endpoint_mode_overrides_the_stored_one() {
     let mut cluster = Cluster::new();
     cluster.object("a", &json!({}));
     cluster.object("b", &json!({"endpoint": "vip"}));
-    cluster.put(&keyspace::service_addresses("shop", "c"), &json!({}));
+    cluster.put(&SERVICE_ADDRESSES.path(("shop", "c")), &json!({}));
     cluster.object("c", &json!({}));
     cluster.settle();
     assert_eq!(cluster.addresses("a"), None);
@@ -138,7 +137,7 @@ fn an_explicit_endpoint_mode_overrides_the_stored_one() {
 #[test]
 fn each_network_with_containers_gets_an_address() {
     let mut cluster = Cluster::new();
-    let network = |name: &str| format!("/smr/object/simplecontainer.io/v1/network/shop/{name}");
+    let network = |name: &str| OBJECTS.path(ObjectKey::new(Kind::Network, "shop", name));
     cluster.put(&network("back"), &json!({"definition": {"spec": {"driver": "overlay"}}}));
     cluster.put(&network("lan"), &json!({"definition": {"spec": {"driver": "macvlan"}}}));
     let on = |names: &[&str]| {
@@ -185,7 +184,7 @@ fn addresses_need_support_on_all_members_and_are_released_with_the_object() {
     cluster.services.has_changed = true;
     cluster.settle();
     let left: Vec<&String> = cluster.stored.keys().collect();
-    assert_eq!(left, ["/smr/node/1", "/smr/node/2"], "nothing is left, the subnet neither");
+    assert_eq!(left, [&NODES.path(1), &NODES.path(2)], "nothing is left, the subnet neither");
 }
 
 #[test]
@@ -195,7 +194,7 @@ fn without_a_range_the_record_has_the_reason() {
     cluster.object("a", &json!({"endpoint": "vip"}));
     cluster.settle();
     let record = |cluster: &Cluster| {
-        let kv = &cluster.stored[&keyspace::service_addresses("shop", "a")];
+        let kv = &cluster.stored[&SERVICE_ADDRESSES.path(("shop", "a"))];
         serde_json::from_slice::<ServiceAddresses>(&kv.value).unwrap()
     };
     assert!(record(&cluster).problem.contains("overlay network, which is disabled"));
@@ -203,4 +202,50 @@ fn without_a_range_the_record_has_the_reason() {
     cluster.services.has_changed = true;
     cluster.settle();
     assert!(record(&cluster).problem.is_empty() && cluster.on_bridge("a").is_some());
+}
+
+#[test]
+fn an_object_with_a_foreign_prefix_gets_no_address_and_takes_none_away() {
+    let mut cluster = Cluster::new();
+    let mut foreign = ObjectKey::new(Kind::Containers, "shop", "a");
+    foreign.prefix = "other.io/v1".to_owned();
+    cluster.put(&OBJECTS.path(&foreign), &json!({"definition": {"spec": {"endpoint": "vip"}}}));
+    assert_eq!((cluster.settle(), cluster.addresses("a")), (0, None));
+
+    cluster.object("a", &json!({"endpoint": "vip"}));
+    cluster.settle();
+    let address = cluster.on_bridge("a").unwrap();
+    cluster.write(&[OBJECTS.key(&foreign).delete()]);
+    assert_eq!((cluster.settle(), cluster.on_bridge("a")), (0, Some(address)));
+}
+
+#[test]
+fn an_unreadable_record_is_left_alone_until_its_object_is_removed() {
+    let mut cluster = Cluster::new();
+    cluster.object("a", &json!({"endpoint": "vip"}));
+    cluster.settle();
+    let (key, address) = (SERVICE_ADDRESSES.path(("shop", "a")), cluster.on_bridge("a"));
+    cluster.put(&key, &json!({"addresses": 1}));
+    assert_eq!(cluster.settle(), 0);
+    cluster.object("b", &json!({"endpoint": "vip"}));
+    cluster.settle();
+    assert!(cluster.on_bridge("b").is_some_and(|other| Some(other) != address));
+    cluster.remove("b");
+    cluster.settle();
+
+    // A new leader has never seen its addresses.
+    cluster.services.replace(cluster.revision, &Vec::from_iter(cluster.stored.values().cloned()));
+    assert_eq!(cluster.settle(), 0);
+    cluster.remove("a");
+    cluster.settle();
+    assert_eq!(cluster.addresses("a"), None);
+}
+
+#[test]
+fn an_unreadable_object_keeps_its_addresses() {
+    let mut cluster = Cluster::new();
+    cluster.object("a", &json!({"endpoint": "vip", "networks": [{"name": "cluster"}]}));
+    cluster.settle();
+    cluster.object("a", &json!({"networks": 1}));
+    assert_eq!((cluster.settle(), cluster.addresses("a").unwrap().len()), (0, 2));
 }

@@ -3,8 +3,9 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use smr_endpoints::ExposedPorts;
+use smr_keyspace::{HEALTH, OBJECTS, STATUSES};
 use smr_mesh::Transit;
-use smr_model::{Kind, ObjectKey, keyspace};
+use smr_model::{Kind, ObjectKey};
 use smr_state::{Cache as _, Event, EventKind, KeyValue};
 
 use super::*;
@@ -36,7 +37,7 @@ impl Cluster {
         let port =
             json!({"container": "80", "host": "8080", "mode": "ingress", "affinity": affinity});
         let spec = json!({"ports": [port], "routes": [{"host": HOST}]});
-        let key = keyspace::object(&ObjectKey::new(Kind::Containers, "shop", name));
+        let key = OBJECTS.path(ObjectKey::new(Kind::Containers, "shop", name));
         self.put(key, &json!({"definition": {"spec": spec}}));
     }
 
@@ -49,7 +50,7 @@ impl Cluster {
         ]);
         let ports = json!([{"container": port.to_string(), "host": "8080", "mode": "ingress"}]);
         let status = json!({"serving": addresses, "ports": ports, "routePorts": {HOST: port}});
-        self.put(keyspace::status(&key, node), &status);
+        self.put(STATUSES.path((&key, node)), &status);
         let local = self.local.entry(node).or_default();
         local.set_exposed(&key, Some(exposed(port)));
         local.containers.insert(key.clone(), vec![addresses.clone()]);
@@ -64,7 +65,7 @@ impl Cluster {
         let ports = ExposedPorts { addresses_v6: addresses.clone(), ..exposed(80) };
         let status = json!({"serving": local.replicas[&key], "servingV6": addresses, "ports": ports.ingress});
         local.set_exposed(&key, Some(ports));
-        self.put(keyspace::status(&key, node), &status);
+        self.put(STATUSES.path((&key, node)), &status);
     }
 
     fn plan(&mut self, node: u64) -> Plan {
@@ -208,7 +209,7 @@ fn a_new_route_uses_replicas_on_older_nodes_that_listen_on_its_port() {
     let mut cluster = Cluster::default();
     cluster.start("web", 1, 1, 80);
     cluster.start("web", 2, 1, 3000);
-    let key = keyspace::object(&ObjectKey::new(Kind::Containers, "shop", "web"));
+    let key = OBJECTS.path(ObjectKey::new(Kind::Containers, "shop", "web"));
     cluster.put(key, &json!({"definition": {"spec": {"routes": [{"host": "new.example.com"}]}}}));
     let backends = cluster.plan(1).routes.remove(0).backends;
     assert_eq!(backends.iter().map(|it| it.address).collect::<Vec<_>>(), [container(1, 80)]);
@@ -223,7 +224,7 @@ fn objects_under_another_prefix_are_ignored() {
         prefix: "a.io/v1".to_owned(),
         ..ObjectKey::new(Kind::Containers, "shop", "web")
     };
-    cluster.put(keyspace::object(&other), &json!({"definition": {"spec": {}}}));
+    cluster.put(OBJECTS.path(&other), &json!({"definition": {"spec": {}}}));
     assert_eq!(cluster.plan(1), before);
 }
 
@@ -249,7 +250,7 @@ fn unreachable_nodes_are_a_last_resort_and_down_nodes_get_nothing() {
     cluster.start("web", 2, 3, 80);
     cluster.unreachable.insert(2);
     assert_eq!(cluster.targets(1).entry, [node(3)]);
-    cluster.put(keyspace::health(3), &json!({"state": "down", "since": "2026-01-01T00:00:00Z"}));
+    cluster.put(HEALTH.path(3), &json!({"state": "down", "since": "2026-01-01T00:00:00Z"}));
     assert_eq!(cluster.targets(1).entry, [node(2)]);
 }
 
@@ -259,7 +260,7 @@ fn changes_to_objects_without_ports_or_routes_cause_no_planning() {
     let key = ReplicaKey::new("shop", "db", 1);
     let status =
         json!({"serving": {"bridge": "172.17.0.2"}, "ports": [{"container": "1", "host": "1"}]});
-    cluster.put(keyspace::status(&key, 1), &status);
+    cluster.put(STATUSES.path((&key, 1)), &status);
     assert!(!cluster.exposures.take_changed());
     cluster.define("web", None);
     assert!(cluster.exposures.take_changed());

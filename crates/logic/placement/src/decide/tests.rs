@@ -3,10 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use serde::Serialize;
+use smr_keyspace::{
+    HEALTH, LOCATIONS, MEMBERS, NODE_SETTINGS, NODES, OBJECTS, REMOVED, STATUSES, VOLUMES,
+};
 use smr_model::{
     Definition, DownCause, EngineState, Health, ListedVolume, LocatedVolume, Member, NodeHealth,
     NodeSettings, NodeStatus, NodeVolumes, ReplicaState, ReplicaStatus, ReplicaVolumes, SourceName,
-    VolumeOrigin, keyspace, parse,
+    VolumeOrigin, parse,
 };
 use smr_state::{KeyRange, KeyValue, Op};
 
@@ -48,8 +51,8 @@ impl Cluster {
                 "cpus": 4, "memory": 8_u64 << 30, "listsVolumes": true, "startedAt": now,
             }))
             .unwrap();
-            cluster.put(keyspace::member(id), &member);
-            cluster.put(keyspace::node(id), &status);
+            cluster.put(MEMBERS.path(id), &member);
+            cluster.put(NODES.path(id), &status);
         }
         cluster
     }
@@ -72,7 +75,7 @@ impl Cluster {
         let former = applied(generation, definition.clone(), 0);
         self.history.insert((name.to_owned(), generation), former);
         let key = ObjectKey::new(Kind::Containers, "shop", name);
-        self.put(keyspace::object(&key), &(generation, definition));
+        self.put(OBJECTS.path(&key), &(generation, definition));
     }
 
     /// Reports a replica's state from a node.
@@ -82,7 +85,7 @@ impl Cluster {
         (status.generation, status.state) = (generation, state);
         status.ready = state == ReplicaState::Running;
         status.engine_state = Some(EngineState::Running);
-        self.put(keyspace::status(&key, node), &status);
+        self.put(STATUSES.path((&key, node)), &status);
     }
 
     /// Reports these volumes from every node, answering any search.
@@ -92,7 +95,7 @@ impl Cluster {
             let volumes = volumes.iter().map(listed).collect();
             let list =
                 NodeVolumes { revision: self.revision + 1, volumes, ..NodeVolumes::default() };
-            self.put(keyspace::volumes(node), &list);
+            self.put(VOLUMES.path(node), &list);
         }
     }
 
@@ -145,7 +148,7 @@ impl Cluster {
     /// Sets a node's availability.
     fn set(&mut self, node: u64, availability: Availability) {
         let settings = NodeSettings { availability, ..NodeSettings::default() };
-        self.put(keyspace::node_settings(node), &settings);
+        self.put(NODE_SETTINGS.path(node), &settings);
     }
 }
 
@@ -234,7 +237,7 @@ fn a_new_replica_finds_the_volume_of_the_previous_definition_that_it_gets() {
     let node = cluster.place(1).0.unwrap();
     for index in 1..=2 {
         assert_eq!(cluster.place(index), (Some(node), 1));
-        cluster.put(keyspace::location(&web(index)), &record("common", node));
+        cluster.put(LOCATIONS.path(web(index)), &record("common", node));
         cluster.report(index, node, 1, ReplicaState::Running);
     }
     // Drop the volume with a canary of one in four; the two new replicas get the previous
@@ -268,7 +271,7 @@ fn a_replica_waiting_for_a_volume_finds_it_on_the_creating_node() {
     let other = ReplicaKey::new("shop", "a", 1);
     assert_eq!(cluster.assignment(&other).node, None);
     // The volume now exists, and the node is active again.
-    cluster.put(keyspace::location(&web(1)), &record("common", 1));
+    cluster.put(LOCATIONS.path(web(1)), &record("common", 1));
     cluster.set(1, Availability::Active);
     cluster.settle();
     assert_eq!(cluster.assignment(&other).node, Some(1));
@@ -286,7 +289,7 @@ fn a_replica_that_never_started_does_not_leave_the_volume_that_it_shares() {
     cluster.settle();
     assert_eq!([cluster.place(1), cluster.place(2)], [(Some(1), 1), (Some(1), 1)]);
     // Only the first replica has used the volume when both are told to move.
-    cluster.put(keyspace::location(&web(1)), &record("common", 1));
+    cluster.put(LOCATIONS.path(web(1)), &record("common", 1));
     cluster.report(1, 1, 1, ReplicaState::Running);
     cluster.define("web", 2, &on("n2"));
     cluster.settle();
@@ -301,12 +304,12 @@ fn a_replica_that_never_started_waits_for_the_node_with_the_volume_that_it_share
     cluster.list(2, &[]);
     cluster.settle();
     assert_eq!([cluster.place(1), cluster.place(2)], [(Some(1), 1), (Some(1), 1)]);
-    cluster.put(keyspace::location(&web(1)), &record("common", 1));
+    cluster.put(LOCATIONS.path(web(1)), &record("common", 1));
     cluster.settle();
     let since = cluster.now;
     let cause = Some(DownCause::Silence);
     let health = NodeHealth { state: Health::Down, since, cause, message: String::new() };
-    cluster.put(keyspace::health(1), &health);
+    cluster.put(HEALTH.path(1), &health);
     cluster.settle();
     assert_eq!([cluster.place(1), cluster.place(2)], [(Some(1), 1), (Some(1), 1)]);
 }
@@ -330,14 +333,14 @@ fn a_volume_that_only_the_image_declares_binds_until_its_node_is_removed() {
             VolumeOrigin::Image => "  placement: {strategy: binpack}\n",
             _ => "  placement: {strategy: binpack}\n  volumes: [{type: volume, name: common, mountPoint: /d}]\n",
         });
-        cluster.put(keyspace::location(&web(1)), &known);
+        cluster.put(LOCATIONS.path(web(1)), &known);
         cluster.settle();
         let since = cluster.now;
         let cause = Some(DownCause::Silence);
         let health = NodeHealth { state: Health::Down, since, cause, message: String::new() };
-        cluster.put(keyspace::health(1), &health);
+        cluster.put(HEALTH.path(1), &health);
         if is_removed {
-            cluster.put(keyspace::removed(1), &serde_json::Value::Null);
+            cluster.put(REMOVED.path(1), &serde_json::Value::Null);
         }
         cluster.settle();
         assert_eq!(cluster.place(1).0, to, "{kind:?} {is_removed}");
@@ -362,10 +365,10 @@ fn a_replica_that_lost_the_claim_follows_the_volume_although_it_has_a_container(
     assert_eq!(cluster.place(1).0, Some(1));
     assert_eq!(cluster.assignment(&web(1)).unused_volumes, ["common"]);
     cluster.report(1, 1, 1, ReplicaState::Pending);
-    cluster.put(keyspace::location(&ReplicaKey::new("shop", "other", 1)), &record("common", 2));
+    cluster.put(LOCATIONS.path(ReplicaKey::new("shop", "other", 1)), &record("common", 2));
     cluster.settle();
     assert_eq!([cluster.place(1).0, cluster.place(2).0], [Some(2), Some(2)]);
-    cluster.put(keyspace::location(&web(1)), &record("common", 2));
+    cluster.put(LOCATIONS.path(web(1)), &record("common", 2));
     cluster.settle();
     assert!(cluster.assignment(&web(1)).unused_volumes.is_empty());
 }
@@ -382,7 +385,7 @@ fn a_learned_platform_moves_a_replica_only_once_its_node_refuses_the_image() {
     let mut status = ReplicaStatus::new(web(1), "n1", 1, cluster.now);
     (status.generation, status.state) = (12, ReplicaState::DaemonFailure);
     status.reason = Some(Reason::new("WrongPlatform", ""));
-    cluster.put(keyspace::status(&web(1), 1), &status);
+    cluster.put(STATUSES.path((web(1), 1)), &status);
     cluster.settle();
     assert_eq!(cluster.place(1), (Some(2), 12));
 }

@@ -13,8 +13,7 @@ fn node(fields: &str, quorum: Quorum) -> Node {
     let mut node = Node::ready(&text);
     let record = serde_json::json!({"volumes": [{"type": "volume", "source": "data", "mountPoint": "/data",
         "node": 1, "since": "2026-01-01T00:00:00Z", "facts": {"rule": 1, "scope": "shared"}}]});
-    let event =
-        Event { kind: EventKind::Put, kv: kv(keyspace::location(&web()), &record), prev: None };
+    let event = Event { kind: EventKind::Put, kv: kv(LOCATIONS.path(web()), &record), prev: None };
     node.controller.apply_events(11, &[event], &Plain);
     node.controller.set_quorum(quorum);
     node

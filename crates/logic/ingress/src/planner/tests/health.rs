@@ -10,7 +10,7 @@ fn make_unhealthy(cluster: &mut Cluster, index: u32, node: u64) {
     local.set_condition(&key, Some(Condition::Unhealthy));
     let status = json!({"serving": local.replicas[&key], "ports": exposed(80).ingress,
         "routePorts": {HOST: 80}, "ready": true, "container": {"health": "unhealthy"}});
-    cluster.put(keyspace::status(&key, node), &status);
+    cluster.put(STATUSES.path((&key, node)), &status);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::*;
 
 impl Cluster {
     fn store(&mut self, name: &str, spec: &Value) {
-        let key = keyspace::object(&ObjectKey::new(Kind::Containers, "shop", name));
+        let key = OBJECTS.path(ObjectKey::new(Kind::Containers, "shop", name));
         self.put(key, &json!({"definition": {"spec": spec}}));
     }
 
@@ -21,7 +21,7 @@ impl Cluster {
             exposure: Exposure::from_spec(&spec),
             ..ReplicaStatus::new(key.clone(), "n", node, Default::default())
         };
-        self.put(keyspace::status(&key, node), &json!(status));
+        self.put(STATUSES.path((&key, node)), &json!(status));
         let local = self.local.entry(node).or_default();
         local.set_exposed(&key, ExposedPorts::from_status(&status));
         local.replicas.insert(key, status.serving);
