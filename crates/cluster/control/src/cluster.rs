@@ -1,18 +1,13 @@
-//! Cluster status, and the building blocks for reading and changing cluster records: JSON values
-//! that are not objects, such as members, tokens and leases. `smr-cluster-admin` is built on them.
+//! Cluster status, and the events about cluster resources such as members and tokens.
 
 use std::collections::BTreeMap;
 
-use serde::de::DeserializeOwned;
 use smr_keyspace::{CLUSTER_ID, CLUSTER_SETTINGS};
 use smr_model::{Event, Kind, Member, ObjectKey};
-use smr_state::{CmpOp, Compare, KeyRange, KeyValue, RangeQuery, Revision, Target, Txn};
+use smr_state::{Revision, Txn};
 use smr_wire::{ClusterSettings, ClusterStatus, MemberInfo, RaftRole};
 
 use crate::{Actor, Control, Error};
-
-/// Maximum attempts for a change that conflicts with concurrent writes.
-pub const MAX_ATTEMPTS: usize = 64;
 
 /// The store's view of Raft membership.
 #[derive(Debug, Default, PartialEq)]
@@ -118,53 +113,9 @@ impl Control {
     ) -> Event {
         self.event(kind, cluster_object(what, name), verb, actor)
     }
-
-    /// Reads a record and its modification revision from the local copy.
-    pub fn record<T: DeserializeOwned>(&self, key: &str) -> Result<Option<(T, Revision)>, Error> {
-        let found = self.inner.store.get(key)?;
-        found.map(|kv| Ok((parse(&kv)?, kv.mod_revision))).transpose()
-    }
-
-    /// Reads the records under a prefix whose keys end in a node id, from the local copy.
-    pub fn records_by_id<T: DeserializeOwned>(
-        &self,
-        prefix: &str,
-    ) -> Result<BTreeMap<u64, T>, Error> {
-        let found = self.scan(RangeQuery::prefix(prefix))?;
-        let mut records = BTreeMap::new();
-        for kv in &found.kvs {
-            if let Some(id) = kv.key.strip_prefix(prefix).and_then(|id| id.parse().ok()) {
-                records.insert(id, parse(kv)?);
-            }
-        }
-        Ok(records)
-    }
 }
 
 /// Returns the pseudo object key for events about a cluster resource. It cannot be applied.
 pub(crate) fn cluster_object(what: &str, name: &str) -> ObjectKey {
     ObjectKey::new(Kind::Custom, what, name)
-}
-
-/// Returns a compare that holds if no key under the prefix was written after `seen`. It does not
-/// detect deletes.
-pub fn prefix_unchanged(prefix: &str, seen: Revision) -> Compare {
-    let target = Target::ModRevision(seen + 1);
-    Compare { range: KeyRange::prefix(prefix), op: CmpOp::Less, target }
-}
-
-/// Returns a compare that holds if the key's modification revision is still `seen`; 0 means absent.
-pub fn unchanged(key: impl Into<String>, seen: Revision) -> Compare {
-    Compare::mod_revision(key, CmpOp::Equal, seen)
-}
-
-/// Decodes a stored record.
-pub fn parse<T: DeserializeOwned>(kv: &KeyValue) -> Result<T, Error> {
-    serde_json::from_slice(&kv.value)
-        .map_err(|source| Error::Damaged { key: kv.key.clone(), source })
-}
-
-/// Encodes a record for storage.
-pub fn encode(record: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(record).expect("a record always serializes to JSON")
 }

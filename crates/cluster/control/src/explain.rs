@@ -8,7 +8,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_keyspace::{HEALTH, MEMBERS, NODE_SETTINGS, NODES};
+use smr_keyspace::{Change, HEALTH, MEMBERS, NODE_SETTINGS, NODES, list_together};
 use smr_model::{
     Assignment, Definition, Kind, Member, NodeRole, NodeStatus, ObjectKey, ReplicaKey,
     ReplicaState, ReplicaVolumes, Rollout, Spec, spec::ContainersSpec,
@@ -18,7 +18,7 @@ use smr_placement::{
 };
 use smr_reconcile::{has_named_volumes, without_abandoned_volumes};
 use smr_scheduler::{Cluster, Decision, KeptContainer, Node, Replica, Request, Workload};
-use smr_state::{RangeQuery, Revision};
+use smr_state::Revision;
 use smr_wire::{
     ApplyAction, ApplyResult, FilterRefusal, NodeVerdict, PlacedReplica, PlacementExplanation,
     PlacementPlan, PlanAction, PlannedReplica,
@@ -185,10 +185,9 @@ impl Control {
             directory.set_record(replica, None, Some(volumes));
         }
         let mut nodes = Nodes::default();
-        for prefix in NODE_PREFIXES {
-            for kv in self.scan(RangeQuery::prefix(prefix))?.kvs {
-                nodes.apply(&kv.key, Some(&kv));
-            }
+        let (_, kvs) = list_together(&NODE_PREFIXES, |query| self.store().range(query))?;
+        for Change { path, written } in kvs.iter().map(Change::from) {
+            nodes.apply(path, written);
         }
         Ok((directory, nodes.volume_nodes()))
     }

@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use smr_keyspace::RowKey;
 use smr_model::{Kind, mask_changed_variable};
-use smr_pki::{DataKey, ExposeSecret as _};
+use smr_pki::DataKey;
 use smr_state::KeyValue;
 use smr_wire::{FieldChange, GitopsStatus};
 
-use crate::{Control, Disclosure, Error};
+use crate::{Control, Disclosure, Error, record::decrypt_json};
 
 /// Unmasked changes, by the index of their object in [`GitopsStatus::objects`].
 type Changes = BTreeMap<usize, Vec<FieldChange>>;
@@ -72,7 +73,6 @@ pub(crate) fn decode(
     data_key: &DataKey,
     disclosure: Disclosure,
 ) -> Result<GitopsStatus, Error> {
-    let damaged = |source| Error::Damaged { key: kv.key.clone(), source };
     let StoredStatus { mut status, sealed } = smr_keyspace::decode(kv)?;
     if disclosure == Disclosure::Viewer {
         // Older versions stored the values unmasked.
@@ -80,9 +80,7 @@ pub(crate) fn decode(
         return Ok(status);
     }
     let Some(sealed) = sealed else { return Ok(status) };
-    let plain = data_key.decrypt(&kv.key, &sealed);
-    let plain = plain.map_err(|source| Error::Encryption { key: kv.key.clone(), source })?;
-    let changes: Changes = serde_json::from_slice(plain.expose_secret()).map_err(damaged)?;
+    let changes: Changes = decrypt_json(&RowKey::listed(kv), &sealed, data_key)?;
     for (index, changes) in changes {
         if let Some(object) = status.objects.get_mut(index) {
             object.changes = changes;
@@ -99,6 +97,6 @@ impl Control {
         if sealed.is_some() || mask(&mut status.clone()).is_empty() {
             return Ok(None);
         }
-        encode(&kv.key, &status, &self.inner.data_key).map(Some)
+        encode(&RowKey::listed(kv), &status, &self.inner.data_key).map(Some)
     }
 }

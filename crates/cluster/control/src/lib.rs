@@ -12,6 +12,7 @@
 //! gives one view per replica, even while it moves between nodes. [`Control::with_stale_reads`] returns a
 //! handle for stale reads from the local copy.
 //!
+//! Rows of the tables in `smr-keyspace` are read in `rows.rs` and changed with [`Control::update`].
 //! [`Control::network`] returns the handle for the overlay's state: leases, keys and the range.
 //!
 //! Not here: changes to members, tokens, certificates and settings (`smr-cluster-admin`), HTTP and
@@ -24,7 +25,7 @@
 
 mod alerts;
 mod apply;
-pub mod cluster;
+mod cluster;
 mod control;
 mod diff;
 mod digests;
@@ -90,10 +91,10 @@ pub use history::KEPT_GENERATIONS;
 pub use kept_files::{KeptArchive, MAX_KEPT_FILES_BYTES};
 pub use network::{
     HostReservations, LeaseError, Listening, NetworkHandle, NetworkState, OverlayNetwork,
-    OwnAnnouncement, PendingPeers, RangeChangePlan, network_objects,
+    OwnAnnouncement, PendingPeers, RangeChangePlan,
 };
 pub use origin::ApplyOptions;
-pub use placement::{Assignments, Written, decode_assignment};
+pub use placement::{Assignments, Written};
 pub use platforms::declared_platforms;
 pub use pushed_images::PushedImage;
 pub use record::{DecryptedObject, Disclosure};
@@ -101,11 +102,9 @@ pub use reflector::{Change, Reflector, read};
 pub use registries::Registries;
 pub use replicas::ReplicaView;
 pub use report::Report;
-pub use rollouts::{Rollouts, decode_rollout};
+pub use rollouts::Rollouts;
 pub use selector::Selector;
 pub use smr_control_interface::*;
-pub use smr_keyspace::RemovedMember;
-pub use smr_model::keyspace;
 pub use smr_placement::{
     AssignmentBatch, GroupName, RecordedImage, TagImages,
     release::{RollbackCause, is_rollback_unstored},

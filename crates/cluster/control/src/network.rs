@@ -23,7 +23,7 @@ use crate::{Actor, Control, Error, Transaction};
 
 pub(crate) use conflict_check::ConflictCheck;
 pub use host_reservations::{HostReservations, Listening};
-pub use isolated::{OverlayNetwork, network_objects};
+pub use isolated::OverlayNetwork;
 pub use keys::{OwnAnnouncement, PendingPeers};
 pub use range::RangeChangePlan;
 

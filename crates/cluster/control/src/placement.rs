@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use smr_keyspace::{ASSIGNMENTS, decode};
+use smr_keyspace::ASSIGNMENTS;
 use smr_model::{Assignment, ReplicaKey};
 use smr_placement::{AssignmentBatch, ObjectTxn};
-use smr_state::{KeyValue, Revision};
+use smr_state::Revision;
 
 use crate::{Control, Error};
 
@@ -77,11 +77,4 @@ impl Control {
         let outcome = self.inner.store.txn_local(term, txn).await?;
         Ok(outcome.succeeded.then_some(outcome.revision))
     }
-}
-
-/// Decodes a key from a watch of [`smr_keyspace::ASSIGNMENTS`]. Returns `None` if it is not an
-/// assignment key.
-pub fn decode_assignment(kv: &KeyValue) -> Result<Option<(ReplicaKey, Assignment)>, Error> {
-    let Some(replica) = ASSIGNMENTS.key_of(kv) else { return Ok(None) };
-    Ok(Some((replica, decode(kv)?)))
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use smr_keyspace::OBJECTS;
 use smr_model::{
@@ -245,11 +245,7 @@ impl StoredRecord {
     /// Decrypts the values bound to `path` and restores them in the definition.
     fn decrypt(&mut self, path: &str, data_key: &DataKey) -> Result<(), Error> {
         let Some(encrypted) = self.sealed.take() else { return Ok(()) };
-        let plain = data_key
-            .decrypt(path, &encrypted)
-            .map_err(|source| Error::Encryption { key: path.to_owned(), source })?;
-        let secrets: Map<String, Value> = serde_json::from_slice(plain.expose_secret())
-            .map_err(|source| Error::Damaged { key: path.to_owned(), source })?;
+        let secrets: Map<String, Value> = decrypt_json(path, &encrypted, data_key)?;
         self.masked = false;
         for (pointer, value) in secrets {
             put_back(&mut self.definition, &pointer, value);
@@ -283,6 +279,18 @@ impl StoredRecord {
             service_addresses: BTreeMap::new(),
         })
     }
+}
+
+/// Decrypts and parses a value that is bound to the key `path`.
+pub(crate) fn decrypt_json<T: DeserializeOwned>(
+    path: &str,
+    encrypted: &str,
+    data_key: &DataKey,
+) -> Result<T, Error> {
+    let plain = data_key.decrypt(path, encrypted);
+    let plain = plain.map_err(|source| Error::Encryption { key: path.to_owned(), source })?;
+    serde_json::from_slice(plain.expose_secret())
+        .map_err(|source| Error::Damaged { key: path.to_owned(), source })
 }
 
 fn mask_for_viewers(definition: &mut Value, kind: Kind) {

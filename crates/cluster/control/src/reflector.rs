@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, future::select_all};
-use smr_keyspace::spanning;
-use smr_state::{Cache, KeyRange, RangeQuery, Revision};
+use smr_keyspace::{list_together, spanning};
+use smr_state::{Cache, KeyRange, Revision};
 use smr_store::{Error, Store, Watch, WatchBatch};
 use tokio::time::Instant;
 
@@ -212,17 +212,7 @@ impl Control {
 /// # Errors
 /// Fails if the keyspace cannot be read; the cache is then unchanged.
 pub fn read<C: Cache>(store: &Store, cache: &mut C) -> Result<(), Error> {
-    let mut read: Option<Revision> = None;
-    let mut kvs = Vec::new();
-    for prefix in C::PREFIXES {
-        let query = RangeQuery::prefix(*prefix);
-        let found = store.range(&match read {
-            Some(revision) => query.at(revision),
-            None => query,
-        })?;
-        read.get_or_insert(found.revision);
-        kvs.extend(found.kvs);
-    }
-    cache.replace(read.unwrap_or_default(), &kvs);
+    let (revision, kvs) = list_together(C::PREFIXES, |query| store.range(query))?;
+    cache.replace(revision, &kvs);
     Ok(())
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use smr_keyspace::{ROLLOUTS, decode, service_of};
+use smr_keyspace::{ROLLOUTS, service_of};
 use smr_model::{Kind, ObjectKey, Rollout, RolloutState};
 use smr_placement::GroupName;
-use smr_state::{KeyValue, Revision};
+use smr_state::Revision;
 use smr_wire::{RolloutAction, RolloutReplica, RolloutResponse, RolloutView};
 
 use crate::{Actor, Control, DecryptedObject, Error, control::now, replicas::ReplicaView};
@@ -100,12 +100,6 @@ impl Control {
     ) -> Result<Option<(Rollout, Revision)>, Error> {
         service_of(key).map_or(Ok(None), |service| self.row_with_revision(&ROLLOUTS.key(service)))
     }
-}
-
-/// Decodes a key from a watch of [`smr_keyspace::ROLLOUTS`]. Returns `None` if it is not a rollout key.
-pub fn decode_rollout(kv: &KeyValue) -> Result<Option<(GroupName, Rollout)>, Error> {
-    let Some(object) = ROLLOUTS.key_of(kv) else { return Ok(None) };
-    Ok(Some((object, decode(kv)?)))
 }
 
 /// Applies `action` to the rollout and returns whether it changed.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use smr_keyspace::ROUTE_CLAIM;
+use smr_keyspace::{ROUTE_CLAIM, Raw, RowKey};
 use smr_model::{Event, ObjectKey};
-use smr_state::{CmpOp, Compare, MAX_TXN_BYTES, Op, Revision, Txn};
+use smr_state::{Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
 use crate::{Control, Error};
 
@@ -14,6 +14,7 @@ pub(crate) const OPS_PER_TXN: usize = 1000;
 pub(crate) const MAX_STEP_BYTES: usize = MAX_TXN_BYTES - 256 * 1024;
 
 /// A group of writes that must be committed atomically.
+#[derive(Default)]
 pub(crate) struct Step {
     /// Indexes of its definitions in the request.
     pub(crate) indexes: Vec<usize>,
@@ -41,21 +42,26 @@ pub(crate) struct Committed {
 impl Step {
     /// Creates a step for the object at `path`, last modified at revision `seen`; 0 if it did not
     /// exist.
-    pub(crate) fn new(path: &str, seen: Revision, ops: Vec<Op>, event: Option<Event>) -> Self {
+    pub(crate) fn new(
+        path: &RowKey<Raw>,
+        seen: Revision,
+        ops: Vec<Op>,
+        event: Option<Event>,
+    ) -> Self {
         Self {
-            indexes: Vec::new(),
-            compares: vec![Compare::mod_revision(path.to_owned(), CmpOp::Equal, seen)],
+            compares: vec![path.unchanged(seen)],
             bytes: path.len() + ops.iter().map(op_bytes).sum::<usize>(),
             ops,
             events: event.into_iter().collect(),
-            links: BTreeSet::new(),
-            route_claim: None,
+            ..Self::default()
         }
     }
 
     /// Creates a step with one operation and no compares.
     pub(crate) fn unconditional(op: Op) -> Self {
-        Self { compares: Vec::new(), ..Self::new("", 0, vec![op], None) }
+        let mut step = Self::default();
+        step.add([op]);
+        step
     }
 
     pub(crate) fn add(&mut self, ops: impl IntoIterator<Item = Op>) {
@@ -172,6 +178,7 @@ mod tests {
 
     fn step(index: usize, links: &[&str], ops: usize) -> Step {
         let key = ObjectKey::new(Kind::Secret, "g", "n");
+        let path = smr_keyspace::OBJECTS.key(&key);
         let event = Event {
             revision: 0,
             kind: String::new(),
@@ -180,9 +187,9 @@ mod tests {
             node: String::new(),
             message: String::new(),
         };
-        let ops = (0..ops).map(|op| Op::delete(format!("{index} {op}"))).collect();
+        let ops = vec![path.delete(); ops];
         let links = links.iter().map(|name| ObjectKey::new(Kind::Secret, "g", *name)).collect();
-        Step { indexes: vec![index], links, ..Step::new("k", 1, ops, Some(event)) }
+        Step { indexes: vec![index], links, ..Step::new(&path, 1, ops, Some(event)) }
     }
 
     #[test]

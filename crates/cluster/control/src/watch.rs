@@ -6,9 +6,9 @@ mod scope;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::StreamExt as _;
-use smr_keyspace::{EVENTS, HEALTH, OBJECTS, ROLLOUTS, STOPS, service_object};
+use smr_keyspace::{Change, EVENTS, HEALTH, OBJECTS, ROLLOUTS, STOPS, service_object};
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaStatus};
-use smr_state::{Event, EventKind, KeyValue, Revision};
+use smr_state::{EventKind, KeyValue, Revision};
 use smr_store::WatchBatch;
 use smr_wire::{EventQuery, StreamItem, WatchEvent, WatchKind, WatchQuery, Watched};
 
@@ -130,7 +130,8 @@ impl WatchState {
         if self.scope.includes(Watched::Objects) {
             let found = self.control.scan(OBJECTS.query().at(revision))?;
             for kv in &found.kvs {
-                events.extend(self.object(kv)?);
+                let key = self.scope.object(Change::from(kv).path);
+                events.extend(key.map(|key| self.object(key, kv)).transpose()?);
             }
         }
         let records = self.known.iter();
@@ -139,7 +140,8 @@ impl WatchState {
         if self.scope.includes(Watched::Rollouts) {
             let found = self.control.scan(ROLLOUTS.query().at(revision))?;
             for kv in &found.kvs {
-                events.extend(self.rollout(kv)?);
+                let key = self.scope.rollout(Change::from(kv).path);
+                events.extend(key.map(|key| self.rollout(key, kv)).transpose()?);
             }
         }
         if let Some(nodes) = &mut self.nodes {
@@ -154,26 +156,21 @@ impl WatchState {
         let revision = batch.revision;
         let mut events = Vec::new();
         let (mut changed, mut reload_states) = (BTreeSet::new(), false);
-        for Event { kind, kv, .. } in batch.events.iter() {
-            let is_delete = *kind == EventKind::Delete;
-            let path = &kv.key;
-            if OBJECTS.contains(path) {
-                events.extend(match self.scope.object(path).filter(|_| is_delete) {
-                    Some(key) => Some(self.deleted(Watched::Objects, key, revision)),
-                    None if is_delete => None,
-                    None => self.object(kv)?,
+        for Change { path, written } in batch.events.iter().map(Change::from) {
+            if let Some(key) = self.scope.object(path) {
+                events.push(match written {
+                    Some(kv) => self.object(key, kv)?,
+                    None => self.deleted(Watched::Objects, key, revision),
                 });
-            } else if ROLLOUTS.contains(path) {
-                events.extend(match self.scope.rollout(path).filter(|_| is_delete) {
-                    Some(key) => Some(self.deleted(Watched::Rollouts, key, revision)),
-                    None if is_delete => None,
-                    None => self.rollout(kv)?,
+            } else if let Some(key) = self.scope.rollout(path) {
+                events.push(match written {
+                    Some(kv) => self.rollout(key, kv)?,
+                    None => self.deleted(Watched::Rollouts, key, revision),
                 });
             } else if self.scope.has_replica(path) {
-                let touched = if is_delete {
-                    ReplicaRecords::remove(&mut self.known, path)
-                } else {
-                    ReplicaRecords::put(&mut self.known, kv)?
+                let touched = match written {
+                    Some(kv) => ReplicaRecords::put(&mut self.known, kv)?,
+                    None => ReplicaRecords::remove(&mut self.known, path),
                 };
                 changed.extend(touched.filter(|(_, visible)| *visible).map(|(key, _)| key));
             } else if self.scope.includes(Watched::Replicas)
@@ -207,9 +204,8 @@ impl WatchState {
         Ok(events)
     }
 
-    /// Returns the event for a written object, or `None` if it is out of scope.
-    fn object(&self, kv: &KeyValue) -> Result<Option<WatchEvent>, Error> {
-        let Some(key) = self.scope.object(&kv.key) else { return Ok(None) };
+    /// Returns the event for a written object.
+    fn object(&self, key: ObjectKey, kv: &KeyValue) -> Result<WatchEvent, Error> {
         let mut record = StoredRecord::decode(kv)?;
         if self.scope.names_only {
             record.drop_definition();
@@ -218,15 +214,14 @@ impl WatchState {
         let disclosure = self.control.disclosure(false);
         let object = record.into_object(key.clone(), kv, data_key, disclosure)?;
         let event = self.event(WatchKind::Put, Watched::Objects, key, kv.mod_revision);
-        Ok(Some(WatchEvent { object: Some(object), ..event }))
+        Ok(WatchEvent { object: Some(object), ..event })
     }
 
-    /// Returns the event for a written rollout, or `None` if it is out of scope.
-    fn rollout(&self, kv: &KeyValue) -> Result<Option<WatchEvent>, Error> {
-        let Some(key) = self.scope.rollout(&kv.key) else { return Ok(None) };
+    /// Returns the event for a written rollout.
+    fn rollout(&self, key: ObjectKey, kv: &KeyValue) -> Result<WatchEvent, Error> {
         let rollout = Some(ROLLOUTS.decode(kv)?);
         let event = self.event(WatchKind::Put, Watched::Rollouts, key, kv.mod_revision);
-        Ok(Some(WatchEvent { rollout, ..event }))
+        Ok(WatchEvent { rollout, ..event })
     }
 
     fn replica(&self, status: ReplicaStatus, revision: Revision) -> WatchEvent {

@@ -40,11 +40,6 @@ impl OverlayNetwork {
     }
 }
 
-/// Returns the key prefix of all network objects.
-pub fn network_objects() -> String {
-    OBJECTS.of_kind(Kind::Network).prefix()
-}
-
 /// Returns the address pools of the networks that define one.
 fn pools(networks: &BTreeMap<String, OverlayNetwork>) -> Pools {
     let pool = |(name, network): (&String, &OverlayNetwork)| {

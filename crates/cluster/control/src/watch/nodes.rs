@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use smr_keyspace::{
-    ASSIGNMENTS, HEALTH, INVENTORIES, MEMBERS, NODE_SETTINGS, NODES, OBJECTS, REMOVED, STATUSES,
+    ASSIGNMENTS, Change, HEALTH, INVENTORIES, MEMBERS, NODE_SETTINGS, NODES, OBJECTS, REMOVED,
+    STATUSES,
 };
 use smr_model::Availability;
-use smr_state::{Event, EventKind, Revision};
+use smr_state::{Event, Revision};
 use smr_wire::{NodeView, WatchEvent, WatchKind, Watched};
 
 use crate::{Control, Error, cluster::Consensus};
@@ -95,7 +96,7 @@ fn node_event(id: u64, kind: WatchKind, revision: Revision) -> WatchEvent {
 }
 
 fn urgency(event: &Event, is_draining: bool) -> Urgency {
-    let key = &event.kv.key;
+    let Change { path: key, written } = event.into();
     let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
     let own = [
         NODES.prefix(),
@@ -109,7 +110,7 @@ fn urgency(event: &Event, is_draining: bool) -> Urgency {
     }
     // A status matters only when it is created or deleted, except during a drain, where finishing
     // matters too.
-    let counts = event.kind == EventKind::Delete || event.kv.version == 1 || is_draining;
+    let counts = written.is_none_or(|kv| kv.version == 1) || is_draining;
     let placed =
         has_prefix(&[ASSIGNMENTS.prefix(), OBJECTS.prefix()]) || (counts && STATUSES.contains(key));
     if placed { Urgency::NextPoll } else { Urgency::Never }
@@ -117,7 +118,7 @@ fn urgency(event: &Event, is_draining: bool) -> Urgency {
 
 #[cfg(test)]
 mod tests {
-    use smr_state::KeyValue;
+    use smr_state::{EventKind, KeyValue};
 
     use super::*;
 
