@@ -2,33 +2,26 @@
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
-use http::{HeaderValue, Method, header};
-use serde::Serialize;
+use http::HeaderValue;
 use serde_json::Value;
 use smr_model::ObjectKey;
 use smr_pki::KeyLock;
 use smr_wire::{
     ApiError, ApplyQuery, ApplyResponse, Code, DeleteQuery, DeleteResponse, EventList, EventQuery,
-    Health, ImageList, LogQuery, Object, ObjectList, ObjectQuery, PackApply, ReplicaDetail,
-    ReplicaList, ReplicaQuery, RestartQuery, RestartResponse, StreamItem, Version, WatchQuery,
-    routes,
+    Health, ImageList, LogQuery, Object, ObjectList, ObjectQuery, PackApply, PatchQuery,
+    ReplicaDetail, ReplicaList, ReplicaQuery, RestartQuery, RestartResponse, StreamItem, Version,
+    WatchQuery, endpoints, routes,
 };
 
 use crate::{
     Client, Error, LogChunk,
     stream::{chunks, frames, items},
-    upload::with_body,
 };
-
-pub(crate) const YAML: &str = "application/yaml";
-const JSON: &str = "application/json";
-const MERGE_PATCH: &str = "application/merge-patch+json";
 
 impl Client {
     /// Applies the YAML or JSON documents in `body` atomically.
     pub async fn apply(&self, query: &ApplyQuery, body: String) -> Result<ApplyResponse, Error> {
-        let request = self.request(Method::POST, routes::APPLY).query(query);
-        self.json(with_body(request.header(header::CONTENT_TYPE, YAML), body)).await
+        self.call(&endpoints::APPLY, [], query, body).await
     }
 
     /// Applies unmodified registry packs together with other documents, atomically.
@@ -37,34 +30,29 @@ impl Client {
         query: &ApplyQuery,
         packs: &PackApply,
     ) -> Result<ApplyResponse, Error> {
-        let request = self.request(Method::POST, routes::APPLY_PACKS).query(query);
-        let body = serde_json::to_string(packs).expect("a pack request always serializes to JSON");
-        self.json(with_body(request.header(header::CONTENT_TYPE, JSON), body)).await
+        self.call(&endpoints::APPLY_PACKS, [], query, packs).await
     }
 
     /// Deletes every object defined in `body`.
     pub async fn remove(&self, query: &DeleteQuery, body: String) -> Result<DeleteResponse, Error> {
-        let request = self.request(Method::POST, routes::REMOVE).query(query);
-        self.json(with_body(request.header(header::CONTENT_TYPE, YAML), body)).await
+        self.call(&endpoints::REMOVE, [], query, body).await
     }
 
     /// Lists objects.
     pub async fn objects(&self, query: &ObjectQuery) -> Result<ObjectList, Error> {
-        self.read(routes::OBJECTS, query).await
+        self.call(&endpoints::LIST_OBJECTS, [], query, ()).await
     }
 
     /// Returns an object, including confidential values if `reveal` is set and the role allows it.
     pub async fn object(&self, key: &ObjectKey, reveal: bool) -> Result<Object, Error> {
         let query = ObjectQuery { prefix: prefix(key), reveal, ..ObjectQuery::default() };
-        self.read(&object_path(key), &query).await
+        self.call(&endpoints::GET_OBJECT, object_names(key), &query, ()).await
     }
 
     /// Updates an object with a JSON merge patch (RFC 7396).
     pub async fn patch(&self, key: &ObjectKey, patch: &Value) -> Result<ApplyResponse, Error> {
-        let query = DeleteQuery { prefix: prefix(key), ..DeleteQuery::default() };
-        let request = self.request(Method::PATCH, &object_path(key)).query(&query);
-        let body = patch.to_string();
-        self.json(request.header(header::CONTENT_TYPE, MERGE_PATCH).body(body)).await
+        let query = PatchQuery { prefix: prefix(key), ..PatchQuery::default() };
+        self.call(&endpoints::PATCH_OBJECT, object_names(key), &query, patch).await
     }
 
     /// Deletes an object.
@@ -79,17 +67,17 @@ impl Client {
         options: DeleteQuery,
     ) -> Result<DeleteResponse, Error> {
         let query = DeleteQuery { prefix: prefix(key), ..options };
-        self.json(self.request(Method::DELETE, &object_path(key)).query(&query)).await
+        self.call(&endpoints::DELETE_OBJECT, object_names(key), &query, ()).await
     }
 
     /// Lists replica statuses.
     pub async fn replicas(&self, query: &ReplicaQuery) -> Result<ReplicaList, Error> {
-        self.read(routes::REPLICAS, query).await
+        self.call(&endpoints::LIST_REPLICAS, [], query, ()).await
     }
 
     /// Returns the details of a replica, given its generated name.
     pub async fn replica(&self, group: &str, replica: &str) -> Result<ReplicaDetail, Error> {
-        self.read(&replica_path(routes::REPLICA, group, replica), &()).await
+        self.call(&endpoints::GET_REPLICA, [group, replica], &(), ()).await
     }
 
     /// Restarts a replica, or all replicas of an object.
@@ -99,8 +87,7 @@ impl Client {
         replica: &str,
         query: &RestartQuery,
     ) -> Result<RestartResponse, Error> {
-        let path = replica_path(routes::RESTART, group, replica);
-        self.json(self.request(Method::POST, &path).query(query)).await
+        self.call(&endpoints::RESTART_REPLICA, [group, replica], query, ()).await
     }
 
     /// Stops or starts a replica, or all replicas of the object of that name.
@@ -110,8 +97,9 @@ impl Client {
         replica: &str,
         is_stopped: bool,
     ) -> Result<smr_wire::StopResponse, Error> {
-        let route = if is_stopped { routes::STOP } else { routes::START };
-        self.json(self.request(Method::POST, &replica_path(route, group, replica))).await
+        let endpoint =
+            if is_stopped { &endpoints::STOP_REPLICA } else { &endpoints::START_REPLICA };
+        self.call(endpoint, [group, replica], &(), ()).await
     }
 
     /// Streams the log of a container.
@@ -121,8 +109,8 @@ impl Client {
         replica: &str,
         query: &LogQuery,
     ) -> Result<BoxStream<'static, Result<LogChunk, Error>>, Error> {
-        let path = replica_path(routes::LOGS, group, replica);
-        let response = self.send(self.request(Method::GET, &path).query(query)).await?;
+        let response =
+            self.send(self.request(&endpoints::READ_LOGS, [group, replica], query, ())).await?;
         if (query.until.is_some() || query.find.is_some())
             && !response.headers().contains_key(routes::LOG_FILTERS_HEADER)
         {
@@ -131,7 +119,8 @@ impl Client {
             let hint = "omit the filter, or upgrade the nodes";
             return Err(ApiError::new(Code::BadRequest, message).hint(hint).into());
         }
-        Ok(frames(chunks(self.url().to_owned(), response, None), routes::LOGS).boxed())
+        let chunks = chunks(self.url().to_owned(), response, None);
+        Ok(frames(chunks, endpoints::READ_LOGS.route.path).boxed())
     }
 
     /// Streams the reconciler's log for a replica, as text.
@@ -141,12 +130,14 @@ impl Client {
         replica: &str,
         query: &LogQuery,
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
-        self.open(&replica_path(routes::DEBUG, group, replica), query, false).await
+        self.chunks(self.request(&endpoints::READ_DEBUG_LOG, [group, replica], query, ()), false)
+            .await
     }
 
     /// Lists past events.
     pub async fn events(&self, query: &EventQuery) -> Result<EventList, Error> {
-        self.read(routes::EVENTS, &EventQuery { follow: false, ..query.clone() }).await
+        let query = EventQuery { follow: false, ..query.clone() };
+        self.call(&endpoints::LIST_EVENTS, [], &query, ()).await
     }
 
     /// Streams events and follows new ones. The stream ends with an error if the cluster is silent
@@ -156,7 +147,8 @@ impl Client {
         query: &EventQuery,
     ) -> Result<BoxStream<'static, Result<StreamItem, Error>>, Error> {
         let query = EventQuery { follow: true, ..query.clone() };
-        Ok(items(self.open_stored(routes::EVENTS, &query).await?, routes::EVENTS).boxed())
+        let request = self.request(&endpoints::LIST_EVENTS, [], &query, ());
+        Ok(items(self.chunks(request, true).await?, routes::EVENTS).boxed())
     }
 
     /// Streams the current state, followed by changes.
@@ -164,27 +156,29 @@ impl Client {
         &self,
         query: &WatchQuery,
     ) -> Result<BoxStream<'static, Result<StreamItem, Error>>, Error> {
-        Ok(items(self.open_stored(routes::WATCH, query).await?, routes::WATCH).boxed())
+        let request = self.request(&endpoints::WATCH, [], query, ());
+        Ok(items(self.chunks(request, true).await?, routes::WATCH).boxed())
     }
 
     /// Lists the images used by replicas.
     pub async fn images(&self) -> Result<ImageList, Error> {
-        self.read(routes::IMAGES, &()).await
+        self.call(&endpoints::LIST_IMAGES, [], &(), ()).await
     }
 
     /// Returns the health of the node and its components. An unhealthy node is not an error.
     pub async fn health(&self) -> Result<Health, Error> {
-        let request = self.request(Method::GET, routes::HEALTH).timeout(self.options().response);
-        let response = self.execute(request).await?;
+        let request = self.request(&endpoints::GET_HEALTH, [], &(), ());
+        let response = self.execute(request.timeout(self.options().response)).await?;
         let status = response.status().as_u16();
         let body = response.bytes().await.map_err(|err| self.request_error(err))?;
+        let path = endpoints::GET_HEALTH.route.path;
         serde_json::from_slice(&body)
-            .map_err(|_| crate::connection::parse_error_body(routes::HEALTH, status, &body))
+            .map_err(|_| crate::connection::parse_error_body(path, status, &body))
     }
 
     /// Returns the node's version information.
     pub async fn version(&self) -> Result<Version, Error> {
-        self.get(routes::VERSION, &()).await
+        self.call(&endpoints::GET_VERSION, [], &(), ()).await
     }
 
     /// Streams an online backup. If `lock` is given, the backup includes the cluster's data key,
@@ -193,7 +187,7 @@ impl Client {
         &self,
         lock: Option<&KeyLock>,
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
-        let mut request = self.request(Method::GET, routes::BACKUP);
+        let mut request = self.request(&endpoints::CREATE_BACKUP, [], &(), ());
         if let Some(lock) = lock {
             let mut value = HeaderValue::from_str(&lock.expose_encoded())
                 .expect("an encoded lock contains only printable ASCII");
@@ -205,26 +199,8 @@ impl Client {
 
     /// Checks that the cluster accepts the credentials.
     pub async fn connect(&self) -> Result<(), Error> {
-        let request = self.request(Method::GET, routes::CONNECT).timeout(self.options().response);
-        self.send(request).await.map(drop)
-    }
-
-    async fn open(
-        &self,
-        path: &str,
-        query: &impl Serialize,
-        has_heartbeat: bool,
-    ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
-        self.chunks(self.request(Method::GET, path).query(query), has_heartbeat).await
-    }
-
-    /// Opens a stream of stored state, on which the server sends regular heartbeats.
-    async fn open_stored(
-        &self,
-        path: &str,
-        query: &impl Serialize,
-    ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
-        self.chunks(self.reading_request(Method::GET, path).query(query), true).await
+        let request = self.request(&endpoints::CONNECT, [], &(), ());
+        self.send(request.timeout(self.options().response)).await.map(drop)
     }
 
     async fn chunks(
@@ -242,34 +218,8 @@ fn prefix(key: &ObjectKey) -> Option<String> {
     (key.prefix != smr_model::DEFAULT_PREFIX).then(|| key.prefix.clone())
 }
 
-fn object_path(key: &ObjectKey) -> String {
-    routes::OBJECT
-        .replace("{kind}", key.kind.as_str())
-        .replace("{group}", &escape(&key.group))
-        .replace("{name}", &escape(&key.name))
-}
-
-pub(crate) fn replica_path(route: &str, group: &str, replica: &str) -> String {
-    route.replace("{group}", &escape(group)).replace("{replica}", &escape(replica))
-}
-
-/// Percent-encodes everything that is not unreserved (RFC 3986), so that a name can never change
-/// the path.
-pub(crate) fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~') {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    // A lone dot segment would be resolved away by URL parsers, escaped or not.
-    match out.as_str() {
-        "." => "%252E".to_owned(),
-        ".." => "%252E%252E".to_owned(),
-        _ => out,
-    }
+fn object_names(key: &ObjectKey) -> [&str; 3] {
+    [key.kind.as_str(), &key.group, &key.name]
 }
 
 impl Client {
@@ -281,22 +231,5 @@ impl Client {
             text.extend_from_slice(&chunk?);
         }
         Ok(String::from_utf8_lossy(&text).into_owned())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use smr_model::Kind;
-
-    use super::*;
-
-    #[test]
-    fn names_cannot_escape_their_path_segment() {
-        let key = ObjectKey::new(Kind::Custom, "a/b", "c?d#e %");
-        assert_eq!(object_path(&key), "/api/v1/objects/custom/a%2Fb/c%3Fd%23e%20%25");
-        assert_eq!(
-            replica_path(routes::LOGS, "..", "web-1"),
-            "/api/v1/replicas/%252E%252E/web-1/logs"
-        );
     }
 }

@@ -4,9 +4,8 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use http::Method;
 use rustls::{ClientConfig, RootCertStore};
-use serde::{Serialize, de::DeserializeOwned};
 use smr_pki::{Alpn, Context, Credentials};
-use smr_wire::{ApiError, Code, ErrorBody, ReadQuery};
+use smr_wire::{ApiError, Code, ErrorBody};
 
 use crate::{
     error::{Error, transport_error},
@@ -115,7 +114,8 @@ impl Client {
     }
 
     /// Returns a copy that, if `stale` is set, reads from the local copy of the node at
-    /// [`Client::url`] ([`ReadQuery`]). Such reads may be out of date, but work without a quorum.
+    /// [`Client::url`] ([`smr_wire::ReadQuery`]). Such reads may be out of date, but work without
+    /// a quorum.
     #[must_use]
     pub fn with_stale_reads(&self, stale: bool) -> Self {
         Self { stale, ..self.clone() }
@@ -139,7 +139,11 @@ impl Client {
         &self.transport
     }
 
-    pub(crate) fn request(&self, method: Method, path: &str) -> reqwest::RequestBuilder {
+    pub(crate) fn reads_stale(&self) -> bool {
+        self.stale
+    }
+
+    pub(crate) fn raw_request(&self, method: Method, path: &str) -> reqwest::RequestBuilder {
         self.http.request(method, format!("{}{path}", self.url))
     }
 
@@ -173,40 +177,6 @@ impl Client {
             return Ok(response);
         }
         Err(self.error_from_response(response).await)
-    }
-
-    /// Sends a request and parses the JSON response.
-    pub(crate) async fn json<T: DeserializeOwned>(
-        &self,
-        request: reqwest::RequestBuilder,
-    ) -> Result<T, Error> {
-        let response = self.send(request.timeout(self.options.response)).await?;
-        let url = response.url().path().to_owned();
-        let body = response.bytes().await.map_err(|err| self.request_error(err))?;
-        serde_json::from_slice(&body)
-            .map_err(|err| Error::Protocol { url, what: format!("unexpected body, {err}") })
-    }
-
-    pub(crate) async fn get<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: &impl Serialize,
-    ) -> Result<T, Error> {
-        self.json(self.request(Method::GET, path).query(query)).await
-    }
-
-    /// Builds a request that reads stored state and honours `stale`.
-    pub(crate) fn reading_request(&self, method: Method, path: &str) -> reqwest::RequestBuilder {
-        self.request(method, path).query(&ReadQuery { stale: self.stale })
-    }
-
-    /// Reads stored state.
-    pub(crate) async fn read<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: &impl Serialize,
-    ) -> Result<T, Error> {
-        self.json(self.reading_request(Method::GET, path).query(query)).await
     }
 
     /// Reads the error envelope of a failed response.

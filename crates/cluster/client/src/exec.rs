@@ -7,7 +7,7 @@ use futures_util::{
     SinkExt as _, StreamExt as _,
     stream::{BoxStream, SplitSink, SplitStream},
 };
-use smr_wire::{ExecControl, ExecQuery, PortQuery, Resize, routes};
+use smr_wire::{Endpoint, ExecControl, ExecQuery, PortQuery, Resize, content::Binary, endpoints};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -20,7 +20,6 @@ use tokio_tungstenite::{
 
 use crate::{
     Client, Error, LogSource,
-    api::replica_path,
     connection::{Transport, parse_error_body},
     error::{Cause, transport_error},
 };
@@ -60,7 +59,7 @@ impl Client {
     /// [`Error::Api`] when the cluster rejects the request, and the other variants when it is
     /// unreachable.
     pub async fn exec(&self, group: &str, replica: &str, query: &ExecQuery) -> Result<Exec, Error> {
-        self.open_session(routes::EXEC, &replica_path(routes::EXEC, group, replica), query).await
+        self.open_session(&endpoints::EXEC, [group, replica], query).await
     }
 
     /// Runs a command in a one-off container next to a replica.
@@ -68,7 +67,7 @@ impl Client {
     /// # Errors
     /// As for [`exec`](Self::exec).
     pub async fn run(&self, group: &str, replica: &str, query: &ExecQuery) -> Result<Exec, Error> {
-        self.open_session(routes::RUN, &replica_path(routes::RUN, group, replica), query).await
+        self.open_session(&endpoints::RUN, [group, replica], query).await
     }
 
     /// Connects to a TCP port of a replica's container. The session's input and standard output are
@@ -77,21 +76,20 @@ impl Client {
     /// # Errors
     /// As for [`exec`](Self::exec).
     pub async fn connect_port(&self, group: &str, replica: &str, port: u16) -> Result<Exec, Error> {
-        let path = replica_path(routes::PORT, group, replica);
-        self.open_session(routes::PORT, &path, &PortQuery { port }).await
+        self.open_session(&endpoints::CONNECT_PORT, [group, replica], &PortQuery { port }).await
     }
 
-    async fn open_session(
+    async fn open_session<Q: serde::Serialize + Sync>(
         &self,
-        route: &str,
-        path: &str,
-        query: &(impl serde::Serialize + Sync),
+        endpoint: &Endpoint<2, Q, (), Binary>,
+        names: [&str; 2],
+        query: &Q,
     ) -> Result<Exec, Error> {
         // Build a request only to encode the query the same way as everywhere else.
-        let url = self.request(http::Method::GET, path).query(query).build();
+        let url = self.request(endpoint, names, query, ()).build();
         let url = url.map_err(|err| self.request_error(err))?.url().clone();
         let after = self.options().response;
-        tokio::time::timeout(after, self.connect_session(route, url))
+        tokio::time::timeout(after, self.connect_session(endpoint.route.path, url))
             .await
             .map_err(|_| Error::Timeout { url: self.url().to_owned(), after })?
     }
@@ -160,7 +158,8 @@ impl Exec {
 
 /// Decodes a message. Returns `None` for messages without content, such as pings.
 fn read(message: Message, url: &str) -> Option<Result<ExecOutput, Error>> {
-    let protocol = |what: String| Error::Protocol { url: routes::EXEC.to_owned(), what };
+    let protocol =
+        |what: String| Error::Protocol { url: endpoints::EXEC.route.path.to_owned(), what };
     match message {
         Message::Binary(bytes) => {
             let source = match bytes.first() {

@@ -4,10 +4,9 @@ use std::{io, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
-use http::{Method, header};
-use smr_wire::{FilesQuery, routes};
+use smr_wire::{FilesQuery, endpoints};
 
-use crate::{Client, Error, api::replica_path};
+use crate::{Client, Error};
 
 /// Timeout for uploading an archive.
 const UPLOAD_TIMEOUT: Duration = Duration::from_hours(24);
@@ -20,8 +19,9 @@ impl Client {
         replica: &str,
         path: &str,
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
-        let request = self.request(Method::GET, &replica_path(routes::FILES, group, replica));
-        let response = self.send(request.query(&FilesQuery { path: path.to_owned() })).await?;
+        let query = FilesQuery { path: path.to_owned() };
+        let request = self.request(&endpoints::GET_FILES, [group, replica], &query, ());
+        let response = self.send(request).await?;
         let client = self.clone();
         Ok(response.bytes_stream().map_err(move |error| client.request_error(error)).boxed())
     }
@@ -34,11 +34,9 @@ impl Client {
         directory: &str,
         archive: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<(), Error> {
-        let request = self
-            .request(Method::PUT, &replica_path(routes::FILES, group, replica))
-            .query(&FilesQuery { path: directory.to_owned() })
-            .header(header::CONTENT_TYPE, "application/x-tar")
-            .body(reqwest::Body::wrap_stream(archive));
+        let query = FilesQuery { path: directory.to_owned() };
+        let archive = reqwest::Body::wrap_stream(archive);
+        let request = self.request(&endpoints::PUT_FILES, [group, replica], &query, archive);
         self.with_response_timeout(UPLOAD_TIMEOUT).send(request).await.map(drop)
     }
 }

@@ -29,7 +29,7 @@ impl Client {
         content_type: Option<&str>,
         body: Bytes,
     ) -> Result<Forwarded, Error> {
-        let mut request = self.request(method, path).timeout(self.options().response);
+        let mut request = self.raw_request(method, path).timeout(self.options().response);
         if let Some(kind) = content_type {
             request = request.header(header::CONTENT_TYPE, kind);
         }

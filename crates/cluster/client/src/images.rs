@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use http::{Method, header};
 use smr_wire::{
     ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed,
-    StoredImageList, routes,
+    StoredImageList, endpoints,
 };
 
 use crate::{Client, Error};
@@ -20,13 +19,14 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_hours(6);
 impl Client {
     /// Lists the images of all nodes that respond.
     pub async fn stored_images(&self) -> Result<StoredImageList, Error> {
-        self.with_response_timeout(ENGINE_QUERY_TIMEOUT).get(routes::IMAGES_STORED, &()).await
+        let client = self.with_response_timeout(ENGINE_QUERY_TIMEOUT);
+        client.call(&endpoints::LIST_STORED_IMAGES, [], &(), ()).await
     }
 
     /// Returns which layers of an image the node already has, before a push.
     pub async fn plan_image_push(&self, push: &ImagePush) -> Result<ImagePushPlan, Error> {
-        let request = self.request(Method::POST, routes::IMAGES_PUSHED).json(push);
-        self.with_response_timeout(ENGINE_QUERY_TIMEOUT).json(request).await
+        let client = self.with_response_timeout(ENGINE_QUERY_TIMEOUT);
+        client.call(&endpoints::PLAN_IMAGE_PUSH, [], &(), push).await
     }
 
     /// Pushes an image to the node, as an archive.
@@ -38,15 +38,13 @@ impl Client {
     where
         E: Into<Box<dyn std::error::Error + Send + Sync>> + 'static,
     {
-        let request = self.request(Method::PUT, routes::IMAGES_PUSHED).query(query);
-        let request = request.header(header::CONTENT_TYPE, "application/x-tar");
         let client = self.with_response_timeout(UPLOAD_TIMEOUT);
-        client.json(request.body(reqwest::Body::wrap_stream(archive))).await
+        client.call(&endpoints::PUSH_IMAGE, [], query, reqwest::Body::wrap_stream(archive)).await
     }
 
     /// Forgets a pushed tag, so that it resolves through its registry again.
     pub async fn forget_image(&self, image: &str) -> Result<ImageForgotten, Error> {
         let query = ImageForget { image: image.to_owned() };
-        self.json(self.request(Method::DELETE, routes::IMAGES_PUSHED).query(&query)).await
+        self.call(&endpoints::FORGET_IMAGE, [], &query, ()).await
     }
 }

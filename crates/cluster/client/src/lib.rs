@@ -1,10 +1,11 @@
 //! A typed client for the control API, with one method per route, streams for open-ended responses,
 //! and errors that distinguish an unreachable cluster from a rejected request.
 //!
-//! Start reading at [`Client`]. This crate never retries, reads files or looks up contexts: the
-//! caller supplies credentials and handles failures.
+//! Start reading at [`Client::call`]. This crate never retries, reads files or looks up contexts:
+//! the caller supplies credentials and handles failures.
 
 mod api;
+mod call;
 mod cluster;
 mod connection;
 mod error;
@@ -21,6 +22,7 @@ mod program_file;
 mod stream;
 mod upload;
 
+pub use call::Payload;
 pub use connection::{Client, Options};
 pub use error::Error;
 pub use exec::{Exec, ExecInput, ExecOutput};

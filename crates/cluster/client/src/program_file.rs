@@ -3,8 +3,7 @@
 use std::{io, path::Path};
 
 use futures_util::StreamExt as _;
-use http::Method;
-use smr_wire::routes;
+use smr_wire::endpoints;
 use tokio::{fs, io::AsyncWriteExt as _};
 
 use crate::{Client, Error, stream::chunks};
@@ -16,12 +15,12 @@ impl Client {
     /// Downloads the binary of the node that this client is connected to into the new file `to`.
     /// A failure leaves no file behind. An older node answers with `NotFound`.
     pub async fn download_program(&self, to: &Path) -> Result<(), Error> {
-        let url = format!("{}{}", self.url(), routes::PROGRAM_FILE);
+        let url = format!("{}{}", self.url(), endpoints::DOWNLOAD_PROGRAM.route.path);
         let failed = |err: io::Error| Error::Download {
             url: url.clone(),
             source: format!("cannot write `{}`: {err}", to.display()).into(),
         };
-        let response = self.send(self.request(Method::GET, routes::PROGRAM_FILE)).await?;
+        let response = self.send(self.request(&endpoints::DOWNLOAD_PROGRAM, [], &(), ())).await?;
         let mut options = fs::OpenOptions::new();
         let mut file =
             options.write(true).create_new(true).mode(0o700).open(to).await.map_err(failed)?;

@@ -19,7 +19,7 @@ use crate::{
     events::ObjectEvents,
     reply::{Failure, Reply},
     request_body::RequestBody,
-    route,
+    router,
     stream_end::{Ended, HandlesEnd, is_long, until_ended},
     unsupported,
 };
@@ -60,13 +60,13 @@ impl DockerApi {
     pub fn serves(path: &str) -> bool {
         let is_versioned = ApiVersion::split_path(path).1 != path;
         let first = path.split('/').nth(1).unwrap_or_default();
-        is_versioned || route::has_first_segment(first) || unsupported::has_first_segment(first)
+        is_versioned || router::has_first_segment(first) || unsupported::has_first_segment(first)
     }
 
     /// Returns the method and path of every route, and whether `role` may call it. In a path, `{}`
     /// stands for a name.
     pub fn routes(role: smr_pki::Role) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
-        route::all().map(move |it| (it.method, it.path, it.access.allows(role)))
+        router::all().map(move |it| (it.method, it.path, it.access.allows(role.as_str())))
     }
 
     /// Handles a request from an authenticated caller. When `ended` resolves, the request's streams
@@ -117,9 +117,9 @@ impl DockerApi {
                 ApiVersion::OLDEST
             )));
         }
-        let (route, name) = route::find(parts.method.as_str(), path)
+        let (route, name) = router::find(parts.method.as_str(), path)
             .ok_or_else(|| unsupported::refusal(parts.method.as_str(), path))?;
-        if !route.access.allows(actor.role) {
+        if !route.access.allows(actor.role.as_str()) {
             let (role, user, method) = (actor.role, &actor.name, &parts.method);
             let message = format!("role `{role}` of `{user}` is not allowed to {method} {path}");
             return Err(Failure::new(StatusCode::FORBIDDEN, message));
@@ -145,7 +145,7 @@ impl DockerApi {
 
 /// Counts a request. The labels come from the route table, so clients cannot add series.
 fn record_metrics(method: &str, path: &str, status: StatusCode, duration: Duration) {
-    let found = route::find(method, ApiVersion::split_path(path).1);
+    let found = router::find(method, ApiVersion::split_path(path).1);
     let (method, route) = found.map_or(("none", "none"), |(route, _)| (route.method, route.path));
     let status = status.as_str().to_owned();
     metrics::counter!("smr_api_requests_total", "method" => method, "route" => route, "status" => status)

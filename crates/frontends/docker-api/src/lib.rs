@@ -28,6 +28,7 @@ mod relay;
 mod reply;
 mod request_body;
 mod route;
+mod router;
 mod secrets;
 mod services;
 mod socket;

@@ -3,14 +3,19 @@
 use axum::{
     extract::{FromRequest, FromRequestParts, Request},
     http::request::Parts,
+    response::{IntoResponse, Response},
 };
-use http::header;
+use http::{StatusCode, header};
 use http_body_util::BodyExt as _;
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use smr_control::Control;
 use smr_wire::{Code, ReadQuery};
 
-use crate::{api::Api, caller::Caller, respond::Failure};
+use crate::{
+    api::Api,
+    caller::Caller,
+    respond::{Failure, json},
+};
 
 /// Maximum size of a typed JSON body, far above any real one.
 const JSON_LIMIT: usize = 1024 * 1024;
@@ -79,7 +84,7 @@ impl FromRequestParts<Api> for ReadControl {
     }
 }
 
-/// A typed JSON body. An empty body is treated as `{}`.
+/// A typed JSON body of a request or a response. An empty request body is treated as `{}`.
 pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: DeserializeOwned> FromRequest<Api> for Json<T> {
@@ -87,12 +92,32 @@ impl<T: DeserializeOwned> FromRequest<Api> for Json<T> {
 
     async fn from_request(request: Request, api: &Api) -> Result<Self, Failure> {
         let body = read(request, api.config.body_limit.min(JSON_LIMIT)).await?;
-        let body = if body.trim().is_empty() { "{}" } else { &body };
-        serde_json::from_str(body).map(Self).map_err(|error| {
-            Failure::new(Code::BadRequest, format!("cannot read the body: {error}"))
-                .hint("the API description at `/api/v1/openapi.json` lists the fields")
-        })
+        parse(if body.trim().is_empty() { "{}" } else { &body }).map(Self)
     }
+}
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        json(StatusCode::OK, &self.0)
+    }
+}
+
+/// A typed JSON body that contains definitions, and may therefore be as large as [`Text`].
+pub(crate) struct LargeJson<T>(pub(crate) T);
+
+impl<T: DeserializeOwned> FromRequest<Api> for LargeJson<T> {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, api: &Api) -> Result<Self, Failure> {
+        parse(&read(request, api.config.body_limit).await?).map(Self)
+    }
+}
+
+fn parse<T: DeserializeOwned>(body: &str) -> Result<T, Failure> {
+    serde_json::from_str(body).map_err(|error| {
+        Failure::new(Code::BadRequest, format!("cannot read the body: {error}"))
+            .hint("the API description at `/api/v1/openapi.json` lists the fields")
+    })
 }
 
 /// The body as text.

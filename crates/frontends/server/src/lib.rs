@@ -1,14 +1,14 @@
 //! The control API over mutual TLS: authorization, request handling and streaming responses.
 //!
-//! Start reading at [`Server`], then `routes.rs` (the route table) and `api.rs` (the middleware).
+//! Start reading at [`Server`], then `routes.rs` (the handlers) and `router.rs` (the middleware).
 //! Handlers only translate. Object semantics are in `smr-control`, and anything outside the
 //! keyspace comes from the node through [`smr_control::Runtime`].
 //!
 //! Out of scope: certificates (`smr-pki`) and request semantics (`smr-control`).
 //!
-//! Invariants: a client without a cluster certificate gets no response; every route is in the
-//! table, which drives both authorization and the API description; every error uses the same
-//! envelope; request bodies are never logged.
+//! Invariants: a client without a cluster certificate gets no response; every route is one of
+//! [`smr_wire::endpoints`], which drive both authorization and the API description; every error
+//! uses the same envelope; request bodies are never logged.
 
 mod api;
 mod caller;

@@ -1,20 +1,14 @@
-//! The OpenAPI 3.1 document, generated from the route table and the wire types.
+//! The OpenAPI 3.1 document, generated from the endpoints and their types.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
-use smr_wire::ErrorBody;
-
-use crate::{route::Route, routes};
+use smr_wire::{ErrorBody, Route, content::Format, endpoints};
 
 /// Returns the OpenAPI document, as stored in `docs/openapi.json`.
 pub fn openapi() -> String {
-    text(&routes::table())
-}
-
-pub(crate) fn text(table: &[Route]) -> String {
     let mut generator = generator();
     let mut paths = Map::new();
-    for route in table {
+    for route in endpoints::ALL {
         let operation = operation(route, &mut generator);
         let path = paths.entry(route.path).or_insert_with(|| json!({}));
         if let Value::Object(methods) = path {
@@ -65,29 +59,30 @@ fn generator() -> SchemaGenerator {
 }
 
 fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
-    let mut parameters: Vec<Value> = path_elements(route.path)
+    let mut parameters: Vec<Value> = route
+        .path_parameters()
         .map(|name| {
             let schema = json!({"type": "string"});
             json!({"name": name, "in": "path", "required": true, "schema": schema})
         })
         .collect();
     parameters.extend(query_parameters(route));
-    let (media, schema) = route.response;
+    let Format { media, schema } = route.response;
     let content = match schema {
         Some(schema) => json!({media: {"schema": schema(generator)}}),
         None => json!({media: {}}),
     };
     let mut operation = json!({
-        "operationId": route.name,
-        "summary": route.summary,
-        "x-roles": route.access.roles(),
+        "operationId": route.operation_id(),
+        "summary": route.summary(),
+        "x-roles": route.access.roles().join(", "),
         "parameters": parameters,
         "responses": {
             "200": {"description": "Done.", "content": content},
             "default": {"$ref": "#/components/responses/Error"},
         },
     });
-    if let Some((media, schema)) = route.body
+    if let Some(Format { media, schema }) = route.body
         && let Value::Object(fields) = &mut operation
     {
         let schema = match schema {
@@ -101,16 +96,12 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
     operation
 }
 
-fn path_elements(path: &'static str) -> impl Iterator<Item = &'static str> {
-    path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
-}
-
 fn query_parameters(route: &Route) -> Vec<Value> {
     let parameter = |(name, mut schema): (String, Value)| {
         let description = schema.as_object_mut().and_then(|map| map.shift_remove("description"));
         json!({"name": name, "in": "query", "description": description, "schema": schema})
     };
-    route.query_fields().into_iter().map(parameter).collect()
+    route.query_parameters().into_iter().map(parameter).collect()
 }
 
 fn reference<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {

@@ -61,6 +61,15 @@ impl IntoResponse for Failure {
     }
 }
 
+/// A response of a JSON endpoint that is not built from a value of the declared type.
+pub(crate) struct Unchecked(pub(crate) Response);
+
+impl IntoResponse for Unchecked {
+    fn into_response(self) -> Response {
+        self.0
+    }
+}
+
 /// Builds a JSON response.
 pub(crate) fn json<T: Serialize>(status: StatusCode, value: &T) -> Response {
     let body = serde_json::to_vec(value).expect("wire types always serialize to JSON");

@@ -1,172 +1,108 @@
-//! Route definitions. One table drives the router, authorization and the API description.
+//! Binds a handler to an endpoint, and checks at compile time that their types agree.
 
-use axum::routing::MethodRouter;
-use http::Method;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde_json::Value;
-use smr_pki::Role;
-use smr_wire::ReadQuery;
+use std::sync::Arc;
 
-use crate::api::Api;
+use axum::{
+    body::Body,
+    extract::{Request, State},
+    handler::Handler,
+    response::Response,
+    routing::{MethodFilter, MethodRouter, on},
+};
+use futures_util::future::BoxFuture;
+use http::{HeaderMap, StatusCode};
+use smr_wire::{Endpoint, Method, Route, content};
 
-/// The roles that may use a route.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
-    /// Every role except join tokens.
-    Read,
-    /// Operators and administrators, for changes to workloads.
-    Change,
-    /// As [`Self::Change`], plus nodes that forward such a user's request. For commands in
-    /// containers.
-    Run,
-    /// Administrators.
-    Admin,
-    /// Administrators, and nodes that forward an administrator's request.
-    AdminOrNode,
-    /// Administrators and holders of a join token, for joining the cluster.
-    Join,
-    /// Cluster members, for requests about themselves.
-    Node,
+use crate::{
+    api::Api,
+    caller::Caller,
+    extract::{Json, LargeJson, Path, Query, ReadControl, Text},
+    respond::{Failure, Unchecked},
+};
+
+type ResponseFuture = BoxFuture<'static, Response>;
+
+/// A route and its handler. The handler's type is erased, so that axum's services are compiled
+/// once and not once per route.
+pub(crate) struct Binding {
+    pub(crate) route: &'static Route,
+    handler: Arc<dyn Fn(Request, Api) -> ResponseFuture + Send + Sync>,
 }
 
-impl Access {
-    /// Returns whether a role has this access.
-    pub(crate) fn allows(self, role: Role) -> bool {
-        match self {
-            Self::Read => role.may_read(),
-            Self::Change => role.may_change(),
-            Self::Run => role.may_change() || role.is_node(),
-            Self::Admin => role.may_admin(),
-            Self::AdminOrNode => role.may_admin() || role.is_node(),
-            Self::Join => role.may_join(),
-            Self::Node => role.is_node(),
+/// Binds a handler that takes the endpoint's query and body, and returns its response.
+pub(crate) fn bind<const N: usize, Q, B, R, H, T, Arguments>(
+    endpoint: &'static Endpoint<N, Q, B, R>,
+    handler: H,
+) -> Binding
+where
+    H: Handler<T, Api, Future = ResponseFuture> + Serves<Arguments, Q, B, R> + Copy,
+{
+    let handler = Arc::new(move |request: Request, api: Api| Handler::call(handler, request, api));
+    Binding { route: &endpoint.route, handler }
+}
+
+impl Binding {
+    pub(crate) fn into_method_router(self) -> MethodRouter<Api> {
+        let filter = match self.route.method {
+            Method::Get => MethodFilter::GET,
+            Method::Post => MethodFilter::POST,
+            Method::Put => MethodFilter::PUT,
+            Method::Patch => MethodFilter::PATCH,
+            Method::Delete => MethodFilter::DELETE,
+        };
+        let handler = self.handler;
+        on(filter, move |State(api): State<Api>, request: Request| handler(request, api))
+    }
+}
+
+/// A handler for an endpoint with the query `Q`, the body `B` and the response `R`.
+#[diagnostic::on_unimplemented(
+    message = "the handler does not fit the query `{Q}`, the body `{B}` and the response `{R}`",
+    note = "`ArgumentOf` and `ResponseOf` list what a handler may take and return"
+)]
+pub(crate) trait Serves<Arguments, Q, B, R> {}
+
+macro_rules! serves {
+    ($(($($argument:ident),*))*) => {$(
+        impl<H, F, Q, B, R, $($argument: ArgumentOf<Q, B>),*> Serves<($($argument,)*), Q, B, R> for H
+        where
+            H: Fn($($argument),*) -> F,
+            F: Future<Output: ResponseOf<R>>,
+        {
         }
-    }
-
-    /// Returns the allowed roles as text.
-    pub(crate) fn roles(self) -> &'static str {
-        match self {
-            Self::Read => "viewer, operator, admin, node",
-            Self::Change => "operator, admin",
-            Self::Run => "operator, admin, node",
-            Self::Admin => "admin",
-            Self::AdminOrNode => "admin, node",
-            Self::Join => "admin, join",
-            Self::Node => "node",
-        }
-    }
+    )*};
 }
 
-/// A function that generates the schema of a type.
-pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
+serves! { () (A1) (A1, A2) (A1, A2, A3) (A1, A2, A3, A4) (A1, A2, A3, A4, A5) }
 
-/// One method of one path.
-pub(crate) struct Route {
-    pub(crate) method: Method,
-    /// Path with `{parameters}`.
-    pub(crate) path: &'static str,
-    pub(crate) access: Access,
-    /// Name in the API description, `verb_resource`.
-    pub(crate) name: &'static str,
-    pub(crate) summary: &'static str,
-    /// Types whose fields are the allowed query parameters; others are rejected.
-    pub(crate) queries: Vec<SchemaOf>,
-    /// Media type of the request body, and its schema if it is typed JSON.
-    pub(crate) body: Option<(&'static str, Option<SchemaOf>)>,
-    /// Media type of the response, and its schema if it is JSON.
-    pub(crate) response: (&'static str, Option<SchemaOf>),
-    /// Whether the route is exempt from the request timeout.
-    pub(crate) no_timeout: bool,
-    pub(crate) handler: fn() -> MethodRouter<Api>,
-}
+/// What a handler may take.
+pub(crate) trait ArgumentOf<Q, B> {}
 
-impl Route {
-    pub(crate) fn new(
-        access: Access,
-        method: Method,
-        path: &'static str,
-        name: &'static str,
-        handler: fn() -> MethodRouter<Api>,
-    ) -> Self {
-        Self {
-            method,
-            path,
-            access,
-            name,
-            summary: "",
-            queries: Vec::new(),
-            body: None,
-            response: ("text/plain", None),
-            no_timeout: false,
-            handler,
-        }
-    }
+impl<Q, B> ArgumentOf<Q, B> for State<Api> {}
+impl<Q, B> ArgumentOf<Q, B> for Caller {}
+impl<Q, B> ArgumentOf<Q, B> for ReadControl {}
+impl<Q, B> ArgumentOf<Q, B> for HeaderMap {}
+impl<Q, B, T> ArgumentOf<Q, B> for Path<T> {}
+impl<Q, B> ArgumentOf<Q, B> for Query<Q> {}
+impl<Q, T> ArgumentOf<Q, content::Json<T>> for Json<T> {}
+impl<Q, T> ArgumentOf<Q, content::Json<T>> for LargeJson<T> {}
+impl<Q> ArgumentOf<Q, content::Yaml> for Text {}
+impl<Q> ArgumentOf<Q, content::MergePatch> for Text {}
+impl<Q> ArgumentOf<Q, content::Tar> for Body {}
+impl<Q> ArgumentOf<Q, content::Binary> for Body {}
+/// For the handshake of a websocket.
+impl<Q> ArgumentOf<Q, ()> for Request {}
 
-    pub(crate) fn summary(mut self, summary: &'static str) -> Self {
-        self.summary = summary;
-        self
-    }
+/// What a handler may return.
+pub(crate) trait ResponseOf<R> {}
 
-    pub(crate) fn query<T: JsonSchema>(mut self) -> Self {
-        self.queries.push(SchemaGenerator::subschema_for::<T>);
-        self
-    }
-
-    /// Marks a keyspace read, whose handler takes [`crate::extract::ReadControl`].
-    pub(crate) fn keyspace_read(self) -> Self {
-        self.query::<ReadQuery>()
-    }
-
-    pub(crate) fn body(mut self, media: &'static str) -> Self {
-        self.body = Some((media, None));
-        self
-    }
-
-    /// Declares a JSON request body of type `T`.
-    pub(crate) fn json_body<T: JsonSchema>(mut self) -> Self {
-        self.body = Some(("application/json", Some(SchemaGenerator::subschema_for::<T>)));
-        self
-    }
-
-    pub(crate) fn json<T: JsonSchema>(self) -> Self {
-        self.lines::<T>("application/json")
-    }
-
-    /// Declares a response of this media type that consists of JSON documents of type `T`.
-    pub(crate) fn lines<T: JsonSchema>(mut self, media: &'static str) -> Self {
-        self.response = (media, Some(SchemaGenerator::subschema_for::<T>));
-        self
-    }
-
-    pub(crate) fn media(mut self, media: &'static str) -> Self {
-        self.response = (media, None);
-        self
-    }
-
-    pub(crate) fn no_timeout(mut self) -> Self {
-        self.no_timeout = true;
-        self
-    }
-
-    /// Returns the names of the query parameters.
-    pub(crate) fn parameters(&self) -> Vec<String> {
-        self.query_fields().into_iter().map(|(name, _)| name).collect()
-    }
-
-    /// Returns the names and schemas of the query parameters.
-    pub(crate) fn query_fields(&self) -> Vec<(String, Value)> {
-        let mut fields = Vec::new();
-        for schema_of in &self.queries {
-            let schema = schema_of(&mut inline_generator());
-            let properties = schema.get("properties").and_then(Value::as_object);
-            fields.extend(properties.cloned().unwrap_or_default());
-        }
-        fields
-    }
-}
-
-/// Returns a generator that inlines subschemas.
-fn inline_generator() -> SchemaGenerator {
-    let settings = schemars::generate::SchemaSettings::draft2020_12();
-    settings.with(|settings| settings.inline_subschemas = true).into_generator()
-}
+impl<R, T: ResponseOf<R>> ResponseOf<R> for Result<T, Failure> {}
+impl<R, T: ResponseOf<R>> ResponseOf<R> for (StatusCode, T) {}
+impl<T> ResponseOf<content::Json<T>> for Json<T> {}
+impl<T> ResponseOf<content::Json<T>> for Unchecked {}
+impl<T> ResponseOf<content::Lines<T>> for Response {}
+impl ResponseOf<content::Frames> for Response {}
+impl ResponseOf<content::Tar> for Response {}
+impl ResponseOf<content::Binary> for Response {}
+impl ResponseOf<content::Text> for Response {}
+impl ResponseOf<content::Text> for StatusCode {}

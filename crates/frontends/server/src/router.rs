@@ -25,7 +25,7 @@ use futures_util::FutureExt as _;
 use http::{HeaderName, HeaderValue, header};
 use smr_control::{Control, Runtime};
 use smr_pki::RevocationList;
-use smr_wire::Code;
+use smr_wire::{Access, Code};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
@@ -35,7 +35,6 @@ use crate::{
     caller::{Caller, Peer, unauthenticated},
     docker, openapi,
     respond::Failure,
-    route::{Access, Route},
     routes, unread_body,
 };
 
@@ -56,20 +55,20 @@ pub(crate) fn router(
     config: ServerConfig,
     stop: CancellationToken,
 ) -> Router {
-    let table = routes::table();
-    let openapi = Bytes::from(openapi::text(&table));
+    let openapi = Bytes::from(openapi::openapi());
     let limit = config.request_timeout;
     let revoked = config.revoked.clone();
     let api = Api(Arc::new(Inner { control, runtime, relays, config, stop, openapi }));
     let mut router = Router::new();
-    for route in table {
-        let Route { path, handler, .. } = route;
+    for binding in routes::bindings() {
+        let route = binding.route;
         let rules = Arc::new(Rules {
             access: route.access,
-            parameters: route.parameters(),
-            timeout: (!route.no_timeout).then_some(limit),
+            parameters: route.query_parameters().into_iter().map(|(name, _)| name).collect(),
+            timeout: route.timeout.then_some(limit),
         });
-        router = router.route(path, handler().layer(middleware::from_fn_with_state(rules, guard)));
+        let guard = middleware::from_fn_with_state(rules, guard);
+        router = router.route(route.path, binding.into_method_router().layer(guard));
     }
     router
         .fallback(no_route)
@@ -188,14 +187,15 @@ async fn guard(State(rules): State<Arc<Rules>>, request: Request, next: Next) ->
 
 fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
     let caller = request.extensions().get::<Caller>().ok_or_else(unauthenticated)?;
-    let forbidden = |what: &str, roles: &str| {
+    let forbidden = |what: &str, access: Access| {
         let message =
             format!("role `{}` of `{}` is not allowed to {what}", caller.role(), caller.name());
-        Failure::new(Code::Forbidden, message).hint(format!("allowed for {roles}"))
+        Failure::new(Code::Forbidden, message)
+            .hint(format!("allowed for {}", access.roles().join(", ")))
     };
-    if !rules.access.allows(caller.role()) {
+    if !rules.access.allows(caller.role().as_str()) {
         let what = format!("{} {}", request.method(), request.uri().path());
-        return Err(forbidden(&what, rules.access.roles()));
+        return Err(forbidden(&what, rules.access));
     }
     for (name, value) in parameters(request.uri().query().unwrap_or_default()) {
         if !rules.parameters.contains(&name) {
@@ -209,7 +209,7 @@ fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
             });
         }
         if name == "reveal" && value != "false" && !caller.role().may_admin() {
-            return Err(forbidden("see confidential values", Access::Admin.roles()));
+            return Err(forbidden("see confidential values", Access::Admin));
         }
     }
     Ok(())

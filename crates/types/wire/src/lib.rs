@@ -1,12 +1,16 @@
 //! The data types of the control API: requests, responses and the error envelope.
 //!
-//! Start reading at [`routes`], then [`ApplyResponse`] and [`ErrorBody`]. This crate depends on no
-//! HTTP library; `server` and `client` both use its types.
+//! Start reading at [`endpoints`], then [`ApplyResponse`] and [`ErrorBody`]. This crate depends on
+//! no HTTP library; `server` and `client` both use its types.
 
+mod access;
 mod alerts;
 mod certificates;
 mod cluster;
+pub mod content;
 mod dashboard;
+mod endpoint;
+pub mod endpoints;
 mod error;
 mod exec;
 mod gitops;
@@ -26,6 +30,7 @@ mod upgrade;
 mod usage;
 mod volumes;
 
+pub use access::Access;
 pub use alerts::{
     Alert, AlertAnswer, AlertList, AlertReceiver, AlertTest, LastNotification, NotificationState,
 };
@@ -40,6 +45,7 @@ pub use cluster::{
     TokenState, TransferRequest,
 };
 pub use dashboard::{DashboardLink, DashboardLinkCreate};
+pub use endpoint::{Endpoint, Method, Route};
 pub use error::{ApiError, Code, ErrorBody, ErrorDetail, Parameter};
 pub use exec::{ExecControl, ExecQuery, Resize};
 pub use gitops::{
@@ -66,7 +72,7 @@ pub use node::{
 };
 pub use objects::{
     ApplyAction, ApplyQuery, ApplyResponse, ApplyResult, DeleteQuery, DeleteResponse, FieldChange,
-    Object, ObjectList, ObjectQuery, PackApply, ReadQuery, Warning,
+    Object, ObjectList, ObjectQuery, PackApply, PatchQuery, ReadQuery, Warning,
 };
 pub use placement::{
     FilterRefusal, NodeVerdict, PlacedReplica, PlacementExplanation, PlacementPlan, PlanAction,

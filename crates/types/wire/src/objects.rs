@@ -196,6 +196,20 @@ pub struct PackApply {
     pub documents: String,
 }
 
+/// Options of a patch.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PatchQuery {
+    /// Prefix of the object; the default one when absent.
+    pub prefix: Option<String>,
+    /// Validate and compare only; nothing is changed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(!skip_serializing_if)]
+    pub dry_run: bool,
+    /// Ignored; patches have no file.
+    pub source: Option<String>,
+}
+
 /// Options of a delete.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

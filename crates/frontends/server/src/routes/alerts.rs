@@ -1,18 +1,18 @@
 //! Alerts and test notifications.
 
-use axum::{extract::State, response::Response};
-use http::StatusCode;
+use axum::extract::State;
+use smr_wire::{AlertList, AlertTest};
 
 use crate::{
     api::Api,
-    extract::ReadControl,
-    respond::{Failure, json},
+    extract::{Json, ReadControl},
+    respond::Failure,
 };
 
-pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.alerts().await?))
+pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<AlertList>, Failure> {
+    Ok(Json(control.alerts().await?))
 }
 
-pub(super) async fn test(State(api): State<Api>) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.runtime.alerts.test().await?))
+pub(super) async fn test(State(api): State<Api>) -> Result<Json<AlertTest>, Failure> {
+    Ok(Json(api.runtime.alerts.test().await?))
 }

@@ -1,17 +1,20 @@
 //! Join tokens, issued certificates and CAs.
 
-use axum::{extract::State, response::Response};
-use http::StatusCode;
+use axum::extract::State;
 use jiff::Timestamp;
 use serde::Deserialize;
 use smr_cluster_admin::ControlExt as _;
-use smr_wire::{CertificateRequest, RevokeRequest, RotateRequest, TokenCreate, UserCreate};
+use smr_wire::{
+    AuthoritiesInfo, CertificateAnswer, CertificateList, CertificateRequest, RevokeRequest,
+    RevokeResponse, RotateRequest, TokenCreate, TokenCreated, TokenInfo, TokenList, UserCreate,
+    UserCreated,
+};
 
 use crate::{
     api::Api,
     caller::Caller,
     extract::{Json, Path, ReadControl},
-    respond::{Failure, json},
+    respond::Failure,
 };
 
 /// Path parameter that identifies a join token.
@@ -26,54 +29,56 @@ pub(super) struct CertificatePath {
     serial: String,
 }
 
-pub(super) async fn tokens(ReadControl(control): ReadControl) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.admin().tokens(Timestamp::now()).await?))
+pub(super) async fn tokens(ReadControl(control): ReadControl) -> Result<Json<TokenList>, Failure> {
+    Ok(Json(control.admin().tokens(Timestamp::now()).await?))
 }
 
 pub(super) async fn create_token(
     State(api): State<Api>,
     caller: Caller,
     Json(request): Json<TokenCreate>,
-) -> Result<Response, Failure> {
+) -> Result<Json<TokenCreated>, Failure> {
     let (admin, actor, now) = (api.control.admin(), caller.actor(), Timestamp::now());
     let created = admin.create_token_with_ips(&request, &api.config.ips, &actor, now).await?;
-    Ok(json(StatusCode::OK, &created))
+    Ok(Json(created))
 }
 
 pub(super) async fn delete_token(
     State(api): State<Api>,
     caller: Caller,
     Path(path): Path<TokenPath>,
-) -> Result<Response, Failure> {
+) -> Result<Json<TokenInfo>, Failure> {
     let deleted =
         api.control.admin().delete_token(&path.id, &caller.actor(), Timestamp::now()).await?;
-    Ok(json(StatusCode::OK, &deleted))
+    Ok(Json(deleted))
 }
 
 pub(super) async fn create_user(
     State(api): State<Api>,
     caller: Caller,
     Json(request): Json<UserCreate>,
-) -> Result<Response, Failure> {
+) -> Result<Json<UserCreated>, Failure> {
     let (lifetime, actor) = (api.config.user_lifetime, caller.actor());
     let created =
         api.control.admin().create_user(&request, lifetime, &actor, Timestamp::now()).await?;
-    Ok(json(StatusCode::OK, &created))
+    Ok(Json(created))
 }
 
-pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.admin().certificates(Timestamp::now()).await?))
+pub(super) async fn list(
+    ReadControl(control): ReadControl,
+) -> Result<Json<CertificateList>, Failure> {
+    Ok(Json(control.admin().certificates(Timestamp::now()).await?))
 }
 
 pub(super) async fn renew(
     State(api): State<Api>,
     caller: Caller,
     Json(request): Json<CertificateRequest>,
-) -> Result<Response, Failure> {
+) -> Result<Json<CertificateAnswer>, Failure> {
     let lifetime = api.config.node_lifetime;
     let renewed =
         api.control.admin().renew(&request, caller.identity(), lifetime, Timestamp::now());
-    Ok(json(StatusCode::OK, &renewed.await?))
+    Ok(Json(renewed.await?))
 }
 
 pub(super) async fn revoke(
@@ -81,28 +86,27 @@ pub(super) async fn revoke(
     caller: Caller,
     Path(path): Path<CertificatePath>,
     Json(request): Json<RevokeRequest>,
-) -> Result<Response, Failure> {
+) -> Result<Json<RevokeResponse>, Failure> {
     let (actor, now) = (caller.actor(), Timestamp::now());
-    Ok(json(
-        StatusCode::OK,
-        &api.control.admin().revoke(&path.serial, &request, &actor, now).await?,
-    ))
+    Ok(Json(api.control.admin().revoke(&path.serial, &request, &actor, now).await?))
 }
 
-pub(super) async fn authorities(ReadControl(control): ReadControl) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.admin().authorities_info(Timestamp::now()).await?))
+pub(super) async fn authorities(
+    ReadControl(control): ReadControl,
+) -> Result<Json<AuthoritiesInfo>, Failure> {
+    Ok(Json(control.admin().authorities_info(Timestamp::now()).await?))
 }
 
 pub(super) async fn rotate(
     State(api): State<Api>,
     caller: Caller,
     Json(request): Json<RotateRequest>,
-) -> Result<Response, Failure> {
+) -> Result<Json<AuthoritiesInfo>, Failure> {
     let lifetime = api.config.authority_lifetime;
     let (actor, now) = (caller.actor(), Timestamp::now());
     let info = api.control.admin().rotate(request, lifetime, &actor, now).await?;
     if request.action == smr_wire::RotateAction::Routes {
         smr_certificates::replace_route_keys(&api.control, &actor).await?;
     }
-    Ok(json(StatusCode::OK, &info))
+    Ok(Json(info))
 }

@@ -1,13 +1,12 @@
 //! The cluster: members, joining, leadership and settings.
 
-use axum::{extract::State, response::Response};
-use http::StatusCode;
+use axum::extract::State;
 use jiff::Timestamp;
 use serde::Deserialize;
 use smr_cluster_admin::{ControlExt as _, RemovedNode};
 use smr_wire::{
-    ClusterSettingsPatch, Code, JoinRequest, NodePatch, NodeRemoveQuery, NodeRemoved,
-    TransferRequest,
+    ClusterSettings, ClusterSettingsPatch, ClusterStatus, Code, JoinRequest, JoinRequirements,
+    JoinResponse, NodeList, NodePatch, NodeRemoveQuery, NodeRemoved, NodeView, TransferRequest,
 };
 
 use super::reachability::Reachability;
@@ -15,7 +14,7 @@ use crate::{
     api::Api,
     caller::Caller,
     extract::{Json, Path, Query, ReadControl},
-    respond::{Failure, json},
+    respond::Failure,
 };
 
 /// Path parameter that identifies a node by ID or name.
@@ -27,37 +26,37 @@ pub(super) struct NodePath {
 pub(super) async fn status(
     State(api): State<Api>,
     ReadControl(control): ReadControl,
-) -> Result<Response, Failure> {
+) -> Result<Json<ClusterStatus>, Failure> {
     let mut status = control.cluster_status().await?;
     if let Some(reachability) = Reachability::probe(&api, &control).await {
         reachability.set_member_health(&mut status);
     }
-    Ok(json(StatusCode::OK, &status))
+    Ok(Json(status))
 }
 
 pub(super) async fn join_requirements(
     State(api): State<Api>,
     caller: Caller,
-) -> Result<Response, Failure> {
+) -> Result<Json<JoinRequirements>, Failure> {
     let requirements = api.control.admin().join_requirements(caller.identity(), Timestamp::now());
-    Ok(json(StatusCode::OK, &requirements.await?))
+    Ok(Json(requirements.await?))
 }
 
 pub(super) async fn join(
     State(api): State<Api>,
     caller: Caller,
     Json(request): Json<JoinRequest>,
-) -> Result<Response, Failure> {
+) -> Result<Json<JoinResponse>, Failure> {
     let lifetime = api.config.node_lifetime;
     let joined = api.control.admin().join(&request, caller.identity(), lifetime, Timestamp::now());
-    Ok(json(StatusCode::OK, &joined.await?))
+    Ok(Json(joined.await?))
 }
 
 pub(super) async fn transfer(
     State(api): State<Api>,
     caller: Caller,
     Json(request): Json<TransferRequest>,
-) -> Result<Response, Failure> {
+) -> Result<Json<ClusterStatus>, Failure> {
     let status = api.control.cluster_status().await?;
     if caller.role().is_node() && status.leader != Some(status.node) {
         // The request was already forwarded once; forwarding it again could loop.
@@ -75,42 +74,44 @@ pub(super) async fn transfer(
         Ok(status) => status,
         Err(_) => api.control.with_stale_reads(true).cluster_status().await?,
     };
-    Ok(json(StatusCode::OK, &status))
+    Ok(Json(status))
 }
 
-pub(super) async fn settings(ReadControl(control): ReadControl) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.cluster_status().await?.settings))
+pub(super) async fn settings(
+    ReadControl(control): ReadControl,
+) -> Result<Json<ClusterSettings>, Failure> {
+    Ok(Json(control.cluster_status().await?.settings))
 }
 
 pub(super) async fn patch_settings(
     State(api): State<Api>,
     caller: Caller,
     Json(patch): Json<ClusterSettingsPatch>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.control.admin().patch_settings(&patch, &caller.actor()).await?))
+) -> Result<Json<ClusterSettings>, Failure> {
+    Ok(Json(api.control.admin().patch_settings(&patch, &caller.actor()).await?))
 }
 
 pub(super) async fn nodes(
     State(api): State<Api>,
     ReadControl(control): ReadControl,
-) -> Result<Response, Failure> {
+) -> Result<Json<NodeList>, Failure> {
     let mut nodes = control.nodes().await?;
     if let Some(reachability) = Reachability::probe(&api, &control).await {
         reachability.set_node_health(&mut nodes.items);
     }
-    Ok(json(StatusCode::OK, &nodes))
+    Ok(Json(nodes))
 }
 
 pub(super) async fn node(
     State(api): State<Api>,
     ReadControl(control): ReadControl,
     Path(path): Path<NodePath>,
-) -> Result<Response, Failure> {
+) -> Result<Json<NodeView>, Failure> {
     let mut node = control.node(&path.node).await?;
     if let Some(reachability) = Reachability::probe(&api, &control).await {
         reachability.set_node_health(std::slice::from_mut(&mut node));
     }
-    Ok(json(StatusCode::OK, &node))
+    Ok(Json(node))
 }
 
 pub(super) async fn patch_node(
@@ -118,11 +119,8 @@ pub(super) async fn patch_node(
     caller: Caller,
     Path(path): Path<NodePath>,
     Json(patch): Json<NodePatch>,
-) -> Result<Response, Failure> {
-    Ok(json(
-        StatusCode::OK,
-        &api.control.admin().patch_node(&path.node, &patch, &caller.actor()).await?,
-    ))
+) -> Result<Json<NodeView>, Failure> {
+    Ok(Json(api.control.admin().patch_node(&path.node, &patch, &caller.actor()).await?))
 }
 
 pub(super) async fn remove_node(
@@ -130,11 +128,11 @@ pub(super) async fn remove_node(
     caller: Caller,
     Path(path): Path<NodePath>,
     Query(query): Query<NodeRemoveQuery>,
-) -> Result<Response, Failure> {
+) -> Result<Json<NodeRemoved>, Failure> {
     let node = api.control.node(&path.node).await?;
     let (actor, now) = (caller.actor(), Timestamp::now());
     let own = Some(caller.identity());
     let RemovedNode { revoked, kept, .. } =
         api.control.admin().remove_node(&path.node, query.force, &actor, now, own).await?;
-    Ok(json(StatusCode::OK, &NodeRemoved { node, revoked, kept }))
+    Ok(Json(NodeRemoved { node, revoked, kept }))
 }

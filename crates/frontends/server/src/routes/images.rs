@@ -1,54 +1,52 @@
 //! Images on nodes, and images that are pushed to the cluster.
 
-use axum::{
-    body::Body,
-    extract::{Request, State},
-    response::Response,
-};
+use axum::{body::Body, extract::State};
 use futures_util::StreamExt as _;
-use http::StatusCode;
-use smr_wire::{ApiError, Code, ImageForget, ImageForgotten, ImagePush, ImagePushQuery};
+use smr_wire::{
+    ApiError, Code, ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery,
+    ImagePushed, StoredImageList,
+};
 
 use crate::{
     api::Api,
     caller::Caller,
     extract::{Json, Query},
-    respond::{Failure, json},
+    respond::Failure,
 };
 
-pub(super) async fn stored(State(api): State<Api>) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.runtime.images.stored().await?))
+pub(super) async fn stored(State(api): State<Api>) -> Result<Json<StoredImageList>, Failure> {
+    Ok(Json(api.runtime.images.stored().await?))
 }
 
 pub(super) async fn plan(
     State(api): State<Api>,
     Json(push): Json<ImagePush>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.runtime.images.plan(&push).await?))
+) -> Result<Json<ImagePushPlan>, Failure> {
+    Ok(Json(api.runtime.images.plan(&push).await?))
 }
 
 pub(super) async fn push(
     State(api): State<Api>,
     caller: Caller,
     Query(query): Query<ImagePushQuery>,
-    request: Request,
-) -> Result<Response, Failure> {
+    body: Body,
+) -> Result<Json<ImagePushed>, Failure> {
     let actor = caller.actor();
     // Truncate the upload if the caller loses access; a partial archive is rejected.
     let access_lost = Box::pin(async move { caller.invalidated().await });
-    let chunks = Body::into_data_stream(request.into_body());
+    let chunks = body.into_data_stream();
     let chunks = chunks.take_until(access_lost).map(|chunk| {
         chunk.map_err(|error| {
             ApiError::new(Code::BadRequest, format!("failed to receive the image: {error}"))
         })
     });
-    Ok(json(StatusCode::OK, &api.runtime.images.push(&query, &actor, chunks.boxed()).await?))
+    Ok(Json(api.runtime.images.push(&query, &actor, chunks.boxed()).await?))
 }
 
 pub(super) async fn forget(
     State(api): State<Api>,
     Query(query): Query<ImageForget>,
-) -> Result<Response, Failure> {
+) -> Result<Json<ImageForgotten>, Failure> {
     let forgotten = api.control.forget_pushed_image(&query.image).await?;
-    Ok(json(StatusCode::OK, &ImageForgotten { forgotten }))
+    Ok(Json(ImageForgotten { forgotten }))
 }

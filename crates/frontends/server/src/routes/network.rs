@@ -1,38 +1,36 @@
 //! Changes to the container network.
 
-use axum::{extract::State, response::Response};
-use http::StatusCode;
-use smr_wire::{KeyRotationRequest, NetworkChange, NetworkRange};
+use axum::extract::State;
+use smr_wire::{
+    KeyRotation, KeyRotationRequest, NetworkChange, NetworkChanged, NetworkFit, NetworkRange,
+};
 
 use crate::{
     api::Api,
     caller::Caller,
     extract::{Json, Query},
-    respond::{Failure, json},
+    respond::Failure,
 };
 
 pub(super) async fn fit(
     State(api): State<Api>,
     Query(range): Query<NetworkRange>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.runtime.network.check_range(&range).await?))
+) -> Result<Json<NetworkFit>, Failure> {
+    Ok(Json(api.runtime.network.check_range(&range).await?))
 }
 
 pub(super) async fn change(
     State(api): State<Api>,
     caller: Caller,
     Json(change): Json<NetworkChange>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.runtime.network.change(&change, &caller.actor()).await?))
+) -> Result<Json<NetworkChanged>, Failure> {
+    Ok(Json(api.runtime.network.change(&change, &caller.actor()).await?))
 }
 
 pub(super) async fn rotate_keys(
     State(api): State<Api>,
     caller: Caller,
     Json(request): Json<KeyRotationRequest>,
-) -> Result<Response, Failure> {
-    Ok(json(
-        StatusCode::OK,
-        &api.control.network().request_key_rotation(&request, &caller.actor()).await?,
-    ))
+) -> Result<Json<KeyRotation>, Failure> {
+    Ok(Json(api.control.network().request_key_rotation(&request, &caller.actor()).await?))
 }

@@ -4,24 +4,24 @@ use axum::{body::Body, extract::State, response::Response};
 use futures_util::StreamExt as _;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde::Deserialize;
-use smr_wire::{ApiError, Code, routes};
+use smr_wire::{ApiError, Code, Health, NetworkStatus, NetworkTrace, Version, routes};
 use tokio_util::io::ReaderStream;
 
 use crate::{
     api::Api,
     caller::Caller,
-    extract::Path,
-    respond::{Failure, json, typed},
+    extract::{Json, Path},
+    respond::{Failure, Unchecked, typed},
 };
 
-pub(super) async fn health(State(api): State<Api>) -> Response {
+pub(super) async fn health(State(api): State<Api>) -> (StatusCode, Json<Health>) {
     let health = api.runtime.node.health().await;
     let status = if health.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    json(status, &health)
+    (status, Json(health))
 }
 
-pub(super) async fn version(State(api): State<Api>) -> Response {
-    json(StatusCode::OK, &api.runtime.node.version())
+pub(super) async fn version(State(api): State<Api>) -> Json<Version> {
+    Json(api.runtime.node.version())
 }
 
 pub(super) async fn backup(
@@ -56,19 +56,19 @@ pub(super) struct HostPath {
     host: String,
 }
 
-pub(super) async fn network(State(api): State<Api>) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.runtime.network.status().await?))
+pub(super) async fn network(State(api): State<Api>) -> Result<Json<NetworkStatus>, Failure> {
+    Ok(Json(api.runtime.network.status().await?))
 }
 
 pub(super) async fn trace(
     State(api): State<Api>,
     Path(path): Path<HostPath>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.runtime.network.trace(&path.host).await?))
+) -> Result<Json<NetworkTrace>, Failure> {
+    Ok(Json(api.runtime.network.trace(&path.host).await?))
 }
 
-pub(super) async fn openapi(State(api): State<Api>) -> Response {
-    typed(StatusCode::OK, "application/json", Body::from(api.openapi.clone()))
+pub(super) async fn openapi(State(api): State<Api>) -> Unchecked {
+    Unchecked(typed(StatusCode::OK, "application/json", Body::from(api.openapi.clone())))
 }
 
 pub(super) async fn connect() -> Response {

@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-use axum::{extract::State, response::Response};
-use http::StatusCode;
-use schemars::JsonSchema;
+use axum::extract::State;
 use serde::Deserialize;
 use smr_control::ApplyOptions;
 use smr_model::{DEFAULT_PREFIX, ObjectKey};
-use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, Code, DeleteQuery, ObjectQuery, PackApply};
+use smr_wire::{
+    ApplyAction, ApplyQuery, ApplyResponse, Code, DeleteQuery, DeleteResponse, Object, ObjectList,
+    ObjectQuery, PackApply, PatchQuery,
+};
 
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{Path, Query, ReadControl, Text},
-    respond::{Failure, json},
+    extract::{Json, LargeJson, Path, Query, ReadControl, Text},
+    respond::Failure,
 };
 
 /// Source name for a request body that has none.
@@ -26,18 +27,6 @@ pub(super) struct ObjectPath {
     kind: String,
     group: String,
     name: String,
-}
-
-/// Query parameters of a patch.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(super) struct PatchQuery {
-    /// Prefix of the object; the default one when absent.
-    prefix: Option<String>,
-    /// Validate and compare only; nothing is changed.
-    dry_run: bool,
-    /// Ignored; patches have no file.
-    source: Option<String>,
 }
 
 impl ObjectPath {
@@ -65,39 +54,39 @@ pub(super) async fn apply(
     caller: Caller,
     Query(query): Query<ApplyQuery>,
     Text(body): Text,
-) -> Result<Response, Failure> {
+) -> Result<Json<ApplyResponse>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
     let options = ApplyOptions::from(&query);
     let actor = caller.actor();
     let applied =
         api.control.apply_with_options(&body, source, options, query.dry_run, &actor).await?;
-    Ok(apply_response(&api, &query, &applied).await)
+    Ok(apply_response(&api, &query, applied).await)
 }
 
 pub(super) async fn apply_packs(
     State(api): State<Api>,
     caller: Caller,
     Query(query): Query<ApplyQuery>,
-    Text(body): Text,
-) -> Result<Response, Failure> {
-    let packs: PackApply = serde_json::from_str(&body).map_err(|error| {
-        Failure::new(Code::BadRequest, format!("cannot read the body: {error}"))
-            .hint("the API description at `/api/v1/openapi.json` lists the fields")
-    })?;
+    LargeJson(packs): LargeJson<PackApply>,
+) -> Result<Json<ApplyResponse>, Failure> {
     let applied = api.runtime.repositories.apply_packs(packs, &query, &caller.actor()).await?;
-    Ok(apply_response(&api, &query, &applied).await)
+    Ok(apply_response(&api, &query, applied).await)
 }
 
 /// Returns the response to an apply. With `settle`, first waits until this node has processed the
 /// change.
-async fn apply_response(api: &Api, query: &ApplyQuery, applied: &ApplyResponse) -> Response {
+async fn apply_response(
+    api: &Api,
+    query: &ApplyQuery,
+    applied: ApplyResponse,
+) -> Json<ApplyResponse> {
     let changed = applied.results.iter().any(|result| result.action != ApplyAction::Unchanged);
     if query.settle && !query.dry_run && changed {
         // On timeout, later progress is visible in the statuses.
         let settled = api.runtime.node.wait_until_settled(applied.revision);
         let _ = tokio::time::timeout(SETTLE_LIMIT, settled).await;
     }
-    json(StatusCode::OK, applied)
+    Json(applied)
 }
 
 pub(super) async fn remove(
@@ -105,27 +94,27 @@ pub(super) async fn remove(
     caller: Caller,
     Query(query): Query<DeleteQuery>,
     Text(body): Text,
-) -> Result<Response, Failure> {
+) -> Result<Json<DeleteResponse>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
     api.control.check_project_removal(&query.projects, &body, source).await?;
     let done = api.control.remove(&body, source, &caller.actor()).await?;
-    Ok(json(StatusCode::OK, &api.control.settle_image_volumes(done, query.volumes).await?))
+    Ok(Json(api.control.settle_image_volumes(done, query.volumes).await?))
 }
 
 pub(super) async fn list(
     ReadControl(control): ReadControl,
     Query(query): Query<ObjectQuery>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.list(&query).await?))
+) -> Result<Json<ObjectList>, Failure> {
+    Ok(Json(control.list(&query).await?))
 }
 
 pub(super) async fn find(
     ReadControl(control): ReadControl,
     Path(path): Path<ObjectPath>,
     Query(query): Query<ObjectQuery>,
-) -> Result<Response, Failure> {
+) -> Result<Json<Object>, Failure> {
     let key = path.key(query.prefix)?;
-    Ok(json(StatusCode::OK, &control.get(&key, query.reveal).await?))
+    Ok(Json(control.get(&key, query.reveal).await?))
 }
 
 pub(super) async fn patch(
@@ -134,7 +123,7 @@ pub(super) async fn patch(
     Path(path): Path<ObjectPath>,
     Query(query): Query<PatchQuery>,
     Text(body): Text,
-) -> Result<Response, Failure> {
+) -> Result<Json<ApplyResponse>, Failure> {
     let key = path.key(query.prefix)?;
     let patch = serde_json::from_str(&body).map_err(|error| {
         let at = format!("line {}, column {}", error.line(), error.column());
@@ -142,7 +131,7 @@ pub(super) async fn patch(
             .hint("send a JSON merge patch such as `{\"spec\": {\"replicas\": 2}}`")
     })?;
     let patched = api.control.patch(&key, &patch, query.dry_run, &caller.actor()).await?;
-    Ok(json(StatusCode::OK, &patched))
+    Ok(Json(patched))
 }
 
 pub(super) async fn delete(
@@ -150,12 +139,12 @@ pub(super) async fn delete(
     caller: Caller,
     Path(path): Path<ObjectPath>,
     Query(query): Query<DeleteQuery>,
-) -> Result<Response, Failure> {
+) -> Result<Json<DeleteResponse>, Failure> {
     let key = path.key(query.prefix)?;
     let done = api.control.delete_all(vec![key.clone()], None, &caller.actor()).await?;
     let done = api.control.settle_image_volumes(done, query.volumes).await?;
     if !done.missing.is_empty() {
         return Err(smr_control::Error::NoObject { key }.into());
     }
-    Ok(json(StatusCode::OK, &done))
+    Ok(Json(done))
 }

@@ -1,23 +1,25 @@
 //! Rollouts, placement explanations and placement plans.
 
-use axum::{extract::State, response::Response};
-use http::StatusCode;
+use axum::extract::State;
 use smr_model::ObjectKey;
-use smr_wire::{ApplyQuery, Code, RollbackRequest, RolloutAction, RolloutQuery};
+use smr_wire::{
+    ApplyQuery, Code, PlacementExplanation, PlacementPlan, PurgeResponse, RollbackRequest,
+    RollbackResponse, RolloutAction, RolloutQuery, RolloutResponse, RolloutView,
+};
 
 use super::objects::DEFAULT_SOURCE;
 use crate::{
     api::Api,
     caller::Caller,
     extract::{ActionPath, Json, NamePath, Path, Query, ReadControl, Text},
-    respond::{Failure, json},
+    respond::Failure,
 };
 
 pub(super) async fn rollout(
     ReadControl(control): ReadControl,
     Path(path): Path<NamePath>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.rollout(&path.group, &path.name).await?))
+) -> Result<Json<RolloutView>, Failure> {
+    Ok(Json(control.rollout(&path.group, &path.name).await?))
 }
 
 pub(super) async fn change_rollout(
@@ -25,7 +27,7 @@ pub(super) async fn change_rollout(
     caller: Caller,
     Path(path): Path<ActionPath>,
     Query(query): Query<RolloutQuery>,
-) -> Result<Response, Failure> {
+) -> Result<Json<RolloutResponse>, Failure> {
     let ActionPath { group, name, action } = path;
     let known = RolloutAction::ALL.into_iter().find(|known| known.as_str() == action);
     let Some(action) = known else {
@@ -40,30 +42,30 @@ pub(super) async fn change_rollout(
     }
     let actor = caller.actor();
     let changed = api.control.change_rollout(&group, &name, action, query.to, &actor);
-    Ok(json(StatusCode::OK, &changed.await?))
+    Ok(Json(changed.await?))
 }
 
 pub(super) async fn roll_back(
     State(api): State<Api>,
     caller: Caller,
     Json(request): Json<RollbackRequest>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.control.roll_back(&request, &caller.actor()).await?))
+) -> Result<Json<RollbackResponse>, Failure> {
+    Ok(Json(api.control.roll_back(&request, &caller.actor()).await?))
 }
 
 pub(super) async fn purge(
     State(api): State<Api>,
     caller: Caller,
     Json(key): Json<ObjectKey>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.control.purge(&key, &caller.actor()).await?))
+) -> Result<Json<PurgeResponse>, Failure> {
+    Ok(Json(api.control.purge(&key, &caller.actor()).await?))
 }
 
 pub(super) async fn explain(
     ReadControl(control): ReadControl,
     Path(path): Path<NamePath>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.explain_placement(&path.group, &path.name).await?))
+) -> Result<Json<PlacementExplanation>, Failure> {
+    Ok(Json(control.explain_placement(&path.group, &path.name).await?))
 }
 
 pub(super) async fn plan(
@@ -71,7 +73,7 @@ pub(super) async fn plan(
     caller: Caller,
     Query(query): Query<ApplyQuery>,
     Text(body): Text,
-) -> Result<Response, Failure> {
+) -> Result<Json<PlacementPlan>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
-    Ok(json(StatusCode::OK, &control.plan(&body, source, &caller.actor()).await?))
+    Ok(Json(control.plan(&body, source, &caller.actor()).await?))
 }

@@ -1,22 +1,18 @@
 //! Node binaries: inspecting and upgrading them.
 
-use axum::{
-    body::Body,
-    extract::{Request, State},
-    response::Response,
-};
+use axum::{body::Body, extract::State, response::Response};
 use futures_util::StreamExt as _;
 use http::{HeaderValue, StatusCode, header};
 use serde::Deserialize;
-use smr_wire::{ApiError, Code, ProgramQuery, TrialEnd};
+use smr_wire::{ApiError, Code, ProgramInfo, ProgramQuery, TrialEnd};
 use tokio_util::io::ReaderStream;
 
 use super::cluster::NodePath;
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{Path, Query},
-    respond::{Failure, json, typed},
+    extract::{Json, Path, Query},
+    respond::{Failure, typed},
 };
 
 /// Path parameters with a node and the outcome of its upgrade trial.
@@ -41,9 +37,9 @@ pub(super) async fn get(
     State(api): State<Api>,
     caller: Caller,
     Path(path): Path<NodePath>,
-) -> Result<Response, Failure> {
+) -> Result<Json<ProgramInfo>, Failure> {
     let id = target(&api, &caller, &path.node)?;
-    Ok(json(StatusCode::OK, &api.runtime.programs.program(id).await?))
+    Ok(Json(api.runtime.programs.program(id).await?))
 }
 
 pub(super) async fn file(caller: Caller) -> Result<Response, Failure> {
@@ -66,27 +62,27 @@ pub(super) async fn put(
     caller: Caller,
     Path(path): Path<NodePath>,
     Query(query): Query<ProgramQuery>,
-    request: Request,
-) -> Result<Response, Failure> {
+    body: Body,
+) -> Result<Json<ProgramInfo>, Failure> {
     let id = target(&api, &caller, &path.node)?;
     let actor = caller.actor();
     tracing::info!(node = %path.node, by = %actor.name, sha256 = %query.sha256, "receiving a new binary for a node");
     // Truncate the upload if the caller loses access.
     let access_lost = Box::pin(async move { caller.invalidated().await });
-    let chunks = Body::into_data_stream(request.into_body());
+    let chunks = body.into_data_stream();
     let chunks = chunks.take_until(access_lost).map(|chunk| {
         chunk.map_err(|error| {
             ApiError::new(Code::BadRequest, format!("failed to receive the binary: {error}"))
         })
     });
-    Ok(json(StatusCode::OK, &api.runtime.programs.put_program(id, &query, chunks.boxed()).await?))
+    Ok(Json(api.runtime.programs.put_program(id, &query, chunks.boxed()).await?))
 }
 
 pub(super) async fn end(
     State(api): State<Api>,
     caller: Caller,
     Path(path): Path<TrialPath>,
-) -> Result<Response, Failure> {
+) -> Result<Json<ProgramInfo>, Failure> {
     let id = target(&api, &caller, &path.node)?;
-    Ok(json(StatusCode::OK, &api.runtime.programs.end_trial(id, path.end).await?))
+    Ok(Json(api.runtime.programs.end_trial(id, path.end).await?))
 }

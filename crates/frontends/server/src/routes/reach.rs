@@ -10,9 +10,8 @@ use std::{
     time::Duration,
 };
 
-use axum::{extract::State, response::Response};
+use axum::extract::State;
 use futures_util::future::join_all;
-use http::StatusCode;
 use smr_wire::{Code, ReachOutcome, ReachRequest, ReachResponse, ReachResult};
 use tokio::{
     io::AsyncReadExt as _,
@@ -21,12 +20,7 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-use crate::{
-    api::Api,
-    caller::Caller,
-    extract::Json,
-    respond::{Failure, json},
-};
+use crate::{api::Api, caller::Caller, extract::Json, respond::Failure};
 
 /// The ports on which `smrmgr prepare` listens, each with whether it is a UDP port.
 const PORTS: [(u16, bool); 3] = [(1443, false), (9212, false), (51820, true)];
@@ -43,7 +37,7 @@ pub(super) async fn reach(
     State(api): State<Api>,
     caller: Caller,
     Json(request): Json<ReachRequest>,
-) -> Result<Response, Failure> {
+) -> Result<Json<ReachResponse>, Failure> {
     check(&request).map_err(|message| Failure::new(Code::BadRequest, message))?;
     if let Some(node) = &request.node {
         let id = api.control.find_member(node)?.id;
@@ -51,10 +45,7 @@ pub(super) async fn reach(
             // A request is forwarded at most once.
             let forward = api.relays.reach.as_ref().filter(|_| !caller.role().is_node());
             let refusal = || Failure::new(Code::Conflict, format!("this node is not `{node}`"));
-            return Ok(json(
-                StatusCode::OK,
-                &forward.ok_or_else(refusal)?(id, request.clone()).await?,
-            ));
+            return Ok(Json(forward.ok_or_else(refusal)?(id, request.clone()).await?));
         }
     }
     let _permit = PROBING.acquire().await;
@@ -68,7 +59,7 @@ pub(super) async fn reach(
     });
     let results = join_all(probes.collect::<Vec<_>>()).await;
     let node = api.control.node_name().to_owned();
-    Ok(json(StatusCode::OK, &ReachResponse { node, results }))
+    Ok(Json(ReachResponse { node, results }))
 }
 
 fn check(request: &ReachRequest) -> Result<(), String> {

@@ -15,7 +15,10 @@ use smr_control::{
     whole_frames,
 };
 use smr_model::ReplicaStatus;
-use smr_wire::{ApiError, Code, FilesQuery, LogQuery, PortQuery};
+use smr_wire::{
+    ApiError, Code, FilesQuery, LogQuery, PortQuery,
+    content::{Content as _, Tar},
+};
 use tokio::sync::mpsc;
 
 use super::{exec, replicas::ReplicaPath};
@@ -30,7 +33,6 @@ use crate::{
 const VERSION: &str = "/v1.44";
 /// The maximum size of an engine's JSON response.
 const MAX_JSON_BYTES: usize = 4 << 20;
-pub(super) const TAR: &str = "application/x-tar";
 
 /// A replica's container, and the user who makes the request.
 struct Target<'a> {
@@ -121,7 +123,7 @@ pub(super) async fn get_files(
 ) -> Result<Response, Failure> {
     let archive = archive(&api, &caller, Method::GET, &path, &query, Body::empty()).await?;
     let archive = until_ended(&api, caller, archive.into_data_stream().boxed());
-    Ok(respond::typed(StatusCode::OK, TAR, archive))
+    Ok(respond::typed(StatusCode::OK, Tar::FORMAT.media, archive))
 }
 
 pub(super) async fn put_files(

@@ -1,15 +1,18 @@
 //! Replicas: statuses, restarts, logs, images.
 
 use axum::{extract::State, response::Response};
-use http::{HeaderValue, StatusCode};
+use http::HeaderValue;
 use serde::Deserialize;
-use smr_wire::{Code, LogQuery, ReplicaQuery, RestartQuery, UsageQuery, routes};
+use smr_wire::{
+    Code, ImageList, LogQuery, ReplicaDetail, ReplicaList, ReplicaQuery, RestartQuery,
+    RestartResponse, StopResponse, UsageList, UsageQuery, routes,
+};
 
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{Path, Query, ReadControl},
-    respond::{self, Failure, json},
+    extract::{Json, Path, Query, ReadControl},
+    respond::{self, Failure},
 };
 
 /// Path parameters that identify a replica.
@@ -22,15 +25,15 @@ pub(super) struct ReplicaPath {
 pub(super) async fn list(
     ReadControl(control): ReadControl,
     Query(query): Query<ReplicaQuery>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.replicas(&query).await?))
+) -> Result<Json<ReplicaList>, Failure> {
+    Ok(Json(control.replicas(&query).await?))
 }
 
 pub(super) async fn find(
     ReadControl(control): ReadControl,
     Path(path): Path<ReplicaPath>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.replica(&path.group, &path.replica).await?))
+) -> Result<Json<ReplicaDetail>, Failure> {
+    Ok(Json(control.replica(&path.group, &path.replica).await?))
 }
 
 pub(super) async fn restart(
@@ -38,45 +41,45 @@ pub(super) async fn restart(
     caller: Caller,
     Path(path): Path<ReplicaPath>,
     Query(query): Query<RestartQuery>,
-) -> Result<Response, Failure> {
+) -> Result<Json<RestartResponse>, Failure> {
     let (group, name, actor) = (&path.group, &path.replica, caller.actor());
     let restarting = if query.pull {
         api.control.restart_with_new_images(group, name, &actor).await?
     } else {
         api.control.restart(group, name, &actor).await?
     };
-    Ok(json(StatusCode::OK, &restarting))
+    Ok(Json(restarting))
 }
 
 pub(super) async fn stop(
     State(api): State<Api>,
     caller: Caller,
     Path(path): Path<ReplicaPath>,
-) -> Result<Response, Failure> {
+) -> Result<Json<StopResponse>, Failure> {
     let response =
         api.control.set_stopped(&path.group, &path.replica, true, &caller.actor()).await?;
-    Ok(json(StatusCode::OK, &response))
+    Ok(Json(response))
 }
 
 pub(super) async fn start(
     State(api): State<Api>,
     caller: Caller,
     Path(path): Path<ReplicaPath>,
-) -> Result<Response, Failure> {
+) -> Result<Json<StopResponse>, Failure> {
     let response =
         api.control.set_stopped(&path.group, &path.replica, false, &caller.actor()).await?;
-    Ok(json(StatusCode::OK, &response))
+    Ok(Json(response))
 }
 
-pub(super) async fn images(ReadControl(control): ReadControl) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.images().await?))
+pub(super) async fn images(ReadControl(control): ReadControl) -> Result<Json<ImageList>, Failure> {
+    Ok(Json(control.images().await?))
 }
 
 pub(super) async fn usage(
     State(api): State<Api>,
     Query(query): Query<UsageQuery>,
-) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.runtime.usage.usage(&query).await?))
+) -> Result<Json<UsageList>, Failure> {
+    Ok(Json(api.runtime.usage.usage(&query).await?))
 }
 
 pub(super) async fn logs(

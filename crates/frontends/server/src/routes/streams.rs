@@ -8,7 +8,7 @@ use crate::{
     api::Api,
     caller::Caller,
     extract::{Query, ReadControl},
-    respond::{Failure, json, lines},
+    respond::{Failure, Unchecked, json, lines},
 };
 
 pub(super) async fn events(
@@ -16,11 +16,11 @@ pub(super) async fn events(
     caller: Caller,
     ReadControl(control): ReadControl,
     Query(query): Query<EventQuery>,
-) -> Result<Response, Failure> {
+) -> Result<Unchecked, Failure> {
     if !query.follow {
-        return Ok(json(StatusCode::OK, &control.events(&query).await?));
+        return Ok(Unchecked(json(StatusCode::OK, &control.events(&query).await?)));
     }
-    Ok(lines(control.follow_events(&query).await?, api.stream_end(caller)))
+    Ok(Unchecked(lines(control.follow_events(&query).await?, api.stream_end(caller))))
 }
 
 pub(super) async fn watch(

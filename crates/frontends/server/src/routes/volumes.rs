@@ -1,15 +1,14 @@
 //! Volumes that pin replicas to nodes.
 
-use axum::{extract::State, response::Response};
-use http::StatusCode;
+use axum::extract::State;
 use serde::Deserialize;
-use smr_wire::{VolumeForget, VolumePlace};
+use smr_wire::{VolumeForget, VolumeForgotten, VolumeList, VolumePlace, VolumePlaced};
 
 use crate::{
     api::Api,
     caller::Caller,
     extract::{Json, Path, Query, ReadControl},
-    respond::{Failure, json},
+    respond::Failure,
 };
 
 /// Path parameters that identify the replica that owns the volumes.
@@ -19,18 +18,18 @@ pub(super) struct ReplicaPath {
     replica: String,
 }
 
-pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.volumes().await?))
+pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<VolumeList>, Failure> {
+    Ok(Json(control.volumes().await?))
 }
 
 pub(super) async fn place(
     State(api): State<Api>,
     caller: Caller,
     Json(request): Json<VolumePlace>,
-) -> Result<Response, Failure> {
+) -> Result<Json<VolumePlaced>, Failure> {
     let actor = caller.actor();
     let done = api.control.place_volume(&request.volume, &request.node, &actor);
-    Ok(json(StatusCode::OK, &done.await?))
+    Ok(Json(done.await?))
 }
 
 pub(super) async fn forget(
@@ -38,8 +37,8 @@ pub(super) async fn forget(
     caller: Caller,
     Path(ReplicaPath { group, replica }): Path<ReplicaPath>,
     Query(query): Query<VolumeForget>,
-) -> Result<Response, Failure> {
+) -> Result<Json<VolumeForgotten>, Failure> {
     let actor = caller.actor();
     let done = api.control.forget_volumes(&group, &replica, query.volume.as_deref(), &actor);
-    Ok(json(StatusCode::OK, &done.await?))
+    Ok(Json(done.await?))
 }

@@ -12,16 +12,17 @@ const SECRET: &str = "kind: secret\nmeta: {group: g, name: s}\nspec: {data: {pas
 const READ: &str = "viewer operator admin node";
 const CHANGE: &str = "operator admin";
 
-/// Method, path and allowed roles of every API route.
-const ROUTES: [(&str, &str, &str); 82] = [
-    ("POST", routes::APPLY, CHANGE),
-    ("POST", routes::APPLY_PACKS, CHANGE),
-    ("POST", routes::REMOVE, CHANGE),
-    ("GET", routes::OBJECTS, READ),
+/// Method, path and allowed roles of every API route. It repeats `smr_wire::endpoints` on purpose,
+/// so that a change of access is written twice.
+const ROUTES: &[(&str, &str, &str)] = &[
+    ("POST", "/api/v1/apply", CHANGE),
+    ("POST", "/api/v1/apply/packs", CHANGE),
+    ("POST", "/api/v1/remove", CHANGE),
+    ("GET", "/api/v1/objects", READ),
     ("GET", "/api/v1/objects/secret/g/s", READ),
     ("PATCH", "/api/v1/objects/secret/g/s", CHANGE),
     ("DELETE", "/api/v1/objects/secret/g/s", CHANGE),
-    ("GET", routes::REPLICAS, READ),
+    ("GET", "/api/v1/replicas", READ),
     ("GET", "/api/v1/replicas/g/g-web-1", READ),
     ("POST", "/api/v1/replicas/g/g-web-1/restart", CHANGE),
     ("POST", "/api/v1/replicas/g/g-web-1/stop", CHANGE),
@@ -33,69 +34,69 @@ const ROUTES: [(&str, &str, &str); 82] = [
     ("GET", "/api/v1/replicas/g/g-web-1/files", CHANGE),
     ("PUT", "/api/v1/replicas/g/g-web-1/files", CHANGE),
     ("GET", "/api/v1/replicas/g/g-web-1/port", CHANGE),
-    ("GET", routes::EVENTS, READ),
-    ("GET", routes::WATCH, READ),
-    ("GET", routes::CLUSTER, READ),
-    ("GET", routes::CLUSTER_JOIN, "admin join"),
-    ("POST", routes::CLUSTER_JOIN, "admin join"),
-    ("POST", routes::CLUSTER_TRANSFER, "admin node"),
-    ("POST", routes::REACH, "admin node"),
-    ("GET", routes::CLUSTER_SETTINGS, READ),
-    ("PATCH", routes::CLUSTER_SETTINGS, "admin"),
-    ("GET", routes::CLUSTER_AUTHORITIES, "admin"),
-    ("POST", routes::CLUSTER_AUTHORITIES, "admin"),
-    ("GET", routes::NODES, READ),
+    ("GET", "/api/v1/events", READ),
+    ("GET", "/api/v1/watch", READ),
+    ("GET", "/api/v1/cluster", READ),
+    ("GET", "/api/v1/cluster/join", "admin join"),
+    ("POST", "/api/v1/cluster/join", "admin join"),
+    ("POST", "/api/v1/cluster/transfer", "admin node"),
+    ("POST", "/api/v1/reach", "admin node"),
+    ("GET", "/api/v1/cluster/settings", READ),
+    ("PATCH", "/api/v1/cluster/settings", "admin"),
+    ("GET", "/api/v1/cluster/authorities", "admin"),
+    ("POST", "/api/v1/cluster/authorities", "admin"),
+    ("GET", "/api/v1/nodes", READ),
     ("GET", "/api/v1/nodes/node-1", READ),
     ("GET", "/api/v1/nodes/node-1/program", "admin node"),
     ("PUT", "/api/v1/nodes/node-1/program", "admin node"),
     ("POST", "/api/v1/nodes/node-1/program/confirm", "admin node"),
-    ("GET", routes::PROGRAM_FILE, "admin"),
+    ("GET", "/api/v1/program", "admin"),
     ("PATCH", "/api/v1/nodes/node-1", "admin"),
     ("DELETE", "/api/v1/nodes/node-1", "admin"),
-    ("GET", routes::TOKENS, "admin"),
-    ("POST", routes::TOKENS, "admin"),
+    ("GET", "/api/v1/tokens", "admin"),
+    ("POST", "/api/v1/tokens", "admin"),
     ("DELETE", "/api/v1/tokens/none", "admin"),
-    ("POST", routes::USERS, "admin"),
-    ("POST", routes::DASHBOARD_LINKS, READ),
-    ("GET", routes::CERTIFICATES, "admin"),
-    ("POST", routes::CERTIFICATES, "node"),
+    ("POST", "/api/v1/users", "admin"),
+    ("POST", "/api/v1/dashboard/links", READ),
+    ("GET", "/api/v1/certificates", "admin"),
+    ("POST", "/api/v1/certificates", "node"),
     ("POST", "/api/v1/certificates/nobody/revoke", "admin"),
     ("GET", "/api/v1/rollouts/g/web", READ),
     ("POST", "/api/v1/rollouts/g/web/pause", CHANGE),
     ("POST", "/api/v1/rollback", CHANGE),
     ("POST", "/api/v1/purge", CHANGE),
-    ("GET", routes::GITOPS, READ),
+    ("GET", "/api/v1/gitops", READ),
     ("GET", "/api/v1/gitops/g/main", READ),
     ("POST", "/api/v1/gitops/g/main/sync", CHANGE),
     ("POST", "/api/v1/gitops/g/main/commits", CHANGE),
-    ("GET", routes::ROUTES, READ),
+    ("GET", "/api/v1/routes", READ),
     ("POST", "/api/v1/routes/shop.test/renew", CHANGE),
-    ("GET", routes::WEB_ROOT, READ),
-    ("GET", routes::ACME_SETTINGS, "admin"),
-    ("PATCH", routes::ACME_SETTINGS, "admin"),
-    ("GET", routes::ALERTS, READ),
-    ("POST", routes::ALERTS_TEST, "operator admin node"),
+    ("GET", "/api/v1/cluster/web-root", READ),
+    ("GET", "/api/v1/cluster/acme", "admin"),
+    ("PATCH", "/api/v1/cluster/acme", "admin"),
+    ("GET", "/api/v1/alerts", READ),
+    ("POST", "/api/v1/alerts/test", "operator admin node"),
     ("GET", "/api/v1/explain/g/web", READ),
-    ("POST", routes::PLAN, CHANGE),
-    ("GET", routes::VOLUMES, READ),
-    ("POST", routes::VOLUMES, CHANGE),
+    ("POST", "/api/v1/plan", CHANGE),
+    ("GET", "/api/v1/volumes", READ),
+    ("POST", "/api/v1/volumes", CHANGE),
     ("DELETE", "/api/v1/volumes/g/g-web-1", CHANGE),
-    ("GET", routes::NETWORK, READ),
-    ("GET", routes::NETWORK_TRACE, READ),
+    ("GET", "/api/v1/network", READ),
+    ("GET", "/api/v1/network/trace/{host}", READ),
     ("GET", "/api/v1/network/fit?cidr=10.20.0.0/16", READ),
-    ("POST", routes::NETWORK_CHANGE, "admin"),
-    ("POST", routes::NETWORK_KEYS, "admin"),
-    ("GET", routes::USAGE, READ),
-    ("GET", routes::IMAGES, READ),
-    ("GET", routes::IMAGES_STORED, READ),
-    ("POST", routes::IMAGES_PUSHED, CHANGE),
+    ("POST", "/api/v1/network/change", "admin"),
+    ("POST", "/api/v1/network/rotate-keys", "admin"),
+    ("GET", "/api/v1/usage", READ),
+    ("GET", "/api/v1/images", READ),
+    ("GET", "/api/v1/images/stored", READ),
+    ("POST", "/api/v1/images/pushed", CHANGE),
     ("PUT", "/api/v1/images/pushed?image=web:dev", CHANGE),
     ("DELETE", "/api/v1/images/pushed?image=web:dev", CHANGE),
-    ("GET", routes::HEALTH, READ),
-    ("GET", routes::VERSION, READ),
-    ("GET", routes::BACKUP, "admin"),
-    ("GET", routes::OPENAPI, READ),
-    ("GET", routes::CONNECT, READ),
+    ("GET", "/api/v1/health", READ),
+    ("GET", "/api/v1/version", READ),
+    ("GET", "/api/v1/backup", "admin"),
+    ("GET", "/api/v1/openapi.json", READ),
+    ("GET", "/connect", READ),
 ];
 
 fn request(
@@ -113,7 +114,7 @@ async fn every_role_has_exactly_the_permissions_in_the_table() {
     lab.runtime.finish.notify_one();
     for role in Role::ALL {
         let client = lab.client(role);
-        for (method, path, allowed) in ROUTES {
+        for (method, path, allowed) in ROUTES.iter().copied() {
             let response = request(&client, &lab, method, path).send().await.unwrap();
             let allowed = allowed.split(' ').any(|word| word == role.as_str());
             let status = response.status();
@@ -145,7 +146,7 @@ async fn without_a_certificate_there_is_no_answer_from_any_route() {
     let lab = lab().await;
     let stranger = client_without_certificate(&lab);
     let other = Authority::create(Duration::from_secs(3600), jiff::Timestamp::now()).unwrap();
-    for (method, path, _) in ROUTES {
+    for (method, path, _) in ROUTES.iter().copied() {
         let error = request(&stranger, &lab, method, path).send().await.unwrap_err();
         assert!(error.status().is_none(), "{method} {path}: {error}");
     }
@@ -270,7 +271,7 @@ async fn a_viewer_finds_no_value_on_any_route() {
     lab.runtime.finish.notify_one();
     let (viewer, operator) = (lab.client(Role::Viewer), lab.client(Role::Operator));
     let mut shown = Vec::new();
-    for (method, path, _) in ROUTES {
+    for (method, path, _) in ROUTES.iter().copied() {
         let path = path.replace("objects/secret/g/s", "objects/containers/g/web");
         let answer = text(request(&viewer, &lab, method, &path).send().await.unwrap()).await;
         assert!(!answer.contains("hunter2"), "{method} {path}: {answer}");

@@ -1,0 +1,170 @@
+//! Builds and sends the request of an endpoint. The generic functions only check types and
+//! serialize; the rest is compiled once.
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::header;
+use reqwest::RequestBuilder;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use smr_wire::{
+    Endpoint, Method, ReadQuery, Route,
+    content::{Binary, Json, MergePatch, Tar, Yaml},
+};
+
+use crate::{Client, Error, upload::with_body};
+
+/// A value that can be sent as a request body of the format `B`.
+pub trait Payload<B> {
+    /// Sets the value as the body of a request.
+    fn attach(self, request: RequestBuilder) -> RequestBuilder;
+}
+
+impl Payload<()> for () {
+    fn attach(self, request: RequestBuilder) -> RequestBuilder {
+        request
+    }
+}
+
+impl<T: Serialize> Payload<Json<T>> for &T {
+    fn attach(self, request: RequestBuilder) -> RequestBuilder {
+        let text = serde_json::to_string(self).expect("wire types always serialize to JSON");
+        with_body(request, text)
+    }
+}
+
+impl Payload<Yaml> for String {
+    fn attach(self, request: RequestBuilder) -> RequestBuilder {
+        with_body(request, self)
+    }
+}
+
+impl Payload<MergePatch> for &Value {
+    fn attach(self, request: RequestBuilder) -> RequestBuilder {
+        with_body(request, self.to_string())
+    }
+}
+
+impl Payload<Tar> for reqwest::Body {
+    fn attach(self, request: RequestBuilder) -> RequestBuilder {
+        request.body(self)
+    }
+}
+
+impl Payload<Binary> for reqwest::Body {
+    fn attach(self, request: RequestBuilder) -> RequestBuilder {
+        request.body(self)
+    }
+}
+
+impl Client {
+    /// Calls one of [`smr_wire::endpoints`] and parses its response. `names` are the values of the
+    /// path parameters, in order.
+    pub fn call<const N: usize, Q: Serialize, B, T: DeserializeOwned + 'static>(
+        &self,
+        endpoint: &Endpoint<N, Q, B, Json<T>>,
+        names: [&str; N],
+        query: &Q,
+        body: impl Payload<B>,
+    ) -> BoxFuture<'_, Result<T, Error>> {
+        self.json(self.request(endpoint, names, query, body))
+    }
+
+    /// Builds a request, for callers that read the response themselves.
+    pub(crate) fn request<const N: usize, Q: Serialize, B, R>(
+        &self,
+        endpoint: &Endpoint<N, Q, B, R>,
+        names: [&str; N],
+        query: &Q,
+        body: impl Payload<B>,
+    ) -> RequestBuilder {
+        body.attach(self.route_request(&endpoint.route, &names).query(query))
+    }
+
+    fn route_request(&self, route: &Route, names: &[&str]) -> RequestBuilder {
+        let method = match route.method {
+            Method::Get => http::Method::GET,
+            Method::Post => http::Method::POST,
+            Method::Put => http::Method::PUT,
+            Method::Patch => http::Method::PATCH,
+            Method::Delete => http::Method::DELETE,
+        };
+        let stale = route.stale && self.reads_stale();
+        let request = self.raw_request(method, &path(route, names)).query(&ReadQuery { stale });
+        match route.body {
+            Some(format) => request.header(header::CONTENT_TYPE, format.media),
+            None => request,
+        }
+    }
+
+    fn json<T: DeserializeOwned + 'static>(
+        &self,
+        request: RequestBuilder,
+    ) -> BoxFuture<'_, Result<T, Error>> {
+        let parsed = self.receive(request).map(|received| {
+            let (url, body) = received?;
+            serde_json::from_slice(&body)
+                .map_err(|err| Error::Protocol { url, what: format!("unexpected body, {err}") })
+        });
+        parsed.boxed()
+    }
+
+    /// Sends a request, and returns its path and the complete body of the response.
+    fn receive(&self, request: RequestBuilder) -> BoxFuture<'_, Result<(String, Bytes), Error>> {
+        Box::pin(async move {
+            let response = self.send(request.timeout(self.options().response)).await?;
+            let path = response.url().path().to_owned();
+            Ok((path, response.bytes().await.map_err(|err| self.request_error(err))?))
+        })
+    }
+}
+
+fn path(route: &Route, names: &[&str]) -> String {
+    let mut path = route.path.to_owned();
+    for (parameter, name) in route.path_parameters().zip(names) {
+        path = path.replace(&format!("{{{parameter}}}"), &escape(name));
+    }
+    path
+}
+
+/// Percent-encodes everything that is not unreserved (RFC 3986), so that a name can never change
+/// the path.
+fn escape(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~') {
+            out.push(char::from(byte));
+        } else {
+            out.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    // A lone dot segment would be resolved away by URL parsers, escaped or not.
+    match out.as_str() {
+        "." => "%252E".to_owned(),
+        ".." => "%252E%252E".to_owned(),
+        _ => out,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use smr_wire::endpoints::{CHANGE_ROLLOUT, GET_OBJECT, READ_LOGS};
+
+    use super::*;
+
+    #[test]
+    fn names_cannot_escape_their_path_segment() {
+        assert_eq!(
+            path(&GET_OBJECT.route, &["custom", "a/b", "c?d#e %"]),
+            "/api/v1/objects/custom/a%2Fb/c%3Fd%23e%20%25"
+        );
+        assert_eq!(
+            path(&READ_LOGS.route, &["..", "web-1"]),
+            "/api/v1/replicas/%252E%252E/web-1/logs"
+        );
+        assert_eq!(
+            path(&CHANGE_ROLLOUT.route, &["{name}", "{action}", "undo"]),
+            "/api/v1/rollouts/%7Bname%7D/%7Baction%7D/undo"
+        );
+    }
+}
