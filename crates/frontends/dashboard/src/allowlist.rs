@@ -4,43 +4,33 @@
 //! page can access them, regardless of the user's role.
 
 use http::Method;
-use smr_wire::{ApiError, Code};
+use smr_wire::{ApiError, Code, Route, endpoints};
 
-/// An allowed route and its allowed query parameters.
-struct Rule {
-    method: Method,
-    path: &'static str,
-    parameters: &'static [&'static str],
-}
-
-const fn rule(method: Method, path: &'static str, parameters: &'static [&'static str]) -> Rule {
-    Rule { method, path, parameters }
-}
-
-const RULES: &[Rule] = &[
-    rule(Method::GET, "objects", &["kind", "group", "prefix", "names", "stale"]),
-    rule(Method::GET, "objects/*/*/*", &["prefix", "stale"]),
-    rule(Method::GET, "replicas/*/*", &["stale"]),
-    rule(Method::GET, "replicas/*/*/debug", &["tail"]),
-    rule(Method::GET, "rollouts/*/*", &["stale"]),
-    rule(Method::GET, "explain/*/*", &["stale"]),
-    rule(Method::GET, "events", &["resource", "limit", "stale"]),
-    rule(Method::GET, "gitops/*/*", &["stale"]),
-    rule(Method::GET, "volumes", &["stale"]),
-    rule(Method::GET, "routes", &["stale"]),
-    rule(Method::GET, "network", &[]),
-    rule(Method::GET, "network/trace/*", &[]),
-    rule(Method::GET, "health", &[]),
-    rule(Method::GET, "usage", &["history", "of"]),
-    rule(Method::POST, "apply", &["source", "dry_run"]),
-    rule(Method::POST, "plan", &["source", "stale"]),
-    rule(Method::PATCH, "objects/*/*/*", &["prefix"]),
-    rule(Method::DELETE, "objects/*/*/*", &["prefix"]),
-    rule(Method::POST, "replicas/*/*/restart", &[]),
-    rule(Method::POST, "rollouts/*/*/*", &["to"]),
-    rule(Method::POST, "rollback", &[]),
-    rule(Method::POST, "gitops/*/*/*", &[]),
-    rule(Method::PATCH, "nodes/*", &[]),
+/// The allowed routes, each with its allowed query parameters.
+const RULES: &[(&Route, &[&str])] = &[
+    (&endpoints::LIST_OBJECTS.route, &["kind", "group", "prefix", "names", "stale"]),
+    (&endpoints::GET_OBJECT.route, &["prefix", "stale"]),
+    (&endpoints::GET_REPLICA.route, &["stale"]),
+    (&endpoints::READ_DEBUG_LOG.route, &["tail"]),
+    (&endpoints::GET_ROLLOUT.route, &["stale"]),
+    (&endpoints::EXPLAIN_PLACEMENT.route, &["stale"]),
+    (&endpoints::LIST_EVENTS.route, &["resource", "limit", "stale"]),
+    (&endpoints::GET_GITOPS.route, &["stale"]),
+    (&endpoints::LIST_VOLUMES.route, &["stale"]),
+    (&endpoints::LIST_ROUTES.route, &["stale"]),
+    (&endpoints::GET_NETWORK.route, &[]),
+    (&endpoints::TRACE_NETWORK.route, &[]),
+    (&endpoints::GET_HEALTH.route, &[]),
+    (&endpoints::GET_USAGE.route, &["history", "of"]),
+    (&endpoints::APPLY.route, &["source", "dry_run"]),
+    (&endpoints::PLAN_PLACEMENT.route, &["source", "stale"]),
+    (&endpoints::PATCH_OBJECT.route, &["prefix"]),
+    (&endpoints::DELETE_OBJECT.route, &["prefix"]),
+    (&endpoints::RESTART_REPLICA.route, &[]),
+    (&endpoints::CHANGE_ROLLOUT.route, &["to"]),
+    (&endpoints::ROLL_BACK.route, &[]),
+    (&endpoints::REQUEST_GITOPS.route, &[]),
+    (&endpoints::PATCH_NODE.route, &[]),
 ];
 
 /// Checks that a page may make this request. `path` is the raw path after `/api/v1/`. If
@@ -52,8 +42,11 @@ pub(crate) fn check(
     read_only: Option<&str>,
 ) -> Result<(), ApiError> {
     let forbid = |what: String| Err(ApiError::new(Code::Forbidden, what));
-    let found = RULES.iter().find(|rule| rule.method == *method && path_matches(rule.path, path));
-    let Some(rule) = found else {
+    // Ask which route the cluster would serve: a parameter of an allowed route also matches the
+    // literal segment of another, such as `commits` in place of a repository's action.
+    let served = Route::find(method.as_str(), &format!("/api/v1/{path}"));
+    let served = served.filter(|_| path.split('/').all(is_safe_segment));
+    let Some(&(route, parameters)) = RULES.iter().find(|(route, _)| Some(*route) == served) else {
         return forbid(format!(
             "`{method} {path}` is not allowed from the dashboard; use `smrctl`"
         ));
@@ -61,30 +54,19 @@ pub(crate) fn check(
     let names = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     for name in names.map(|pair| pair.split('=').next().unwrap_or_default()) {
         // A percent-encoded name never matches the list.
-        if !rule.parameters.contains(&name) {
+        if !parameters.contains(&name) {
             return forbid(format!(
                 "the parameter `{name}` is not allowed from the dashboard; use `smrctl`"
             ));
         }
     }
     let dry = query.is_some_and(|query| query.split('&').any(|pair| pair == "dry_run=true"));
-    let reads = *method == Method::GET || path == "plan" || (path == "apply" && dry);
+    let reads = *method == Method::GET
+        || *route == endpoints::PLAN_PLACEMENT.route
+        || (*route == endpoints::APPLY.route && dry);
     match read_only {
         Some(why) if !reads => forbid(why.to_owned()),
         _ => Ok(()),
-    }
-}
-
-/// Returns whether a path matches a rule. `*` matches one name.
-fn path_matches(rule: &str, path: &str) -> bool {
-    let (mut wanted, mut parts) = (rule.split('/'), path.split('/'));
-    loop {
-        match (wanted.next(), parts.next()) {
-            (None, None) => return true,
-            (Some("*"), Some(part)) if is_safe_segment(part) => {}
-            (Some(word), Some(part)) if word == part => {}
-            _ => return false,
-        }
     }
 }
 
@@ -128,12 +110,23 @@ mod tests {
             (Method::PATCH, "cluster/settings", ""),
             (Method::PUT, "nodes/1/program", ""),
             (Method::DELETE, "nodes/1", ""),
+            (Method::POST, "gitops/shop/main/commits", ""),
             (Method::GET, "objects/a/../../backup", ""),
             (Method::GET, "replicas/%2e%2E/backup", ""),
             (Method::GET, "replicas//x", ""),
             (Method::GET, "network/trace/x/y", ""),
         ] {
             assert!(!passes(method.clone(), path, query, false), "{method} {path}?{query}");
+        }
+    }
+
+    #[test]
+    fn every_allowed_parameter_exists() {
+        for (route, allowed) in RULES {
+            let known = route.query_parameters();
+            for name in *allowed {
+                assert!(known.iter().any(|(it, _)| it == name), "{} {name}", route.path);
+            }
         }
     }
 
