@@ -10,8 +10,9 @@ use jiff::Timestamp;
 use smr_agent::EngineStatus;
 use smr_cluster_admin::{ControlExt as _, MemberFacts, Registration};
 use smr_config::Config;
-use smr_control::{Actor, Control, Reflector, keyspace};
+use smr_control::{Actor, Control, Reflector};
 use smr_data_dir::{FIRST_NODE, NodeRecord, repair_advice, store_dir};
+use smr_keyspace::AUTHORITIES;
 use smr_network::AppliedRevisions;
 use smr_peer::{
     ClientTls, Limits, Listener, ListenerConfig, Peers, PeersConfig, RegisterRequest, Run,
@@ -19,7 +20,7 @@ use smr_peer::{
 };
 use smr_pki::{ExpectedPeer, ExpiredPeers, TlsMaterial};
 use smr_runtime::OwnImages;
-use smr_store::{KeyRange, Store};
+use smr_store::Store;
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -267,9 +268,9 @@ pub(crate) async fn bootstrap(
 /// Fails if a member rejects this node.
 pub(crate) async fn wait_for_state(store: &Store, peers: &Peers) -> anyhow::Result<()> {
     let mut removals = peers.removals();
-    let mut changes = Reflector::new(store, [KeyRange::key(keyspace::AUTHORITIES)]);
+    let mut changes = Reflector::new(store, [AUTHORITIES.range()]);
     changes.changed().await;
-    while store.get(keyspace::AUTHORITIES)?.is_none() {
+    while store.range(&AUTHORITIES.query())?.kvs.is_empty() {
         tracing::info!("waiting for the leader of the cluster to send its state");
         tokio::select! {
             _ = tokio::time::timeout(WAIT_LOG_INTERVAL, changes.changed()) => {}

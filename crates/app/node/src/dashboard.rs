@@ -15,10 +15,11 @@ use jiff::Timestamp;
 use smr_client::Client;
 use smr_cluster_admin::ControlExt as _;
 use smr_config::{Config, Dashboard};
-use smr_control::{Control, keyspace};
+use smr_control::Control;
 use smr_dashboard::{
     ApiCluster, ClusterSession, DashboardListener, Names, ServingNode, to_api_error,
 };
+use smr_keyspace::AUTHORITIES;
 use smr_pki::{Pass, PassKey, RevocationList};
 use smr_server::InProcessApi;
 use smr_wire::{ApiError, Code};
@@ -168,8 +169,7 @@ struct DashboardBackend {
 
 impl DashboardBackend {
     fn key(&self) -> Result<PassKey, ApiError> {
-        let stored = self.control.store().get(keyspace::AUTHORITIES);
-        let stored = stored.map_err(smr_control::Error::from)?.map_or(0, |kv| kv.mod_revision);
+        let stored = self.control.revision_of(&AUTHORITIES)?;
         let mut known = self.key.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((key, since)) = &*known
             && *since == stored

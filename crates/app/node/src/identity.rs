@@ -16,14 +16,15 @@ use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
-use smr_control::{Control, Reflector, keyspace};
+use smr_control::{Control, Reflector};
 use smr_data_dir::{DATA_KEY, NodeRecord};
+use smr_keyspace::{AUTHORITIES, CLUSTER_ID};
 use smr_pki::{
     Authority, AuthoritySet, ContextStore, Credentials, DataKey, LocalAdmin, MemberKeys, NodeKey,
     NodeOutcome, RevocationList, SealedAuthorities, Subject, TlsMaterial, ensure_local_admin,
     ensure_private_dir, generate_local_admin, local_api,
 };
-use smr_store::{KeyRange, Store};
+use smr_store::Store;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -70,7 +71,7 @@ impl Identity {
         ensure_private_dir(&dir)?;
         let data_key = dir.join(DATA_KEY);
         // A new key could not decrypt the stored secrets and would change every container's digest.
-        let is_encrypted = record.joined || store.get(keyspace::CLUSTER_ID)?.is_some();
+        let is_encrypted = record.joined || !store.range(&CLUSTER_ID.query())?.kvs.is_empty();
         if !data_key.exists() && is_encrypted {
             bail!(
                 "`{0}` is missing, and the stored data is encrypted with it; restore it from your copy of `pki`, or \
@@ -212,7 +213,7 @@ impl Identity {
         stop: CancellationToken,
     ) {
         let store = control.store().clone();
-        let mut changes = Reflector::new(&store, [KeyRange::key(keyspace::AUTHORITIES)]);
+        let mut changes = Reflector::new(&store, [AUTHORITIES.range()]);
         loop {
             if let Err(error) = self.renew(&control, &bound).await {
                 tracing::error!(error = format!("{error:#}"), "failed to renew certificates");
@@ -301,9 +302,9 @@ fn authorities(
 
 /// Returns the CAs in the local copy of the keyspace.
 fn stored_authorities(store: &Store, data_key: &DataKey) -> anyhow::Result<Option<AuthoritySet>> {
-    let Some(kv) = store.get(keyspace::AUTHORITIES)? else { return Ok(None) };
-    let encrypted: SealedAuthorities = serde_json::from_slice(&kv.value)
-        .context("the stored certificate authorities are corrupt")?;
+    let Some(kv) = store.range(&AUTHORITIES.query())?.kvs.pop() else { return Ok(None) };
+    let encrypted: SealedAuthorities =
+        smr_keyspace::decode(&kv).context("the stored certificate authorities are corrupt")?;
     let set = encrypted.decrypt(data_key).context(
         "cannot decrypt the stored certificate authorities; check that `pki/data.key` belongs to this cluster",
     )?;
@@ -352,7 +353,7 @@ mod tests {
         let config = config(dir.path());
         let store = store(&config).await;
         let open = || Identity::open(&config, founder_record(&config, 1), &store);
-        store.put(keyspace::CLUSTER_ID, "c").await.unwrap();
+        store.put(CLUSTER_ID.as_str(), "c").await.unwrap();
         let key = config.data.dir.join("pki/data.key");
         let Err(error) = open() else { panic!("a new key was made") };
         assert!(error.to_string().contains("data.key` is missing"), "{error}");

@@ -3,14 +3,14 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use smr_control::{Control, Reflector, keyspace};
+use smr_control::{Control, Reflector};
 use smr_data_dir::NodeRecord;
-use smr_store::KeyRange;
+use smr_keyspace::MEMBERS;
 use tokio_util::sync::CancellationToken;
 
 /// Watches the members and updates the file until `stop`.
 pub(crate) async fn keep_updated(control: Control, data: PathBuf, stop: CancellationToken) {
-    let mut changes = Reflector::new(control.store(), [KeyRange::prefix(keyspace::MEMBERS)]);
+    let mut changes = Reflector::new(control.store(), [MEMBERS.range()]);
     let mut written = BTreeMap::new();
     loop {
         tokio::select! {

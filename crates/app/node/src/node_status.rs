@@ -6,11 +6,11 @@ use jiff::Timestamp;
 use smr_agent::EngineStatus;
 use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
-use smr_control::{Control, Reflector, Report, keyspace};
+use smr_control::{Control, Reflector, Report};
 use smr_engine::{ContainerEngine, EngineInfo};
+use smr_keyspace::NODES;
 use smr_model::{DiskSpace, Event, Kind, NodeStatus, ObjectKey};
 use smr_pki::ContextStore;
-use smr_store::KeyRange;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -44,12 +44,11 @@ pub(crate) type EngineInfoSender = watch::Sender<EngineInfo>;
 /// Waits until the keyspace has this node's engine status. Nothing is scheduled on a new node
 /// before that, so objects applied in the meantime would be placed on other nodes permanently.
 pub(crate) async fn wait_until_stored(control: &Control, is_ready: bool) {
-    let key = keyspace::node(control.node_id());
-    let mut changes = Reflector::new(control.store(), [KeyRange::key(key.as_str())]);
+    let key = NODES.key(control.node_id());
+    let mut changes = Reflector::new(control.store(), [key.range()]);
     loop {
         changes.changed().await;
-        let stored = control.store().get(&key).ok().flatten();
-        let stored = stored.and_then(|kv| serde_json::from_slice::<NodeStatus>(&kv.value).ok());
+        let stored = control.row(&key).ok().flatten();
         if stored.is_some_and(|status| status.engine_ready == is_ready) {
             return;
         }

@@ -12,7 +12,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use smr_cluster_admin::MemberFacts;
-use smr_control::{Control, keyspace};
+use smr_control::Control;
+use smr_keyspace::INSTANCES;
 use smr_peer::{PeerError, Peers, RegisterRequest};
 use smr_store::Store;
 use tokio::time::Instant;
@@ -133,7 +134,7 @@ impl StartupRegistration {
 pub(crate) fn is_registered(control: &Control, facts: &MemberFacts) -> bool {
     let id = control.node_id();
     let member = control.member(id).ok().flatten();
-    let instance = control.store().get(&keyspace::instance(id)).ok().flatten();
+    let instance = control.raw_row(&INSTANCES.key(id)).ok().flatten();
     member.is_some_and(|it| it.epoch == facts.epoch && it.peer == facts.peer)
         && instance.is_some_and(|kv| kv.value == facts.instance.as_bytes())
 }

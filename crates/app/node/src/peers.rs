@@ -10,7 +10,8 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use smr_agent::EngineStatus;
 use smr_cluster_admin::{ControlExt as _, MemberFacts, Registration, RegistrationRefused};
-use smr_control::{Control, Reflector, RemovedMember, keyspace};
+use smr_control::{Control, Reflector};
+use smr_keyspace::{CLUSTER_RECOVERED, INSTANCES, MEMBERS, REMOVED, REVOKED};
 use smr_model::{ImageOffer, ImageQuery, ImageRequest, Member};
 use smr_network::AppliedRevisions;
 use smr_peer::{
@@ -19,7 +20,7 @@ use smr_peer::{
 };
 use smr_pki::{MemberKeys, RevocationList};
 use smr_runtime::OwnImages;
-use smr_store::{KeyRange, Rpc, Store};
+use smr_store::{Rpc, Store};
 use smr_wire::CertificateRequest;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -112,23 +113,18 @@ impl MembershipCache {
         // older runs.
         let mut runs = BTreeMap::new();
         for member in records.iter().filter(|member| member.epoch > 0) {
-            let Some(kv) = control.store().get(&keyspace::instance(member.id))? else { continue };
+            let Some(kv) = control.raw_row(&INSTANCES.key(member.id))? else { continue };
             let instance = String::from_utf8_lossy(&kv.value).into_owned();
             runs.insert(member.id, Run { epoch: member.epoch, instance });
         }
         self.update_member_keys(control, &records, &runs)?;
         let members: BTreeMap<u64, String> =
             records.into_iter().map(|member| (member.id, member.peer)).collect();
-        let found = control.store().list(keyspace::REMOVED)?;
-        let records = found.kvs.iter().filter_map(|kv| {
-            serde_json::from_slice::<RemovedMember>(&kv.value)
-                .inspect_err(|error| tracing::error!(key = %kv.key, %error, "corrupt record"))
-                .ok()
-        });
-        let recovered = control.store().get(keyspace::CLUSTER_RECOVERED)?;
+        let found = control.scan(REMOVED.query())?;
+        let recovered = control.raw_row(&CLUSTER_RECOVERED)?;
         let recovered_at: Option<Timestamp> =
             recovered.as_ref().and_then(|kv| std::str::from_utf8(&kv.value).ok()?.parse().ok());
-        let removed = records.map(|removed| {
+        let removed = REMOVED.readable(&found.kvs).map(|(_, removed, _)| {
             let text = format!(
                 "node `{}` (`{}`) was removed from the cluster by {} at {}; to join again as a new \
                  node, empty its data directory first",
@@ -176,8 +172,8 @@ impl MembershipCache {
         changed: impl Fn(),
         stop: CancellationToken,
     ) {
-        let ranges = [keyspace::MEMBERS, keyspace::REMOVED, keyspace::REVOKED];
-        let mut changes = Reflector::new(control.store(), ranges.map(KeyRange::prefix));
+        let ranges = [MEMBERS.range(), REMOVED.range(), REVOKED.range()];
+        let mut changes = Reflector::new(control.store(), ranges);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,

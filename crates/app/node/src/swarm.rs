@@ -19,10 +19,10 @@ use http::StatusCode;
 use jiff::Timestamp;
 use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
-use smr_control::{Control, Reflector, keyspace};
+use smr_control::{Control, Reflector};
 use smr_docker_api::{MembershipChange, MembershipRequest, SwarmHost};
+use smr_keyspace::{AUTHORITIES, MEMBERS, SWARM, TRUST};
 use smr_model::{Availability, docker_names::swarm_node_id};
-use smr_store::KeyRange;
 use smr_swarm_spec::node::cluster::Settings;
 use smr_wire::NodePatch;
 use tokio::sync::mpsc;
@@ -177,7 +177,7 @@ impl Transitions {
 /// Resolves once this node's member record has the address.
 async fn address_registered(control: &Control, address: &str) {
     let id = control.node_id();
-    let mut changes = Reflector::new(control.store(), [KeyRange::key(keyspace::member(id))]);
+    let mut changes = Reflector::new(control.store(), [MEMBERS.key(id).range()]);
     while control.member(id).is_ok_and(|it| it.is_none_or(|member| member.peer != address)) {
         changes.changed().await;
     }
@@ -233,8 +233,7 @@ pub(crate) fn host(config: &Config, requests: mpsc::Sender<MembershipRequest>) -
 
 /// While this node is the leader, completes a rotation that `docker swarm ca --rotate` has begun.
 pub(crate) async fn complete_rotations(control: Control) {
-    let keys = [keyspace::SWARM, keyspace::AUTHORITIES].map(KeyRange::key);
-    let ranges = keys.into_iter().chain([KeyRange::prefix(keyspace::TRUST)]);
+    let ranges = [SWARM.range(), AUTHORITIES.range(), TRUST.range()];
     let mut changes = Reflector::new(control.store(), ranges);
     loop {
         let is_rotating = control.admin().swarm().is_ok_and(|(it, _)| it.completes_rotation);

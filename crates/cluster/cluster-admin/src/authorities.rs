@@ -5,23 +5,23 @@ use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use smr_control::{
-    Actor, ClusterError, Error,
-    cluster::{MAX_ATTEMPTS, encode, prefix_unchanged, unchanged},
-    keyspace,
-};
-use smr_model::{Health, NodeHealth};
+use smr_control::{Actor, ClusterError, Error, Transaction};
+use smr_keyspace::{DASHBOARD_LINKS, RowKey, Table};
+use smr_model::Health;
 use smr_pki::{
     Authority, AuthoritySet, Role, RotationError, RotationPhase, SealedAuthorities, TrustBundle,
 };
-use smr_state::{Compare, Op, Revision, Txn};
+use smr_state::{Revision, Txn};
 use smr_wire::{
     AuthoritiesInfo, AuthorityInfo, RotateAction, RotateRequest, RotationState, TrustInfo,
 };
 
 use crate::{ClusterAdmin, certificates::CertificateRecord};
 
-/// The CAs that a node reports as trusted, stored under [`keyspace::TRUST`].
+static AUTHORITIES: RowKey<SealedAuthorities> = smr_keyspace::AUTHORITIES.view();
+const TRUST: Table<u64, TrustReport> = smr_keyspace::TRUST.view();
+
+/// The CAs that a node reports as trusted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct TrustReport {
     /// Hex SHA-256 of each trusted CA certificate.
@@ -36,9 +36,7 @@ impl ClusterAdmin<'_> {
     pub async fn init_authorities(self, set: &AuthoritySet) -> Result<bool, Error> {
         self.control.strict_barrier().await?;
         let encrypted = self.encrypt_authorities(set)?;
-        let txn = Txn::new()
-            .when(Compare::absent(keyspace::AUTHORITIES))
-            .then(Op::put(keyspace::AUTHORITIES, encrypted));
+        let txn = Txn::new().when(AUTHORITIES.absent()).then(AUTHORITIES.put(&encrypted));
         Ok(self.control.store().txn(txn).await?.succeeded)
     }
 
@@ -51,10 +49,9 @@ impl ClusterAdmin<'_> {
     }
 
     /// Returns the CAs to trust from the local copy, or `None` if none are stored yet. Call again
-    /// whenever [`keyspace::AUTHORITIES`] changes.
+    /// whenever [`smr_keyspace::AUTHORITIES`] changes.
     pub fn trusted_authorities(self) -> Result<Option<TrustBundle>, Error> {
-        let found = self.control.record::<SealedAuthorities>(keyspace::AUTHORITIES)?;
-        found.map(|(encrypted, _)| Ok(encrypted.trust()?)).transpose()
+        self.control.row(&AUTHORITIES)?.map(|encrypted| Ok(encrypted.trust()?)).transpose()
     }
 
     /// Reports the CAs this node trusts and the serial of the certificate it presents. Call after
@@ -62,11 +59,11 @@ impl ClusterAdmin<'_> {
     pub async fn report_trust(self, trust: &TrustBundle, serial: &str) -> Result<(), Error> {
         let report =
             TrustReport { trusts: trust.hashes().into_iter().collect(), serial: serial.to_owned() };
-        let key = keyspace::trust(self.control.node_id());
-        if self.control.record::<TrustReport>(&key)?.is_some_and(|(stored, _)| stored == report) {
+        let key = TRUST.key(self.control.node_id());
+        if self.control.row(&key)?.is_some_and(|stored| stored == report) {
             return Ok(());
         }
-        self.control.store().txn(Txn::new().then(Op::put(key, encode(&report)))).await?;
+        self.control.store().txn(Txn::new().then(key.put(&report))).await?;
         Ok(())
     }
 
@@ -92,48 +89,53 @@ impl ClusterAdmin<'_> {
         actor: &Actor,
         now: Timestamp,
     ) -> Result<AuthoritiesInfo, Error> {
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let revision = self.control.revision();
-            let (set, seen) = self.authority_set()?;
-            let info = self.describe_authorities(&set, now)?;
-            let (next, kind, verb) = match request.action {
-                RotateAction::Begin => {
-                    let next = set.begin(Authority::create(lifetime, now)?)?;
-                    (next, "authorities_begun", "begun")
+        self.control
+            .update("cluster CA", async |tx| {
+                let set = self.authorities_in(tx)?;
+                let info = self.describe_authorities(&set, now)?;
+                let (next, kind, verb) = match request.action {
+                    RotateAction::Begin => {
+                        let next = set.begin(Authority::create(lifetime, now)?)?;
+                        (next, "authorities_begun", "begun")
+                    }
+                    RotateAction::Switch => {
+                        let next = set.switch()?;
+                        check_reloaded(&info, request.force)?;
+                        (next, "authorities_switched", "switched")
+                    }
+                    RotateAction::Finish => {
+                        let next = set.finish()?;
+                        check_renewed(&info, request.force)?;
+                        (next, "authorities_finished", "finished")
+                    }
+                    RotateAction::Cancel => (set.cancel()?, "authorities_cancelled", "cancelled"),
+                    // The old CA must be gone first, or its holders could fetch the new keys.
+                    RotateAction::Routes if set.phase() == RotationPhase::Stable => {
+                        return Ok(info);
+                    }
+                    RotateAction::Routes => return Err(RotationError::InProgress.into()),
+                };
+                tx.put(&AUTHORITIES, &self.encrypt_authorities(&next)?);
+                if request.action == RotateAction::Finish {
+                    tx.require(DASHBOARD_LINKS.unchanged_since(tx.start_revision()));
+                    tx.extend(self.plan_end_of_rotation(&next)?);
                 }
-                RotateAction::Switch => {
-                    let next = set.switch()?;
-                    check_reloaded(&info, request.force)?;
-                    (next, "authorities_switched", "switched")
-                }
-                RotateAction::Finish => {
-                    let next = set.finish()?;
-                    check_renewed(&info, request.force)?;
-                    (next, "authorities_finished", "finished")
-                }
-                RotateAction::Cancel => (set.cancel()?, "authorities_cancelled", "cancelled"),
-                // The old CA must be gone first, or its holders could fetch the new keys.
-                RotateAction::Routes if set.phase() == RotationPhase::Stable => return Ok(info),
-                RotateAction::Routes => return Err(RotationError::InProgress.into()),
-            };
-            let mut txn = Txn::new()
-                .when(unchanged(keyspace::AUTHORITIES, seen))
-                .then(Op::put(keyspace::AUTHORITIES, self.encrypt_authorities(&next)?));
-            if request.action == RotateAction::Finish {
-                txn = txn.when(prefix_unchanged(keyspace::DASHBOARD_LINKS, revision));
-                txn.then.extend(self.plan_end_of_rotation(&next)?);
-            }
-            let event = self.control.cluster_event(kind, "authorities", "cluster", verb, actor);
-            if self.control.commit_with_event(txn, event).await?.is_some() {
-                return self.describe_authorities(&next, now);
-            }
-        }
-        Err(Error::Contended { key: "cluster CA".to_owned() })
+                tx.event(self.control.cluster_event(kind, "authorities", "cluster", verb, actor));
+                tx.commit().await?;
+                self.describe_authorities(&next, now)
+            })
+            .await
+    }
+
+    /// Returns the CAs, which must still be the same when `tx` commits.
+    pub(crate) fn authorities_in(self, tx: &mut Transaction) -> Result<AuthoritySet, Error> {
+        let (set, seen) = self.authority_set()?;
+        tx.require(AUTHORITIES.unchanged(seen));
+        Ok(set)
     }
 
     pub(crate) fn authority_set(self) -> Result<(AuthoritySet, Revision), Error> {
-        let found = self.control.record::<SealedAuthorities>(keyspace::AUTHORITIES)?;
+        let found = self.control.row_with_revision(&AUTHORITIES)?;
         let (encrypted, seen) = found.ok_or(ClusterError::NoAuthorities)?;
         let set = encrypted
             .decrypt(self.control.data_key())
@@ -141,11 +143,9 @@ impl ClusterAdmin<'_> {
         Ok((set, seen))
     }
 
-    fn encrypt_authorities(self, set: &AuthoritySet) -> Result<Vec<u8>, Error> {
-        let encrypted = set.encrypt(self.control.data_key()).map_err(|source| {
-            Error::Encryption { key: keyspace::AUTHORITIES.to_owned(), source }
-        })?;
-        Ok(encode(&encrypted))
+    fn encrypt_authorities(self, set: &AuthoritySet) -> Result<SealedAuthorities, Error> {
+        set.encrypt(self.control.data_key())
+            .map_err(|source| Error::Encryption { key: AUTHORITIES.to_string(), source })
     }
 
     fn describe_authorities(
@@ -157,8 +157,8 @@ impl ClusterAdmin<'_> {
         let hashes = trust.hashes();
         let current: BTreeSet<String> = hashes.iter().cloned().collect();
         let signing = set.active().hash();
-        let reports = self.control.records_by_id::<TrustReport>(keyspace::TRUST)?;
-        let health = self.control.records_by_id::<NodeHealth>(keyspace::HEALTH)?;
+        let reports = self.control.rows(&TRUST)?;
+        let health = self.control.node_health()?;
         let records = self.certificate_records()?;
         let nodes = self.control.members()?.into_iter().map(|member| {
             let report = reports.get(&member.id);

@@ -4,22 +4,22 @@ use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use smr_control::{
-    Actor, ClusterError, Error,
-    cluster::{MAX_ATTEMPTS, encode, parse, prefix_unchanged, unchanged},
-    keyspace,
-};
+use smr_control::{Actor, ClusterError, Error};
+use smr_keyspace::{MEMBERS, REMOVED, Table, Text};
 use smr_model::Member;
 use smr_pki::{
     Credentials, ExposeSecret as _, Identity, Role, Subject, issuing_node, request_key_id,
 };
-use smr_state::{Compare, Op, RangeQuery, Txn};
+use smr_state::{Op, Txn};
 use smr_wire::{
     CertificateAnswer, CertificateInfo, CertificateList, CertificateRequest, JoinRequest,
     RevokeRequest, RevokeResponse, Secret, UserCreate, UserCreated,
 };
 
 use crate::{ClusterAdmin, addresses::subject};
+
+pub(crate) const CERTIFICATES: Table<Text, CertificateRecord> = smr_keyspace::CERTIFICATES.view();
+pub(crate) const REVOKED: Table<Text, Revocation> = smr_keyspace::REVOKED.view();
 
 /// Stored record of an issued certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ pub(crate) struct Revocation {
 
 impl Revocation {
     pub(crate) fn put(&self, serial: &str) -> Op {
-        Op::put(keyspace::revoked(serial), encode(self))
+        REVOKED.key(serial).put(self)
     }
 }
 
@@ -80,7 +80,7 @@ impl CertificateRecord {
     }
 
     pub(crate) fn put(&self) -> Op {
-        Op::put(keyspace::certificate(&self.serial), encode(self))
+        CERTIFICATES.key(&self.serial).put(self)
     }
 
     pub(crate) fn revocation(&self, by: &str, reason: &str, now: Timestamp) -> Revocation {
@@ -144,7 +144,7 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<(), Error> {
         let identity = credentials.identity();
-        let known = self.control.store().get(&keyspace::certificate(&identity.serial))?.is_some();
+        let known = self.control.has_row(&CERTIFICATES.key(&identity.serial))?;
         let set = match self.authority_set() {
             Ok((set, _)) => set,
             Err(Error::Cluster(ClusterError::NoAuthorities)) => return Ok(()),
@@ -159,7 +159,7 @@ impl ClusterAdmin<'_> {
         let issuer = issuing_node(&identity.serial).unwrap_or(self.control.node_id());
         let record = CertificateRecord { local: Some(issuer), ..record };
         // A record that arrived after the removal would make the certificate valid again.
-        let txn = Txn::new().when(Compare::absent(keyspace::removed(issuer))).then(record.put());
+        let txn = Txn::new().when(REMOVED.key(issuer).absent()).then(record.put());
         self.control.store().txn(txn).await?;
         Ok(())
     }
@@ -182,20 +182,26 @@ impl ClusterAdmin<'_> {
             return Err(Error::Parameter { name: "role", value: role.to_string(), allowed });
         }
         let subject = Subject::user(name, role)?;
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let (set, seen) = self.authority_set()?;
-            let credentials = set.issue(&subject, lifetime, now)?;
-            let record =
-                CertificateRecord::from_identity(credentials.identity(), set.active().hash(), now);
-            let txn = Txn::new().when(unchanged(keyspace::AUTHORITIES, seen)).then(record.put());
-            let event =
-                self.control.cluster_event("certificate_issued", "user", name, "issued", actor);
-            if self.control.commit_with_event(txn, event).await?.is_some() {
-                return Ok(credentials);
-            }
-        }
-        Err(Error::Contended { key: "cluster CA".to_owned() })
+        self.control
+            .update("cluster CA", async |tx| {
+                let set = self.authorities_in(tx)?;
+                let credentials = set.issue(&subject, lifetime, now)?;
+                let record = CertificateRecord::from_identity(
+                    credentials.identity(),
+                    set.active().hash(),
+                    now,
+                );
+                tx.push(record.put());
+                tx.event(self.control.cluster_event(
+                    "certificate_issued",
+                    "user",
+                    name,
+                    "issued",
+                    actor,
+                ));
+                Ok(credentials)
+            })
+            .await
     }
 
     /// Like [`ClusterAdmin::issue_user`], with the control API's request and response types. `lifetime`
@@ -243,65 +249,56 @@ impl ClusterAdmin<'_> {
     ) -> Result<CertificateAnswer, Error> {
         let not_a_member = || ClusterError::NotAMember { name: caller.name.clone() };
         let id = caller.node_id.ok_or_else(not_a_member)?;
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let path = keyspace::member(id);
-            let (member, seen) = self.control.record::<Member>(&path)?.ok_or_else(not_a_member)?;
-            let is_other_key = !member.key_id.is_empty() && member.key_id != caller.key_id;
-            if is_other_key
-                || request_key_id(&request.request)? != caller.key_id
-                || self.is_effectively_revoked(id, caller)?
-            {
-                return Err(not_a_member().into());
-            }
-            let (set, authorities_seen) = self.authority_set()?;
-            let addresses = JoinRequest {
-                domains: request.domains.clone(),
-                ips: request.ips.clone(),
-                ..JoinRequest::default()
-            };
-            let subject = subject(&addresses, &member)?;
-            let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
-            let record =
-                CertificateRecord::from_identity(&issued.identity, set.active().hash(), now);
-            let mut txn = Txn::new()
-                .when(unchanged(path.as_str(), seen))
-                .when(unchanged(keyspace::AUTHORITIES, authorities_seen))
-                .then(record.put());
-            if member.key_id.is_empty() {
-                let member = Member { key_id: issued.identity.key_id.clone(), ..member.clone() };
-                txn = txn.then(Op::put(path, encode(&member)));
-            }
-            let actor = Actor { name: caller.name.clone(), role: caller.role };
-            let event = self.control.cluster_event(
-                "certificate_issued",
-                "node",
-                &member.name,
-                "requested",
-                &actor,
-            );
-            if self.control.commit_with_event(txn, event).await?.is_some() {
-                let authorities = set.trust().to_pem();
-                return Ok(CertificateAnswer { certificate: issued.pem, authorities });
-            }
-        }
-        Err(Error::Contended { key: format!("node {id}") })
+        self.control
+            .update(&format!("node {id}"), async |tx| {
+                let key = MEMBERS.key(id);
+                let member = tx.get(&key)?.ok_or_else(not_a_member)?;
+                let is_other_key = !member.key_id.is_empty() && member.key_id != caller.key_id;
+                if is_other_key
+                    || request_key_id(&request.request)? != caller.key_id
+                    || self.is_effectively_revoked(id, caller)?
+                {
+                    return Err(not_a_member().into());
+                }
+                let set = self.authorities_in(tx)?;
+                let addresses = JoinRequest {
+                    domains: request.domains.clone(),
+                    ips: request.ips.clone(),
+                    ..JoinRequest::default()
+                };
+                let subject = subject(&addresses, &member)?;
+                let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
+                let record =
+                    CertificateRecord::from_identity(&issued.identity, set.active().hash(), now);
+                tx.push(record.put());
+                if member.key_id.is_empty() {
+                    tx.put(
+                        &key,
+                        &Member { key_id: issued.identity.key_id.clone(), ..member.clone() },
+                    );
+                }
+                let actor = Actor { name: caller.name.clone(), role: caller.role };
+                tx.event(self.control.cluster_event(
+                    "certificate_issued",
+                    "node",
+                    &member.name,
+                    "requested",
+                    &actor,
+                ));
+                Ok(CertificateAnswer { certificate: issued.pem, authorities: set.trust().to_pem() })
+            })
+            .await
     }
 
     /// Returns whether a node's certificate is revoked, or expired before another of its
     /// certificates was revoked. Expired certificates are not added to the revocation list, but
     /// their key may be just as compromised.
     fn is_effectively_revoked(self, id: u64, caller: &Identity) -> Result<bool, Error> {
-        if self.control.store().get(&keyspace::revoked(&caller.serial))?.is_some() {
+        if self.control.has_row(&REVOKED.key(&caller.serial))? {
             return Ok(true);
         }
-        for kv in &self.control.scan(RangeQuery::prefix(keyspace::REVOKED))?.kvs {
-            let revocation: Revocation = parse(kv)?;
-            if revocation.node == Some(id) && revocation.at >= caller.not_after {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let revocations = self.control.rows(&REVOKED)?;
+        Ok(revocations.values().any(|it| it.node == Some(id) && it.at >= caller.not_after))
     }
 
     /// Lists all recorded certificates, sorted by name and expiry.
@@ -310,11 +307,10 @@ impl ClusterAdmin<'_> {
         let mut items = Vec::new();
         let trusted = self.trusted_authorities()?.map(|trust| trust.hashes()).unwrap_or_default();
         for record in self.certificate_records()? {
-            let revocation =
-                self.control.record::<Revocation>(&keyspace::revoked(&record.serial))?;
+            let revocation = self.control.row(&REVOKED.key(&record.serial))?;
             let authority_ended =
                 !record.authority.is_empty() && !trusted.contains(&record.authority);
-            let info = record.info(revocation.map(|(revocation, _)| revocation), now);
+            let info = record.info(revocation, now);
             items.push(CertificateInfo { authority_ended, ..info });
         }
         items.sort_by(|a, b| {
@@ -337,84 +333,75 @@ impl ClusterAdmin<'_> {
         actor: &Actor,
         now: Timestamp,
     ) -> Result<RevokeResponse, Error> {
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let seen = self.control.revision();
-            let mut records = self.certificate_records()?;
-            let wanted = serial_or_name.to_ascii_lowercase();
-            if records.iter().any(|record| record.serial == wanted) {
-                records.retain(|record| record.serial == wanted);
-            } else {
-                // Local admin certificates all share one name, so they can only be revoked by
-                // serial.
-                records.retain(|record| {
-                    record.name == serial_or_name
-                        && record.not_after >= now
-                        && record.local.is_none()
-                });
-            }
-            if records.is_empty() {
-                if !is_serial(&wanted) {
-                    let wanted = serial_or_name.to_owned();
-                    return Err(ClusterError::NoCertificate { wanted }.into());
+        self.control
+            .update("certificate list", async |tx| {
+                let mut records = self.certificate_records()?;
+                let wanted = serial_or_name.to_ascii_lowercase();
+                if records.iter().any(|record| record.serial == wanted) {
+                    records.retain(|record| record.serial == wanted);
+                } else {
+                    // Local admin certificates all share one name, so they can only be revoked by
+                    // serial.
+                    records.retain(|record| {
+                        record.name == serial_or_name
+                            && record.not_after >= now
+                            && record.local.is_none()
+                    });
                 }
-                // The certificate predates recording, or its record was garbage collected.
-                records.push(CertificateRecord {
-                    serial: wanted,
-                    name: String::new(),
-                    role: Role::Viewer,
-                    node: None,
-                    local: None,
-                    authority: String::new(),
-                    issued: now,
-                    not_after: Timestamp::MAX,
-                });
-            }
-            let mut txn = Txn::new().when(prefix_unchanged(keyspace::CERTIFICATES, seen));
-            let mut revoked = Vec::new();
-            for record in records {
-                if self.control.store().get(&keyspace::revoked(&record.serial))?.is_some() {
-                    continue;
+                if records.is_empty() {
+                    if !is_serial(&wanted) {
+                        let wanted = serial_or_name.to_owned();
+                        return Err(ClusterError::NoCertificate { wanted }.into());
+                    }
+                    // The certificate predates recording, or its record was garbage collected.
+                    records.push(CertificateRecord {
+                        serial: wanted,
+                        name: String::new(),
+                        role: Role::Viewer,
+                        node: None,
+                        local: None,
+                        authority: String::new(),
+                        issued: now,
+                        not_after: Timestamp::MAX,
+                    });
                 }
-                let revocation = record.revocation(&actor.name, &request.reason, now);
-                txn = txn.then(revocation.put(&record.serial));
-                revoked.push(record.info(Some(revocation), now));
-            }
-            if revoked.is_empty() {
-                return Ok(RevokeResponse::default());
-            }
-            let event = self.control.cluster_event(
-                "certificate_revoked",
-                "certificate",
-                serial_or_name,
-                "revoked",
-                actor,
-            );
-            if self.control.commit_with_event(txn, event).await?.is_some() {
-                return Ok(RevokeResponse { revoked });
-            }
-        }
-        Err(Error::Contended { key: "certificate list".to_owned() })
+                tx.require(CERTIFICATES.unchanged_since(tx.start_revision()));
+                let mut revoked = Vec::new();
+                for record in records {
+                    if self.control.has_row(&REVOKED.key(&record.serial))? {
+                        continue;
+                    }
+                    let revocation = record.revocation(&actor.name, &request.reason, now);
+                    tx.push(revocation.put(&record.serial));
+                    revoked.push(record.info(Some(revocation), now));
+                }
+                if tx.has_writes() {
+                    tx.event(self.control.cluster_event(
+                        "certificate_revoked",
+                        "certificate",
+                        serial_or_name,
+                        "revoked",
+                        actor,
+                    ));
+                }
+                Ok(RevokeResponse { revoked })
+            })
+            .await
     }
 
     /// Returns the revoked serial numbers from the local copy.
     pub fn revoked_serials(self) -> Result<BTreeSet<String>, Error> {
-        let found = self.control.scan(RangeQuery::prefix(keyspace::REVOKED).keys_only())?;
-        let serial = |key: &str| key.strip_prefix(keyspace::REVOKED).map(str::to_owned);
-        Ok(found.kvs.iter().filter_map(|kv| serial(&kv.key)).collect())
+        Ok(self.control.keys(&REVOKED)?.into_iter().collect())
     }
 
     /// Returns the nodes with a revoked certificate, whose keys may be compromised. Reads the local
     /// copy.
     pub fn revoked_nodes(self) -> Result<BTreeSet<u64>, Error> {
-        let found = self.control.scan(RangeQuery::prefix(keyspace::REVOKED))?;
-        let revocations = found.kvs.iter().map(parse::<Revocation>);
-        revocations.filter_map(|it| it.map(|it| it.node).transpose()).collect()
+        Ok(self.control.rows(&REVOKED)?.into_values().filter_map(|it| it.node).collect())
     }
 
     pub(crate) fn certificate_records(self) -> Result<Vec<CertificateRecord>, Error> {
-        let found = self.control.scan(RangeQuery::prefix(keyspace::CERTIFICATES))?;
-        found.kvs.iter().map(parse).collect()
+        Ok(self.control.rows(&CERTIFICATES)?.into_values().collect())
     }
 }
 

@@ -5,22 +5,25 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use smr_control::{Actor, Error, RemovedMember, cluster::parse, keyspace};
+use smr_control::{Actor, Error};
+use smr_keyspace::{DASHBOARD_LINKS, RemovedMember, Table};
 use smr_model::Member;
 use smr_pki::{AuthoritySet, Identity, MemberCredential, Remedy, RevocationList, issuing_node};
-use smr_state::{KeyRange, Op, RangeQuery};
+use smr_state::Op;
 
 use crate::{
     ClusterAdmin,
-    certificates::{CertificateRecord, Revocation},
-    tokens::TokenRecord,
+    certificates::{CERTIFICATES, CertificateRecord, REVOKED, Revocation},
+    tokens::TOKENS,
 };
 
 /// A transaction has at most 1,024 operations. Further tokens of the old CA are rejected all the
 /// same, and stay listed until they expire.
 const MAX_DELETED_TOKENS: usize = 500;
 
-/// The value under [`keyspace::REMOVED`].
+pub(crate) const REMOVED: Table<u64, Tombstone> = smr_keyspace::REMOVED.view();
+
+/// The record of a removed member.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Tombstone {
     #[serde(flatten)]
@@ -98,19 +101,16 @@ impl ClusterAdmin<'_> {
                 MemberCredential::AuthorityKey => {}
                 MemberCredential::JoinTokens => {
                     let signing = set.active().hash();
-                    for kv in &self.control.scan(RangeQuery::prefix(keyspace::TOKENS))?.kvs {
-                        let key = keyspace::certificate(&parse::<TokenRecord>(kv)?.serial);
-                        let record = self.control.record::<CertificateRecord>(&key)?;
-                        let is_old = record.is_some_and(|(record, _)| record.authority != signing);
+                    for (id, token) in self.control.rows(&TOKENS)? {
+                        let record = self.control.row(&CERTIFICATES.key(&token.serial))?;
+                        let is_old = record.is_some_and(|record| record.authority != signing);
                         if is_old && ops.len() < MAX_DELETED_TOKENS {
-                            ops.push(Op::delete(kv.key.as_str()));
+                            ops.push(TOKENS.key(&id).delete());
                         }
                     }
                 }
                 // Sessions end with the pass key, but an unused link would start a new one.
-                MemberCredential::DashboardSessions => {
-                    ops.push(Op::delete_range(KeyRange::prefix(keyspace::DASHBOARD_LINKS)));
-                }
+                MemberCredential::DashboardSessions => ops.push(DASHBOARD_LINKS.delete_all()),
                 other => unreachable!("rotation has no action for {other:?}"),
             }
         }
@@ -119,22 +119,17 @@ impl ClusterAdmin<'_> {
 
     /// Returns the names of the removed nodes that had the key of the CA with this hash.
     pub(crate) fn removed_holders(self, authority: &str) -> Result<Vec<String>, Error> {
-        let found = self.control.scan(RangeQuery::prefix(keyspace::REMOVED))?;
-        let tombstones = found.kvs.iter().filter_map(|kv| parse::<Tombstone>(kv).ok());
+        let found = self.control.scan(REMOVED.query())?;
+        let tombstones = REMOVED.readable(&found.kvs).map(|(_, tombstone, _)| tombstone);
         let holders = tombstones.filter(|it| it.authorities.iter().any(|hash| hash == authority));
         Ok(holders.map(|it| it.member.name).collect::<BTreeSet<_>>().into_iter().collect())
     }
 
-    /// Fills `list` from the local copy. Call again whenever a key under [`keyspace::REVOKED`] or
-    /// [`keyspace::REMOVED`] changes. Reads only keys, so a corrupt record cannot block it.
+    /// Fills `list` from the local copy. Call again whenever [`smr_keyspace::REVOKED`] or
+    /// [`smr_keyspace::REMOVED`] changes. Reads only keys, so a corrupt record cannot block it.
     pub fn load_revocations(self, list: &RevocationList) -> Result<(), Error> {
-        let names = |prefix: &str| -> Result<Vec<String>, Error> {
-            let found = self.control.scan(RangeQuery::prefix(prefix).keys_only())?;
-            Ok(found.kvs.iter().map(|kv| kv.key[prefix.len()..].to_owned()).collect())
-        };
-        let removed: BTreeSet<u64> =
-            names(keyspace::REMOVED)?.iter().filter_map(|id| id.parse().ok()).collect();
-        let mut recorded = names(keyspace::CERTIFICATES)?;
+        let removed = BTreeSet::from_iter(self.control.keys(&REMOVED)?);
+        let mut recorded = self.control.keys(&CERTIFICATES)?;
         recorded.retain(|serial| issuing_node(serial).is_some_and(|id| removed.contains(&id)));
         list.replace(self.revoked_serials()?);
         list.replace_removed_issuers(removed, recorded.into_iter().collect());
@@ -144,12 +139,11 @@ impl ClusterAdmin<'_> {
     /// Returns whether a local admin certificate was revoked because the machine that issued it was
     /// removed.
     pub fn is_revoked_with_issuer(self, serial: &str) -> Result<bool, Error> {
-        let record = self.control.record::<CertificateRecord>(&keyspace::certificate(serial))?;
-        let Some((record, _)) = record else {
+        let Some(record) = self.control.row(&CERTIFICATES.key(serial))? else {
             return Ok(issuing_node(serial).is_some_and(|node| self.control.is_removed(node)));
         };
-        let revocation = self.control.record::<Revocation>(&keyspace::revoked(serial))?;
-        Ok(revocation.zip(record.local).is_some_and(|((revocation, _), issuer)| {
+        let revocation = self.control.row(&REVOKED.key(serial))?;
+        Ok(revocation.zip(record.local).is_some_and(|(revocation, issuer)| {
             revocation.with_machine || issuer != self.control.node_id()
         }))
     }

@@ -11,17 +11,16 @@ use std::{
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
-use smr_control::{
-    Actor, ClusterError, Error, HostReservations, LinkProblem,
-    cluster::{MAX_ATTEMPTS, encode, parse, prefix_unchanged, unchanged},
-    keyspace,
-};
+use smr_control::{Actor, ClusterError, Error, HostReservations, LinkProblem};
+use smr_keyspace::{HOST_RESERVATIONS, NODES, RowKey, Table, Text};
 use smr_model::NodeStatus;
 use smr_pki::{Identity, Pass, PassKey, Role, random_code};
-use smr_state::{Op, RangeQuery, Revision, Txn};
+use smr_state::Revision;
 use smr_wire::{DashboardLink, DashboardLinkCreate, Secret};
 
 use crate::ClusterAdmin;
+
+pub(crate) const DASHBOARD_LINKS: Table<Text, LinkRecord> = smr_keyspace::DASHBOARD_LINKS.view();
 
 /// Lifetime of a link.
 const LINK_LIFETIME: SignedDuration = SignedDuration::from_mins(5);
@@ -36,7 +35,7 @@ const SESSION_TTL_RANGE: std::ops::RangeInclusive<u64> = 60..=30 * 24 * 3600;
 pub(crate) struct LinkRecord {
     /// The session that the browser receives.
     pass: Pass,
-    expires: Timestamp,
+    pub(crate) expires: Timestamp,
     /// Digest of the id of the page that redeemed the link. That page may retry, in case the
     /// response was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -78,61 +77,55 @@ impl ClusterAdmin<'_> {
         };
         let expires = now.checked_add(LINK_LIFETIME).unwrap_or(Timestamp::MAX);
         let (code, until) = (random_code(), pass.until);
-        self.store_link(&self.link_path(&code), pass, expires, caller, now).await?;
+        self.store_link(&self.link_key(&code), pass, expires, caller, now).await?;
         Ok(DashboardLink { url, code: Secret::new(code), expires, role: role.to_string(), until })
     }
 
     /// Stores a link if the caller's quota allows it, and deletes the caller's expired links.
     async fn store_link(
         self,
-        path: &str,
+        key: &RowKey<LinkRecord>,
         pass: Pass,
         expires: Timestamp,
         caller: &Identity,
         now: Timestamp,
     ) -> Result<(), Error> {
-        for _ in 0..MAX_ATTEMPTS {
-            let found = self.control.scan(RangeQuery::prefix(keyspace::DASHBOARD_LINKS))?;
-            let mut txn =
-                Txn::new().when(prefix_unchanged(keyspace::DASHBOARD_LINKS, found.revision));
-            let (mut unexpired, mut is_muted) = (0, false);
-            for kv in &found.kvs {
-                let link = parse::<LinkRecord>(kv).ok();
-                let Some(link) = link.filter(|it| it.pass.serial == caller.serial) else {
-                    continue;
-                };
-                is_muted |= link.mutes_events;
-                if now <= link.expires {
-                    unexpired += 1;
-                } else if !link.mutes_events {
-                    txn = txn.then(Op::delete(kv.key.as_str()));
+        self.control
+            .update_optimistically("dashboard link", async |tx| {
+                let found = self.control.scan(DASHBOARD_LINKS.query())?;
+                tx.require(DASHBOARD_LINKS.unchanged_since(found.revision));
+                let (mut unexpired, mut is_muted) = (0, false);
+                for (id, link, _) in DASHBOARD_LINKS.readable(&found.kvs) {
+                    if link.pass.serial != caller.serial {
+                        continue;
+                    }
+                    is_muted |= link.mutes_events;
+                    if now <= link.expires {
+                        unexpired += 1;
+                    } else if !link.mutes_events {
+                        tx.push(DASHBOARD_LINKS.key(&id).delete());
+                    }
                 }
-            }
-            if unexpired >= MAX_LINKS {
-                let name = caller.name.clone();
-                return Err(ClusterError::TooManyLinks { name, limit: MAX_LINKS }.into());
-            }
-            let mutes_events = !is_muted && !caller.role.covers(Role::Operator);
-            let record = LinkRecord { pass: pass.clone(), expires, used_by: None, mutes_events };
-            txn = txn.then(Op::put(path, encode(&record)));
-            let is_stored = if is_muted {
-                self.control.store().txn(txn).await?.succeeded
-            } else {
-                let event = self.control.cluster_event(
-                    "dashboard_link_created",
-                    "dashboard",
-                    &caller.name,
-                    &format!("link for role {} created", pass.role),
-                    &Actor { name: caller.name.clone(), role: caller.role },
-                );
-                self.control.commit_with_event(txn, event).await?.is_some()
-            };
-            if is_stored {
-                return Ok(());
-            }
-            self.control.strict_barrier().await?;
-        }
-        Err(Error::Contended { key: "dashboard link".to_owned() })
+                if unexpired >= MAX_LINKS {
+                    let name = caller.name.clone();
+                    return Err(ClusterError::TooManyLinks { name, limit: MAX_LINKS }.into());
+                }
+                let mutes_events = !is_muted && !caller.role.covers(Role::Operator);
+                let record =
+                    LinkRecord { pass: pass.clone(), expires, used_by: None, mutes_events };
+                tx.put(key, &record);
+                if !is_muted {
+                    tx.event(self.control.cluster_event(
+                        "dashboard_link_created",
+                        "dashboard",
+                        &caller.name,
+                        &format!("link for role {} created", pass.role),
+                        &Actor { name: caller.name.clone(), role: caller.role },
+                    ));
+                }
+                Ok(())
+            })
+            .await
     }
 
     /// Redeems a link, after which no other page can use it. `page` is a random id of the
@@ -146,31 +139,26 @@ impl ClusterAdmin<'_> {
         page: &str,
         now: Timestamp,
     ) -> Result<Pass, Error> {
-        let path = self.link_path(code);
+        let key = self.link_key(code);
         let page = self.control.data_key().fingerprint("dashboard page", page.as_bytes());
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let refused = |problem| Error::from(ClusterError::LinkRefused { problem });
-            let found = self.control.record::<LinkRecord>(&path)?;
-            let (record, seen) = found.ok_or_else(|| refused(LinkProblem::Unknown))?;
-            if record.used_by.as_ref().is_some_and(|user| *user != page) {
-                return Err(refused(LinkProblem::Used));
-            }
-            if now > record.expires {
-                return Err(refused(LinkProblem::Late));
-            }
-            if record.used_by.is_some() {
-                return Ok(record.pass);
-            }
-            let used = LinkRecord { used_by: Some(page.clone()), ..record };
-            let txn = Txn::new()
-                .when(unchanged(path.as_str(), seen))
-                .then(Op::put(path.as_str(), encode(&used)));
-            if self.control.store().txn(txn).await?.succeeded {
-                return Ok(used.pass);
-            }
-        }
-        Err(Error::Contended { key: "dashboard link".to_owned() })
+        self.control
+            .update("dashboard link", async |tx| {
+                let refused = |problem| Error::from(ClusterError::LinkRefused { problem });
+                let record = tx.get(&key)?.ok_or_else(|| refused(LinkProblem::Unknown))?;
+                if record.used_by.as_ref().is_some_and(|user| *user != page) {
+                    return Err(refused(LinkProblem::Used));
+                }
+                if now > record.expires {
+                    return Err(refused(LinkProblem::Late));
+                }
+                if record.used_by.is_some() {
+                    return Ok(record.pass);
+                }
+                let used = LinkRecord { used_by: Some(page.clone()), ..record };
+                tx.put(&key, &used);
+                Ok(used.pass)
+            })
+            .await
     }
 
     /// Returns the key for dashboard passes and the revision at which it last changed.
@@ -178,31 +166,22 @@ impl ClusterAdmin<'_> {
         self.authority_set().map(|(set, since)| (set.pass_key(), since))
     }
 
-    fn link_path(self, code: &str) -> String {
+    fn link_key(self, code: &str) -> RowKey<LinkRecord> {
         let id = self.control.data_key().fingerprint("dashboard link", code.as_bytes());
-        keyspace::dashboard_link(&id)
+        DASHBOARD_LINKS.key(&id)
     }
 
     /// Returns all nodes with their dashboard URLs.
     fn node_dashboards(self) -> Result<Vec<NodeDashboard>, Error> {
-        let reservations = self
-            .control
-            .records_by_id::<HostReservations>(keyspace::HOST_RESERVATIONS)
-            .unwrap_or_default();
-        let nodes = self.control.scan(RangeQuery::prefix(keyspace::NODES))?;
-        let nodes: Vec<NodeStatus> = nodes.kvs.iter().map(parse).collect::<Result<_, _>>()?;
+        let reservations =
+            self.control.rows(&HOST_RESERVATIONS.view::<HostReservations>()).unwrap_or_default();
         let served = |node: NodeStatus| {
             let own = reservations.get(&node.id).and_then(|host| host.addresses.first());
             let url = replace_wildcard(&node.dashboard, own.copied());
             NodeDashboard { id: node.id, name: node.name, url }
         };
-        Ok(nodes.into_iter().map(served).collect())
+        Ok(self.control.rows(&NODES)?.into_values().map(served).collect())
     }
-}
-
-/// Returns the operation that deletes a link if it expired before `cutoff`.
-pub(crate) fn delete_if_expired(path: &str, record: &LinkRecord, cutoff: Timestamp) -> Option<Op> {
-    (record.expires < cutoff).then(|| Op::delete(path))
 }
 
 /// Returns the requested role, which must not exceed the caller's.

@@ -3,15 +3,15 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_control::{Error, cluster::parse, keyspace};
-use smr_model::Member;
-use smr_state::{Op, RangeQuery, Txn};
+use smr_control::Error;
+use smr_keyspace::MEMBERS;
+use smr_state::Txn;
 
 use crate::{
     ClusterAdmin,
-    certificates::{CertificateRecord, Revocation},
-    dashboard_links::{self, LinkRecord},
-    tokens::{self, TokenRecord},
+    certificates::{CERTIFICATES, CertificateRecord, REVOKED},
+    dashboard_links::DASHBOARD_LINKS,
+    tokens::TOKENS,
 };
 
 /// How long expired records remain listed.
@@ -44,31 +44,30 @@ impl ClusterAdmin<'_> {
     pub async fn delete_expired(self, now: Timestamp) -> Result<usize, Error> {
         let before = |retention| now.checked_sub(retention).unwrap_or(Timestamp::MIN);
         let (cutoff, revoked_cutoff) = (before(EXPIRED_RETENTION), before(REVOKED_RETENTION));
-        let members = self.control.records_by_id::<Member>(keyspace::MEMBERS)?;
+        let members = self.control.rows(&MEMBERS)?;
         let (mut ops, mut still_revoked) = (Vec::new(), BTreeSet::new());
-        for kv in &self.control.scan(RangeQuery::prefix(keyspace::REVOKED))?.kvs {
-            let revocation: Revocation = parse(kv)?;
+        for (serial, revocation) in self.control.rows(&REVOKED)? {
             let is_member = revocation.node.is_some_and(|id| members.contains_key(&id));
             if !is_member && revocation.not_after.is_some_and(|end| end < revoked_cutoff) {
-                ops.push(Op::delete(kv.key.as_str()));
+                ops.push(REVOKED.key(&serial).delete());
             } else {
-                still_revoked.insert(kv.key.clone());
+                still_revoked.insert(serial);
             }
         }
         for CertificateRecord { serial, not_after, .. } in self.certificate_records()? {
-            if not_after < cutoff && !still_revoked.contains(&keyspace::revoked(&serial)) {
-                ops.push(Op::delete(keyspace::certificate(&serial)));
+            if not_after < cutoff && !still_revoked.contains(&serial) {
+                ops.push(CERTIFICATES.key(&serial).delete());
             }
         }
-        for kv in &self.control.scan(RangeQuery::prefix(keyspace::TOKENS))?.kvs {
-            ops.extend(tokens::delete_if_expired(&parse::<TokenRecord>(kv)?, cutoff));
+        for (id, token) in self.control.rows(&TOKENS)? {
+            if token.expires < cutoff {
+                ops.push(TOKENS.key(&id).delete());
+            }
         }
-        for kv in &self.control.scan(RangeQuery::prefix(keyspace::DASHBOARD_LINKS))?.kvs {
-            ops.extend(dashboard_links::delete_if_expired(
-                &kv.key,
-                &parse::<LinkRecord>(kv)?,
-                cutoff,
-            ));
+        for (id, link) in self.control.rows(&DASHBOARD_LINKS)? {
+            if link.expires < cutoff {
+                ops.push(DASHBOARD_LINKS.key(&id).delete());
+            }
         }
         for chunk in ops.chunks(OPS_PER_TXN) {
             let txn = Txn { then: chunk.to_vec(), ..Txn::new() };

@@ -1,8 +1,8 @@
 //! Keeps out binaries that would ignore something that the cluster uses.
 
-use smr_control::{ClusterError, Error, keyspace};
+use smr_control::{ClusterError, Error};
+use smr_keyspace::{SERVICE_ADDRESSES, STOPS};
 use smr_model::Feature;
-use smr_state::RangeQuery;
 
 use crate::ClusterAdmin;
 
@@ -21,9 +21,9 @@ impl ClusterAdmin<'_> {
 
     /// Returns the name of an object that depends on every node having `feature`.
     async fn user_of(self, feature: Feature) -> Result<Option<String>, Error> {
-        let records = match feature {
-            Feature::ServiceAddresses => keyspace::SERVICE_ADDRESSES,
-            Feature::StoppedReplicas => keyspace::STOPS,
+        let services = match feature {
+            Feature::ServiceAddresses => self.control.keys(&SERVICE_ADDRESSES)?,
+            Feature::StoppedReplicas => self.control.keys(&STOPS)?,
             Feature::NewFields | Feature::Ingress | Feature::DockerApi | Feature::Failover => {
                 let objects = self.control.objects().await?.objects;
                 let user =
@@ -38,8 +38,6 @@ impl ClusterAdmin<'_> {
             | Feature::ReleasedApplications
             | Feature::Releases => return Ok(None),
         };
-        let found = self.control.scan(RangeQuery::prefix(records).keys_only())?;
-        let name = found.kvs.first().and_then(|kv| kv.key.strip_prefix(records));
-        Ok(name.map(|name| format!("containers/{name}")))
+        Ok(services.first().map(|(group, name)| format!("containers/{group}/{name}")))
     }
 }

@@ -4,8 +4,9 @@
 //! A forked member considers all others removed and tells them so. The cluster records the fork so
 //! that no node believes these claims, even after all nodes have been off at the same time.
 
-use smr_control::{Actor, Error, keyspace};
-use smr_state::{Compare, Op, Txn};
+use smr_control::{Actor, Error};
+use smr_keyspace::FORKED;
+use smr_state::Txn;
 
 use crate::{ClusterAdmin, MemberFacts, RegistrationRefused};
 
@@ -33,7 +34,7 @@ impl ClusterAdmin<'_> {
 
     /// Returns whether the local copy marks a member as forked.
     pub fn is_forked(self, id: u64) -> Result<bool, Error> {
-        Ok(self.control.store().get(&keyspace::forked(id))?.is_some())
+        self.control.has_row(&FORKED.key(id))
     }
 
     /// Emits an event that lists the leftovers cleaned up from this machine's earlier membership
@@ -62,10 +63,8 @@ impl ClusterAdmin<'_> {
             "the node now runs as a separate cluster after a backup restore or quorum recovery: stop it, run `smrctl \
              node rm {name}`, empty its data directory and join it again"
         );
-        let key = keyspace::forked(id);
-        let txn = Txn::new()
-            .when(Compare::absent(key.as_str()))
-            .then(Op::put(key, format!("\"{}\"", event.time)));
+        let key = FORKED.key(id);
+        let txn = Txn::new().when(key.absent()).then(key.put(&event.time));
         // The compare fails harmlessly if another member recorded it first.
         self.control.commit_with_event(txn, event).await.map(drop)
     }

@@ -3,32 +3,22 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
-use smr_control::{
-    Actor, ClusterError, Error,
-    cluster::{MAX_ATTEMPTS, encode, parse, prefix_unchanged, unchanged},
-    keyspace,
-};
+use smr_control::{Actor, ClusterError, Error, Transaction};
+use smr_keyspace::{MEMBERS, NODES, REMOVED};
 use smr_model::Member;
 use smr_pki::{Identity, Role, request_key_id};
-use smr_state::{Compare, Op, RangeQuery, Revision, Txn};
+use smr_state::Revision;
 use smr_wire::{JoinRequest, JoinRequirements, JoinResponse, Secret};
 
 use crate::{
     ClusterAdmin,
     addresses::{check_reachable, is_address, is_api_url, subject},
     certificates::CertificateRecord,
-    tokens::TokenRecord,
+    tokens::{TOKENS, TokenRecord},
 };
 
 /// Maximum number of DNS names, and of IP addresses, in a node's certificate request.
 const MAX_ALT_NAMES: usize = 64;
-
-/// The pending member record of a joining node.
-struct PendingMember {
-    member: Member,
-    /// Compares that must hold when it is written.
-    compares: Vec<Compare>,
-}
 
 impl ClusterAdmin<'_> {
     /// Admits a node on behalf of an administrator or a join token holder: assigns an id, issues a
@@ -53,48 +43,49 @@ impl ClusterAdmin<'_> {
         }
         check_request(request)?;
         let key_id = request_key_id(&request.request)?;
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let token = self.token_of(caller, now)?;
-            self.check_feature_level(request.feature_level).await?;
-            let PendingMember { member, compares } =
-                self.pending_member(request, &key_id, token.as_ref(), now)?;
-            let (set, authorities_seen) = self.authority_set()?;
-            let subject = subject(request, &member)?;
-            let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
-            let mut txn = Txn { compares, ..Txn::new() };
-            if let Some((mut token, token_revision)) = token {
-                token.check_uses_left(Some(member.id))?;
-                let path = keyspace::token(&token.id);
-                txn = txn.when(unchanged(path.as_str(), token_revision));
-                if !token.joined.contains(&member.id) {
-                    token.joined.push(member.id);
-                    txn = txn.then(Op::put(path, encode(&token)));
+        self.control
+            .update("member list", async |tx| {
+                let token = self.token_of(caller, now)?;
+                self.check_feature_level(request.feature_level).await?;
+                let member = self.pending_member(tx, request, &key_id, token.as_ref(), now)?;
+                let set = self.authorities_in(tx)?;
+                let subject = subject(request, &member)?;
+                let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
+                if let Some((mut token, seen)) = token {
+                    token.check_uses_left(Some(member.id))?;
+                    let key = TOKENS.key(&token.id);
+                    tx.require(key.unchanged(seen));
+                    if !token.joined.contains(&member.id) {
+                        token.joined.push(member.id);
+                        tx.put(&key, &token);
+                    }
                 }
-            }
-            let record =
-                CertificateRecord::from_identity(&issued.identity, set.active().hash(), now);
-            txn = txn
-                .when(unchanged(keyspace::AUTHORITIES, authorities_seen))
-                .then(Op::put(keyspace::member(member.id), encode(&member)))
-                .then(record.put());
-            let actor = Actor { name: caller.name.clone(), role: caller.role };
-            let event =
-                self.control.cluster_event("node_joined", "node", &member.name, "admitted", &actor);
-            if self.control.commit_with_event(txn, event).await?.is_none() {
-                continue;
-            }
-            return Ok(JoinResponse {
-                id: member.id,
-                name: member.name,
-                cluster: self.control.cluster_id()?.unwrap_or_default(),
-                certificate: issued.pem,
-                authorities: set.trust().to_pem(),
-                data_key: Secret::new(self.control.data_key().expose_for_join().as_str()),
-                members: self.control.members()?,
-            });
-        }
-        Err(Error::Contended { key: "member list".to_owned() })
+                tx.put(&MEMBERS.key(member.id), &member);
+                tx.push(
+                    CertificateRecord::from_identity(&issued.identity, set.active().hash(), now)
+                        .put(),
+                );
+                let actor = Actor { name: caller.name.clone(), role: caller.role };
+                tx.event(self.control.cluster_event(
+                    "node_joined",
+                    "node",
+                    &member.name,
+                    "admitted",
+                    &actor,
+                ));
+                // The response lists the new member too.
+                tx.commit().await?;
+                Ok(JoinResponse {
+                    id: member.id,
+                    name: member.name,
+                    cluster: self.control.cluster_id()?.unwrap_or_default(),
+                    certificate: issued.pem,
+                    authorities: set.trust().to_pem(),
+                    data_key: Secret::new(self.control.data_key().expose_for_join().as_str()),
+                    members: self.control.members()?,
+                })
+            })
+            .await
     }
 
     /// Returns what a host checks before it asks to join.
@@ -137,14 +128,14 @@ impl ClusterAdmin<'_> {
     /// Returns the record for a joining node: the existing one for its key, or a new one.
     fn pending_member(
         self,
+        tx: &mut Transaction,
         request: &JoinRequest,
         key_id: &str,
         token: Option<&(TokenRecord, Revision)>,
         now: Timestamp,
-    ) -> Result<PendingMember, Error> {
-        let found = self.control.scan(RangeQuery::prefix(keyspace::MEMBERS))?;
-        let members: Vec<Member> = found.kvs.iter().map(parse).collect::<Result<_, _>>()?;
-        let compares = vec![prefix_unchanged(keyspace::MEMBERS, found.revision)];
+    ) -> Result<Member, Error> {
+        tx.require(MEMBERS.unchanged_since(tx.start_revision()));
+        let members = self.control.members()?;
         if let Some(old) = members.iter().find(|member| member.key_id == key_id) {
             // The epoch counts the starts of a node.
             let has_started = old.epoch > 0;
@@ -154,18 +145,14 @@ impl ClusterAdmin<'_> {
             }
             let (peer, api) = (request.peer.clone(), request.api.clone());
             let role = token.map_or(old.role, |(token, _)| token.role);
-            let mut pending =
-                PendingMember { member: Member { peer, api, role, ..old.clone() }, compares };
-            pending.compares.push(Compare::exists(keyspace::member(old.id)));
-            return Ok(pending);
+            tx.require(MEMBERS.key(old.id).exists());
+            return Ok(Member { peer, api, role, ..old.clone() });
         }
         check_reachable(&request.peer, &members)?;
         let mut used: BTreeSet<u64> = members.iter().map(|member| member.id).collect();
         used.insert(self.control.node_id());
-        for prefix in [keyspace::REMOVED, keyspace::NODES] {
-            let found = self.control.scan(RangeQuery::prefix(prefix).keys_only())?;
-            used.extend(found.kvs.iter().filter_map(|kv| keyspace::parse_id(prefix, &kv.key)));
-        }
+        used.extend(self.control.keys(&REMOVED)?);
+        used.extend(self.control.keys(&NODES)?);
         let id = used.last().map_or(1, |last| last + 1);
         let owner = |name: &str| members.iter().find(|member| member.name == name);
         let name = if let Some(name) = &request.name {
@@ -181,7 +168,9 @@ impl ClusterAdmin<'_> {
             }
             name
         };
-        let member = Member {
+        tx.require(MEMBERS.key(id).absent());
+        tx.require(REMOVED.key(id).absent());
+        Ok(Member {
             id,
             name,
             peer: request.peer.clone(),
@@ -190,11 +179,7 @@ impl ClusterAdmin<'_> {
             key_id: key_id.to_owned(),
             epoch: 0,
             joined: now,
-        };
-        let mut pending = PendingMember { member, compares };
-        pending.compares.push(Compare::absent(keyspace::member(id)));
-        pending.compares.push(Compare::absent(keyspace::removed(id)));
-        Ok(pending)
+        })
     }
 }
 

@@ -1,19 +1,23 @@
 //! Configuring and removing nodes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use jiff::Timestamp;
-use smr_control::{
-    Actor, ClusterError, Error, RemovedMember,
-    cluster::{MAX_ATTEMPTS, encode, prefix_unchanged, unchanged},
-    keyspace,
+use smr_control::{Actor, ClusterError, Error};
+use smr_keyspace::{
+    AUTHORITIES, CERTIFICATES, HEALTH, HOST_RESERVATIONS, INSTANCES, INVENTORIES, MEMBERS,
+    NODE_SETTINGS, NODES, RemovedMember, TRUST, VOLUMES,
 };
 use smr_model::{Availability, Health, Member, NodeHealth, NodeRole, NodeSettings};
 use smr_pki::Identity;
-use smr_state::{Op, Revision, Txn};
+use smr_state::{Op, Revision};
 use smr_wire::{CertificateInfo, NodePatch, NodeView};
 
-use crate::{ClusterAdmin, certificates::CertificateRecord, credentials::Tombstone};
+use crate::{
+    ClusterAdmin,
+    certificates::CertificateRecord,
+    credentials::{REMOVED, Tombstone},
+};
 
 /// Maximum number of labels that administrators can set on a node.
 const MAX_LABELS: usize = 64;
@@ -59,50 +63,52 @@ impl ClusterAdmin<'_> {
     ) -> Result<NodeView, Error> {
         check_labels(patch)?;
         patch.machine.as_ref().map_or(Ok(()), crate::machine_access::check)?;
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let revision = self.control.revision();
-            let view = self.control.node_view(id_or_name)?;
-            let (id, name) = (view.status.id, view.status.name);
-            let path = keyspace::node_settings(id);
-            let found = self.control.record::<NodeSettings>(&path)?;
-            let (old, seen) = found.unwrap_or_default();
-            let new = patched(&old, patch)?;
-            let (member_path, mut txn) = (keyspace::member(id), Txn::new());
-            if let Some(based_on) = based_on {
-                let joined = self.control.record::<Member>(&member_path)?.map_or(0, |it| it.1);
-                if seen.max(joined) > based_on {
-                    break;
+        let subject = format!("node {id_or_name}");
+        self.control
+            .update(&subject, async |tx| {
+                let status = self.control.node_view(id_or_name)?.status;
+                let (id, name) = (status.id, status.name);
+                let (settings_key, member_key) = (NODE_SETTINGS.key(id), MEMBERS.key(id));
+                let (old, seen) =
+                    self.control.row_with_revision(&settings_key)?.unwrap_or_default();
+                let new = patched(&old, patch)?;
+                let member = self.control.row_with_revision(&member_key)?;
+                if let Some(based_on) = based_on {
+                    let joined = member.as_ref().map_or(0, |(_, revision)| *revision);
+                    if seen.max(joined) > based_on {
+                        return Err(Error::Contended { key: subject.clone() });
+                    }
+                    tx.require(settings_key.unchanged(seen));
+                    tx.require(member_key.unchanged(joined));
                 }
-                txn = txn
-                    .when(unchanged(path.as_str(), seen))
-                    .when(unchanged(member_path.as_str(), joined));
-            }
-            if new != old {
-                txn = txn.when(unchanged(path.as_str(), seen)).then(Op::put(path, encode(&new)));
-            }
-            if let (Some(role), Some((member, seen))) =
-                (patch.role, self.control.record::<Member>(&member_path)?)
-                && member.role != role
-            {
-                if role == NodeRole::Worker {
-                    self.check_successor(id, &name)?;
+                if new != old {
+                    tx.require(settings_key.unchanged(seen));
+                    tx.put(&settings_key, &new);
                 }
-                txn = txn
+                if let (Some(role), Some((member, seen))) = (patch.role, member)
+                    && member.role != role
+                {
+                    if role == NodeRole::Worker {
+                        self.check_successor(id, &name)?;
+                    }
                     // The other voter must still be there.
-                    .when(prefix_unchanged(keyspace::MEMBERS, revision))
-                    .when(unchanged(member_path.as_str(), seen))
-                    .then(Op::put(member_path, encode(&Member { role, ..member })));
-            }
-            if txn.then.is_empty() {
-                return self.control.node_view(id_or_name);
-            }
-            let event = self.control.cluster_event("node_changed", "node", &name, "changed", actor);
-            if self.control.commit_with_event(txn, event).await?.is_some() {
-                return self.control.node_view(id_or_name);
-            }
-        }
-        Err(Error::Contended { key: format!("node {id_or_name}") })
+                    tx.require(MEMBERS.unchanged_since(tx.start_revision()));
+                    tx.require(member_key.unchanged(seen));
+                    tx.put(&member_key, &Member { role, ..member });
+                }
+                if tx.has_writes() {
+                    tx.event(self.control.cluster_event(
+                        "node_changed",
+                        "node",
+                        &name,
+                        "changed",
+                        actor,
+                    ));
+                }
+                Ok(())
+            })
+            .await?;
+        self.control.node_view(id_or_name)
     }
 
     /// Waits until a worker has lost its vote. Returns `false` if it still has one after a timeout.
@@ -131,33 +137,36 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
         caller: Option<&Identity>,
     ) -> Result<RemovedNode, Error> {
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let seen = self.control.revision();
-            let member = self.control.find_member(id_or_name)?;
-            self.check_other_voter(member.id, &member.name)?;
-            self.check_quorum_without(member.id, &member.name)?;
-            let health = self.control.record::<NodeHealth>(&keyspace::health(member.id))?;
-            // Without a health record, a node counts as ready if it has ever started.
-            let is_ready =
-                health.map_or(member.epoch > 0, |(health, _)| health.state == Health::Ready);
-            if is_ready && !force {
-                return Err(ClusterError::NodeReady { name: member.name }.into());
-            }
-            let (removed, ops) = self.plan_removal(&member, actor, caller, now)?;
-            let mut txn = Txn::new()
-                .when(prefix_unchanged(keyspace::MEMBERS, seen))
-                .when(smr_state::Compare::exists(keyspace::member(member.id)))
-                .when(prefix_unchanged(keyspace::AUTHORITIES, seen))
-                .when(prefix_unchanged(keyspace::CERTIFICATES, seen));
-            txn.then = ops;
-            let event =
-                self.control.cluster_event("node_removed", "node", &member.name, "removed", actor);
-            if self.control.commit_with_event(txn, event).await?.is_some() {
-                return Ok(removed);
-            }
-        }
-        Err(Error::Contended { key: format!("node {id_or_name}") })
+        self.control
+            .update(&format!("node {id_or_name}"), async |tx| {
+                let seen = tx.start_revision();
+                let member = self.control.find_member(id_or_name)?;
+                self.check_other_voter(member.id, &member.name)?;
+                self.check_quorum_without(member.id, &member.name)?;
+                let health = self.control.row(&HEALTH.key(member.id))?;
+                // Without a health record, a node counts as ready if it has ever started.
+                let is_ready =
+                    health.map_or(member.epoch > 0, |health| health.state == Health::Ready);
+                if is_ready && !force {
+                    return Err(ClusterError::NodeReady { name: member.name }.into());
+                }
+                tx.require(MEMBERS.unchanged_since(seen));
+                tx.require(MEMBERS.key(member.id).exists());
+                tx.require(CERTIFICATES.unchanged_since(seen));
+                // The tombstone lists the CAs.
+                tx.get_raw(&AUTHORITIES)?;
+                let (removed, ops) = self.plan_removal(&member, actor, caller, now)?;
+                tx.extend(ops);
+                tx.event(self.control.cluster_event(
+                    "node_removed",
+                    "node",
+                    &member.name,
+                    "removed",
+                    actor,
+                ));
+                Ok(removed)
+            })
+            .await
     }
 
     /// Returns the outcome of removing a member, and the operations that do it.
@@ -178,19 +187,18 @@ impl ClusterAdmin<'_> {
         };
         let authorities = self.trusted_authorities()?.map(|it| it.hashes()).unwrap_or_default();
         let tombstone = Tombstone { member: removed, authorities };
-        let mut ops = vec![Op::put(keyspace::removed(id), encode(&tombstone))];
-        let keys: [fn(u64) -> String; 9] = [
-            keyspace::member,
-            keyspace::health,
-            keyspace::node_settings,
-            keyspace::node,
-            keyspace::trust,
-            keyspace::instance,
-            keyspace::host_reservations,
-            keyspace::inventory,
-            keyspace::volumes,
+        let mut ops = vec![
+            REMOVED.key(id).put(&tombstone),
+            MEMBERS.key(id).delete(),
+            HEALTH.key(id).delete(),
+            NODE_SETTINGS.key(id).delete(),
+            NODES.key(id).delete(),
+            TRUST.key(id).delete(),
+            INSTANCES.key(id).delete(),
+            HOST_RESERVATIONS.key(id).delete(),
+            INVENTORIES.key(id).delete(),
+            VOLUMES.key(id).delete(),
         ];
-        ops.extend(keys.map(|key| Op::delete(key(id))));
         let reason = format!("node `{}` was removed", member.name);
         let certificates = self.machine_certificates(member, caller, now)?;
         ops.extend(certificates.revoke(actor, &reason, now));
@@ -236,8 +244,7 @@ impl ClusterAdmin<'_> {
     /// is lost as soon as it is removed.
     fn check_quorum_without(self, id: u64, name: &str) -> Result<(), Error> {
         let voters = self.control.store().status().voters;
-        let members: BTreeMap<u64, Member> = self.control.records_by_id(keyspace::MEMBERS)?;
-        let health: BTreeMap<u64, NodeHealth> = self.control.records_by_id(keyspace::HEALTH)?;
+        let (members, health) = (self.control.rows(&MEMBERS)?, self.control.node_health()?);
         let is_live = |voter: &u64| {
             let down = health.get(voter).is_some_and(|health| health.state == Health::Down);
             members.contains_key(voter) && !down

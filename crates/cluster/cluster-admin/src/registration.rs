@@ -6,13 +6,10 @@
 //! already seen and is rejected.
 
 use jiff::Timestamp;
-use smr_control::{
-    Actor, Error, RemovedMember,
-    cluster::{MAX_ATTEMPTS, encode, unchanged},
-    keyspace,
-};
+use smr_control::{Actor, Error};
+use smr_keyspace::{CLUSTER_ID, INSTANCES, MEMBERS, REMOVED, RemovedMember};
 use smr_model::{Member, NodeRole};
-use smr_state::{Compare, Op, Txn};
+use smr_state::Txn;
 
 use crate::ClusterAdmin;
 
@@ -123,16 +120,16 @@ impl ClusterAdmin<'_> {
         if self.control.members()?.is_empty() {
             let member = facts.first_member(id, now);
             let mut txn = Txn::new()
-                .when(Compare::absent(keyspace::removed(id)))
-                .when(unchanged(keyspace::member(id), 0))
-                .then(Op::put(keyspace::member(id), encode(&member)))
-                .then(Op::put(keyspace::instance(id), facts.instance.as_str()));
+                .when(REMOVED.key(id).absent())
+                .when(MEMBERS.key(id).unchanged(0))
+                .then(MEMBERS.key(id).put(&member))
+                .then(INSTANCES.key(id).put_raw(facts.instance.as_str()));
             // Data from single-node versions may have a cluster id but no member.
             txn = match self.control.cluster_id()? {
-                Some(_) => txn.when(Compare::exists(keyspace::CLUSTER_ID)),
-                None => txn
-                    .when(Compare::absent(keyspace::CLUSTER_ID))
-                    .then(Op::put(keyspace::CLUSTER_ID, self.new_cluster_id())),
+                Some(_) => txn.when(CLUSTER_ID.exists()),
+                None => {
+                    txn.when(CLUSTER_ID.absent()).then(CLUSTER_ID.put_raw(self.new_cluster_id()))
+                }
             };
             let actor = Actor::node(&facts.name);
             let event = self.control.cluster_event(
@@ -163,46 +160,47 @@ impl ClusterAdmin<'_> {
         id: u64,
         facts: &MemberFacts,
     ) -> Result<Registration, Error> {
-        let key = keyspace::member(id);
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            if let Some(rejection) = self.registration_error(id, facts)? {
-                return Ok(Registration::Refused(rejection));
-            }
-            let Some((old, seen)) = self.control.record::<Member>(&key)? else {
-                let cluster = self.control.cluster_id()?.unwrap_or_default();
-                let rejection = RegistrationRefused::NotAMember { id, cluster };
-                return Ok(Registration::Refused(rejection));
-            };
-            let new = Member {
-                peer: facts.peer.clone(),
-                api: facts.api.clone(),
-                key_id: facts.key_id.clone(),
-                epoch: facts.epoch,
-                ..old.clone()
-            };
-            if new == old {
-                // A retry: only the same process instance passes `registration_error` with an
-                // epoch that is already recorded.
-                return Ok(Registration::Registered(new));
-            }
-            let txn = Txn::new()
-                .when(unchanged(key.as_str(), seen))
-                .then(Op::put(key.as_str(), encode(&new)))
-                .then(Op::put(keyspace::instance(id), facts.instance.as_str()));
-            let actor = Actor::node(&new.name);
-            let event =
-                self.control.cluster_event("node_started", "node", &new.name, "started", &actor);
-            if self.control.commit_with_event(txn, event).await?.is_some() {
-                return Ok(Registration::Registered(new));
-            }
-        }
-        Err(Error::Contended { key: format!("node {id}") })
+        let key = MEMBERS.key(id);
+        self.control
+            .update(&format!("node {id}"), async |tx| {
+                if let Some(rejection) = self.registration_error(id, facts)? {
+                    return Ok(Registration::Refused(rejection));
+                }
+                let Some(old) = tx.get(&key)? else {
+                    let cluster = self.control.cluster_id()?.unwrap_or_default();
+                    let rejection = RegistrationRefused::NotAMember { id, cluster };
+                    return Ok(Registration::Refused(rejection));
+                };
+                let new = Member {
+                    peer: facts.peer.clone(),
+                    api: facts.api.clone(),
+                    key_id: facts.key_id.clone(),
+                    epoch: facts.epoch,
+                    ..old.clone()
+                };
+                if new == old {
+                    // A retry: only the same process instance passes `registration_error` with an
+                    // epoch that is already recorded.
+                    return Ok(Registration::Registered(new));
+                }
+                tx.put(&key, &new);
+                tx.push(INSTANCES.key(id).put_raw(facts.instance.as_str()));
+                let actor = Actor::node(&new.name);
+                tx.event(self.control.cluster_event(
+                    "node_started",
+                    "node",
+                    &new.name,
+                    "started",
+                    &actor,
+                ));
+                Ok(Registration::Registered(new))
+            })
+            .await
     }
 
     /// Returns why this node may no longer act as a member, according to the local copy: it was
     /// removed, or another process has since opened the data directory or a copy of it. Call again
-    /// whenever the member's record or its [`keyspace::removed`] key changes.
+    /// whenever the member's record or its row in [`REMOVED`] changes.
     pub fn check_registration(
         self,
         facts: &MemberFacts,
@@ -233,7 +231,7 @@ impl ClusterAdmin<'_> {
         if differ(&member.key_id, &facts.key_id) {
             return Ok(Some(RegistrationRefused::OtherKey { id, name: member.name }));
         }
-        let instance = self.control.store().get(&keyspace::instance(id))?;
+        let instance = self.control.raw_row(&INSTANCES.key(id))?;
         let is_same_instance = instance.is_some_and(|kv| kv.value == facts.instance.as_bytes());
         if member.epoch > facts.epoch || (member.epoch == facts.epoch && !is_same_instance) {
             let (mine, seen) = (facts.epoch, member.epoch);

@@ -1,11 +1,7 @@
 //! Settings of the whole cluster.
 
-use smr_control::{
-    Actor, Error,
-    cluster::{MAX_ATTEMPTS, encode, unchanged},
-    keyspace,
-};
-use smr_state::{Op, Txn};
+use smr_control::{Actor, Error};
+use smr_keyspace::CLUSTER_SETTINGS;
 use smr_wire::{ClusterSettings, ClusterSettingsPatch};
 
 use crate::ClusterAdmin;
@@ -21,29 +17,23 @@ impl ClusterAdmin<'_> {
         actor: &Actor,
     ) -> Result<ClusterSettings, Error> {
         check(patch)?;
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let found = self.control.record::<ClusterSettings>(keyspace::CLUSTER_SETTINGS)?;
-            let (old, seen) = found.unwrap_or_default();
-            let new = patched(&old, patch);
-            if new == old {
-                return Ok(old);
-            }
-            let txn = Txn::new()
-                .when(unchanged(keyspace::CLUSTER_SETTINGS, seen))
-                .then(Op::put(keyspace::CLUSTER_SETTINGS, encode(&new)));
-            let event = self.control.cluster_event(
-                "settings_changed",
-                "settings",
-                "cluster",
-                "changed",
-                actor,
-            );
-            if self.control.commit_with_event(txn, event).await?.is_some() {
-                return Ok(new);
-            }
-        }
-        Err(Error::Contended { key: "cluster settings".to_owned() })
+        self.control
+            .update("cluster settings", async |tx| {
+                let old = tx.get(&CLUSTER_SETTINGS)?.unwrap_or_default();
+                let new = patched(&old, patch);
+                if new != old {
+                    tx.put(&CLUSTER_SETTINGS, &new);
+                    tx.event(self.control.cluster_event(
+                        "settings_changed",
+                        "settings",
+                        "cluster",
+                        "changed",
+                        actor,
+                    ));
+                }
+                Ok(new)
+            })
+            .await
     }
 }
 

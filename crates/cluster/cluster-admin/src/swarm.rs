@@ -7,14 +7,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
-use smr_control::{
-    Actor, ClusterError, Error,
-    cluster::{MAX_ATTEMPTS, encode, unchanged},
-    keyspace,
-};
+use smr_control::{Actor, ClusterError, Error};
+use smr_keyspace::{MEMBERS, RowKey, SWARM_TOKENS};
 use smr_model::NodeRole;
 use smr_pki::{ExposeSecret as _, JoinToken, Role, RotationPhase};
-use smr_state::{Op, RangeQuery, Revision, Txn};
+use smr_state::{Revision, Txn};
 use smr_wire::{RotateAction, RotateRequest, TokenCreate};
 
 use crate::{
@@ -22,12 +19,14 @@ use crate::{
     tokens::{MAX_USES, TTL_RANGE},
 };
 
+static SWARM: RowKey<SwarmRecord> = smr_keyspace::SWARM.view();
+
 /// The description that marks the tokens of Swarm clients in `smrctl token ls`.
 const TOKEN_DESCRIPTION: &str = "docker swarm join-token";
 /// The minimum remaining lifetime of a token that is returned to a client.
 const MIN_TOKEN_LIFETIME: SignedDuration = SignedDuration::from_hours(24);
 
-/// The record under [`keyspace::SWARM`].
+/// The record under [`smr_keyspace::SWARM`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SwarmRecord {
@@ -46,14 +45,13 @@ pub struct SwarmRecord {
 impl ClusterAdmin<'_> {
     /// Returns whether Swarm clients see a swarm: after `docker swarm init`, or with several members.
     pub fn is_swarm_active(self) -> Result<bool, Error> {
-        Ok(self.control.store().get(keyspace::SWARM)?.is_some()
-            || self.control.scan(RangeQuery::prefix(keyspace::MEMBERS).keys_only())?.kvs.len() > 1)
+        Ok(self.control.has_row(&SWARM)? || self.control.keys(&MEMBERS)?.len() > 1)
     }
 
     /// Reads the record and its revision from the local copy. If there is no record, returns the
     /// defaults and revision 0.
     pub fn swarm(self) -> Result<(SwarmRecord, Revision), Error> {
-        Ok(self.control.record(keyspace::SWARM)?.unwrap_or_default())
+        Ok(self.control.row_with_revision(&SWARM)?.unwrap_or_default())
     }
 
     /// Writes the record if it is still at revision `seen`. Returns whether it was written.
@@ -65,9 +63,7 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<bool, Error> {
         let record = SwarmRecord { updated: Some(now), ..record };
-        let txn = Txn::new()
-            .when(unchanged(keyspace::SWARM, seen))
-            .then(Op::put(keyspace::SWARM, encode(&record)));
+        let txn = Txn::new().when(SWARM.unchanged(seen)).then(SWARM.put(&record));
         let event =
             self.control.cluster_event("settings_changed", "settings", "swarm", "changed", actor);
         Ok(self.control.commit_with_event(txn, event).await?.is_some())
@@ -78,7 +74,7 @@ impl ClusterAdmin<'_> {
         for role in [NodeRole::Worker, NodeRole::Voter] {
             self.revoke_swarm_tokens(role, actor, now).await?;
         }
-        self.control.store().delete(keyspace::SWARM).await?;
+        self.control.store().delete(&SWARM).await?;
         Ok(())
     }
 
@@ -90,34 +86,35 @@ impl ClusterAdmin<'_> {
         actor: &Actor,
         now: Timestamp,
     ) -> Result<JoinToken, Error> {
-        let key = format!("{}/token/{}", keyspace::SWARM, role.as_str());
-        for _ in 0..MAX_ATTEMPTS {
-            let (encrypted, seen) = self.control.record::<String>(&key)?.unwrap_or_default();
-            if let Some(token) = self.usable_token(&key, &encrypted, role, now) {
-                return Ok(token);
-            }
-            let request = TokenCreate {
-                role,
-                uses: MAX_USES,
-                ttl_seconds: *TTL_RANGE.end(),
-                description: TOKEN_DESCRIPTION.to_owned(),
-                endpoints: Vec::new(),
-            };
-            let created = self.create_token(&request, actor, now).await?;
-            let text = created.token.expose();
-            let encrypted = self.control.data_key().encrypt(&key, text.as_bytes());
-            let encrypted =
-                encrypted.map_err(|source| Error::Encryption { key: key.clone(), source })?;
-            let txn = Txn::new()
-                .when(unchanged(key.as_str(), seen))
-                .then(Op::put(key.as_str(), encode(&encrypted)));
-            if self.control.store().txn(txn).await?.succeeded {
-                return Ok(JoinToken::parse(text, now)?);
-            }
-            // Another node stored its token first, and a client may already have it. Discard ours.
-            self.delete_token(&created.info.id, actor, now).await?;
-        }
-        Err(Error::Contended { key })
+        let key = SWARM_TOKENS.key(role.as_str());
+        self.control
+            .update_optimistically(&key, async |tx| {
+                let encrypted = tx.get(&key)?.unwrap_or_default();
+                if let Some(token) = self.usable_token(&key, &encrypted, role, now) {
+                    return Ok(token);
+                }
+                let request = TokenCreate {
+                    role,
+                    uses: MAX_USES,
+                    ttl_seconds: *TTL_RANGE.end(),
+                    description: TOKEN_DESCRIPTION.to_owned(),
+                    endpoints: Vec::new(),
+                };
+                let created = self.create_token(&request, actor, now).await?;
+                let text = created.token.expose();
+                let encrypted = self.control.data_key().encrypt(&key, text.as_bytes());
+                let encrypted = encrypted
+                    .map_err(|source| Error::Encryption { key: key.to_string(), source })?;
+                tx.put(&key, &encrypted);
+                let committed = tx.commit().await;
+                if matches!(committed, Err(Error::Contended { .. })) {
+                    // Another node stored its token first, and a client may already have it. Discard ours.
+                    self.delete_token(&created.info.id, actor, now).await?;
+                }
+                committed?;
+                Ok(JoinToken::parse(text, now)?)
+            })
+            .await
     }
 
     fn usable_token(

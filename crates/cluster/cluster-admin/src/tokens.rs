@@ -8,21 +8,20 @@ use std::{
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use smr_control::{
-    Actor, ClusterError, Error, TokenProblem,
-    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
-    keyspace,
-};
+use smr_control::{Actor, ClusterError, Error, TokenProblem};
+use smr_keyspace::{Table, Text};
 use smr_model::{Health, NodeRole};
 use smr_pki::{ExposeSecret as _, Identity};
-use smr_state::{Compare, Op, RangeQuery, Revision, Txn};
+use smr_state::{Revision, Txn};
 use smr_wire::{Secret, TokenCreate, TokenCreated, TokenInfo, TokenList, TokenState};
 
 use crate::{
     ClusterAdmin,
     addresses::is_api_url,
-    certificates::{CertificateRecord, Revocation},
+    certificates::{CertificateRecord, REVOKED, Revocation},
 };
+
+pub(crate) const TOKENS: Table<Text, TokenRecord> = smr_keyspace::TOKENS.view();
 
 /// Maximum number of nodes that can join with one token.
 pub(crate) const MAX_USES: u32 = 1000;
@@ -130,10 +129,10 @@ impl ClusterAdmin<'_> {
             expires: identity.not_after,
             description: request.description.clone(),
         };
-        let path = keyspace::token(&record.id);
+        let key = TOKENS.key(&record.id);
         let txn = Txn::new()
-            .when(Compare::absent(path.as_str()))
-            .then(Op::put(path, encode(&record)))
+            .when(key.absent())
+            .then(key.put(&record))
             .then(CertificateRecord::from_identity(identity, set.active().hash(), now).put());
         let event =
             self.control.cluster_event("token_created", "token", &record.id, "created", actor);
@@ -147,10 +146,9 @@ impl ClusterAdmin<'_> {
     /// Lists all join tokens, oldest first.
     pub async fn tokens(self, now: Timestamp) -> Result<TokenList, Error> {
         self.control.barrier().await?;
-        let found = self.control.scan(RangeQuery::prefix(keyspace::TOKENS))?;
-        let records: Vec<TokenRecord> = found.kvs.iter().map(parse).collect::<Result<_, _>>()?;
+        let records = self.control.rows(&TOKENS)?;
         let mut items: Vec<TokenInfo> =
-            records.into_iter().map(|record| record.info(now)).collect();
+            records.into_values().map(|record| record.info(now)).collect();
         items.sort_by(|a, b| a.created.cmp(&b.created).then_with(|| a.id.cmp(&b.id)));
         Ok(TokenList { items })
     }
@@ -165,30 +163,30 @@ impl ClusterAdmin<'_> {
         actor: &Actor,
         now: Timestamp,
     ) -> Result<TokenInfo, Error> {
-        let path = keyspace::token(id);
-        for _ in 0..MAX_ATTEMPTS {
-            self.control.strict_barrier().await?;
-            let found = self.control.record::<TokenRecord>(&path)?;
-            let (record, seen) =
-                found.ok_or_else(|| ClusterError::NoToken { id: id.to_owned() })?;
-            let revocation = Revocation {
-                at: now,
-                by: actor.name.clone(),
-                reason: format!("join token `{id}` was deleted"),
-                not_after: Some(record.expires),
-                node: None,
-                with_machine: false,
-            };
-            let txn = Txn::new()
-                .when(unchanged(path.as_str(), seen))
-                .then(Op::delete(path.as_str()))
-                .then(revocation.put(&record.serial));
-            let event = self.control.cluster_event("token_deleted", "token", id, "deleted", actor);
-            if self.control.commit_with_event(txn, event).await?.is_some() {
-                return Ok(record.info(now));
-            }
-        }
-        Err(Error::Contended { key: format!("token {id}") })
+        let key = TOKENS.key(id);
+        self.control
+            .update(&format!("token {id}"), async |tx| {
+                let record =
+                    tx.get(&key)?.ok_or_else(|| ClusterError::NoToken { id: id.to_owned() })?;
+                let revocation = Revocation {
+                    at: now,
+                    by: actor.name.clone(),
+                    reason: format!("join token `{id}` was deleted"),
+                    not_after: Some(record.expires),
+                    node: None,
+                    with_machine: false,
+                };
+                tx.extend([key.delete(), revocation.put(&record.serial)]);
+                tx.event(self.control.cluster_event(
+                    "token_deleted",
+                    "token",
+                    id,
+                    "deleted",
+                    actor,
+                ));
+                Ok(record.info(now))
+            })
+            .await
     }
 
     /// Returns the token for the caller's certificate if it is valid at `now`. Does not check the
@@ -201,13 +199,13 @@ impl ClusterAdmin<'_> {
         let id = caller.token_id().unwrap_or_default().to_owned();
         let (record, seen) = self
             .control
-            .record::<TokenRecord>(&keyspace::token(&id))?
+            .row_with_revision(&TOKENS.key(&id))?
             .filter(|(record, _)| record.serial == caller.serial)
             .ok_or(ClusterError::TokenRefused { id, problem: TokenProblem::Unknown })?;
         if now > record.expires {
             return record.reject(TokenProblem::Expired { at: record.expires });
         }
-        if self.control.store().get(&keyspace::revoked(&record.serial))?.is_some() {
+        if self.control.has_row(&REVOKED.key(&record.serial))? {
             return record.reject(TokenProblem::Revoked);
         }
         Ok((record, seen))
@@ -217,7 +215,7 @@ impl ClusterAdmin<'_> {
     /// its other addresses.
     fn api_endpoints(self, own_ips: &[IpAddr]) -> Result<Vec<String>, Error> {
         const MAX_LISTED: usize = 8;
-        let health = self.control.records_by_id::<smr_model::NodeHealth>(keyspace::HEALTH)?;
+        let health = self.control.node_health()?;
         let is_up = |id: u64| health.get(&id).is_none_or(|health| health.state == Health::Ready);
         let mut members = self.control.members()?;
         members.retain(|member| is_up(member.id) && is_api_url(&member.api));
@@ -234,11 +232,6 @@ impl ClusterAdmin<'_> {
         }
         if apis.is_empty() { Err(ClusterError::NoEndpoints.into()) } else { Ok(apis) }
     }
-}
-
-/// Returns the operation that deletes a token if it expired before `cutoff`.
-pub(crate) fn delete_if_expired(record: &TokenRecord, cutoff: Timestamp) -> Option<Op> {
-    (record.expires < cutoff).then(|| Op::delete(keyspace::token(&record.id)))
 }
 
 fn check(request: &TokenCreate) -> Result<(), Error> {

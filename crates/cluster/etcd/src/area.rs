@@ -10,7 +10,6 @@
 //! Unrelated stored keys in that range are filtered out.
 
 use serde_json::Value;
-use smr_control::keyspace::{self, OBJECTS};
 use smr_model::{Kind, ObjectKey};
 use smr_state::{Event, KeyRange, KeyValue};
 
@@ -20,9 +19,11 @@ use crate::{
 };
 
 /// The only prefix that clients may write to.
-pub(crate) const NETWORK_PREFIX: &str = "/coreos.com/network/";
+pub(crate) const NETWORK_PREFIX: &str = smr_keyspace::FLANNEL_PREFIX;
 /// First key after that prefix.
 pub(crate) const NETWORK_END: &str = "/coreos.com/network0";
+/// The start of the stored keys of objects.
+const OBJECTS: &str = smr_keyspace::OBJECTS.prefix();
 /// First key after all objects.
 const OBJECTS_END: &str = "/smr/object0";
 /// Object prefixes that would collide with other areas, as inclusive start and exclusive end.
@@ -92,7 +93,7 @@ pub(crate) fn writable(access: Access, span: &Span) -> bool {
 fn views(span: &Span) -> Option<KeyRange> {
     if span.single {
         let key = std::str::from_utf8(&span.start).ok()?;
-        return Some(KeyRange::key(keyspace::object(&parse_view(key)?)));
+        return Some(smr_keyspace::OBJECTS.key(parse_view(key)?).range());
     }
     let start = stored_bound(&span.start);
     let end = span.end.as_deref().map_or_else(|| OBJECTS_END.as_bytes().to_vec(), stored_bound);
@@ -168,7 +169,7 @@ pub(crate) fn to_visible(kv: KeyValue) -> Option<KeyValue> {
     if kv.key.starts_with(NETWORK_PREFIX) {
         return Some(kv);
     }
-    let key = view_key(&keyspace::parse_object(&kv.key)?)?;
+    let key = view_key(&smr_keyspace::OBJECTS.parse(&kv.key)?)?;
     let value = if kv.value.is_empty() { Vec::new() } else { definition(&kv.value) };
     Some(KeyValue { key, value, ..kv })
 }
@@ -176,7 +177,7 @@ pub(crate) fn to_visible(kv: KeyValue) -> Option<KeyValue> {
 /// Returns whether a stored key is visible to clients.
 pub(crate) fn is_visible(stored: &str) -> bool {
     stored.starts_with(NETWORK_PREFIX)
-        || keyspace::parse_object(stored).is_some_and(|object| is_shown(&object))
+        || smr_keyspace::OBJECTS.parse(stored).is_some_and(|object| is_shown(&object))
 }
 
 /// Converts an event to its visible form.
@@ -288,7 +289,7 @@ mod tests {
                 prop_assume!(!end.is_empty());
                 let inside = visible >= *start && visible < *end;
                 let found = target(start, end).views;
-                let stored = keyspace::object(&object);
+                let stored = smr_keyspace::OBJECTS.path(&object);
                 prop_assert_eq!(inside, found.is_some_and(|range| range.contains(&stored)));
             }
         }

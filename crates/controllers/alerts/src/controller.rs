@@ -5,8 +5,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use jiff::{SignedDuration, Timestamp};
 use smr_cluster_admin::ControlExt as _;
 use smr_config::{Alerts, Receiver};
-use smr_control::{Control, Error, Reflector, keyspace};
-use smr_state::{KeyRange, Op, Txn};
+use smr_control::{Control, Error, Reflector};
+use smr_keyspace::{
+    ALERT_RECEIVERS, ALERTS, ASSIGNMENTS, GITOPS, HEALTH, NODE_SETTINGS, NODES, OBJECTS, ROLLOUTS,
+    SITES, STATUSES,
+};
+use smr_state::{Op, Txn};
 use smr_wire::{AlertAnswer, AlertReceiver, AlertTest, ReplicaQuery};
 use tokio::task::{JoinError, JoinSet};
 
@@ -54,18 +58,18 @@ impl Alerting {
     /// Runs the controller as the leader of `term`, until the future is dropped.
     pub async fn run(&self, term: u64) {
         let ranges = [
-            keyspace::STATUSES,
-            keyspace::ASSIGNMENTS,
-            keyspace::HEALTH,
-            keyspace::NODES,
-            keyspace::NODE_SETTINGS,
-            keyspace::ROLLOUTS,
-            keyspace::GITOPS,
-            keyspace::SITES,
+            STATUSES.range(),
+            ASSIGNMENTS.range(),
+            HEALTH.range(),
+            NODES.range(),
+            NODE_SETTINGS.range(),
+            ROLLOUTS.range(),
+            GITOPS.range(),
+            SITES.range(),
             // Routes and `certkey` objects.
-            keyspace::OBJECTS,
+            OBJECTS.range(),
         ];
-        let mut changes = Reflector::new(self.control.store(), ranges.map(KeyRange::prefix));
+        let mut changes = Reflector::new(self.control.store(), ranges);
         let mut driver = loop {
             match Driver::open(self.clone(), term) {
                 Ok(driver) => break driver,
@@ -292,19 +296,17 @@ impl Driver {
 
     /// Persists the pending changes. Returns whether that succeeded.
     async fn store(&mut self) -> bool {
-        let value = |value: Result<Vec<u8>, _>| value.expect("an alert always serializes to JSON");
         let unstored = self.alerts.unsaved_changes().into_iter();
         let mut ops: Vec<Op> = unstored
             .map(|(object, alert)| match alert {
-                Some(alert) => Op::put(keyspace::alert(object), value(serde_json::to_vec(alert))),
-                None => Op::delete(keyspace::alert(object)),
+                Some(alert) => ALERTS.key(object).put(alert),
+                None => ALERTS.key(object).delete(),
             })
             .collect();
         let receivers: Vec<AlertReceiver> =
             self.receivers.values().map(ReceiverState::state).collect();
         if receivers != self.stored {
-            let key = keyspace::ALERT_RECEIVERS;
-            ops.push(Op::put(key, value(serde_json::to_vec(&receivers))));
+            ops.push(ALERT_RECEIVERS.put(&receivers));
         }
         while !ops.is_empty() {
             let rest = ops.split_off(ops.len().min(MAX_TXN_OPS));

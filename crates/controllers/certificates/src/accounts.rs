@@ -4,18 +4,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use smr_acme::{Account, Server};
-use smr_control::{Control, Error, keyspace};
-use smr_state::{Op, Revision, Txn};
+use smr_control::{Control, Error};
+use smr_keyspace::{RowKey, Table, Text};
+use smr_state::{Revision, Txn};
 use tokio::sync::Mutex;
 
-use crate::{
-    controller::Term,
-    job::Failure,
-    record::{self, Encrypted},
-    settings::Settings,
-};
+use crate::{encrypted::Encrypted, failure::Failure, settings::Settings, term::Term};
 
-/// The value under `keyspace::acme_account`.
+pub(crate) const ACME_ACCOUNTS: Table<Text, StoredAccount> = smr_keyspace::ACME_ACCOUNTS.view();
+
+/// The record of an account.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct StoredAccount {
@@ -43,8 +41,9 @@ impl Accounts {
     ) -> Result<Account, Failure> {
         let (control, key) = (&term.options.control, key(term, settings, directory));
         let mut open = self.0.lock().await;
-        let (stored, revision) = record::read::<StoredAccount>(control, &key)?;
-        if let Some((_, account)) = open.get(&key).filter(|(it, _)| *it == settings.revision)
+        let (stored, revision) = control.row_with_revision(&key)?.unzip();
+        if let Some((_, account)) =
+            open.get(key.as_str()).filter(|(it, _)| *it == settings.revision)
             && stored.as_ref().is_some_and(|it| !it.needs_new_key)
         {
             return Ok(account.clone());
@@ -71,10 +70,9 @@ impl Accounts {
                 credentials,
                 needs_new_key: false,
             };
-            let txn = record::if_unchanged(&key, revision).then(record::put(&key, &stored));
-            record::commit(control, term.number, &key, txn).await?;
+            term.write(&key, revision.unwrap_or(0), vec![key.put(&stored)]).await?;
         }
-        open.insert(key, (settings.revision, account.clone()));
+        open.insert(key.into(), (settings.revision, account.clone()));
         Ok(account)
     }
 
@@ -88,9 +86,10 @@ impl Accounts {
     ) -> Result<(), Error> {
         let key = key(term, settings, directory);
         let mut open = self.0.lock().await;
-        open.remove(&key);
-        let txn = Txn::new().then(Op::delete(&key));
-        record::commit(&term.options.control, term.number, &key, txn).await.map(drop)
+        open.remove(key.as_str());
+        let txn = Txn::new().then(key.delete());
+        term.options.control.store().txn_local(term.number, txn).await?;
+        Ok(())
     }
 }
 
@@ -128,8 +127,8 @@ async fn reopen(
 
 /// Returns the storage key of an account. An external account binding cannot be changed, so each
 /// binding has its own account.
-fn key(term: &Term, settings: &Settings, directory: &str) -> String {
+fn key(term: &Term, settings: &Settings, directory: &str) -> RowKey<StoredAccount> {
     let identity = format!("{directory} {}", settings.stored.public.eab_key_id);
     let digest = term.options.control.data_key().fingerprint("acme-account", identity.as_bytes());
-    keyspace::acme_account(&digest[..16])
+    ACME_ACCOUNTS.key(&digest[..16])
 }

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use smr_control::{Control, Error, keyspace};
+use smr_control::{Control, Error};
 use smr_ingress::ObjectRoute;
+use smr_keyspace::SITE_RENEWALS;
 use smr_model::{Kind, ObjectKey};
 use smr_wire::{
     ApiError, Code, ReplicaQuery, RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
 };
 
 use crate::{
-    record,
     sites::{HostCache, Source},
-    web_authority::StoredAuthority,
+    web_authority::WEB_AUTHORITY,
 };
 
 /// Returns the state of the certificate of every host that needs one, from the local copy.
@@ -76,7 +76,7 @@ pub async fn request_renewal(control: &Control, host: &str) -> Result<RouteRenew
             Err(error.hint("apply that object with a new certificate"))
         }
         Some(Source::Acme | Source::Internal) => {
-            let stored = control.store().put(keyspace::site_renewal(&host), "").await;
+            let stored = control.store().put(SITE_RENEWALS.key(&host), "").await;
             Ok(RouteRenewal { host, revision: stored.map_err(Error::from)? })
         }
     }
@@ -85,7 +85,7 @@ pub async fn request_renewal(control: &Control, host: &str) -> Result<RouteRenew
 /// Returns the root certificate of the cluster's internal CA for routes.
 pub async fn web_root(control: &Control) -> Result<WebRoot, ApiError> {
     control.barrier().await?;
-    match record::read::<StoredAuthority>(control, keyspace::WEB_AUTHORITY)?.0 {
+    match control.row(&WEB_AUTHORITY)? {
         Some(it) => Ok(WebRoot { certificate: it.certificate, not_after: it.not_after }),
         None => Err(ApiError::new(Code::NotFound, "the cluster has no web CA yet")
             .hint("it is created with the first route that uses TLS")),

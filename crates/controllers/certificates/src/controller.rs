@@ -2,14 +2,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
 
 use jiff::Timestamp;
-use smr_control::{Control, Reflector, keyspace};
-use smr_state::{KeyRange, Revision};
+use smr_control::Reflector;
+use smr_keyspace::ACME_SETTINGS;
+use smr_state::Revision;
 use tokio::{
     sync::Mutex,
     task::{self, JoinError, JoinSet},
@@ -23,6 +23,7 @@ use crate::{
     settings::Settings,
     site::Issuer,
     sites::{HostCache, Source},
+    term::{Options, Term},
     web_authority,
 };
 
@@ -34,41 +35,9 @@ const STORE_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The maximum sleep before a deadline, in case the clock is set forward.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 
-/// The controller's dependencies outside the keyspace.
-#[async_trait::async_trait]
-pub trait Surroundings: Send + Sync {
-    /// Returns whether `host` resolves to an address. The caller applies a timeout.
-    async fn has_address(&self, host: &str) -> bool;
-
-    /// Waits until all ready nodes serve the challenges of `revision`. The caller applies a timeout.
-    async fn wait_for_nodes(&self, revision: u64);
-}
-
-/// The inputs of a [`Controller`].
-pub struct Options {
-    /// The object API.
-    pub control: Control,
-    /// Name resolution and the other nodes.
-    pub surroundings: Arc<dyn Surroundings>,
-    /// The ACME directory to use if the cluster's settings specify none.
-    pub default_directory: Option<String>,
-    /// The program that publishes the TXT records of DNS-01 challenges.
-    pub dns_hook: Option<PathBuf>,
-}
-
 /// The controller that obtains and renews certificates. Clones share their options.
 #[derive(Clone)]
 pub struct Controller(Arc<Options>);
-
-/// The state that the jobs of one leader term share.
-pub(crate) struct Term {
-    pub(crate) options: Arc<Options>,
-    pub(crate) number: u64,
-    pub(crate) accounts: Accounts,
-    /// Serializes decisions that span hosts: checking rate limits and creating the internal CA.
-    pub(crate) admission: Mutex<()>,
-    pub(crate) txt_locks: TxtLocks,
-}
 
 impl Controller {
     /// Creates a controller without starting it.
@@ -80,8 +49,7 @@ impl Controller {
     pub async fn run(&self, term: u64) {
         let control = &self.0.control;
         let mut changes = Reflector::for_cache::<HostCache>(control.store());
-        let mut settings =
-            Reflector::new(control.store(), [KeyRange::key(keyspace::ACME_SETTINGS)]);
+        let mut settings = Reflector::new(control.store(), [ACME_SETTINGS.range()]);
         let mut driver = Driver {
             term: Arc::new(Term {
                 options: Arc::clone(&self.0),

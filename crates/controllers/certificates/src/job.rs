@@ -10,58 +10,27 @@ use std::{
 
 use jiff::Timestamp;
 use smr_acme::{ChallengeKind, Outcome, Renewal};
-use smr_control::{Control, Error, keyspace};
+use smr_control::{Control, Error};
+use smr_keyspace::{RowKey, SITE_RENEWALS};
 use smr_model::{Event, ObjectKey};
-use smr_pki::{ExposeSecret as _, HostCertificate, PkiError, PrivateKey};
+use smr_pki::{ExposeSecret as _, HostCertificate, PrivateKey};
 use smr_state::{Op, Revision};
 use smr_wire::{CertificateProblem, CertificateProblemCode as Code};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::{
-    controller::Term,
     dns_hook,
+    encrypted::Encrypted,
+    failure::Failure,
     plan::{Step, Timers},
-    record::{self, Encrypted},
     settings::Settings,
-    site::{Certificate, HostRecord},
+    site::{Certificate, HostRecord, SITES},
+    term::Term,
     web_authority,
 };
 
 /// The interval between requests for renewal information.
 const WINDOW_CHECK_INTERVAL: Duration = Duration::from_hours(6);
-
-/// Why a step did not produce a certificate.
-pub(crate) enum Failure {
-    /// A keyspace operation failed. Nothing is recorded, and the step is planned again.
-    Store(Error),
-    Acme(smr_acme::Error),
-    /// The DNS hook did not publish the record.
-    Hook(String),
-    /// Another problem on this node.
-    Local(String),
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        match error {
-            // These errors are permanent, so the user must see them.
-            Error::Damaged { .. } | Error::Encryption { .. } => Self::Local(error.to_string()),
-            _ => Self::Store(error),
-        }
-    }
-}
-
-impl From<smr_acme::Error> for Failure {
-    fn from(error: smr_acme::Error) -> Self {
-        Self::Acme(error)
-    }
-}
-
-impl From<PkiError> for Failure {
-    fn from(error: PkiError) -> Self {
-        Self::Local(error.to_string())
-    }
-}
 
 /// The state of one step for one host.
 pub(crate) struct Job {
@@ -106,8 +75,8 @@ impl Job {
         &self.term.options.control
     }
 
-    fn key(&self) -> String {
-        keyspace::site(&self.host)
+    fn key(&self) -> RowKey<HostRecord> {
+        SITES.key(&self.host)
     }
 
     fn usable_challenges(&self) -> &'static [ChallengeKind] {
@@ -115,16 +84,15 @@ impl Job {
     }
 
     fn delete_request(&self) -> Op {
-        Op::delete(keyspace::site_renewal(&self.host))
+        SITE_RENEWALS.key(&self.host).delete()
     }
 
     /// Replaces the record, in one transaction with `ops`. Removes the TXT record of a DNS-01
     /// challenge that has ended.
     async fn save(&mut self, site: HostRecord, ops: Vec<Op>) -> Result<(), Error> {
         let key = self.key();
-        let mut txn = record::if_unchanged(&key, self.revision).then(record::put(&key, &site));
-        txn.then.extend(ops);
-        self.revision = record::commit(self.control(), self.term.number, &key, txn).await?;
+        let ops = std::iter::once(key.put(&site)).chain(ops).collect();
+        self.revision = self.term.write(&key, self.revision, ops).await?;
         let previous = std::mem::replace(&mut self.site, site);
         if let Some(challenge) = previous.challenge()
             && challenge.kind == ChallengeKind::Dns
@@ -140,9 +108,8 @@ impl Job {
 
     async fn delete(&mut self) -> Result<(), Error> {
         let key = self.key();
-        let txn = record::if_unchanged(&key, self.revision).then(Op::delete(&key));
-        let txn = txn.then(self.delete_request());
-        let revision = record::commit(self.control(), self.term.number, &key, txn).await?;
+        let ops = vec![key.delete(), self.delete_request()];
+        let revision = self.term.write(&key, self.revision, ops).await?;
         // If there was no record, the transaction may have changed nothing. The controller's cache
         // would then never reach this revision.
         if self.revision > 0 {

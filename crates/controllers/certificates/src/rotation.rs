@@ -2,10 +2,14 @@
 
 use jiff::Timestamp;
 use serde::{Serialize, de::DeserializeOwned};
-use smr_control::{Actor, Control, Error, cluster::MAX_ATTEMPTS, keyspace};
+use smr_control::{Actor, Control, Error};
+use smr_keyspace::{Table, Text, WEB_AUTHORITY};
 use smr_pki::{MemberCredential, Remedy};
 
-use crate::{accounts::StoredAccount, record, site::HostRecord};
+use crate::{
+    accounts::{ACME_ACCOUNTS, StoredAccount},
+    site::{HostRecord, SITES},
+};
 
 /// Makes the leader replace these keys. Routes keep their certificates until they have new ones.
 pub async fn replace_route_keys(control: &Control, actor: &Actor) -> Result<(), Error> {
@@ -14,14 +18,14 @@ pub async fn replace_route_keys(control: &Control, actor: &Actor) -> Result<(), 
     for credential in Remedy::RouteRotation.credentials() {
         match credential {
             MemberCredential::WebAuthorityKey => {
-                control.store().delete(keyspace::WEB_AUTHORITY).await?;
+                control.store().delete(&WEB_AUTHORITY).await?;
             }
             MemberCredential::AcmeAccountKeys => {
                 let mark = |account: &mut StoredAccount| account.needs_new_key = true;
-                update_all(control, &keyspace::acme_account(""), mark).await?;
+                update_all(control, &ACME_ACCOUNTS, mark).await?;
             }
             MemberCredential::RouteKeys => {
-                update_all(control, keyspace::SITES, request_new_key).await?;
+                update_all(control, &SITES, request_new_key).await?;
             }
             other => unreachable!("the rotation for routes has no action for {other:?}"),
         }
@@ -43,25 +47,23 @@ fn request_new_key(site: &mut HostRecord) {
     }
 }
 
-/// Rewrites every record under `prefix`. A job that still works with the old record fails to commit.
+/// Rewrites every record of `table`. A job that still works with the old record fails to commit.
 async fn update_all<T: Serialize + DeserializeOwned>(
     control: &Control,
-    prefix: &str,
+    table: &Table<Text, T>,
     change: impl Fn(&mut T),
 ) -> Result<(), Error> {
-    'records: for kv in control.store().list(prefix)?.kvs {
-        for _ in 0..MAX_ATTEMPTS {
-            let (Some(mut stored), revision) = record::read::<T>(control, &kv.key)? else {
-                continue 'records;
-            };
-            change(&mut stored);
-            let txn = record::if_unchanged(&kv.key, revision).then(record::put(&kv.key, &stored));
-            if control.store().txn(txn).await?.succeeded {
-                continue 'records;
-            }
-            control.strict_barrier().await?;
-        }
-        return Err(Error::Contended { key: kv.key });
+    for name in control.keys(table)? {
+        let key = table.key(&name);
+        control
+            .update_optimistically(&key, async |tx| {
+                if let Some(mut stored) = tx.get(&key)? {
+                    change(&mut stored);
+                    tx.put(&key, &stored);
+                }
+                Ok::<_, Error>(())
+            })
+            .await?;
     }
     Ok(())
 }

@@ -3,16 +3,17 @@
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 use smr_acme::{ExternalAccount, LETS_ENCRYPT, Server, staging_directory};
-use smr_control::{Actor, Control, Error, keyspace::ACME_SETTINGS};
+use smr_control::{Actor, Control, Error};
+use smr_keyspace::RowKey;
 use smr_state::Revision;
 use smr_wire::{AcmeSettings, AcmeSettingsPatch, ApiError, Code};
 
-use crate::record::{self, Encrypted};
+use crate::encrypted::Encrypted;
 
 const MAX_TEXT_BYTES: usize = 1024;
 const MAX_CA_BYTES: usize = 64 << 10;
-/// The maximum number of attempts when the settings are changed concurrently.
-const MAX_ATTEMPTS: usize = 5;
+
+static ACME_SETTINGS: RowKey<StoredSettings> = smr_keyspace::ACME_SETTINGS.view();
 
 /// The value under [`ACME_SETTINGS`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,8 +34,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn read(control: &Control, default_directory: Option<&str>) -> Result<Self, Error> {
-        let (stored, revision) = record::read::<StoredSettings>(control, ACME_SETTINGS)?;
-        let stored = stored.unwrap_or_default();
+        let (stored, revision) = control.row_with_revision(&ACME_SETTINGS)?.unwrap_or_default();
         let configured = Some(stored.public.directory.as_str()).filter(|it| !it.is_empty());
         let directory = configured.or(default_directory).unwrap_or_default().to_owned();
         Ok(Self { stored, directory, revision })
@@ -53,7 +53,7 @@ impl Settings {
         control: &Control,
     ) -> Result<Option<ExternalAccount>, Error> {
         let Some(key) = &self.stored.eab_key else { return Ok(None) };
-        let key = decode_eab_key(key.decrypt(control, ACME_SETTINGS)?.expose());
+        let key = decode_eab_key(key.decrypt(control, &ACME_SETTINGS)?.expose());
         let key_id = self.stored.public.eab_key_id.clone();
         Ok(key.map(|key| ExternalAccount { key_id, key: key.into() }))
     }
@@ -71,26 +71,22 @@ pub async fn change_acme_settings(
     patch: &AcmeSettingsPatch,
     actor: &Actor,
 ) -> Result<AcmeSettings, ApiError> {
-    for _ in 0..MAX_ATTEMPTS {
-        control.strict_barrier().await?;
-        let current = Settings::read(control, None)?;
-        let public = patched(&current.stored.public, patch)?;
-        let eab_key = match &patch.eab_key {
-            Some(key) => Some(Encrypted::new(control, ACME_SETTINGS, key.expose())?),
-            None => current.stored.eab_key.clone().filter(|_| !public.eab_key_id.is_empty()),
-        };
-        let stored = StoredSettings { public, eab_key };
-        if stored == current.stored {
-            return Ok(stored.public);
-        }
-        let event = control.cluster_event("changed", "settings", "acme", "changed", actor);
-        let txn = record::if_unchanged(ACME_SETTINGS, current.revision)
-            .then(record::put(ACME_SETTINGS, &stored));
-        if control.commit_with_event(txn, event).await?.is_some() {
-            return Ok(stored.public);
-        }
-    }
-    Err(Error::Contended { key: "the ACME settings".to_owned() }.into())
+    control
+        .update("the ACME settings", async |tx| {
+            let current = tx.get(&ACME_SETTINGS)?.unwrap_or_default();
+            let public = patched(&current.public, patch)?;
+            let eab_key = match &patch.eab_key {
+                Some(key) => Some(Encrypted::new(control, &ACME_SETTINGS, key.expose())?),
+                None => current.eab_key.clone().filter(|_| !public.eab_key_id.is_empty()),
+            };
+            let stored = StoredSettings { public, eab_key };
+            if stored != current {
+                tx.put(&ACME_SETTINGS, &stored);
+                tx.event(control.cluster_event("changed", "settings", "acme", "changed", actor));
+            }
+            Ok(stored.public)
+        })
+        .await
 }
 
 /// Applies and validates a patch.

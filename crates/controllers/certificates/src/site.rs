@@ -3,12 +3,15 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use smr_acme::{Challenge, OrderKind, Progress, Renewal};
+use smr_keyspace::{Table, Text};
 use smr_state::Revision;
 use smr_wire::CertificateProblem;
 
-use crate::record::Encrypted;
+use crate::encrypted::Encrypted;
 
-/// The value under `keyspace::site`. A single record makes every change atomic.
+pub(crate) const SITES: Table<Text, HostRecord> = smr_keyspace::SITES.view();
+
+/// The record of a host. A single record makes every change atomic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct HostRecord {

@@ -6,14 +6,20 @@ use std::{
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use smr_control::{Control, Error, keyspace};
+use smr_control::{Control, Error};
 use smr_ingress::{Exposures, ObjectRoute};
+use smr_keyspace::{Change, HEALTH, OBJECTS, Row, SITE_RENEWALS, STATUSES};
 use smr_model::{Kind, ObjectKey, Spec, spec::RouteTls};
 use smr_pki::HostCertificate;
-use smr_state::{Cache, Event, EventKind, KeyValue, Revision};
+use smr_state::{Cache, Event, KeyValue, Revision};
 use smr_wire::Secret;
 
-use crate::{Pem, record, site::HostRecord, web_authority::StoredAuthority};
+use crate::{
+    Pem,
+    encrypted::Encrypted,
+    site::{HostRecord, SITES},
+    web_authority::{StoredAuthority, WEB_AUTHORITY},
+};
 
 /// Where a host's certificate should come from. If its routes disagree, stored definitions win over
 /// earlier releases, and then the greatest value.
@@ -124,17 +130,24 @@ impl HostCache {
         certkey.parsed.get_or_init(parse).as_ref().map_err(Clone::clone)
     }
 
-    fn put(&mut self, kv: &KeyValue) {
-        if let Some(host) = kv.key.strip_prefix(keyspace::SITES) {
-            let loaded = self.load_site(kv).map_err(|error| error.to_string());
-            self.records.insert(host.to_owned(), loaded);
+    fn update(&mut self, change: Change<'_>) {
+        match change.written {
+            Some(kv) => self.put(change.path, kv),
+            None => self.delete(change.path),
+        }
+    }
+
+    fn put(&mut self, path: &str, kv: &KeyValue) {
+        if let Some(host) = SITES.parse(path) {
+            let loaded = self.load_site(path, kv).map_err(|error| error.to_string());
+            self.records.insert(host, loaded);
             self.has_changed = true;
-        } else if let Some(host) = kv.key.strip_prefix(keyspace::SITE_RENEWALS) {
-            self.has_changed |= self.requests.insert(host.to_owned());
-        } else if kv.key == keyspace::WEB_AUTHORITY {
-            self.authority = Some((kv.mod_revision, record::decode(kv).ok()));
+        } else if let Some(host) = SITE_RENEWALS.parse(path) {
+            self.has_changed |= self.requests.insert(host);
+        } else if path == WEB_AUTHORITY.as_str() {
+            self.authority = Some((kv.mod_revision, Row::new(Some(kv)).readable()));
             self.has_changed = true;
-        } else if let Some(key) = keyspace::parse_object(&kv.key)
+        } else if let Some(key) = OBJECTS.parse(path)
             && key.kind == Kind::Certkey
         {
             self.certkeys.insert(key, Certkey { record: kv.clone(), parsed: OnceLock::new() });
@@ -150,10 +163,10 @@ impl HostCache {
         }
     }
 
-    fn load_site(&self, kv: &KeyValue) -> Result<LoadedHostRecord, Error> {
-        let site: HostRecord = record::decode(kv)?;
-        let pem = |chain: &String, key: &record::Encrypted| {
-            key.decrypt(&self.control, &kv.key).map(|key| Pem { chain: chain.clone(), key })
+    fn load_site(&self, path: &str, kv: &KeyValue) -> Result<LoadedHostRecord, Error> {
+        let site = SITES.decode(kv)?;
+        let pem = |chain: &String, key: &Encrypted| {
+            key.decrypt(&self.control, path).map(|key| Pem { chain: chain.clone(), key })
         };
         let alpn =
             site.order.as_ref().and_then(|it| Some(pem(it.alpn_certificate.as_ref()?, &it.key)));
@@ -165,33 +178,33 @@ impl HostCache {
         })
     }
 
-    fn delete(&mut self, key: &str) {
-        self.has_changed |= if let Some(host) = key.strip_prefix(keyspace::SITES) {
-            self.records.remove(host).is_some()
-        } else if let Some(host) = key.strip_prefix(keyspace::SITE_RENEWALS) {
-            self.requests.remove(host)
-        } else if key == keyspace::WEB_AUTHORITY {
+    fn delete(&mut self, path: &str) {
+        self.has_changed |= if let Some(host) = SITES.parse(path) {
+            self.records.remove(&host).is_some()
+        } else if let Some(host) = SITE_RENEWALS.parse(path) {
+            self.requests.remove(&host)
+        } else if path == WEB_AUTHORITY.as_str() {
             self.authority.take().is_some()
         } else {
-            keyspace::parse_object(key).is_some_and(|key| self.certkeys.remove(&key).is_some())
+            OBJECTS.parse(path).is_some_and(|key| self.certkeys.remove(&key).is_some())
         };
     }
 }
 
 impl Cache for HostCache {
     const PREFIXES: &'static [&'static str] = &[
-        keyspace::HEALTH,
-        keyspace::OBJECTS,
-        keyspace::SITE_RENEWALS,
-        keyspace::SITES,
-        keyspace::STATUSES,
-        keyspace::WEB_AUTHORITY,
+        HEALTH.prefix(),
+        OBJECTS.prefix(),
+        SITE_RENEWALS.prefix(),
+        SITES.prefix(),
+        STATUSES.prefix(),
+        WEB_AUTHORITY.as_str(),
     ];
 
     fn replace(&mut self, revision: Revision, kvs: &[KeyValue]) {
         *self = Self { revision, ..Self::new(&self.control) };
         for kv in kvs {
-            self.put(kv);
+            self.update(kv.into());
         }
         self.exposures.replace(revision, kvs);
         self.update_routes();
@@ -203,10 +216,7 @@ impl Cache for HostCache {
         }
         self.revision = revision;
         for event in events {
-            match event.kind {
-                EventKind::Put => self.put(&event.kv),
-                EventKind::Delete => self.delete(&event.kv.key),
-            }
+            self.update(event.into());
         }
         self.exposures.apply(revision, events);
         self.update_routes();

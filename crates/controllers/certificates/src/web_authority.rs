@@ -4,21 +4,20 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use smr_control::{Control, keyspace::WEB_AUTHORITY};
+use smr_control::Control;
+use smr_keyspace::RowKey;
 use smr_pki::{ExposeSecret as _, PrivateKey, WebAuthority};
 use smr_state::Revision;
 
-use crate::{
-    controller::Term,
-    job::Failure,
-    record::{self, Encrypted},
-};
+use crate::{encrypted::Encrypted, failure::Failure, term::Term};
 
 /// The lifetime of the CA. Users install it on their devices, so it should rarely change.
 const AUTHORITY_LIFETIME: Duration = Duration::from_hours(3650 * 24);
 /// The lifetime of issued certificates: short because they cannot be revoked, but long enough to
 /// outlast a loss of quorum.
 pub(crate) const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(30 * 24);
+
+pub(crate) static WEB_AUTHORITY: RowKey<StoredAuthority> = smr_keyspace::WEB_AUTHORITY.view();
 
 /// The value under [`WEB_AUTHORITY`].
 #[derive(Serialize, Deserialize)]
@@ -36,7 +35,7 @@ impl StoredAuthority {
     }
 
     pub(crate) fn load(&self, control: &Control) -> Result<WebAuthority, Failure> {
-        let key = self.key.decrypt(control, WEB_AUTHORITY)?;
+        let key = self.key.decrypt(control, &WEB_AUTHORITY)?;
         Ok(WebAuthority::from_pem(&self.certificate, key.expose())?)
     }
 }
@@ -51,7 +50,8 @@ pub(crate) async fn issue(term: &Term, host: &str, key: &PrivateKey) -> Result<S
 pub(crate) async fn ensure(term: &Term) -> Result<(WebAuthority, Revision), Failure> {
     let _admission = term.admission.lock().await;
     let (control, now) = (&term.options.control, Timestamp::now());
-    let (stored, revision) = record::read::<StoredAuthority>(control, WEB_AUTHORITY)?;
+    let (stored, revision) = control.row_with_revision(&WEB_AUTHORITY)?.unzip();
+    let revision = revision.unwrap_or(0);
     if let Some(stored) = stored.filter(|it| it.is_usable(now)) {
         return Ok((stored.load(control)?, revision));
     }
@@ -59,11 +59,9 @@ pub(crate) async fn ensure(term: &Term) -> Result<(WebAuthority, Revision), Fail
     let stored = StoredAuthority {
         certificate: authority.certificate_pem(),
         not_after: authority.validity().not_after,
-        key: Encrypted::new(control, WEB_AUTHORITY, authority.key().to_pem().expose_secret())?,
+        key: Encrypted::new(control, &WEB_AUTHORITY, authority.key().to_pem().expose_secret())?,
     };
-    let txn = record::if_unchanged(WEB_AUTHORITY, revision);
-    let txn = txn.then(record::put(WEB_AUTHORITY, &stored));
-    let revision = record::commit(control, term.number, WEB_AUTHORITY, txn).await?;
+    let revision = term.write(&WEB_AUTHORITY, revision, vec![WEB_AUTHORITY.put(&stored)]).await?;
     tracing::info!("created the web CA; `smrctl cert root` exports it");
     Ok((authority, revision))
 }

@@ -5,9 +5,10 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use smr_control::{Control, keyspace};
+use smr_control::Control;
+use smr_keyspace::OBJECTS;
 use smr_model::{Definition, ObjectKey, Owner};
-use smr_state::{RangeQuery, Revision};
+use smr_state::Revision;
 use smr_wire::{GitopsObject, GitopsObjectState};
 
 use crate::{
@@ -24,8 +25,7 @@ pub(crate) struct ObjectsFingerprint {
 
 impl ObjectsFingerprint {
     pub(crate) fn read(control: &Control) -> Result<Self, Failure> {
-        let query = RangeQuery::prefix(keyspace::OBJECTS).keys_only();
-        let found = control.store().range(&query).map_err(smr_control::Error::from)?;
+        let found = control.scan(OBJECTS.query().keys_only())?;
         let revision = found.kvs.iter().map(|kv| kv.mod_revision).max().unwrap_or_default();
         Ok(Self { objects: found.kvs.len(), revision })
     }

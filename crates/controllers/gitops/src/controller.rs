@@ -6,9 +6,9 @@ use std::{
 };
 
 use jiff::{SignedDuration, Timestamp};
-use smr_control::{Change, Error, Reflector, keyspace};
-use smr_model::{Kind, ObjectKey};
-use smr_state::{EventKind, KeyRange, RangeQuery};
+use smr_control::{Change, Error, Reflector};
+use smr_keyspace::{GITOPS, GITOPS_REQUESTS, OBJECTS};
+use smr_model::{DEFAULT_PREFIX, Kind, ObjectKey};
 use smr_store::WatchBatch;
 use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -94,7 +94,7 @@ impl Gitops {
     /// Reconciles all repositories as the leader of `term`, until the future is dropped.
     pub async fn run(&self, term: u64) {
         self.comparisons.clear();
-        let ranges = [keyspace::OBJECTS, keyspace::GITOPS_REQUESTS].map(KeyRange::prefix);
+        let ranges = [OBJECTS.range(), GITOPS_REQUESTS.range()];
         let mut changes = Reflector::new(self.control().store(), ranges);
         let mut entries: BTreeMap<Name, Entry> = BTreeMap::new();
         let mut running: JoinSet<(Name, Result<Reconciled, Failure>)> = JoinSet::new();
@@ -158,37 +158,37 @@ impl Gitops {
 
     /// Schedules every repository that has a `gitops` object or a leftover status.
     fn schedule_all(&self, entries: &mut BTreeMap<Name, Entry>) -> Result<(), Error> {
-        let store = self.control().store();
         let now = Timestamp::now();
-        let objects = store.range(&RangeQuery::prefix(keyspace::OBJECTS).keys_only())?;
-        let objects = objects.kvs.iter().filter_map(|kv| keyspace::parse_object(&kv.key));
-        let existing =
-            objects.filter(|key| key.kind == Kind::Gitops).map(|key| (key.group, key.name));
-        let known = store.range(&RangeQuery::prefix(keyspace::GITOPS).keys_only())?;
-        let known = known.kvs.iter().filter_map(|kv| keyspace::parse_gitops(&kv.key));
-        for name in existing.chain(known) {
+        let existing = self.control().keys(&OBJECTS)?.into_iter().filter_map(repository_of);
+        for name in existing.chain(self.control().keys(&GITOPS)?) {
             entries.entry(name).or_default().schedule(now);
         }
         Ok(())
     }
 }
 
+/// Returns the name of the repository that an object defines. Objects with a foreign prefix are only
+/// stored.
+fn repository_of(key: ObjectKey) -> Option<Name> {
+    (key.kind == Kind::Gitops && key.prefix == DEFAULT_PREFIX).then_some((key.group, key.name))
+}
+
 /// Schedules the repositories affected by a batch of keyspace changes.
 fn schedule_affected(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
     let soon = Timestamp::now() + DEBOUNCE;
-    for event in batch.events.iter() {
-        if let Some((group, name, _)) = keyspace::parse_gitops_request(&event.kv.key) {
-            if event.kind == EventKind::Put {
-                entries.entry((group, name)).or_default().schedule(soon);
+    for change in batch.events.iter().map(smr_keyspace::Change::from) {
+        if let Some((name, _action)) = change.key(&GITOPS_REQUESTS) {
+            if change.written.is_some() {
+                entries.entry(name).or_default().schedule(soon);
             }
             continue;
         }
-        let Some(key) = keyspace::parse_object(&event.kv.key) else { continue };
+        let Some(key) = change.key(&OBJECTS) else { continue };
         for entry in entries.values_mut().filter(|entry| entry.watched.contains(&key)) {
             entry.schedule(soon);
         }
-        if key.kind == Kind::Gitops {
-            let entry = entries.entry((key.group, key.name)).or_default();
+        if let Some(name) = repository_of(key) {
+            let entry = entries.entry(name).or_default();
             entry.schedule(soon);
             // The `gitops` object changed, so the read in progress is obsolete.
             if let Some(running) = &entry.running {
@@ -227,6 +227,14 @@ fn record_result(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_object_with_a_foreign_prefix_schedules_no_repository() {
+        let mut key = ObjectKey::new(Kind::Gitops, "shop", "app");
+        assert_eq!(repository_of(key.clone()), Some(("shop".to_owned(), "app".to_owned())));
+        key.prefix = "example.com/v1".to_owned();
+        assert_eq!(repository_of(key), None);
+    }
 
     #[test]
     fn slow_repositories_leave_capacity_for_the_others() {

@@ -13,9 +13,9 @@ use std::{
 };
 
 use notify::{RecursiveMode, Watcher as _};
-use smr_control::{Actor, ApplyOptions, Change, Control, Reflector, keyspace, read_definitions};
+use smr_control::{Actor, ApplyOptions, Change, Control, Reflector, read_definitions};
+use smr_keyspace::OBJECTS;
 use smr_model::{Definition, FileName, ObjectKey, decode_text};
-use smr_state::KeyRange;
 use smr_store::WatchBatch;
 use smr_wire::GitopsObjectState;
 use tokio::sync::mpsc;
@@ -50,7 +50,7 @@ pub async fn keep_manifests(dir: PathBuf, control: Control) {
         tracing::error!(dir = %dir.display(), %error,
             "cannot watch the manifests directory; changes are not detected until a restart");
     });
-    let mut objects = Reflector::new(control.store(), [KeyRange::prefix(keyspace::OBJECTS)]);
+    let mut objects = Reflector::new(control.store(), [OBJECTS.range()]);
     let mut manifests = Manifests::new(dir, control);
     // Consume the initial notification; the first pass covers the existing objects.
     objects.changed().await;
@@ -73,7 +73,8 @@ pub async fn keep_manifests(dir: PathBuf, control: Control) {
 
 /// Returns the keys of the objects changed in a batch.
 fn changed_keys(batch: &WatchBatch) -> BTreeSet<ObjectKey> {
-    batch.events.iter().filter_map(|event| keyspace::parse_object(&event.kv.key)).collect()
+    let changes = batch.events.iter().map(smr_keyspace::Change::from);
+    changes.filter_map(|change| change.key(&OBJECTS)).collect()
 }
 
 /// The state of a manifests directory.

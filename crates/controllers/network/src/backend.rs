@@ -16,7 +16,7 @@ use smr_mesh::{
 use smr_overlay::device::PrivateKey;
 use smr_wire::NetworkPeer;
 
-use crate::{NetworkContext, lease::NodeSubnet, status::TunnelDevice};
+use crate::{NetworkContext, node_subnet::NodeSubnet, tunnel::TunnelDevice};
 
 /// The input for building a node's lease.
 pub(crate) struct LeaseInput<'a> {

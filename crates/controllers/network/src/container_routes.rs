@@ -5,7 +5,7 @@ use std::sync::Arc;
 use smr_agent::RequiredRoute;
 use smr_host_net::container_routes::{ContainerRoute, ensure, remove};
 
-use crate::{overlay::error_chain, status::NetworkShared};
+use crate::{error_chain::error_chain, status::NetworkShared};
 
 /// The implementation of `smr_agent::RouteInstaller`.
 pub(crate) struct ContainerRouteInstaller {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use ipnet::Ipv4Net;
 use smr_host_net::reset_connections_to;
 
-use crate::{NetworkContext, overlay::error_chain};
+use crate::{NetworkContext, error_chain::error_chain};
 
 /// Runs until the node stops.
 pub(crate) async fn run(context: NetworkContext) {

@@ -10,7 +10,7 @@ use smr_host_net::has_busy_connections;
 use smr_model::Health;
 use smr_peer::Peers;
 
-use crate::{AppliedRevisions, overlay::error_chain};
+use crate::{AppliedRevisions, error_chain::error_chain};
 
 /// The maximum time that a stop waits for other nodes.
 const PEER_TIMEOUT: Duration = Duration::from_millis(1000);

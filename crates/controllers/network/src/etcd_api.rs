@@ -12,7 +12,7 @@ use smr_etcd::{Etcd, MemberInfo, Options};
 use smr_host_net::container_routes::own_addresses;
 use tokio::sync::watch;
 
-use crate::NetworkContext;
+use crate::{NetworkContext, error_chain::error_chain};
 
 /// Port at which containers expect etcd.
 pub(crate) const PORT: u16 = 2379;
@@ -71,16 +71,6 @@ pub(crate) async fn run(
     for etcd in running.into_values() {
         etcd.stop().await;
     }
-}
-
-fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
 }
 
 fn options(context: &NetworkContext, listen: SocketAddr, full: bool) -> Options {

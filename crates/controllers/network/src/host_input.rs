@@ -12,7 +12,7 @@ use smr_engine::Network;
 use smr_host_net::{InputRule, Protocol, keep_input_rules};
 use tokio::sync::watch;
 
-use crate::{NetworkContext, etcd_api, overlay::error_chain};
+use crate::{NetworkContext, error_chain::error_chain, etcd_api};
 
 /// Maintains the rules until the node stops. They remain afterwards, like the overlay's rules.
 pub(crate) async fn run(context: NetworkContext, mut networks: watch::Receiver<Networks>) {

@@ -18,7 +18,7 @@ use smr_model::Protocol;
 
 use crate::{
     NetworkContext, backend, dns_listener::DnsAddresses, dns_service::host_resolver,
-    overlay::error_chain, status::NetworkShared,
+    error_chain::error_chain, status::NetworkShared,
 };
 
 /// The polling interval: the host's addresses and name servers can change without notification.

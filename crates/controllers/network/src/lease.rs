@@ -19,17 +19,8 @@ use crate::{
     backend::{self, LeaseInput},
     keys::Keys,
     networks,
+    node_subnet::NodeSubnet,
 };
-
-/// This node's settings in the overlay: network, subnet, public address and MTU.
-#[derive(Debug, Clone)]
-pub(crate) struct NodeSubnet {
-    pub(crate) network: NetworkConfig,
-    pub(crate) subnet: SubnetKey,
-    pub(crate) public: IpAddr,
-    /// The MTU for containers.
-    pub(crate) mtu: u16,
-}
 
 /// The file in the data directory that holds the last leased subnet.
 const SUBNET_FILE: &str = "overlay.subnet";

@@ -10,24 +10,22 @@ use std::{
 
 use ipnet::IpNet;
 use smr_agent::{CLUSTER, ClusterNetwork, Networks};
-use smr_control::{
-    Control, LeaseError, NetworkState, OverlayNetwork, Reflector, keyspace, network_objects,
-};
+use smr_control::{Control, LeaseError, NetworkState, OverlayNetwork, Reflector};
 use smr_host_net::Bridge;
+use smr_keyspace::{OBJECTS, SERVICE_ADDRESSES, flannel_range};
 use smr_mesh::{
     Lease, NetworkConfig, SubnetKey, is_isolated_bridge, isolated_bridge, service_block, subnets_of,
 };
-use smr_model::ServiceAddresses;
-use smr_store::KeyRange;
+use smr_model::{Kind, ServiceAddresses};
 use smr_wire::{NetworkService, NetworkSubnet};
 use tokio::sync::watch;
 
-use crate::{NetworkContext, lease::NodeSubnet, status::NetworkShared};
+use crate::{
+    NetworkContext, error_chain::error_chain, node_subnet::NodeSubnet, status::NetworkShared,
+};
 
 /// The retry delay after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The key prefix of all leases and the configuration.
-const NETWORK_PREFIX: &str = "/coreos.com/network/";
 
 /// The component that leases subnets for isolated networks.
 pub(crate) struct IsolatedNetworks {
@@ -63,10 +61,10 @@ impl IsolatedNetworks {
 
     async fn follow(&mut self) {
         let mut node_network = self.context.shared.node_network.subscribe();
-        let services = keyspace::SERVICE_ADDRESSES.to_owned();
-        let ranges = [NETWORK_PREFIX.to_owned(), network_objects(), services];
+        let objects = OBJECTS.of_kind(Kind::Network).range();
+        let ranges = [flannel_range(), objects, SERVICE_ADDRESSES.range()];
         let store = self.context.control.store();
-        let mut changes = Reflector::new(store, ranges.map(KeyRange::prefix));
+        let mut changes = Reflector::new(store, ranges);
         let mut needs_retry = false;
         loop {
             tokio::select! {
@@ -119,7 +117,7 @@ impl IsolatedNetworks {
                             .filter(|it| is_own_lease(me, &state, it))
                             .map(|it| (name.clone(), it)),
                     );
-                    self.missing.insert(name, super::overlay::error_chain(&error));
+                    self.missing.insert(name, error_chain(&error));
                 }
             }
         }

@@ -9,29 +9,25 @@ use std::{
 use futures_util::future::BoxFuture;
 use ipnet::Ipv4Net;
 use smr_agent::{CLUSTER, CLUSTER_GROUP, ClusterNetwork, HostPorts};
-use smr_control::{Control, NetworkState, Reflector, keyspace};
+use smr_control::{Control, NetworkState, Reflector};
 use smr_host_net::closed_port;
 use smr_host_net::{Bridge, ClosedPort, HostNet, HostPlan, Warning};
+use smr_keyspace::{HEALTH, LINK_REPORTS, OBJECTS, flannel_range};
 use smr_mesh::{
     HostPort, LinkReport, NextHops, Plan, PlanInput, PublicKey, Transport, plan,
     rotation::secondary_keys,
 };
-use smr_model::Health;
+use smr_model::{Health, Kind};
 use smr_overlay::device::{Event, PeerConfig, PeerStatus};
-use smr_store::KeyRange;
 use tokio::{
     sync::{Notify, broadcast, watch},
     task::JoinHandle,
 };
 
 use crate::{
-    NetworkContext, backend,
-    keys::Keys,
-    lease::{self, NodeSubnet},
-    networks,
-    own_ports::overlay_port,
-    rotation::Rotation,
-    status::{TunnelDevice, publish},
+    NetworkContext, backend, error_chain::error_chain, keys::Keys, lease, networks,
+    node_subnet::NodeSubnet, own_ports::overlay_port, rotation::Rotation, status::publish,
+    tunnel::TunnelDevice,
 };
 
 /// The retry delay after a failure.
@@ -40,8 +36,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const REPORT_DEBOUNCE: Duration = Duration::from_millis(100);
 /// The polling interval for kernel WireGuard's peer counters.
 const KERNEL_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// The key prefix of the overlay's configuration and leases.
-pub(crate) const NETWORK_PREFIX: &str = "/coreos.com/network/";
 
 /// Runs until the node stops.
 pub(crate) async fn run(context: NetworkContext, published: watch::Receiver<HostPorts>) {
@@ -226,8 +220,8 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
 
 /// Creates the object of the `cluster` network, and recreates it whenever it is deleted.
 async fn maintain_cluster_object(control: &Control) {
-    let key = keyspace::object(&smr_agent::cluster_network());
-    let mut changes = Reflector::new(control.store(), [KeyRange::key(key)]);
+    let key = OBJECTS.key(smr_agent::cluster_network());
+    let mut changes = Reflector::new(control.store(), [key.range()]);
     loop {
         changes.changed().await;
         while let Err(error) =
@@ -237,16 +231,6 @@ async fn maintain_cluster_object(control: &Control) {
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
-}
-
-pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
 }
 
 /// The state of the running overlay.
@@ -286,10 +270,10 @@ impl Mesh {
     async fn follow(&mut self) {
         let mut ticker = tokio::time::interval(KERNEL_POLL_INTERVAL);
         let is_kernel = matches!(self.tunnel.as_deref(), Some(TunnelDevice::Kernel(_)));
-        let objects = smr_control::network_objects();
-        let ranges = [NETWORK_PREFIX, smr_mesh::REPORTS_PREFIX, keyspace::HEALTH, objects.as_str()];
+        let objects = OBJECTS.of_kind(Kind::Network).range();
+        let ranges = [flannel_range(), LINK_REPORTS.range(), HEALTH.range(), objects];
         let store = self.context.control.store();
-        let mut changes = Reflector::new(store, ranges.map(KeyRange::prefix));
+        let mut changes = Reflector::new(store, ranges);
         let mut storing: Option<BoxFuture<'static, Option<LinkReport>>> = None;
         let mut lacks_ipv6_forwarding = self.context.shared.lacks_ipv6_forwarding.subscribe();
         loop {

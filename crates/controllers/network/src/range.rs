@@ -13,7 +13,7 @@ use smr_mesh::{Conflict, Origin, Severity, conflicts, is_isolated_bridge};
 use smr_model::Health;
 use smr_wire::{ApiError, Code, NetworkChange, NetworkChanged, NetworkFit, NetworkRange};
 
-use crate::{backend, overlay::error_chain};
+use crate::{backend, error_chain::error_chain};
 
 /// The timeout for a node's conflict check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);

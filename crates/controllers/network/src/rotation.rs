@@ -7,20 +7,15 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_control::{OwnAnnouncement, PendingPeers, Reflector, keyspace};
+use smr_control::{OwnAnnouncement, PendingPeers, Reflector};
+use smr_keyspace::{HEALTH, KEY_REQUESTS, KEYS_APPLIED, flannel_range};
 use smr_mesh::{
     PublicKey,
     rotation::{OLD_KEY_GRACE, PeerProgress, Step, lifetime, step},
 };
-use smr_store::KeyRange;
 use tokio::sync::watch;
 
-use crate::{
-    NetworkContext,
-    keys::Keys,
-    overlay::NETWORK_PREFIX,
-    status::{KeyStatus, TunnelDevice},
-};
+use crate::{NetworkContext, keys::Keys, status::KeyStatus, tunnel::TunnelDevice};
 
 /// The retry delay after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -61,10 +56,9 @@ impl Rotation {
 
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self) {
-        let ranges =
-            [NETWORK_PREFIX, keyspace::KEYS_APPLIED, keyspace::KEY_REQUESTS, keyspace::HEALTH];
+        let ranges = [flannel_range(), KEYS_APPLIED.range(), KEY_REQUESTS.range(), HEALTH.range()];
         let store = self.part.control.store();
-        let mut changes = Reflector::new(store, ranges.map(KeyRange::prefix));
+        let mut changes = Reflector::new(store, ranges);
         let mut pause = Duration::ZERO;
         loop {
             tokio::select! {

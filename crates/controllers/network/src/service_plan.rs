@@ -102,7 +102,8 @@ fn services(
 mod tests {
     use proptest::prelude::*;
     use serde_json::{Value, json};
-    use smr_model::{ReplicaKey, keyspace};
+    use smr_keyspace::{HEALTH, SERVICE_ADDRESSES, STATUSES};
+    use smr_model::ReplicaKey;
     use smr_state::{Cache as _, Event, EventKind, KeyValue};
 
     use super::*;
@@ -154,16 +155,16 @@ mod tests {
                     .map(|(it, last)| (*it, format!("10.10.250.1{object}{last}")))
                     .collect();
                 let record = (*count > 0).then(|| json!({"addresses": addresses}));
-                (keyspace::service_addresses("shop", &name(*object)), record)
+                (SERVICE_ADDRESSES.path(("shop", name(*object))), record)
             }
             Step::Elsewhere(object, node, address) => {
-                let key = keyspace::status(&ReplicaKey::new("shop", name(*object), 1), *node);
+                let key = STATUSES.path((ReplicaKey::new("shop", name(*object), 1), *node));
                 (key, address.map(|it| json!({"serving": serving(*node, it)})))
             }
             Step::Down(node, down) => {
                 let state = if *down { "down" } else { "ready" };
                 let health = json!({"state": state, "since": "2026-01-01T00:00:00Z"});
-                (keyspace::health(*node), Some(health))
+                (HEALTH.path(*node), Some(health))
             }
             Step::Here(..) | Step::Everything => return None,
         })

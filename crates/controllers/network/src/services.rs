@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 use crate::{
     AppliedRevisions, NetworkContext,
-    overlay::error_chain,
+    error_chain::error_chain,
     purge::BRIDGE_NAME_OPTION,
     service_plan::{HostInterfaces, ServicePlanner},
 };

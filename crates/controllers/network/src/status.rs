@@ -13,23 +13,13 @@ use jiff::Timestamp;
 use smr_agent::{CLUSTER, NodeNetwork};
 use smr_config::Config;
 use smr_control::{Control, NetworkState};
-use smr_host_net::{HostNet, KernelWireGuard};
+use smr_host_net::HostNet;
 use smr_mesh::{Plan, TransitPath, is_transit_range};
-use smr_overlay::device::{Device, PeerStatus};
+use smr_overlay::device::PeerStatus;
 use smr_wire::{NetworkDns, NetworkLease, NetworkPeer, NetworkPort, NetworkStatus};
 use tokio::sync::watch;
 
-use crate::{backend, dns_listener::DnsAddresses, lease::NodeSubnet};
-
-/// The transport that carries packets to other nodes.
-pub(crate) enum TunnelDevice {
-    /// Userspace WireGuard.
-    Userspace(Device),
-    /// Kernel WireGuard.
-    Kernel(Mutex<KernelWireGuard>),
-    /// Kernel routes, with or without a VXLAN device.
-    Routes,
-}
+use crate::{backend, dns_listener::DnsAddresses, node_subnet::NodeSubnet, tunnel::TunnelDevice};
 
 /// The state that the network components publish.
 pub struct NetworkShared {

@@ -198,7 +198,8 @@ impl NameTracer<'_> {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
-    use smr_model::{Kind, ObjectKey, ReplicaKey, keyspace};
+    use smr_keyspace::{OBJECTS, SERVICE_ADDRESSES, STATUSES};
+    use smr_model::{Kind, ObjectKey, ReplicaKey};
     use smr_state::{Cache as _, KeyValue};
 
     use super::*;
@@ -218,14 +219,14 @@ mod tests {
             (1_u8..).zip([("blog", "app", "x"), ("blog", "db", "y"), ("shop", "app", "api")])
         {
             let spec = json!({"networks": [{"name": "cluster"}], "aliases": [alias]});
-            let object = keyspace::object(&ObjectKey::new(Kind::Containers, group, name));
+            let object = OBJECTS.path(ObjectKey::new(Kind::Containers, group, name));
             kvs.push(kv(object, json!({"definition": {"spec": spec}})));
             let serving = json!({"cluster": format!("10.10.{net}.2"), "bridge": "172.17.0.2"});
-            let status = keyspace::status(&ReplicaKey::new(group, name, 1), 2);
+            let status = STATUSES.path((ReplicaKey::new(group, name, 1), 2));
             kvs.push(kv(status, json!({"serving": serving})));
         }
         let record = json!({"addresses": {"cluster": VIRTUAL}});
-        kvs.push(kv(keyspace::service_addresses("blog", "db"), record));
+        kvs.push(kv(SERVICE_ADDRESSES.path(("blog", "db")), record));
         let mut endpoints = Endpoints::new(1);
         endpoints.replace(1, &kvs);
         endpoints

@@ -225,8 +225,9 @@ mod tests {
     use jiff::Timestamp;
     use proptest::{prelude::*, sample::subsequence};
     use serde_json::{Value, json};
+    use smr_keyspace::{HEALTH, MEMBERS, SERVICE_ADDRESSES, STATUSES, SUBNETS};
     use smr_mesh::Lease;
-    use smr_model::{Health, Kind, NodeHealth, ObjectKey, ReplicaKey, keyspace};
+    use smr_model::{Health, Kind, NodeHealth, ObjectKey, ReplicaKey};
     use smr_state::{Cache as _, Event, EventKind, KeyValue};
 
     use super::*;
@@ -331,7 +332,7 @@ mod tests {
 
     fn object_key(object: usize) -> String {
         let (group, name) = OBJECTS[object];
-        keyspace::object(&ObjectKey::new(Kind::Containers, group, name))
+        smr_keyspace::OBJECTS.path(ObjectKey::new(Kind::Containers, group, name))
     }
 
     /// Returns the key that a step writes and its value, or no value for a deletion.
@@ -342,10 +343,10 @@ mod tests {
                 let ports = json!([{"container": (u64::from(index) + node).to_string()}]);
                 let status = json!({"serving": serving, "generation": node, "ports": ports,
                     "addresses": serving, "engineState": "running"});
-                (keyspace::status(&replica(object, index), node), Some(status))
+                (STATUSES.path((replica(object, index), node)), Some(status))
             }
             Step::StatusGone { object, index, node } => {
-                (keyspace::status(&replica(object, index), node), None)
+                (STATUSES.path((replica(object, index), node)), None)
             }
             Step::Object { object, ref networks, ref aliases } => {
                 let networks: Vec<Value> =
@@ -357,7 +358,7 @@ mod tests {
             Step::Service { object, address } => {
                 let (group, name) = OBJECTS[object];
                 let record = |it: u8| json!({"addresses": {"cluster": service_address(it)}});
-                (keyspace::service_addresses(group, name), address.map(record))
+                (SERVICE_ADDRESSES.path((group, name)), address.map(record))
             }
             Step::ObjectGone { object } => (object_key(object), None),
             Step::Node { node, down } => {
@@ -368,19 +369,19 @@ mod tests {
                     cause: None,
                     message: String::new(),
                 };
-                (keyspace::health(node), Some(serde_json::to_value(health).unwrap()))
+                (HEALTH.path(node), Some(serde_json::to_value(health).unwrap()))
             }
             Step::Member { node, address } => {
                 let host = address.map_or("n.example.com".to_owned(), |it| format!("192.0.2.{it}"));
                 let peer = format!("{host}:9212");
                 let member = json!({"id": node, "name": format!("n{node}"), "peer": peer,
                     "joined": Timestamp::UNIX_EPOCH});
-                (keyspace::member(node), Some(member))
+                (MEMBERS.path(node), Some(member))
             }
             Step::Lease { node, address } => {
                 let lease =
                     address.map(|it| Lease::host_gw(node, [198, 51, 100, it].into()).to_json());
-                let key = format!("{}10.10.{node}.0-24", smr_mesh::SUBNETS_PREFIX);
+                let key = SUBNETS.path(format!("10.10.{node}.0-24"));
                 (key, lease.map(|lease| lease.parse().unwrap()))
             }
             Step::Own { .. }

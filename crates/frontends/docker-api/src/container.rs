@@ -7,13 +7,13 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_control::{DecryptedObject, Reflector, ReplicaView, keyspace};
+use smr_control::{DecryptedObject, ReplicaView};
 use smr_docker_spec::{
     identity::{container_key, docker_id, is_full_id, short_id},
     show::{ContainerState, RequestSummary},
 };
+use smr_keyspace::{STATUSES, service_of};
 use smr_model::{ReplicaKey, ReplicaStatus, Spec, annotations::SWARM_NAME, spec::ContainersSpec};
-use smr_state::KeyRange;
 use smr_swarm_spec::{identity, task};
 
 use crate::{DockerApi, reply::Failure};
@@ -64,9 +64,9 @@ impl Container {
     /// Returns the container of a `docker create` that the leader has not processed yet.
     fn unassigned(object: Arc<DecryptedObject>) -> Option<Self> {
         docker_id(&object.definition)?;
-        let meta = &object.definition.meta;
-        let status =
-            ReplicaStatus::new(ReplicaKey::new(&meta.group, &meta.name, 1), "", 0, object.created);
+        let key = object.key();
+        let (group, name) = service_of(&key)?;
+        let status = ReplicaStatus::new(ReplicaKey::new(group, name, 1), "", 0, object.created);
         let view = ReplicaView { status, assignment: None, is_reported: false };
         Self::new(view, object).filter(|it| it.spec().replica_count() > 0)
     }
@@ -155,8 +155,9 @@ impl DockerApi {
 
     /// Returns the containers of one object, from the local copy. Reads no other replica.
     fn containers_of(&self, object: Arc<DecryptedObject>) -> Result<Vec<Container>, Failure> {
-        let meta = &object.definition.meta;
-        let (_, views) = self.control.replica_views(Some(&meta.group), Some(&meta.name))?;
+        let key = object.key();
+        let Some((group, name)) = service_of(&key) else { return Ok(Vec::new()) };
+        let (_, views) = self.control.replica_views(Some(group), Some(name))?;
         if views.is_empty() {
             return Ok(Container::unassigned(object).into_iter().collect());
         }
@@ -172,8 +173,7 @@ impl DockerApi {
         test: &(dyn Fn(&Container) -> bool + Sync),
     ) -> Container {
         let key = container.status.key.clone();
-        let mut changes =
-            Reflector::new(self.control.store(), [KeyRange::prefix(keyspace::statuses_of(&key))]);
+        let mut changes = self.control.reflector([STATUSES.under(&key).range()]);
         let deadline = tokio::time::Instant::now() + timeout;
         while !test(&container)
             && tokio::time::timeout_at(deadline, changes.changed()).await.is_ok()

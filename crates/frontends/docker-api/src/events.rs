@@ -12,13 +12,13 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use futures_util::{future::join_all, stream};
 use jiff::Timestamp;
-use smr_control::{Reflector, RelayBody, keyspace};
+use smr_control::RelayBody;
 use smr_docker_spec::{
     Filters,
     event::{Event, FILTERS, parse_time},
 };
+use smr_keyspace::MEMBERS;
 use smr_model::Health;
-use smr_state::KeyRange;
 use tokio::{
     sync::{broadcast, mpsc},
     task::JoinSet,
@@ -138,8 +138,7 @@ impl Subscription {
         let remaining = self.until.map(|until| Timestamp::now().duration_until(until));
         let remaining = remaining.map_or(Duration::MAX, |it| it.try_into().unwrap_or_default());
         let mut end = std::pin::pin!(tokio::time::sleep(remaining));
-        let members = [KeyRange::prefix(keyspace::MEMBERS)];
-        let mut members = Reflector::new(self.call.control().store(), members);
+        let mut members = self.call.control().reflector([MEMBERS.range()]);
         while !remaining.is_zero() {
             tokio::select! {
                 biased;

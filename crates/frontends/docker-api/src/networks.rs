@@ -13,8 +13,9 @@ use smr_docker_spec::{
     network::{BRIDGE, CLUSTER, INGRESS, NetworkDetails, PREDEFINED, docker_name, to_definition},
     resource::{flag_filter, until_filter},
 };
+use smr_keyspace::SWARM;
 use smr_model::{
-    EngineState, Kind, Spec, keyspace,
+    EngineState, Kind, Spec,
     spec::{NetworkRef, OVERLAY},
 };
 use smr_swarm_spec::identity::is_from_swarm_client;
@@ -128,7 +129,7 @@ impl DockerApi {
     /// Returns Swarm's `ingress` network once `docker swarm init` has run. It is only a placeholder
     /// that nothing can join, because published ports need no network here.
     fn ingress_network(&self, networks: &[Network]) -> Result<Option<Network>, Failure> {
-        let is_initialized = self.control.record::<Value>(keyspace::SWARM)?.is_some();
+        let is_initialized = self.control.has_row(&SWARM)?;
         if !is_initialized || networks.iter().any(|it| it.name == INGRESS) {
             return Ok(None);
         }

@@ -4,8 +4,9 @@ use http::StatusCode;
 use jiff::Timestamp;
 use serde_json::Value;
 use smr_cluster_admin::ControlExt as _;
-use smr_control::{ClusterError, Error, RelayBody, keyspace};
-use smr_model::{NodeRole, NodeSettings};
+use smr_control::{ClusterError, Error, RelayBody};
+use smr_keyspace::{MEMBERS, NODE_SETTINGS, NODES};
+use smr_model::NodeRole;
 use smr_swarm_spec::node::{self, Node, NodeSpec, tls_info};
 use smr_wire::NodePatch;
 
@@ -27,13 +28,15 @@ impl DockerApi {
     /// Returns the members from the local copy.
     pub(crate) fn swarm_nodes(&self) -> Result<Vec<Node>, Failure> {
         let control = &self.control;
-        let mut statuses = control.records_by_id(keyspace::NODES)?;
-        let (mut health, leader) = (control.node_health()?, control.store().leader());
+        let mut statuses = control.rows(&NODES)?;
+        let (mut health, leader) = (control.node_health()?, control.leader());
         let mut nodes = Vec::new();
         for id in control.members()?.into_iter().map(|member| member.id) {
             // Read each record with its revision, which an update's `version` is checked against.
-            let Some((member, joined)) = control.record(&keyspace::member(id))? else { continue };
-            let settings = control.record::<NodeSettings>(&keyspace::node_settings(id))?;
+            let Some((member, joined)) = control.row_with_revision(&MEMBERS.key(id))? else {
+                continue;
+            };
+            let settings = control.row_with_revision(&NODE_SETTINGS.key(id))?;
             let (settings, changed) = settings.unwrap_or_default();
             nodes.push(Node {
                 member,

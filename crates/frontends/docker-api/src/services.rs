@@ -9,7 +9,8 @@ use http::StatusCode;
 use jiff::Timestamp;
 use serde_json::Value;
 use smr_control::{Control, DecryptedObject, RelayBody, RollbackCause};
-use smr_model::{Kind, ReplicaState, Rollout, ServiceAddresses, keyspace};
+use smr_keyspace::{ROLLOUTS, SERVICE_ADDRESSES};
+use smr_model::{Kind, ReplicaState, Rollout};
 use smr_swarm_spec::{
     identity,
     service::{self, ReplicaCounts, current_spec},
@@ -50,8 +51,8 @@ struct Generations {
 impl Generations {
     async fn load(control: &Control, stored: &DecryptedObject) -> Result<Self, Failure> {
         let key = stored.key();
-        let rollout = control.record::<Rollout>(&keyspace::rollout(&key.group, &key.name))?;
-        let rollout = rollout.map(|(it, _)| it).filter(|it| it.uid == stored.uid);
+        let rollout = control.row(&ROLLOUTS.key((&key.group, &key.name)))?;
+        let rollout = rollout.filter(|it| it.uid == stored.uid);
         let running =
             service::running_generation(&stored.definition, stored.generation, rollout.as_ref());
         let mut found = Self { rollout, restored: None, previous: None, is_scaled: false };
@@ -147,9 +148,8 @@ async fn describe(call: &Call, found: &SwarmObject, names: &Lookups) -> Result<V
     let generations = Generations::load(call.control(), stored).await?;
     let running = &generations.restored.as_ref().unwrap_or(stored).definition;
     let spec = current_spec(running);
-    let path = keyspace::service_addresses(&running.meta.group, &running.meta.name);
-    let addresses =
-        call.control().record::<ServiceAddresses>(&path)?.unwrap_or_default().0.addresses;
+    let key = SERVICE_ADDRESSES.key((&running.meta.group, &running.meta.name));
+    let addresses = call.control().row(&key)?.unwrap_or_default().addresses;
     let mut shown = Value::Null;
     shown["ID"] = found.id.as_str().into();
     shown["Version"]["Index"] = stored.revision.into();

@@ -6,9 +6,10 @@ use futures_util::future::join_all;
 use http::{HeaderValue, StatusCode};
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use smr_control::{RelayBody, keyspace};
+use smr_control::RelayBody;
 use smr_docker_spec::show::{self, NodeSummary};
-use smr_model::{Member, NodeStatus};
+use smr_keyspace::{MEMBERS, NODE_SETTINGS, NODES};
+use smr_model::NodeStatus;
 
 use crate::{
     DockerApi,
@@ -33,8 +34,8 @@ impl DockerApi {
     /// Returns the nodes that have reported a status, by id, from the local copy.
     pub(crate) fn node_summaries(&self) -> Result<BTreeMap<u64, NodeSummary>, Failure> {
         let control = &self.control;
-        let mut members: BTreeMap<u64, Member> = control.records_by_id(keyspace::MEMBERS)?;
-        let mut settings = control.records_by_id(keyspace::NODE_SETTINGS)?;
+        let mut members = control.rows(&MEMBERS)?;
+        let mut settings = control.rows(&NODE_SETTINGS)?;
         let mut health = control.node_health()?;
         let summary = |(id, mut status): (u64, NodeStatus)| {
             if let Some(member) = members.remove(&id) {
@@ -43,7 +44,7 @@ impl DockerApi {
             let settings = settings.remove(&id).unwrap_or_default();
             (id, NodeSummary::new(status, settings, health.remove(&id)))
         };
-        Ok(control.records_by_id(keyspace::NODES)?.into_iter().map(summary).collect())
+        Ok(control.rows(&NODES)?.into_iter().map(summary).collect())
     }
 
     /// Returns the version of this node's engine; empty if it has never responded.

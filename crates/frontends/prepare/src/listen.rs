@@ -22,13 +22,11 @@ use crate::{
     plan::is_nonce,
     protocol::{Code, Failure, LISTEN_SECONDS, Line},
     report::Report,
-    run_file, write,
+    run_file,
+    system::{TCP_PORTS, UDP_PORT},
+    write,
 };
 
-/// The ports of the control API and of node-to-node traffic.
-pub(crate) const TCP_PORTS: [u16; 2] = [1443, 9212];
-/// The port of the overlay network.
-pub(crate) const UDP_PORT: u16 = 51820;
 const NONCE_FILE: &str = "nonce";
 /// Locked by the listener for as long as its ports are bound.
 const LOCK_FILE: &str = "listener";

@@ -15,10 +15,14 @@ use smr_mesh::{HostPort, Transport};
 use crate::{
     Result, cannot_write,
     checks::{self, MEMORY_OPTIONS, System},
-    listen::{TCP_PORTS, UDP_PORT},
     plan::is_reachable,
     report::Report,
 };
+
+/// The ports of the control API and of node-to-node traffic.
+pub(crate) const TCP_PORTS: [u16; 2] = [1443, 9212];
+/// The port of the overlay network.
+pub(crate) const UDP_PORT: u16 = 51820;
 
 /// Prefixes of the interfaces of containers and virtual machines.
 const GUEST_INTERFACES: [&str; 8] =

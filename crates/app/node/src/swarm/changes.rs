@@ -9,9 +9,10 @@ use jiff::Timestamp;
 use smr_agent::{CLUSTER, CLUSTER_GROUP};
 use smr_cluster_admin::{ControlExt as _, SwarmRecord};
 use smr_config::Config;
-use smr_control::{Actor, ClusterError, Control, Error, keyspace};
+use smr_control::{Actor, ClusterError, Control, Error};
 use smr_docker_api::{MembershipChange, MembershipRequest};
 use smr_docker_spec::{identity::docker_request, resource};
+use smr_keyspace::OBJECTS;
 use smr_model::{Kind, NodeRole, ObjectKey};
 use smr_pki::{Context, JoinToken};
 use smr_swarm_spec::identity::{STACK_LABEL, is_from_swarm_client};
@@ -98,8 +99,7 @@ fn check_inactive(control: &Control) -> anyhow::Result<()> {
 /// Fails if the node has anything that it would lose by joining another cluster.
 fn check_unused(control: &Control) -> anyhow::Result<()> {
     check_inactive(control)?;
-    let found = control.store().list(keyspace::OBJECTS)?.kvs;
-    let mut own: Vec<_> = found.iter().filter_map(|kv| keyspace::parse_object(&kv.key)).collect();
+    let mut own = control.keys(&OBJECTS)?;
     own.retain(|key| !is_built_in(key));
     let examples: Vec<String> =
         own.iter().take(3).map(|key| format!("`{}`", key.short())).collect();

@@ -33,7 +33,7 @@ fn lead(node: &Node, alerting: &Alerting) -> JoinHandle<()> {
 }
 
 async fn wait_for_notification(node: &Node, receiver: &str, state: NotificationState) {
-    let range = smr_state::KeyRange::prefix(smr_control::keyspace::ALERTS);
+    let range = smr_keyspace::ALERTS.range();
     let mut changes = smr_control::Reflector::new(node.control.store(), [range]);
     loop {
         changes.changed().await;

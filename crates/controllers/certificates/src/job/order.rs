@@ -6,16 +6,17 @@ use jiff::{SignedDuration, Timestamp};
 use smr_acme::{
     Account, Challenge, ChallengeKind, Order, OrderKind, Outcome, check_limits, profile_for,
 };
-use smr_control::{Error, keyspace};
+use smr_control::Error;
 use smr_pki::{ExposeSecret as _, PrivateKey};
 use smr_wire::{CertificateProblem, CertificateProblemCode as Code};
 use tokio::time::timeout;
 
-use super::{Failure, Job};
+use super::Job;
 use crate::{
     dns_hook,
-    record::{self, Encrypted},
-    site::{HostRecord, StoredOrder},
+    encrypted::Encrypted,
+    failure::Failure,
+    site::{HostRecord, SITES, StoredOrder},
 };
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -164,12 +165,12 @@ impl Job {
     async fn admit(&mut self, kind: OrderKind) -> Result<bool, Error> {
         let term = Arc::clone(&self.term);
         let _admission = term.admission.lock().await;
-        let records = self.control().store().list(keyspace::SITES)?.kvs;
+        // An unreadable record must not block other hosts. The CA enforces its limits all the same.
+        let found = self.control().scan(SITES.query())?;
+        let records: Vec<_> = SITES.readable(&found.kvs).collect();
         let mut attempts = Vec::new();
-        for kv in &records {
-            let Ok(other) = record::decode::<HostRecord>(kv) else { continue };
-            let host = &kv.key[keyspace::SITES.len()..];
-            attempts.extend(other.progress.attempts().iter().map(|attempt| (host, *attempt)));
+        for (host, other, _) in &records {
+            attempts.extend(other.progress.attempts().iter().map(|it| (host.as_str(), *it)));
         }
         let (mut site, now) = (self.site.clone(), Timestamp::now());
         let Err((limit, until)) = check_limits(&self.host, kind, &attempts, now) else {

@@ -3,7 +3,7 @@
 use smr_acme::{OrderKind, Outcome, Renewal, Window};
 
 use super::*;
-use crate::{record::Encrypted, site::Certificate};
+use crate::{encrypted::Encrypted, site::Certificate};
 
 fn day(day: i64) -> Timestamp {
     Timestamp::from_second(day * 24 * 3600).unwrap()

@@ -5,8 +5,8 @@ use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, time::Duration};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use smr_certificates::{certificate_statuses, change_acme_settings, request_renewal};
-use smr_control::keyspace;
 use smr_integration::Pebble;
+use smr_keyspace::{ACME_ACCOUNTS, SITES};
 use smr_pki::HostCertificate;
 use smr_wire::{AcmeSettingsPatch, CertificateProblemCode as Code};
 
@@ -93,7 +93,7 @@ async fn a_refusal_has_its_reason_and_waits_until_the_settings_change() {
     };
     assert_eq!(cluster.stored(has_failed_again).await, Code::Refused);
     assert_eq!(pebble.orders().unwrap(), 4);
-    assert_eq!(cluster.control.store().list("/smr/acme/account/").unwrap().kvs.len(), 1);
+    assert_eq!(cluster.control.store().list(ACME_ACCOUNTS.prefix()).unwrap().kvs.len(), 1);
 }
 
 #[tokio::test]
@@ -162,7 +162,7 @@ async fn an_order_whose_hook_fails_counts_neither_as_issued_nor_as_a_failed_vali
     let attempt = json!({"mayHaveFailed": true, "mayHaveIssued": false, "isReplacement": false});
     let record =
         json!({"issuer": {"acme": pebble.directory()}, "progress": {"attempts": [attempt]}});
-    let (store, key) = (cluster.control.store(), keyspace::site("*.example.com"));
+    let (store, key) = (cluster.control.store(), SITES.path("*.example.com"));
     store.put(key.clone(), record.to_string()).await.unwrap();
     cluster.route("\"*.example.com\"").await;
     let _leader = cluster.lead(Some(dns_hook(&cluster, &pebble, "exit 3")));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde_json::json;
 use smr_certificates::{Pem, list_routes, request_renewal, web_root};
-use smr_control::keyspace;
+use smr_keyspace::{OBJECTS, SITES, STATUSES};
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaStatus};
 use smr_pki::{ExposeSecret as _, HostCertificate, PrivateKey, WebAuthority};
 use smr_wire::{CertificateSource, Code};
@@ -31,12 +31,12 @@ async fn private_names_get_certificates_that_survive_the_removal_of_their_route(
         routes.iter().map(|it| it.certificate.as_ref().map(|it| it.source)).collect();
     let internal = Some(CertificateSource::Internal);
     assert_eq!(sources, [internal, internal, None]);
-    assert!(cluster.control.store().get(&keyspace::site("plain.test")).unwrap().is_none());
+    assert!(cluster.control.raw_row(&SITES.key("plain.test")).unwrap().is_none());
     cluster.assert_no_plain_key();
 
     let is_unused = |expected: bool| {
         move |control: &smr_control::Control| {
-            let value = control.store().get(&keyspace::site("a.test")).unwrap()?.value;
+            let value = control.raw_row(&SITES.key("a.test")).unwrap()?.value;
             let site: serde_json::Value = serde_json::from_slice(&value).unwrap();
             (site["unusedSince"].is_string() == expected).then_some(())
         }
@@ -61,9 +61,7 @@ async fn without_a_directory_a_public_name_is_not_ordered() {
     cluster.route("shop.example.com").await;
     assert!(cluster.problem("shop.example.com").await.message.starts_with("no ACME directory"));
     cluster.route("").await;
-    cluster
-        .stored(|it| it.store().list(keyspace::SITES).unwrap().kvs.is_empty().then_some(()))
-        .await;
+    cluster.stored(|it| it.keys(&SITES).unwrap().is_empty().then_some(())).await;
 }
 
 #[tokio::test]
@@ -71,7 +69,7 @@ async fn a_supplied_certificate_is_served_only_while_it_is_usable() {
     let cluster = Cluster::new().await;
     let authority = WebAuthority::create(DAY, Timestamp::now()).unwrap();
     let (key, store) = (PrivateKey::generate().unwrap(), cluster.control.store());
-    let path = keyspace::object(&ObjectKey::new(Kind::Certkey, "shop", "tls"));
+    let path = OBJECTS.path(ObjectKey::new(Kind::Certkey, "shop", "tls"));
     let supply = async |name: &str, lifetime: Duration, signed: &PrivateKey| {
         let chain = authority.issue(name, signed, lifetime, Timestamp::now()).unwrap();
         let spec =
@@ -115,7 +113,7 @@ async fn a_host_keeps_its_certificate_while_a_replica_of_an_earlier_release_serv
     cluster.route("old.test").await;
     let pem = cluster.certificate("old.test", None).await;
     let replica = ReplicaKey::new("shop", "web", 1);
-    let key = keyspace::status(&replica, 1);
+    let key = STATUSES.path((&replica, 1));
     let mut status = json!(ReplicaStatus::new(replica, "node-1", 1, Timestamp::now()));
     status["serving"] = json!({"bridge": "172.17.0.2"});
     status["exposure"] = json!({"routes": [{"host": "old.test"}]});

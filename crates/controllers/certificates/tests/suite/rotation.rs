@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use smr_acme::{Account, Server};
 use smr_certificates::{replace_route_keys, web_root};
-use smr_control::keyspace;
+use smr_keyspace::{ACME_ACCOUNTS, SITES};
 use smr_pki::ExposeSecret as _;
 
 use crate::support::{Cluster, admin};
@@ -22,7 +22,7 @@ async fn the_web_ca_and_the_keys_of_present_and_former_routes_are_replaced() {
     let root = web_root(&cluster.control).await.unwrap().certificate;
     cluster.route("a.test").await;
     let is_unused = |control: &smr_control::Control| {
-        let value = control.store().get(&keyspace::site("former.test")).unwrap()?.value;
+        let value = control.raw_row(&SITES.key("former.test")).unwrap()?.value;
         serde_json::from_slice::<Value>(&value).unwrap()["unusedSince"].is_string().then_some(())
     };
     cluster.stored(is_unused).await;
@@ -35,7 +35,7 @@ async fn the_web_ca_and_the_keys_of_present_and_former_routes_are_replaced() {
 }
 
 fn account_credentials(cluster: &Cluster) -> String {
-    let kv = cluster.control.store().list(&keyspace::acme_account("")).unwrap().kvs.remove(0);
+    let kv = cluster.control.scan(ACME_ACCOUNTS.query()).unwrap().kvs.remove(0);
     let stored: Value = serde_json::from_slice(&kv.value).unwrap();
     let plain =
         cluster.control.data_key().decrypt(&kv.key, stored["credentials"].as_str().unwrap());

@@ -20,8 +20,9 @@ use smr_certificates::{
 };
 use smr_control::{Actor, Control, Reflector};
 use smr_integration::{Pebble, PebbleOptions};
+use smr_keyspace::own_range;
 use smr_pki::{DataKey, Role};
-use smr_store::{KeyRange, Store};
+use smr_store::Store;
 use smr_wire::{AcmeSettingsPatch, CertificateProblem, EventQuery};
 use tempfile::TempDir;
 use tokio::{
@@ -140,7 +141,7 @@ impl Cluster {
 
     /// Waits until `check` finds something in the keyspace.
     pub(crate) async fn stored<T>(&self, check: impl Fn(&Control) -> Option<T>) -> T {
-        let mut changes = Reflector::new(self.control.store(), [KeyRange::prefix("/smr/")]);
+        let mut changes = Reflector::new(self.control.store(), [own_range()]);
         let found = async {
             loop {
                 changes.changed().await;

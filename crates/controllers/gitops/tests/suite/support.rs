@@ -90,10 +90,8 @@ impl Fixture {
 
     /// Waits until `is_so` holds, checking after each keyspace change.
     pub(crate) async fn wait(&self, what: &str, is_so: impl Fn() -> bool) {
-        let mut changes = smr_control::Reflector::new(
-            self.control.store(),
-            [smr_state::KeyRange::prefix("/smr/")],
-        );
+        let mut changes =
+            smr_control::Reflector::new(self.control.store(), [smr_keyspace::own_range()]);
         let waiting = async {
             while !is_so() {
                 changes.changed().await;
@@ -118,10 +116,8 @@ impl Fixture {
 
     /// Waits until exactly these configurations exist. `wanted` must be sorted by name.
     pub(crate) async fn wait_values(&self, wanted: &[(&str, &str)]) {
-        let mut changes = smr_control::Reflector::new(
-            self.control.store(),
-            [smr_state::KeyRange::prefix("/smr/")],
-        );
+        let mut changes =
+            smr_control::Reflector::new(self.control.store(), [smr_keyspace::own_range()]);
         let mut found = Vec::new();
         let waiting = async {
             loop {

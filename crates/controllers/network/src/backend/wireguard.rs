@@ -8,7 +8,9 @@ use smr_mesh::{DEFAULT_PORT, Lease, NetworkConfig};
 use smr_overlay::device::{Device, DeviceOptions, PrivateKey};
 
 use super::{Backend, LeaseInput};
-use crate::{NetworkContext, lease::NodeSubnet, overlay::error_chain, status::TunnelDevice};
+use crate::{
+    NetworkContext, error_chain::error_chain, node_subnet::NodeSubnet, tunnel::TunnelDevice,
+};
 
 pub(super) struct Wireguard {
     /// Whether to use the kernel's device instead of the userspace one, which needs only TUN

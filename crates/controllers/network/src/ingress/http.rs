@@ -22,7 +22,7 @@ use super::{
     ports::is_docker_port,
     proxy_routes::{CertificateCache, proxy_routes},
 };
-use crate::{NetworkContext, overlay::error_chain};
+use crate::{NetworkContext, error_chain::error_chain};
 
 /// How long open requests may continue when the node stops. New clients wait during this time and
 /// are refused after ten seconds, so the next process must start well before that.

@@ -19,7 +19,7 @@ use smr_proxy::{Relay, RelayConfig};
 use smr_wire::{NetworkPort, PortServer};
 
 use super::{RETRY_DELAY, Status, bind_attempts::BindAttempts, taken_ports::with_protocol};
-use crate::{NetworkContext, NetworkShared, overlay::error_chain, status::publish};
+use crate::{NetworkContext, NetworkShared, error_chain::error_chain, status::publish};
 
 /// The relay sockets and kernel rules of the published ports.
 pub(super) struct PublishedPorts {

@@ -5,8 +5,9 @@ use std::{collections::HashMap, sync::Arc};
 use smr_certificates::{Pem, Served};
 use smr_control::Control;
 use smr_ingress::RoutePlan;
+use smr_keyspace::OBJECTS;
 use smr_model::{
-    Kind, ObjectKey, Spec, keyspace,
+    Kind, ObjectKey, Spec,
     spec::{ObjectNameRef, RouteProtocol, RouteTls},
 };
 use smr_proxy::{
@@ -14,7 +15,7 @@ use smr_proxy::{
     Target, certified_key, challenge_key,
 };
 
-use crate::overlay::error_chain;
+use crate::error_chain::error_chain;
 
 /// Returns the proxy's routes, with the credentials that they refer to.
 pub(super) fn proxy_routes(routes: &[RoutePlan], control: &Control) -> Vec<Route> {
@@ -62,8 +63,8 @@ fn proxy_route(
 
 /// Reads an `httpauth` object from the local copy of the keyspace, which needs no quorum.
 fn read_credentials(control: &Control, name: &ObjectNameRef) -> Option<BasicAuth> {
-    let key = keyspace::object(&ObjectKey::new(Kind::Httpauth, &name.group, &name.name));
-    let stored = control.store().get(&key).ok()??;
+    let key = OBJECTS.key(ObjectKey::new(Kind::Httpauth, &name.group, &name.name));
+    let stored = control.raw_row(&key).ok()??;
     match control.decode(&stored).ok()?.definition.spec {
         Spec::Httpauth(auth) => Some(BasicAuth { user: auth.username, password: auth.password }),
         _ => None,

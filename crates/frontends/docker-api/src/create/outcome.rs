@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use http::StatusCode;
-use smr_control::{Reflector, ReplicaView, keyspace};
+use smr_control::ReplicaView;
 use smr_docker_spec::identity::container_key;
+use smr_keyspace::{ASSIGNMENTS, OBJECTS, STATUSES};
 use smr_model::{ImageState, ReplicaKey, ReplicaState};
 use smr_placement::VOLUME_SEARCH;
-use smr_state::KeyRange;
 use tokio::time::{Instant, timeout_at};
 
 use super::no_resources;
@@ -50,14 +50,13 @@ impl DockerApi {
     pub(super) async fn wait_until_created(&self, id: &str) -> Result<Vec<String>, Failure> {
         let key = container_key(id);
         let replica = ReplicaKey::new(&key.group, &key.name, 1);
-        let watched = [
-            keyspace::object(&key),
-            keyspace::assignment(&replica),
-            keyspace::statuses_of(&replica),
-        ];
-        let mut changes = Reflector::new(self.control.store(), watched.map(KeyRange::prefix));
-        let is_absent =
-            || self.control.store().get(&keyspace::object(&key)).is_ok_and(|kv| kv.is_none());
+        let object = OBJECTS.key(&key);
+        let mut changes = self.control.reflector([
+            object.range(),
+            ASSIGNMENTS.key(&replica).range(),
+            STATUSES.under(&replica).range(),
+        ]);
+        let is_absent = || matches!(self.control.has_row(&object), Ok(false));
         // The write may have been acknowledged before it reached the local copy.
         if is_absent() {
             self.control.strict_barrier().await?;

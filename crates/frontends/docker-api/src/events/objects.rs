@@ -13,10 +13,11 @@ use std::{
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use jiff::Timestamp;
-use smr_control::{Change, Control, DecryptedObject, Reflector, keyspace};
+use smr_control::{Change, Control, DecryptedObject};
 use smr_docker_spec::{event::Event, identity::docker_id, network::CLUSTER, show::RequestSummary};
+use smr_keyspace::{OBJECTS, STATUSES, service_of};
 use smr_model::{Health, Kind, ObjectKey, ReplicaKey, Spec};
-use smr_state::{EventKind, KeyRange, KeyValue};
+use smr_state::{EventKind, KeyValue};
 use tokio::sync::{Notify, broadcast};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -41,7 +42,9 @@ pub(super) struct Subject {
 }
 
 impl Subject {
+    /// Returns `None` for an object that has no containers.
     fn new(object: &DecryptedObject) -> Option<Self> {
+        service_of(&object.key())?;
         let definition = &object.definition;
         let Spec::Containers(spec, _) = &definition.spec else { return None };
         let request = RequestSummary::new(definition);
@@ -135,7 +138,7 @@ impl Record {
     }
 
     async fn run(self: Arc<Self>, control: Control) {
-        let mut changes = Reflector::new(control.store(), [KeyRange::prefix(keyspace::OBJECTS)]);
+        let mut changes = control.reflector([OBJECTS.range()]);
         let mut removals = FuturesUnordered::<BoxFuture<'static, Event>>::new();
         loop {
             tokio::select! {
@@ -162,7 +165,7 @@ impl Record {
         control: &Control,
         change: &smr_state::Event,
     ) -> Option<BoxFuture<'static, Event>> {
-        let key = keyspace::parse_object(&change.kv.key)?;
+        let key = smr_keyspace::Change::from(change).key(&OBJECTS)?;
         let is_put = change.kind == EventKind::Put;
         let decode = |kv: &KeyValue| control.decode(kv).ok();
         let stored = if is_put { &change.kv } else { change.prev.as_ref()? };
@@ -227,14 +230,14 @@ impl Record {
 
 /// Waits until no running node has the replica, so that `destroy` follows its `die`.
 async fn removal(control: Control, replica: ReplicaKey) {
-    let prefix = keyspace::statuses_of(&replica);
-    let mut changes = Reflector::new(control.store(), [KeyRange::prefix(prefix.clone())]);
+    let statuses = STATUSES.under(&replica);
+    let mut changes = control.reflector([statuses.range()]);
     loop {
         changes.changed().await;
         let health = control.node_health().unwrap_or_default();
         let is_up = |(_, node)| health.get(&node).is_none_or(|it| it.state != Health::Down);
-        let statuses = control.store().list(&prefix).map(|it| it.kvs).unwrap_or_default();
-        if !statuses.iter().filter_map(|kv| keyspace::parse_status(&kv.key)).any(is_up) {
+        let found = control.scan(statuses.query().keys_only()).map(|it| it.kvs).unwrap_or_default();
+        if !STATUSES.keys(&found).into_iter().any(is_up) {
             return;
         }
     }

@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use serde_json::json;
-use smr_control::{Error, RelayBody};
+use smr_control::{Error, RelayBody, Transaction};
 use smr_docker_spec::{identity::docker_id, lifecycle::apply_update};
 use smr_model::{ReplicaStatus, Spec, spec::ContainersSpec};
 
@@ -12,9 +12,6 @@ use crate::{
     container::Container,
     reply::{Failure, Reply, empty, json},
 };
-
-/// The maximum number of attempts when a change conflicts with concurrent writes.
-const MAX_ATTEMPTS: usize = 16;
 
 type Change<'a> = &'a (dyn Fn(&mut ContainersSpec) -> Result<(), Failure> + Sync);
 
@@ -81,51 +78,63 @@ impl Call {
         container: &Container,
         change: Change<'_>,
     ) -> Result<Option<(ContainersSpec, ContainersSpec, String)>, Failure> {
+        let subject = container.status.key.object().to_string();
+        self.control()
+            .update_optimistically(&subject, async |tx| {
+                self.try_change(tx, container, change).await
+            })
+            .await
+    }
+
+    /// One attempt of [`apply_change`](Self::apply_change).
+    async fn try_change(
+        &self,
+        tx: &mut Transaction,
+        container: &Container,
+        change: Change<'_>,
+    ) -> Result<Option<(ContainersSpec, ContainersSpec, String)>, Failure> {
         let key = container.status.key.object();
-        for _ in 0..MAX_ATTEMPTS {
-            let removed = || Interruption::Removed.failure("change", container);
-            let stored = self.control().object(&key).await?.ok_or_else(removed)?;
-            let mut definition = stored.definition.clone();
-            let Spec::Containers(spec, _) = &mut definition.spec else { return Err(removed()) };
-            let before = (**spec).clone();
-            change(spec)?;
-            let after = (**spec).clone();
-            if after == before {
-                return Ok(None);
-            }
-            let mut follower = self.follow(container)?;
-            let generation = match self
-                .control()
-                .replace_definition(&stored, definition, &self.actor)
-                .await
-            {
-                Ok(generation) => generation,
-                Err(Error::Contended { .. }) => continue,
-                Err(Error::NameTaken { other, .. }) => {
-                    let holder = self.control().object(&other).await?;
-                    let id = holder.as_ref().and_then(|it| docker_id(&it.definition));
-                    return Err(Failure::conflict(format!(
-                        "Error when allocating new name: Conflict. The container name \"/{}\" is already in use by \
-                         container \"{}\". You have to remove (or rename) that container to be able to reuse that name.",
-                        after.engine_name,
-                        id.map_or_else(|| other.short(), str::to_owned)
-                    )));
-                }
-                Err(error) => return Err(error.into()),
-            };
-            let is_applied = |it: &ReplicaStatus| {
-                it.container_id.is_empty() || it.run.iter().any(|run| run.generation >= generation)
-            };
-            if !follower.has_node() {
-                return Ok(None);
-            }
-            let error = match follower.until(ACTION_TIMEOUT, &is_applied).await {
-                Ok(status) => status.run.map(|run| run.update_error).unwrap_or_default(),
-                Err(Interruption::Lost(_)) => String::new(),
-                Err(other) => return Err(other.failure("change", container)),
-            };
-            return Ok((!error.is_empty()).then_some((before, after, error)));
+        let removed = || Interruption::Removed.failure("change", container);
+        let stored = self.control().object(&key).await?.ok_or_else(removed)?;
+        let mut definition = stored.definition.clone();
+        let Spec::Containers(spec, _) = &mut definition.spec else { return Err(removed()) };
+        let before = (**spec).clone();
+        change(spec)?;
+        let after = (**spec).clone();
+        if after == before {
+            return Ok(None);
         }
-        Err(Error::Contended { key: key.to_string() }.into())
+        let mut follower = self.follow(container)?;
+        let generation = match self
+            .control()
+            .replace_definition(&stored, definition, &self.actor)
+            .await
+        {
+            Ok(generation) => generation,
+            Err(Error::Contended { .. }) => return Err(tx.retry().into()),
+            Err(Error::NameTaken { other, .. }) => {
+                let holder = self.control().object(&other).await?;
+                let id = holder.as_ref().and_then(|it| docker_id(&it.definition));
+                return Err(Failure::conflict(format!(
+                    "Error when allocating new name: Conflict. The container name \"/{}\" is already in use by \
+                     container \"{}\". You have to remove (or rename) that container to be able to reuse that name.",
+                    after.engine_name,
+                    id.map_or_else(|| other.short(), str::to_owned)
+                )));
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let is_applied = |it: &ReplicaStatus| {
+            it.container_id.is_empty() || it.run.iter().any(|run| run.generation >= generation)
+        };
+        if !follower.has_node() {
+            return Ok(None);
+        }
+        let error = match follower.until(ACTION_TIMEOUT, &is_applied).await {
+            Ok(status) => status.run.map(|run| run.update_error).unwrap_or_default(),
+            Err(Interruption::Lost(_)) => String::new(),
+            Err(other) => return Err(other.failure("change", container)),
+        };
+        Ok((!error.is_empty()).then_some((before, after, error)))
     }
 }

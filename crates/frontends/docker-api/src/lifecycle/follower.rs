@@ -7,9 +7,10 @@
 use std::time::Duration;
 
 use http::StatusCode;
-use smr_control::{Change, Control, Reflector, keyspace};
-use smr_model::{Assignment, Health, NodeHealth, Reason, ReplicaKey, ReplicaStatus};
-use smr_store::{KeyRange, RangeQuery};
+use smr_control::{Change, Control, Reflector};
+use smr_keyspace::{ASSIGNMENTS, HEALTH, OBJECTS, Row, STATUSES};
+use smr_model::{Assignment, Health, Reason, ReplicaKey, ReplicaStatus};
+use smr_state::KeyValue;
 
 use crate::{container::Container, reply::Failure};
 
@@ -55,15 +56,13 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) fn new(control: Control, key: ReplicaKey) -> Result<Self, Failure> {
-        let (store, revision) = (control.store(), control.revision());
-        let statuses =
-            Reflector::since(store, KeyRange::prefix(keyspace::statuses_of(&key)), revision);
-        let ranges = [
-            keyspace::object(&key.object()),
-            keyspace::assignment(&key),
-            keyspace::HEALTH.to_owned(),
-        ];
-        let placement = Reflector::new(store, ranges.map(KeyRange::prefix));
+        let revision = control.revision();
+        let statuses = control.reflector_since(STATUSES.under(&key).range(), revision);
+        let placement = control.reflector([
+            OBJECTS.key(key.object()).range(),
+            ASSIGNMENTS.key(&key).range(),
+            HEALTH.range(),
+        ]);
         let mut follower =
             Self { control, key, statuses, placement, node: None, status: None, is_deleted: false };
         follower.node = follower.assignment().and_then(|it| it.node);
@@ -76,30 +75,28 @@ impl Follower {
     }
 
     fn assignment(&self) -> Option<Assignment> {
-        Some(self.control.record(&keyspace::assignment(&self.key)).ok()??.0)
+        self.control.row(&ASSIGNMENTS.key(&self.key)).ok()?
     }
 
     fn read(&mut self, revision: u64) -> Result<(), Failure> {
         let Some(node) = self.node else { return Ok(()) };
-        let found =
-            self.control.scan(RangeQuery::key(keyspace::status(&self.key, node)).at(revision))?;
-        self.set(found.kvs.first().map_or(&[], |kv| &kv.value));
+        let found = self.control.scan(STATUSES.key((&self.key, node)).query().at(revision))?;
+        self.set(found.kvs.first());
         Ok(())
     }
 
-    /// Updates the status from its stored value. An empty `value` means that there is no status.
-    fn set(&mut self, value: &[u8]) {
-        self.is_deleted = value.is_empty() && self.status.is_some();
-        let Ok(mut status) = serde_json::from_slice::<ReplicaStatus>(value) else { return };
+    /// Updates the status from its row, if there is one. An unreadable row leaves the last status.
+    fn set(&mut self, kv: Option<&KeyValue>) {
+        self.is_deleted = kv.is_none() && self.status.is_some();
+        let Some(mut status) = Row::<ReplicaStatus>::new(kv).readable() else { return };
         // Keep the previous `run`, and with it the exit code, if the new status has none.
         status.run = status.run.or_else(|| self.status.take()?.run);
         self.status = Some(status);
     }
 
     fn is_unreachable(&self, node: u64) -> bool {
-        let health = self.control.record::<NodeHealth>(&keyspace::health(node)).ok().flatten();
-        health.is_some_and(|(it, _)| it.state == Health::Down)
-            || matches!(self.control.store().get(&keyspace::removed(node)), Ok(Some(_)))
+        let health = self.control.row(&HEALTH.key(node)).ok().flatten();
+        health.is_some_and(|it| it.state == Health::Down) || self.control.is_removed(node)
     }
 
     /// If the node will no longer report on the replica, returns the reason.
@@ -127,9 +124,9 @@ impl Follower {
             if let Some(status) = self.status.as_ref().filter(|status| test(status)) {
                 return Ok(status.clone());
             }
-            let object = keyspace::object(&self.key.object());
+            let object = OBJECTS.key(self.key.object());
             if self.is_deleted
-                || (self.status.is_none() && matches!(self.control.store().get(&object), Ok(None)))
+                || (self.status.is_none() && matches!(self.control.has_row(&object), Ok(false)))
             {
                 return Err(Interruption::Removed);
             }
@@ -150,11 +147,8 @@ impl Follower {
     /// have been removed.
     pub(super) async fn until_gone(&mut self) -> Result<(), Failure> {
         loop {
-            let found = self
-                .control
-                .scan(RangeQuery::prefix(keyspace::statuses_of(&self.key)).keys_only())?;
-            let mut nodes = found.kvs.iter().filter_map(|kv| keyspace::parse_status(&kv.key));
-            if nodes.all(|(_, node)| self.is_unreachable(node)) {
+            let found = self.control.scan(STATUSES.under(&self.key).query().keys_only())?;
+            if STATUSES.keys(&found.kvs).into_iter().all(|(_, node)| self.is_unreachable(node)) {
                 return Ok(());
             }
             self.advance().await;
@@ -173,10 +167,10 @@ impl Follower {
         let Some(node) = self.node else { return };
         match change {
             Some(Change::One(batch)) if !is_new => {
-                let path = keyspace::status(&self.key, node);
-                for event in batch.events.iter().filter(|event| event.kv.key == path) {
-                    let is_put = event.kind == smr_state::EventKind::Put;
-                    self.set(if is_put { &event.kv.value } else { &[] });
+                let path = STATUSES.path((&self.key, node));
+                let changes = batch.events.iter().map(smr_keyspace::Change::from);
+                for change in changes.filter(|change| change.path == path) {
+                    self.set(change.written);
                 }
             }
             None if !is_new => {}

@@ -7,8 +7,9 @@ use http::StatusCode;
 use jiff::Timestamp;
 use serde_json::Value;
 use smr_cluster_admin::{ControlExt as _, SwarmRecord};
-use smr_control::{Actor, RelayBody, keyspace};
-use smr_model::{ReplicaVolumes, VolumeOrigin};
+use smr_control::{Actor, RelayBody};
+use smr_keyspace::LOCATIONS;
+use smr_model::VolumeOrigin;
 use smr_pki::JoinToken;
 use smr_swarm_spec::node::{
     cluster::SwarmSpec,
@@ -138,9 +139,8 @@ async fn check_harmless_leave(call: &Call) -> Result<(), Failure> {
                  first, or use `--force`"
             )));
         }
-        let located =
-            call.control().record::<ReplicaVolumes>(&keyspace::location(&container.status.key))?;
-        let volumes = located.map(|(it, _)| it.volumes).unwrap_or_default();
+        let located = call.control().row(&LOCATIONS.key(&container.status.key))?;
+        let volumes = located.map(|it| it.volumes).unwrap_or_default();
         if volumes.iter().any(|it| it.node == id && it.kind != VolumeOrigin::Bind) {
             return Err(unavailable(format!(
                 "`{name}` has data in a volume on this node, and would wait for it or start without it; remove its \

@@ -15,10 +15,10 @@ use http::{HeaderMap, Method, StatusCode};
 use http_body_util::BodyExt as _;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
-use smr_control::{Reflector, RelayBody, keyspace, multiplexed_frame};
+use smr_control::{RelayBody, multiplexed_frame};
 use smr_docker_spec::Query;
+use smr_keyspace::{OBJECTS, STATUSES};
 use smr_model::{Health, Kind};
-use smr_state::KeyRange;
 use smr_swarm_spec::task::{
     TaskState,
     logs::{LogConverter, LogFormat, task_details},
@@ -30,10 +30,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{
-    find_task,
-    service::{ServiceTasks, replica_prefix},
-};
+use super::{find_task, service::ServiceTasks};
 use crate::{
     call::{Call, read_body},
     reply::{self, Failure, Reply},
@@ -153,11 +150,10 @@ struct Merger {
 
 impl Merger {
     async fn run(&mut self, tasks: ServiceTasks) {
-        let ranges = [
-            replica_prefix(keyspace::STATUSES, &self.service),
-            keyspace::object(&self.service.object.key()),
-        ];
-        let mut changes = Reflector::new(self.call.control().store(), ranges.map(KeyRange::prefix));
+        let key = self.service.object.key();
+        let statuses = STATUSES.of_service(&key.group, &key.name);
+        let mut changes =
+            self.call.control().reflector([statuses.range(), OBJECTS.key(&key).range()]);
         let mut expects_more = self.add_sources(&tasks, true) && self.follows;
         drop(tasks);
         let mut refresh_at = Instant::now();

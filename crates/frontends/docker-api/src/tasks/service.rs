@@ -6,12 +6,12 @@ use std::{
     sync::Arc,
 };
 
-use smr_control::{DecryptedObject, decode_rollout, keyspace};
+use smr_control::DecryptedObject;
+use smr_keyspace::{ROLLOUTS, STATUSES};
 use smr_model::{
     ReplicaState, ReplicaStatus, Rollout, Spec,
     spec::{ContainersSpec, RestartPolicy},
 };
-use smr_state::RangeQuery;
 use smr_swarm_spec::{
     service::{current_spec, is_equivalent, is_job, job_iteration, running_generation},
     task::{self, Placement, Task, TaskContext, TaskNetwork},
@@ -34,12 +34,6 @@ pub(super) struct ServiceTasks {
     up_to_date: BTreeSet<u64>,
 }
 
-/// Returns the key prefix of the records of a service's replicas.
-pub(super) fn replica_prefix(prefix: &str, service: &SwarmObject) -> String {
-    let meta = &service.object.definition.meta;
-    format!("{prefix}{}/{}/", meta.group, meta.name)
-}
-
 fn spec_of(object: &DecryptedObject) -> &ContainersSpec {
     match &object.definition.spec {
         Spec::Containers(spec, _) => spec,
@@ -51,13 +45,12 @@ impl ServiceTasks {
     pub(super) async fn read(api: &DockerApi, service: SwarmObject) -> Result<Self, Failure> {
         let (control, object) = (&api.control, Arc::clone(&service.object));
         let key = object.key();
-        let stored = control.store().get(&keyspace::rollout(&key.group, &key.name));
-        let rollout = stored.ok().flatten().and_then(|kv| decode_rollout(&kv).ok()?);
+        let rollout = control.row(&ROLLOUTS.key((&key.group, &key.name))).ok().flatten();
         let mut read = Self {
             service,
             is_job: spec_of(&object).restart != RestartPolicy::Always
                 && is_job(&current_spec(&object.definition)),
-            rollout: rollout.map(|(_, it)| it).filter(|it| it.uid == object.uid),
+            rollout: rollout.filter(|it| it.uid == object.uid),
             history_limit: api.task_history_limit()?,
             statuses: Vec::new(),
             revisions: BTreeMap::new(),
@@ -107,12 +100,12 @@ impl ServiceTasks {
         }
         // A view contains only the status from the assigned node. A lost node's status remains in
         // the keyspace until that node returns.
-        let prefix = replica_prefix(keyspace::STATUSES, &self.service);
-        for kv in control.scan(RangeQuery::prefix(prefix))?.kvs {
-            let Some((key, node)) = keyspace::parse_status(&kv.key) else { continue };
+        let meta = &self.service.object.definition.meta;
+        for kv in &control.scan(STATUSES.of_service(&meta.group, &meta.name).query())?.kvs {
+            let Some((key, node)) = smr_keyspace::Change::from(kv).key(&STATUSES) else { continue };
             self.revisions.insert((key.index, node), kv.mod_revision);
             if nodes.get(&key.index).is_some_and(|assigned| *assigned != node)
-                && let Ok(status) = serde_json::from_slice(&kv.value)
+                && let Ok(status) = STATUSES.decode(kv)
             {
                 self.statuses.push((status, Placement::Moved));
             }

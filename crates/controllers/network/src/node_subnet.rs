@@ -1,0 +1,15 @@
+//! The result of leasing a subnet, which the backends and the status need too.
+
+use std::net::IpAddr;
+
+use smr_mesh::{NetworkConfig, SubnetKey};
+
+/// This node's settings in the overlay: network, subnet, public address and MTU.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeSubnet {
+    pub(crate) network: NetworkConfig,
+    pub(crate) subnet: SubnetKey,
+    pub(crate) public: IpAddr,
+    /// The MTU for containers.
+    pub(crate) mtu: u16,
+}
