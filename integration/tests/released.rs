@@ -8,6 +8,7 @@
 
 mod answers;
 mod facts;
+mod keys;
 mod opened;
 mod promises;
 
@@ -159,6 +160,10 @@ fn released_contexts_are_imported_and_accepted(fixtures: Fixtures) {
     }
 }
 
+fn every_released_key_belongs_to_one_table(fixtures: Fixtures) {
+    keys::check(fixtures);
+}
+
 fn commands_settings_and_routes_of_the_release_are_still_there(fixtures: Fixtures) {
     promises::references(fixtures);
 }
@@ -175,6 +180,7 @@ macro_rules! tests {
                 a_released_data_directory_opens_after_ten_years
                 a_released_backup_is_restored_with_everything_in_it
                 released_contexts_are_imported_and_accepted
+                every_released_key_belongs_to_one_table
                 commands_settings_and_routes_of_the_release_are_still_there
             );
         })*

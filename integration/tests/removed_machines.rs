@@ -12,7 +12,7 @@ use std::{
 use jiff::Timestamp;
 use smr_client::{Client, Error, Options};
 use smr_integration::{Cluster, Node, Rig, wait};
-use smr_model::keyspace;
+use smr_keyspace::AUTHORITIES;
 use smr_pki::{
     Context, Credentials, DataKey, ExposeSecret as _, JoinToken, Role, SealedAuthorities, Subject,
     TrustBundle,
@@ -72,7 +72,7 @@ fn read_keys(node: &Node<'_>, id: u64) -> Keys {
     });
     let (now, mut until_rotation) = (Timestamp::now(), Vec::new());
     for kv in records {
-        if kv.key == keyspace::AUTHORITIES {
+        if kv.key == AUTHORITIES.as_str() {
             let sealed: SealedAuthorities = serde_json::from_slice(&kv.value).unwrap();
             let set = sealed.decrypt(&data_key).unwrap();
             texts.push(set.active().key().to_pem().expose_secret().to_owned());

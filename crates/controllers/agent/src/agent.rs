@@ -1,13 +1,10 @@
 //! Agent startup and shutdown.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use smr_control::Control;
 use smr_endpoints::LocalEndpoints;
-use smr_engine::{ContainerEngine, Network};
+use smr_engine::ContainerEngine;
 use smr_model::DiskSpace;
 use smr_replicas::Controller;
 use tokio::{
@@ -25,8 +22,8 @@ use crate::{
     host::Host,
     image_source::{ImageSource, OtherNodesImages},
     infrastructure::{self, Reconciler},
-    monitor,
-    network::NodeNetwork,
+    monitor::{self, EngineStatus},
+    network::{Networks, NodeNetwork},
     one_offs::OneOffs,
     past_logs::PastLogs,
     published_ports::{HostPorts, PublishedPorts},
@@ -62,18 +59,6 @@ pub struct Options {
     pub disk: EngineDisk,
 }
 
-/// The availability of the container engine.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum EngineStatus {
-    /// The engine has not been contacted yet.
-    #[default]
-    Unknown,
-    /// The engine is reachable.
-    Ready,
-    /// The engine is unreachable, for the given reason.
-    Down(String),
-}
-
 /// A running agent.
 pub struct Agent {
     stop: CancellationToken,
@@ -91,9 +76,6 @@ pub struct Agent {
     needed_networks: watch::Receiver<BTreeSet<String>>,
     host_ports: watch::Receiver<HostPorts>,
 }
-
-/// The node's managed networks and the engine's default `bridge`, by name.
-pub type Networks = BTreeMap<String, Network>;
 
 impl Agent {
     /// Loads the node's state and starts reconciling. Returns without waiting for the engine; if it

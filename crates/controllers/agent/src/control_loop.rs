@@ -11,12 +11,13 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_control::{Change, Control, Reflector, keyspace};
-use smr_engine::{Container, ContainerEngine, EngineEvent, Error as EngineError};
+use smr_control::{Change, Control, Reflector};
+use smr_engine::ContainerEngine;
+use smr_keyspace::STATUSES;
 use smr_model::ReplicaKey;
 use smr_reconcile::{ActionErrorKind, ActionKind, Outcome};
-use smr_replicas::{Command, Controller, Infrastructure, Quorum, Report, watch_range};
-use smr_store::{RangeQuery, WatchBatch};
+use smr_replicas::{Command, Controller, Quorum, Report, watch_range};
+use smr_store::WatchBatch;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -27,15 +28,15 @@ use tokio_util::sync::CancellationToken;
 use self::catch_up::{caught_up, sleep_until};
 use crate::{
     actions::Executor,
-    agent::EngineStatus,
     container_routes::ContainerRoutes,
     debug_log::DebugLog,
     endpoint_publisher::EndpointPublisher,
     image_digests::ImageDigestCache,
     image_source::ImageSource,
     infrastructure::Desired,
+    message::Message,
+    monitor::EngineStatus,
     network::NodeNetwork,
-    one_offs,
     past_logs::PastLogs,
     published_ports::PublishedPorts,
     records::{Records, read_all},
@@ -44,37 +45,6 @@ use crate::{
     volume_lister::VolumeQuery,
     volume_seeds::VolumeSeeds,
 };
-
-/// An input to the control loop.
-pub(crate) enum Message {
-    /// The engine is reachable, and the event stream covers all changes from now on.
-    EngineUp,
-    /// The engine is unreachable.
-    EngineDown(String),
-    /// An engine event.
-    Engine(Box<EngineEvent>),
-    /// All containers of the node, listed when the change counter was `touched`.
-    Listed { change_counter: u64, containers: Result<Vec<Container>, EngineError> },
-    /// The current state of networks and volumes.
-    Infrastructure(Infrastructure),
-    /// The observed state of a newly started container.
-    Started(Box<Container>),
-    /// Warnings from the creation of a container.
-    Warnings { key: ReplicaKey, warnings: Vec<String> },
-    /// A seed sync finished. `kept` holds warnings about skipped files, or is `None` if the sync
-    /// failed.
-    SeedsSynced { key: ReplicaKey, kept: Option<Vec<String>> },
-    /// A rewrite of secret files finished.
-    SecretsRewritten { key: ReplicaKey, error: Option<String> },
-    /// Pull progress.
-    PullProgress { key: ReplicaKey, progress: String },
-    /// A user's request for a one-off container.
-    OneOff(Box<one_offs::Request>),
-    /// The addresses of a one-off container; `None` once it is removed.
-    OneOffAddresses { key: ReplicaKey, id: String, addresses: Option<BTreeMap<String, String>> },
-    /// An action finished.
-    ActionFinished { key: ReplicaKey, kind: ActionKind, outcome: Outcome },
-}
 
 /// Interval of the full resync, which covers lost events.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
@@ -294,7 +264,7 @@ impl ControlLoop {
     }
 
     fn resync(&mut self) {
-        let statuses = self.deps.control.store().range(&RangeQuery::prefix(keyspace::STATUSES));
+        let statuses = self.deps.control.store().range(&STATUSES.query());
         let statuses = statuses.inspect_err(|error| {
             tracing::warn!(%error, "failed to read statuses");
         });

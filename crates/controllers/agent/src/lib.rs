@@ -22,6 +22,7 @@ mod image_source;
 mod infrastructure;
 mod kept_files;
 mod log_filter;
+mod message;
 mod monitor;
 mod network;
 mod one_offs;
@@ -37,15 +38,17 @@ mod volume_lister;
 mod volume_seeds;
 mod volumes;
 
-pub use agent::{Agent, EngineStatus, Networks, Options};
+pub use agent::{Agent, Options};
 pub use container_routes::{RequiredRoute, RouteInstaller};
 pub use debug_log::DebugLog;
 pub use endpoint_publisher::{DrainBarrier, Withdrawn};
 pub use engine_disk::{CleanupLimits, EngineDisk};
 pub use host::Host;
 pub use image_source::{ImageHolder, OtherNodesImages, image_offers};
+pub use monitor::EngineStatus;
 pub use network::{
-    CLUSTER, CLUSTER_GROUP, ClusterNetwork, NodeNetwork, Resolver, bridge_address, cluster_network,
+    CLUSTER, CLUSTER_GROUP, ClusterNetwork, Networks, NodeNetwork, Resolver, bridge_address,
+    cluster_network,
 };
 pub use one_offs::OneOffs;
 pub use past_logs::PastLogs;

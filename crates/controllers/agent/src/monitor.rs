@@ -7,10 +7,22 @@ use smr_engine::ContainerEngine;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 
-use crate::{control_loop::Message, convert::error_chain};
+use crate::{convert::error_chain, message::Message};
 
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// The availability of the container engine.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum EngineStatus {
+    /// The engine has not been contacted yet.
+    #[default]
+    Unknown,
+    /// The engine is reachable.
+    Ready,
+    /// The engine is unreachable, for the given reason.
+    Down(String),
+}
 
 /// Keeps an event stream open and sends [`Message::EngineUp`] after each connect. The receiver then
 /// lists containers to cover earlier changes; later ones arrive as events.

@@ -24,6 +24,9 @@ pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
 /// Maximum number of name servers that most programs use.
 const MAX_NAME_SERVERS: usize = 3;
 
+/// The node's managed networks and the engine's default `bridge`, by name.
+pub type Networks = BTreeMap<String, Network>;
+
 /// Returns the key of the `cluster` network's object.
 pub fn cluster_network() -> ObjectKey {
     ObjectKey::new(Kind::Network, CLUSTER_GROUP, CLUSTER)

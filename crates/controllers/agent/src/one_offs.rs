@@ -24,8 +24,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::{
     actions::Executor,
     container_routes::ContainerRoutes,
-    control_loop::Message,
     convert::{action_error, error_chain},
+    message::{Message, OneOffRequest},
 };
 
 /// Identifies this process's containers. Stored in the digest label.
@@ -35,20 +35,6 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 /// Grace period for stopping a leftover container.
 const LEFTOVER_STOP_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A user's request for a one-off container.
-pub(crate) struct Request {
-    pub(crate) key: ReplicaKey,
-    command: ExecRequest,
-    entrypoint: Option<String>,
-    reply: oneshot::Sender<Result<ExecSession, ActionError>>,
-}
-
-impl Request {
-    pub(crate) fn refuse(self, problem: ActionError) {
-        let _ = self.reply.send(Err(problem));
-    }
-}
 
 /// A handle for starting one-off containers on this node.
 #[derive(Clone)]
@@ -63,7 +49,7 @@ impl OneOffs {
         entrypoint: Option<String>,
     ) -> Result<ExecSession, ActionError> {
         let (reply, response) = oneshot::channel();
-        let request = Request { key: key.clone(), command, entrypoint, reply };
+        let request = OneOffRequest { key: key.clone(), command, entrypoint, reply };
         let _ = self.0.send(Message::OneOff(Box::new(request)));
         response.await.unwrap_or_else(|_| Err(cancelled()))
     }
@@ -78,7 +64,7 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    pub(crate) async fn run(self, one_off: OneOff, request: Request) {
+    pub(crate) async fn run(self, one_off: OneOff, request: OneOffRequest) {
         let container = match self.create(&one_off, &request).await {
             Ok(container) => container,
             Err(problem) => return request.refuse(problem),
@@ -100,9 +86,9 @@ impl Runner {
     async fn create(
         &self,
         one_off: &OneOff,
-        request: &Request,
+        request: &OneOffRequest,
     ) -> Result<ObservedContainer, ActionError> {
-        let Request { key, command, entrypoint, .. } = request;
+        let OneOffRequest { key, command, entrypoint, .. } = request;
         let mut spec = one_off.spec.clone();
         spec.name = format!(
             "{}.run-{}-{}",
@@ -148,7 +134,7 @@ impl Runner {
     async fn start(
         &self,
         one_off: &OneOff,
-        request: &Request,
+        request: &OneOffRequest,
         container: &ObservedContainer,
     ) -> Result<ExecSession, ActionError> {
         let (key, id) = (&request.key, &container.id);

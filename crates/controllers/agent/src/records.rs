@@ -2,25 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use smr_control::{Control, DecryptedObject, Error, keyspace};
+use smr_control::{Control, DecryptedObject, Error};
+use smr_keyspace::{HISTORY, list_together};
 use smr_model::{Definition, EngineSpec, ObjectKey, Reason};
 use smr_replicas::{ObjectView, PREFIXES};
-use smr_store::{KeyValue, RangeQuery};
+use smr_store::KeyValue;
 
 /// The objects in the local store, with confidential values decrypted.
 pub(crate) struct Records(pub(crate) Control);
 
 /// Reads all keys that the controller needs and returns them with their revision.
 pub(crate) fn read_all(control: &Control) -> Result<(u64, Vec<KeyValue>), Error> {
-    let store = control.store();
-    let first = store.range(&RangeQuery::prefix(PREFIXES[0]))?;
-    let (revision, mut kvs) = (first.revision, first.kvs);
-    // Read all prefixes at one revision. Otherwise the watch would replay older changes on top of
-    // newer data.
-    for prefix in &PREFIXES[1..] {
-        kvs.extend(store.range(&RangeQuery::prefix(*prefix).at(revision))?.kvs);
-    }
-    Ok((revision, kvs))
+    Ok(list_together(&PREFIXES, |query| control.store().range(query))?)
 }
 
 impl smr_replicas::Records for Records {
@@ -40,13 +33,13 @@ impl smr_replicas::Records for Records {
     }
 
     fn decode(&self, kv: &KeyValue) -> Option<DecryptedObject> {
-        let unreadable = |error: &Error| tracing::error!(key = %kv.key, %error, "cannot read object, skipping it");
+        let unreadable = |error: &Error| tracing::error!(%error, "cannot read object, skipping it");
         self.0.decode(kv).inspect_err(unreadable).ok().map(DecryptedObject::into_runnable)
     }
 
     fn at_generation(&self, key: &ObjectKey, generation: u64) -> Option<DecryptedObject> {
         let read = || {
-            let kv = self.0.store().get(&keyspace::history(key, generation))?;
+            let kv = self.0.raw_row(&HISTORY.key((key, generation)))?;
             kv.map(|kv| self.0.decode_history(&kv)).transpose()
         };
         let unreadable = |error: &Error| {

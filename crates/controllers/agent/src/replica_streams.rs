@@ -6,11 +6,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use jiff::Timestamp;
-use smr_control::{
-    Control, ExecInput, ExecOutput, ExecSession, LogChunk, ReplicaStreams, keyspace,
-};
+use smr_control::{Control, ExecInput, ExecOutput, ExecSession, LogChunk, ReplicaStreams};
 use smr_engine::{Channel, ContainerEngine, ExecRequest, LogRequest, TerminalSize};
-use smr_model::{EngineState, ReplicaKey, ReplicaStatus};
+use smr_keyspace::STATUSES;
+use smr_model::{EngineState, ReplicaKey};
 use smr_wire::{ApiError, Code, ExecQuery, LogQuery};
 use tokio::sync::{broadcast, mpsc};
 
@@ -91,9 +90,8 @@ impl LocalReplicas {
         let name = self.main_name(replica).await;
         let current = self.engine.inspect(&name).await.map_err(|e| engine_error(&e))?;
         let current = current.filter(|it| self.engine.owner().owns(&it.labels));
-        let status = keyspace::status(replica, self.control.node_id());
-        let status = self.control.store().get(&status).map_err(smr_control::Error::from)?;
-        let status = status.and_then(|kv| serde_json::from_slice::<ReplicaStatus>(&kv.value).ok());
+        let status = self.control.raw_row(&STATUSES.key((replica, self.control.node_id())))?;
+        let status = status.and_then(|kv| STATUSES.decode(&kv).ok());
         let is_inactive = status.is_some_and(|status| status.state.is_inactive());
         if let Some(exited) = current.filter(|it| it.state == EngineState::Exited && !is_inactive) {
             return self.engine.logs(&exited.id, request).await.map_err(|e| engine_error(&e));

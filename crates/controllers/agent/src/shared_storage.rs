@@ -8,12 +8,12 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use serde::Deserialize;
-use smr_control::{Control, keyspace};
+use smr_control::Control;
 use smr_engine::{ContainerEngine, Error};
+use smr_keyspace::{HEALTH, LOCATIONS, PROJECT_NAMES, PROJECTS};
 use smr_model::{
-    EngineSpec, Health, LocatedVolume, NodeHealth, ObjectKey, ReplicaKey, ReplicaVolumes,
-    VolumeFacts, VolumeOrigin, VolumeScope, is_same_path,
+    EngineSpec, Health, LocatedVolume, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeFacts,
+    VolumeOrigin, VolumeScope, is_same_path,
 };
 use smr_reconcile::{ActionError, ActionErrorKind, QUORUM_TIMEOUT, SHARE_MISSING};
 use smr_replicas::{Quorum, SoleWriter};
@@ -71,8 +71,8 @@ pub(crate) async fn watch_quorum(
 async fn is_up_for_quorum(control: &Control) -> bool {
     control.strict_barrier().await.is_ok()
         && control
-            .record::<NodeHealth>(&keyspace::health(control.node_id()))
-            .is_ok_and(|it| it.is_none_or(|(health, _)| health.state != Health::Down))
+            .row(&HEALTH.key(control.node_id()))
+            .is_ok_and(|it| it.is_none_or(|health| health.state != Health::Down))
 }
 
 /// Keeps sole writers from running twice while smr is stopped: pins each to this node, or stops it
@@ -177,14 +177,10 @@ async fn examine(
 
 /// Returns whether an object was converted from a Compose file.
 fn is_in_project(control: &Control, object: &ObjectKey) -> bool {
-    #[derive(Deserialize)]
-    struct Project {
-        objects: BTreeSet<ObjectKey>,
-    }
-    let applied = control.record::<BTreeSet<ObjectKey>>(&keyspace::project(&object.group));
-    let named = control.record::<Project>(&keyspace::project_name(&object.group));
-    applied.ok().flatten().is_some_and(|(all, _)| all.contains(object))
-        || named.ok().flatten().is_some_and(|(it, _)| it.objects.contains(object))
+    let applied = control.row(&PROJECTS.key(&object.group));
+    let named = control.row(&PROJECT_NAMES.key(&object.group));
+    applied.ok().flatten().is_some_and(|all| all.contains(object))
+        || named.ok().flatten().is_some_and(|it| it.objects.contains(object))
 }
 
 /// Completes the facts of a volume that is about to be claimed. Fails if it is not the shared storage
@@ -270,7 +266,7 @@ fn is_alias(volume: &LocatedVolume) -> bool {
 }
 
 fn recorded(control: &Control, key: &ReplicaKey) -> ReplicaVolumes {
-    control.record(&keyspace::location(key)).ok().flatten().unwrap_or_default().0
+    control.row(&LOCATIONS.key(key)).ok().flatten().unwrap_or_default()
 }
 
 /// Returns the error that makes the leader look for another node.

@@ -14,9 +14,10 @@ use std::{
 use smr_agent::{Agent, Options, PastLogs, VolumeSeeds};
 use smr_control::{Actor, Control};
 use smr_engine::{MemoryEngine, Operation, Owner};
+use smr_keyspace::{STATUSES, own_range};
 use smr_model::{ReplicaKey, ReplicaState, ReplicaStatus};
 use smr_pki::DataKey;
-use smr_store::{KeyRange, Store};
+use smr_store::Store;
 use tracing::{Level, Metadata, span};
 
 #[path = "suite/assign.rs"]
@@ -45,7 +46,7 @@ impl tracing::Subscriber for Visits {
 }
 
 async fn until_running(control: &Control, count: usize, generation: u64) {
-    let mut changes = control.store().watch(KeyRange::prefix("/smr/"), None).unwrap();
+    let mut changes = control.store().watch(own_range(), None).unwrap();
     let met = async {
         loop {
             let (_, statuses) = control.statuses().await.unwrap();
@@ -150,7 +151,7 @@ async fn elsewhere(control: &Control, agent: &Agent, visits: &AtomicU64) {
             let mut status = ReplicaStatus::new(key, "node-2", 2, jiff::Timestamp::UNIX_EPOCH);
             status.ready = round % 2 == 0;
             status.generation = round;
-            let key = smr_control::keyspace::status(&status.key, 2);
+            let key = STATUSES.path((&status.key, 2));
             txn.then.push(smr_store::Op::put(key, serde_json::to_vec(&status).unwrap()));
         }
         control.store().txn(txn).await.unwrap();

@@ -3,10 +3,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use smr_control::keyspace;
-use smr_model::{Assignment, NodeSettings, ReplicaKey};
-use smr_placement::parse;
-use smr_store::{RangeQuery, Revision};
+use smr_keyspace::{ASSIGNMENTS, NODE_SETTINGS, STATUSES};
+use smr_model::{NodeSettings, ReplicaKey};
+use smr_store::Revision;
 use smr_wire::EventQuery;
 
 use crate::{error::ControllerError, term::Term};
@@ -62,18 +61,16 @@ fn remaining_if_drained(
     id: u64,
     settings: &NodeSettings,
 ) -> Result<Option<BTreeSet<ReplicaKey>>, ControllerError> {
-    let assignments = term.store().range(&RangeQuery::prefix(keyspace::ASSIGNMENTS))?;
+    let assignments = term.store().range(&ASSIGNMENTS.query())?;
     let (mut remaining, mut assigned) = (BTreeSet::new(), BTreeSet::new());
-    for kv in &assignments.kvs {
-        let Some(assignment) = parse::<Assignment>(kv).filter(|it| it.node == Some(id)) else {
-            continue;
-        };
-        let replica = keyspace::parse_assignment(&kv.key);
-        let stays = assignment.stays_on_drained(settings);
-        (if stays { &mut remaining } else { &mut assigned }).extend(replica);
+    for (replica, assignment, _) in ASSIGNMENTS.readable(&assignments.kvs) {
+        if assignment.node == Some(id) {
+            let stays = assignment.stays_on_drained(settings);
+            (if stays { &mut remaining } else { &mut assigned }).insert(replica);
+        }
     }
-    let statuses = term.store().range(&RangeQuery::prefix(keyspace::STATUSES).keys_only())?;
-    let reported = statuses.kvs.iter().filter_map(|kv| keyspace::parse_status(&kv.key));
+    let statuses = term.store().range(&STATUSES.query().keys_only())?;
+    let reported = STATUSES.keys(&statuses.kvs).into_iter();
     for (replica, _) in reported.filter(|(_, node)| *node == id) {
         if remaining.contains(&replica) {
             continue;
@@ -89,7 +86,7 @@ fn remaining_if_drained(
 /// Returns whether a previous leader already emitted the event since the node's settings last
 /// changed.
 async fn was_recorded(term: &Term, id: u64, name: &str) -> Result<bool, ControllerError> {
-    let settings = term.store().get(&keyspace::node_settings(id))?;
+    let settings = term.control().raw_row(&NODE_SETTINGS.key(id))?;
     let since: Revision = settings.map_or(0, |kv| kv.mod_revision);
     let query = EventQuery { from: Some(since), ..EventQuery::default() };
     let events = term.control().events(&query).await?.items;

@@ -20,7 +20,4 @@ pub(crate) enum ControllerError {
     /// Changes were missed.
     #[error("the cached keyspace is out of date")]
     StaleCache,
-    /// A record cannot be encoded.
-    #[error("failed to encode a record")]
-    Encode(#[source] serde_json::Error),
 }

@@ -4,9 +4,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
-use smr_control::{Actor, Change, Error, Reflector, keyspace};
+use smr_control::{Actor, Change, Error, Reflector};
+use smr_keyspace::STATUSES;
 use smr_model::{ObjectKey, ReplicaState};
-use smr_store::{KeyRange, KeyValue, RangeQuery};
 
 use crate::{error::ControllerError, term::Term};
 
@@ -18,7 +18,7 @@ const MAX_DELETIONS: usize = 64;
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let actor = Actor::node(term.control().node_name());
-    let mut changes = Reflector::new(term.store(), [KeyRange::prefix(keyspace::STATUSES)]);
+    let mut changes = Reflector::new(term.store(), [STATUSES.range()]);
     let mut candidates = BTreeSet::new();
     loop {
         let mut change =
@@ -26,11 +26,11 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         while let Some(next) = change {
             match next {
                 Change::One(batch) => {
-                    candidates.extend(batch.events.iter().filter_map(|it| candidate(&it.kv)));
+                    candidates.extend(batch.events.iter().filter_map(|it| candidate(it.into())));
                 }
                 Change::Everything => {
-                    let all = term.store().range(&RangeQuery::prefix(keyspace::STATUSES))?;
-                    candidates.extend(all.kvs.iter().filter_map(candidate));
+                    let all = term.store().range(&STATUSES.query())?;
+                    candidates.extend(all.kvs.iter().filter_map(|kv| candidate(kv.into())));
                 }
             }
             change = changes.try_next();
@@ -55,12 +55,11 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
 }
 
 /// Returns the object that a status belongs to, if the replica is inactive or gone.
-fn candidate(kv: &KeyValue) -> Option<ObjectKey> {
+fn candidate(change: smr_keyspace::Change<'_>) -> Option<ObjectKey> {
     #[derive(serde::Deserialize)]
     struct Summary {
         state: ReplicaState,
     }
-    let (replica, _) = keyspace::parse_status(&kv.key)?;
-    let summary = serde_json::from_slice::<Summary>(&kv.value).ok();
-    summary.is_none_or(|it| it.state.is_inactive()).then(|| replica.object())
+    let ((replica, _), summary) = change.row(&STATUSES.view::<Summary>())?;
+    summary.readable().is_none_or(|it| it.state.is_inactive()).then(|| replica.object())
 }

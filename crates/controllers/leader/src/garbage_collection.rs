@@ -35,10 +35,11 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
 async fn collect_garbage(term: &Term, nodes: &Nodes) -> Result<usize, Error> {
     let control = term.control();
     let read = |query: &_| term.store().range(query);
-    let has_ended = |replica: &_, node| control.has_finished_on(replica, node).unwrap_or(false);
+    // An unreadable status may be all that prevents a rerun.
+    let has_ended = |replica: &_, node| control.has_finished_on(replica, node).unwrap_or(true);
     let mut removals = garbage(nodes, Timestamp::now(), read, has_ended)?;
     let of_network = control.network().network_of_removed(&nodes.removed)?;
-    removals.extend(of_network.into_iter().map(|(id, key)| Removal::of_node(id, key)));
+    removals.extend(of_network.into_iter().map(|(id, key)| Removal::of_node(id, &key)));
     let mut removed = 0;
     for txn in Removal::transactions(removals) {
         let count = txn.then.len();

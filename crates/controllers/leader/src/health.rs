@@ -143,7 +143,7 @@ impl HealthLoop {
             down.map(|(cause, message)| (Some(cause), message)).unwrap_or_default();
         let before = nodes.health.get(&node).map(|(health, _)| health.state);
         let health = NodeHealth { state, since: Timestamp::now(), cause, message: message.clone() };
-        let txn = nodes.health_txn(node, &health).map_err(ControllerError::Encode)?;
+        let txn = nodes.health_txn(node, &health);
         let outcome = match self.term.write(txn).await {
             Ok(outcome) => outcome,
             // The watch will show whether the write was committed.

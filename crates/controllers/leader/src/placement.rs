@@ -9,10 +9,11 @@ use std::{convert::Infallible, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
 use smr_control::{Change, Control, DecryptedObject, Reflector};
+use smr_keyspace::{list_together, own_range};
 use smr_placement::{
     AppliedObject, AssignmentBatch, Controller, Decode, GenerationCause, release::RollbackCause,
 };
-use smr_store::{EventKind, KeyRange, RangeQuery, WatchBatch};
+use smr_store::WatchBatch;
 use smr_wire::Rebalance;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -61,16 +62,12 @@ struct PlacementLoop {
 
 impl PlacementLoop {
     fn load(term: Term) -> Result<Self, ControllerError> {
-        let store = term.store();
-        let revision = store.revision();
-        let mut kvs = Vec::new();
-        for prefix in Controller::prefixes() {
-            kvs.extend(store.range(&RangeQuery::prefix(prefix).at(revision))?.kvs);
-        }
+        let (revision, kvs) =
+            list_together(&Controller::prefixes(), |query| term.store().range(query))?;
         let (name, ready_within) = (term.control().node_name(), term.options.settings.ready_within);
         let mut controller = Controller::new(name, ready_within, decode(term.control().clone()));
         controller.load(revision, kvs.iter(), Timestamp::now());
-        let changes = Reflector::since(term.store(), KeyRange::prefix("/smr/"), revision);
+        let changes = Reflector::since(term.store(), own_range(), revision);
         term.nodes.send_replace(controller.nodes().clone());
         let now = Instant::now();
         Ok(Self { term, controller, changes, due: Some(now), next_decision: now, next_move: now })
@@ -116,9 +113,8 @@ impl PlacementLoop {
         let now = Timestamp::now();
         self.controller.advance_to(batch.revision);
         let mut nodes_changed = false;
-        for event in batch.events.iter() {
-            let kv = (event.kind == EventKind::Put).then_some(&event.kv);
-            nodes_changed |= self.controller.apply(&event.kv.key, kv, now);
+        for change in batch.events.iter().map(smr_keyspace::Change::from) {
+            nodes_changed |= self.controller.apply(change.path, change.written, now);
         }
         if nodes_changed {
             self.term.nodes.send_replace(self.controller.nodes().clone());
@@ -213,7 +209,7 @@ fn decode(control: Control) -> Decode {
     Box::new(move |kv| {
         let read = control.decode(kv).inspect_err(|error| {
             let error = error as &dyn std::error::Error;
-            tracing::error!(key = %kv.key, error, "failed to read object, leaving its replicas unchanged");
+            tracing::error!(error, "failed to read object, leaving its replicas unchanged");
         });
         read.ok().map(applied)
     })

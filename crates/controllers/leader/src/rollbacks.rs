@@ -7,10 +7,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use smr_control::{Change, Reflector, decode_rollout, keyspace};
-use smr_model::{Kind, ObjectKey};
+use smr_control::{Change, Reflector};
+use smr_keyspace::{ROLLOUTS, service_object};
+use smr_model::ObjectKey;
 use smr_placement::release;
-use smr_store::{KeyRange, KeyValue, RangeQuery};
 
 use crate::{error::ControllerError, term::Term};
 
@@ -19,16 +19,16 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
-    let mut changes = Reflector::new(term.store(), [KeyRange::prefix(keyspace::ROLLOUTS)]);
+    let mut changes = Reflector::new(term.store(), [ROLLOUTS.range()]);
     // The objects to look at, and whether an error was logged for them.
     let mut pending = BTreeMap::<ObjectKey, bool>::new();
     loop {
         let found: Vec<ObjectKey> = tokio::select! {
             change = changes.next() => match change {
-                Change::One(batch) => batch.events.iter().filter_map(|it| candidate(&it.kv)).collect(),
+                Change::One(batch) => batch.events.iter().filter_map(|it| candidate(it.into())).collect(),
                 Change::Everything => {
-                    let all = term.store().range(&RangeQuery::prefix(keyspace::ROLLOUTS))?;
-                    all.kvs.iter().filter_map(candidate).collect()
+                    let all = term.store().range(&ROLLOUTS.query())?;
+                    all.kvs.iter().filter_map(|kv| candidate(kv.into())).collect()
                 }
             },
             () = tokio::time::sleep(RETRY_DELAY), if !pending.is_empty() => Vec::new(),
@@ -52,7 +52,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
 }
 
 /// Returns the object of a rollout, if its rollback is not stored yet.
-fn candidate(kv: &KeyValue) -> Option<ObjectKey> {
-    let ((group, name), rollout) = decode_rollout(kv).ok()??;
-    release::is_rollback_unstored(&rollout).then(|| ObjectKey::new(Kind::Containers, group, name))
+fn candidate(change: smr_keyspace::Change<'_>) -> Option<ObjectKey> {
+    let (service, rollout) = change.row(&ROLLOUTS)?;
+    release::is_rollback_unstored(&rollout.readable()?).then(|| service_object(service))
 }

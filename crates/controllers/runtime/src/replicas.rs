@@ -5,7 +5,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use smr_agent::LocalReplicas;
 use smr_client::{Client, Error as ClientError, LogSource};
-use smr_control::{ExecInput, ExecOutput, ExecSession, LogChunk, ReplicaStreams, keyspace};
+use smr_control::{ExecInput, ExecOutput, ExecSession, LogChunk, ReplicaStreams};
+use smr_keyspace::STATUSES;
 use smr_model::{ReplicaKey, ReplicaStatus};
 use smr_wire::{ApiError, Code, ExecQuery, LogQuery};
 use tokio::sync::mpsc;
@@ -107,11 +108,11 @@ fn node_of(
     let control = &others.control;
     let found = control
         .store()
-        .list(&keyspace::statuses_of(replica))
+        .range(&STATUSES.under(replica).query())
         .map_err(|error| internal(format!("statuses cannot be read: {error}")))?;
-    let statuses = found.kvs.iter();
-    let mut holders: Vec<ReplicaStatus> = statuses
-        .filter_map(|kv| serde_json::from_slice::<ReplicaStatus>(&kv.value).ok())
+    let mut holders: Vec<ReplicaStatus> = STATUSES
+        .readable(&found.kvs)
+        .map(|(_, status, _)| status)
         .filter(|status| need == Need::Status || !status.container_id.is_empty())
         .collect();
     if holders.is_empty() || holders.iter().any(|status| status.node_id == control.node_id()) {

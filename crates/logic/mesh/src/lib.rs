@@ -68,6 +68,3 @@ pub const CONFIG_KEY: &str = "/coreos.com/network/config";
 
 /// The key prefix of all leases.
 pub const SUBNETS_PREFIX: &str = "/coreos.com/network/subnets/";
-
-/// The key prefix of all link reports, followed by the node ID in decimal.
-pub const REPORTS_PREFIX: &str = "/smr/mesh/";

@@ -24,8 +24,7 @@ pub struct Observation {
     pub endpoint: Option<SocketAddr>,
 }
 
-/// One node's report on its links, stored under [`REPORTS_PREFIX`](crate::REPORTS_PREFIX) and
-/// written only on change.
+/// One node's report on its links, stored in the table `LINK_REPORTS` and written only on change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LinkReport {
     /// Nodes that are up but do not reply.

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use smr_keyspace::{
-    ASSIGNMENTS, Change, HEALTH, HISTORY, HOLDS, INSTANCES, LOCATIONS, NODE_SETTINGS, NODES,
-    OBJECTS, REMOVED, RESTARTS, RowKey, STATUSES, TOKENS, VOLUMES, service_object,
+    ASSIGNMENTS, HEALTH, HISTORY, HOLDS, INSTANCES, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS,
+    REMOVED, RESTARTS, RowKey, STATUSES, TOKENS, VOLUMES, service_object,
 };
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeOrigin, docker_names};
 use smr_state::{Compare, Op, RangeOutcome, RangeQuery, Revision, Txn};
@@ -103,7 +103,7 @@ pub fn garbage<E>(
     }));
     // Restart tokens of replicas that no longer exist.
     for kv in &keys(RESTARTS.query())? {
-        let Some(replica) = Change::from(kv).key(&RESTARTS) else { continue };
+        let Some(replica) = RESTARTS.key_of(kv) else { continue };
         if !is_stored(&replica.object())? && !exists(ASSIGNMENTS.key(&replica).query())? {
             removals.push(Removal::unchanged(&RESTARTS.key(replica), kv.mod_revision));
         }

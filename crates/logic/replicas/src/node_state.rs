@@ -180,7 +180,7 @@ impl<R: Records> NodeState<R> {
     /// replicas get cleaned up.
     pub(crate) fn load_statuses(&mut self, kvs: &[KeyValue]) {
         for kv in kvs {
-            let Some((key, node)) = Change::from(kv).key(&STATUSES) else { continue };
+            let Some((key, node)) = STATUSES.key_of(kv) else { continue };
             if node != self.node_id || self.entries.contains_key(&key) {
                 continue;
             }

@@ -20,7 +20,6 @@ mod image;
 mod inventory;
 mod issue;
 mod key;
-pub mod keyspace;
 mod kind;
 mod location;
 mod mobility;

@@ -14,6 +14,7 @@ use super::{ControlLoop, Message};
 use crate::{
     convert::{action_error, error_chain},
     infrastructure::Desired,
+    message::OneOffRequest,
     one_offs,
     reporter::Item,
 };
@@ -174,7 +175,7 @@ impl ControlLoop {
     }
 
     /// Runs a one-off container in the background.
-    pub(super) fn run_one_off(&self, request: one_offs::Request) {
+    pub(super) fn run_one_off(&self, request: OneOffRequest) {
         match self.controller.one_off(&request.key) {
             Ok(one_off) => {
                 let runner = one_offs::Runner {

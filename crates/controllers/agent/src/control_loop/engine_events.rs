@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::{ControlLoop, Message, RETRY_DELAY};
 use crate::{
-    agent::EngineStatus,
     convert::{error_chain, health_text, observed_container},
+    monitor::EngineStatus,
     one_offs,
 };
 

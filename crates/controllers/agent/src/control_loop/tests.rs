@@ -116,7 +116,7 @@ impl crate::RouteInstaller for Routes {
 /// them, because this test never lists containers again.
 #[tokio::test]
 async fn a_reconnected_network_gets_its_route_back_immediately() {
-    use smr_engine::{EngineEventKind, NetworkRequest, Ownership};
+    use smr_engine::{EngineEvent, EngineEventKind, NetworkRequest, Ownership};
     use smr_model::{EngineSpec, NetworkAttachment};
 
     let (sender, mut made) = mpsc::unbounded_channel();

@@ -9,16 +9,14 @@ use std::{
     time::Duration,
 };
 
-use smr_control::{
-    DecryptedObject, RecordedImage, TagImages, decode_assignment, keyspace, platform_arch,
-};
+use smr_control::{DecryptedObject, RecordedImage, TagImages, platform_arch};
 use smr_engine::{Container, Error, Progress, Role};
+use smr_keyspace::ASSIGNMENTS;
 use smr_model::{
     DataMount, ImageQuery, Mobility, ReplicaKey, Spec, VolumeFacts, full_image_name,
     spec::{ContainersSpec, PullPolicy},
 };
 use smr_reconcile::{ActionError, ActionErrorKind};
-use smr_store::RangeQuery;
 use tokio::time::{Instant, timeout};
 
 use super::{ImageSource, NeededImage, is_image_id, local_name};
@@ -225,10 +223,7 @@ impl ImageSource {
     ) -> Result<Option<ReleaseTag<'a>>, Error> {
         // A container that has exited is about to be replaced, and its successor needs its image.
         self.record_containers(replica).await;
-        let assigned = || {
-            let kv = self.control.store().get(&keyspace::assignment(replica)).ok()??;
-            Some(decode_assignment(&kv).ok()??.1.generation)
-        };
+        let assigned = || Some(self.control.row(&ASSIGNMENTS.key(replica)).ok()??.generation);
         let Some(generation) = generation.or_else(assigned) else { return Ok(None) };
         let key = replica.object();
         let object = self.control.object_at(&key, generation).await.ok().flatten();
@@ -311,9 +306,9 @@ impl ImageSource {
             return false;
         }
         let ReplicaKey { group, name, .. } = release.replica;
-        let query = RangeQuery::prefix(format!("{}{group}/{name}/", keyspace::ASSIGNMENTS));
+        let query = ASSIGNMENTS.of_service(group, name).query();
         let assignments = self.control.store().range(&query).map(|it| it.kvs).unwrap_or_default();
-        let nodes = assignments.iter().filter_map(|kv| decode_assignment(kv).ok()??.1.node);
+        let nodes = ASSIGNMENTS.readable(&assignments).filter_map(|(_, it, _)| it.node);
         let nodes: BTreeSet<u64> = nodes.filter(|it| *it != self.control.node_id()).collect();
         if nodes.is_empty() {
             return false;

@@ -19,7 +19,10 @@ use super::{
     work_queue::{Outcome, Request, Task, WorkQueue},
 };
 use crate::{
-    agent::Networks, control_loop::Message, convert::error_chain, host::Host, network::BRIDGE,
+    convert::error_chain,
+    host::Host,
+    message::Message,
+    network::{BRIDGE, Networks},
 };
 
 /// Concurrency limit per driver, so that an unresponsive driver blocks only its own objects.

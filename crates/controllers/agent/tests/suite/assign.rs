@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use smr_control::{Control, keyspace};
+use smr_control::Control;
+use smr_keyspace::ASSIGNMENTS;
 use smr_model::{Assignment, ReplicaKey, Spec};
 
 /// Assigns all stored replicas at their current generation to the nodes that `node` picks. Returns
@@ -31,14 +32,14 @@ pub(crate) async fn assign_at(control: &Control, node: impl Fn(&ReplicaKey) -> (
                 has_started: false,
                 since: object.updated,
             };
-            wanted.insert(keyspace::assignment(&replica), assignment);
+            wanted.insert(ASSIGNMENTS.path(&replica), assignment);
         }
     }
     let store = control.store();
     let mut revision = store.revision();
-    let present = store.list(keyspace::ASSIGNMENTS).unwrap().kvs;
+    let present = store.list(ASSIGNMENTS.prefix()).unwrap().kvs;
     for kv in &present {
-        let object = keyspace::parse_assignment(&kv.key).unwrap().object();
+        let object = ASSIGNMENTS.parse(&kv.key).unwrap().object();
         if !unreadable.contains(&object) && !wanted.contains_key(&kv.key) {
             revision = store.delete(&kv.key).await.unwrap().unwrap_or(revision);
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use smr_agent::EngineStatus;
 use smr_engine::{Operation, Program};
+use smr_keyspace::STATUSES;
 use smr_model::{Kind, ReplicaState};
 use smr_store::Store;
 
@@ -120,7 +121,7 @@ async fn broken_event_streams_lose_nothing() {
 
 /// Returns the revision of each status's last write.
 fn revisions(store: &Store) -> Vec<(String, u64)> {
-    let found = store.list("/smr/status/").unwrap();
+    let found = store.list(STATUSES.prefix()).unwrap();
     found.kvs.into_iter().map(|kv| (kv.key, kv.mod_revision)).collect()
 }
 
@@ -213,7 +214,8 @@ async fn orphaned_managed_containers_are_removed() {
     // Delete the object and the statuses, leaving only the containers.
     node.remove(Kind::Containers, "shop", "web").await;
     for index in 1..=2 {
-        let key = format!("/smr/status/containers/shop/web/{index}");
+        let key = STATUSES
+            .key((smr_model::ReplicaKey::new("shop", "web", index), node.control.node_id()));
         node.control.store().delete(&key).await.unwrap();
     }
     node.start_agent().await;

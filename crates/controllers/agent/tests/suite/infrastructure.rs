@@ -1,6 +1,7 @@
 //! Networks and volumes are created before their containers and removed after them.
 
 use smr_engine::{ContainerEngine as _, ErrorClass, Operation};
+use smr_keyspace::OBJECTS;
 use smr_model::{Kind, ReplicaState};
 
 use crate::support::{Node, calls_of, containers};
@@ -97,7 +98,7 @@ async fn infrastructure_of_unreadable_objects_is_kept() {
     for (kind, name) in
         [(Kind::Containers, "web"), (Kind::Network, "front"), (Kind::Volume, "data")]
     {
-        let path = smr_control::keyspace::object(&smr_model::ObjectKey::new(kind, "shop", name));
+        let path = OBJECTS.path(smr_model::ObjectKey::new(kind, "shop", name));
         readable.push((path.clone(), node.control.store().get(&path).unwrap().unwrap().value));
         node.control.store().put(&path, "{}").await.unwrap();
     }

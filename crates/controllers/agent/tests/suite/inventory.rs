@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use ipnet::IpNet;
 use smr_agent::{ClusterNetwork, Host};
 use smr_engine::{ContainerEngine as _, ErrorClass, NetworkRequest, Operation, Owner};
+use smr_keyspace::INVENTORIES;
 use smr_model::{Inventory, Kind, MadeState, ObjectKey};
-use smr_store::KeyRange;
 
 use crate::support::{DEADLINE, Node, containers};
 
@@ -22,8 +22,7 @@ fn front() -> ObjectKey {
 
 /// Waits until the node's inventory matches.
 async fn until(node: &Node, what: &str, wanted: impl Fn(&Inventory) -> bool) -> Inventory {
-    let mut changes =
-        node.control.store().watch(KeyRange::prefix("/smr/inventory/"), None).unwrap();
+    let mut changes = node.control.store().watch(INVENTORIES.range(), None).unwrap();
     let met = async {
         loop {
             let inventory = node.control.inventory().unwrap();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use smr_engine::{Operation, Program};
+use smr_keyspace::STATUSES;
 use smr_model::{EngineState, Kind, ReplicaKey, ReplicaState};
 
 use crate::support::{CHANGING, Node, calls_of, containers};
@@ -190,7 +191,7 @@ async fn removal_kills_a_container_that_outlasts_its_grace_period() {
     let gone = node.until("no status is left", |all| all.is_empty());
     tokio::time::timeout(Duration::from_secs(5), gone).await.expect("within the grace time");
     assert!(node.engine.names().is_empty());
-    let left = node.control.store().list("/smr/status/").unwrap();
+    let left = node.control.store().list(STATUSES.prefix()).unwrap();
     assert!(left.kvs.is_empty());
 }
 

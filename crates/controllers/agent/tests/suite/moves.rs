@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
-use smr_control::keyspace;
 use smr_engine::{ContainerEngine as _, EngineEventKind, Operation, Program};
+use smr_keyspace::{ASSIGNMENTS, HEALTH, MEMBERS, STATUSES};
 use smr_model::{Health, NodeHealth, ReplicaKey, ReplicaState, ReplicaStatus};
 use smr_store::Store;
 use tempfile::TempDir;
@@ -33,7 +33,7 @@ impl Pair {
             let member = format!(
                 r#"{{"id": {id}, "name": "node-{id}", "peer": "", "joined": "2026-01-01T00:00:00Z"}}"#
             );
-            store.put(&keyspace::member(id), member).await.unwrap();
+            store.put(&MEMBERS.path(id), member).await.unwrap();
         }
         let (mut one, mut two) = (Node::member(store.clone(), 1), Node::member(store, 2));
         one.start_agent().await;
@@ -52,7 +52,7 @@ impl Pair {
 
     /// Returns the status that a node reports for a replica.
     fn status(&self, key: &ReplicaKey, node: u64) -> Option<ReplicaStatus> {
-        let kv = self.one.control.store().get(&keyspace::status(key, node)).unwrap();
+        let kv = self.one.control.store().get(&STATUSES.path((key, node))).unwrap();
         kv.map(|kv| serde_json::from_slice(&kv.value).unwrap())
     }
 
@@ -71,7 +71,7 @@ impl Pair {
         let health =
             NodeHealth { state, since: Timestamp::now(), cause: None, message: String::new() };
         let value = serde_json::to_vec(&health).unwrap();
-        self.one.control.store().put(&keyspace::health(node), value).await.unwrap();
+        self.one.control.store().put(&HEALTH.path(node), value).await.unwrap();
     }
 }
 
@@ -246,7 +246,7 @@ async fn a_container_without_a_current_assignment_is_kept() {
     pair.apply(&containers("web", "1", 1, ""), |_| 1).await;
     pair.until_only_on(&web(), 1).await;
     let before = pair.one.ids();
-    pair.one.control.store().delete(&keyspace::assignment(&web())).await.unwrap();
+    pair.one.control.store().delete(&ASSIGNMENTS.path(web())).await.unwrap();
     pair.one
         .until("it says so", |all| {
             let reason = all["shop-web-1"].reason.as_ref();

@@ -6,8 +6,9 @@ use async_trait::async_trait;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
 use serde_json::{Value, json};
 use smr_agent::{ImageHolder, OtherNodesImages, image_offers};
-use smr_control::{Registries, keyspace};
+use smr_control::Registries;
 use smr_engine::{Archive, ImageStore as _, MemoryEngine, Operation};
+use smr_keyspace::{ASSIGNMENTS, HISTORY, NODES, OBJECTS};
 use smr_model::{
     ImageOffer, ImageQuery, ImageRequest, Kind, ObjectKey, RegistryAuth, ReplicaState,
 };
@@ -89,7 +90,7 @@ impl Pair {
             let (id, name) = (node.control.node_id(), node.control.node_name());
             let status = json!({"id": id, "name": name, "arch": "x86_64", "rollsRestarts": true,
                 "definitions": smr_model::DEFINITIONS_VERSION});
-            store.put(&keyspace::node(id), status.to_string()).await.unwrap();
+            store.put(&NODES.path(id), status.to_string()).await.unwrap();
             build(node, "web:3", image).await;
             node.control.set_registries(engines.clone());
             node.images = Some(engines.clone());
@@ -109,7 +110,7 @@ impl Pair {
     async fn settle(&self, state: ReplicaState) -> String {
         let control = &self.nodes[0].control;
         assign(control, |key| 2 - u64::from(key.index % 2)).await;
-        let count = control.store().list(keyspace::ASSIGNMENTS).unwrap().kvs.len();
+        let count = control.store().list(ASSIGNMENTS.prefix()).unwrap().kvs.len();
         let key = ObjectKey::new(Kind::Containers, "shop", "web");
         let generation = control.object(&key).await.unwrap().unwrap().generation;
         let statuses = self.nodes[0].until("the generation has settled", |all| {
@@ -139,7 +140,7 @@ impl Pair {
     /// Makes the stored records look like those of a version that recorded no images.
     async fn forget_images(&self) {
         let store = self.nodes[0].control.store();
-        for prefix in [keyspace::OBJECTS, keyspace::HISTORY] {
+        for prefix in [OBJECTS.prefix(), HISTORY.prefix()] {
             for kv in store.list(prefix).unwrap().kvs {
                 let mut record: Value = serde_json::from_slice(&kv.value).unwrap();
                 record.as_object_mut().unwrap().remove("mark");
@@ -268,7 +269,7 @@ async fn replicas_of_an_older_version_keep_their_containers_and_their_different_
         build(node, "web:3", "c").await;
         node.start_agent().await;
         let is_recorded = |_: &_| {
-            let history = node.control.store().list(keyspace::HISTORY).unwrap().kvs;
+            let history = node.control.store().list(HISTORY.prefix()).unwrap().kvs;
             String::from_utf8_lossy(&history[1].value).contains(id)
         };
         node.until("the image is recorded", is_recorded).await;

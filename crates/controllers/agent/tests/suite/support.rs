@@ -5,10 +5,11 @@ use std::{collections::BTreeMap, fmt::Write as _, sync::Arc, time::Duration};
 use smr_agent::{Agent, EngineStatus, Options, PastLogs, VolumeSeeds};
 use smr_control::{Actor, Control};
 use smr_engine::{Call, MemoryEngine, Operation, Owner};
+use smr_keyspace::own_range;
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus};
 use smr_pki::DataKey;
 use smr_reconcile::is_previous;
-use smr_store::{KeyRange, Store};
+use smr_store::Store;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -184,7 +185,7 @@ impl Node {
         let place = std::panic::Location::caller();
         async move {
             // Any later write wakes this watch.
-            let mut changes = self.control.store().watch(KeyRange::prefix("/smr/"), None).unwrap();
+            let mut changes = self.control.store().watch(own_range(), None).unwrap();
             let met = async {
                 loop {
                     let statuses = self.statuses().await;

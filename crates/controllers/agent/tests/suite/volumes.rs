@@ -1,17 +1,15 @@
 //! The node publishes its volumes and answers volume searches.
 
 use jiff::Timestamp;
-use smr_control::keyspace;
 use smr_engine::{ErrorClass, Operation};
+use smr_keyspace::{ASSIGNMENTS, VOLUMES};
 use smr_model::{Assignment, NodeVolumes, ReplicaKey, VolumeSearch};
-use smr_store::KeyRange;
 
 use crate::support::{DEADLINE, Node, containers};
 
 /// Waits until the node's published volumes satisfy `wanted`.
 async fn until(node: &Node, what: &str, wanted: impl Fn(&NodeVolumes) -> bool) -> NodeVolumes {
-    let mut changes =
-        node.control.store().watch(KeyRange::prefix(keyspace::VOLUMES), None).unwrap();
+    let mut changes = node.control.store().watch(VOLUMES.range(), None).unwrap();
     let reported = || node.control.node_volumes().unwrap().remove(&1).unwrap_or_default();
     let met = async {
         while !wanted(&reported()) {
@@ -37,7 +35,7 @@ async fn search(node: &Node, volumes: &[&str]) -> u64 {
         has_started: false,
         since: Timestamp::now(),
     };
-    let key = keyspace::assignment(&ReplicaKey::new("other", "db", 1));
+    let key = ASSIGNMENTS.path(ReplicaKey::new("other", "db", 1));
     node.control.store().put(key, serde_json::to_vec(&assignment).unwrap()).await.unwrap();
     revision
 }

@@ -7,7 +7,8 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use smr_control::{Control, keyspace};
+use smr_control::Control;
+use smr_keyspace::{HEALTH, MEMBERS, OBJECTS, REMOVED};
 use smr_leader::Leader;
 use smr_model::{Health, NodeHealth};
 use smr_store::{Member, Rpc, Store, Transport, TransportError};
@@ -131,7 +132,7 @@ async fn members_become_voters_and_only_the_leader_writes() {
     assert!(two.control.store().is_leader());
     apply(&two.control, &containers("db", "1", 1, UNIFORM)).await;
     apply(&two.control, &containers("end", "1", 1, UNIFORM)).await;
-    let last = keyspace::object(&crate::support::key("end"));
+    let last = OBJECTS.path(crate::support::key("end"));
     for node in [&one, &three] {
         let store = node.control.store();
         until(&node.control, "all know it", || store.get(&last).unwrap().is_some()).await;
@@ -141,8 +142,8 @@ async fn members_become_voters_and_only_the_leader_writes() {
     // A removed member loses its vote without further action.
     two.control.store().transfer(3).await.unwrap();
     until(&three.control, "the third one places", || placed(&three, "db") == 1).await;
-    three.control.store().put(keyspace::removed(2), "{}").await.unwrap();
-    three.control.store().delete(&keyspace::member(2)).await.unwrap();
+    three.control.store().put(REMOVED.path(2), "{}").await.unwrap();
+    three.control.store().delete(&MEMBERS.path(2)).await.unwrap();
     until(&three.control, "it has no vote", || !voters(&three).contains(&2)).await;
     stop([one, two, three]).await;
 }
@@ -166,7 +167,7 @@ async fn a_partitioned_leader_writes_nothing_and_its_replicas_run_elsewhere() {
     wires.0.lock().unwrap().cut.clear();
     net.revive(1);
     let is_ready = || {
-        let kv = one.control.store().get(&keyspace::health(1)).unwrap();
+        let kv = one.control.store().get(&HEALTH.path(1)).unwrap();
         let health = kv.map(|kv| serde_json::from_slice::<NodeHealth>(&kv.value).unwrap());
         health.is_some_and(|it| it.state == Health::Ready) && moved(&one)
     };

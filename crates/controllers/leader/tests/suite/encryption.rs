@@ -1,7 +1,8 @@
 //! Encryption of variables that an older version stored in plain text.
 
 use serde_json::Value;
-use smr_control::{Control, keyspace};
+use smr_control::Control;
+use smr_keyspace::{NODES, OBJECTS, ROLLOUTS};
 use smr_model::NodeStatus;
 use smr_store::Store;
 use tempfile::TempDir;
@@ -12,7 +13,7 @@ use crate::support::{
 
 /// Returns whether the stored object contains the password in plain text.
 fn is_readable(control: &Control) -> bool {
-    let kv = control.store().get(&keyspace::object(&key("web"))).unwrap().unwrap();
+    let kv = control.store().get(&OBJECTS.path(key("web"))).unwrap().unwrap();
     String::from_utf8_lossy(&kv.value).contains("hunter2")
 }
 
@@ -24,15 +25,14 @@ async fn variables_are_encrypted_when_the_last_older_member_is_gone_and_nothing_
     for id in [1, 2] {
         admit(&control, id).await;
     }
-    let second = control.store().get(&keyspace::node(2)).unwrap().unwrap();
+    let second = control.store().get(&NODES.path(2)).unwrap().unwrap();
     let second: NodeStatus = serde_json::from_slice(&second.value).unwrap();
-    put(&control, keyspace::node(2), &NodeStatus { encrypts_variables: false, ..second.clone() })
-        .await;
+    put(&control, NODES.path(2), &NodeStatus { encrypts_variables: false, ..second.clone() }).await;
     assert!(control.older_node(smr_model::Feature::EncryptedVariables).unwrap().is_some());
 
     let more = format!("{UNIFORM}  envs: [PASSWORD=hunter2]\n");
     apply(&control, &containers("web", "1", 2, &more)).await;
-    let path = keyspace::object(&key("web"));
+    let path = OBJECTS.path(key("web"));
     let open = control.object(&key("web")).await.unwrap().unwrap();
     let record = control.store().get(&path).unwrap().unwrap();
     let mut record: Value = serde_json::from_slice(&record.value).unwrap();
@@ -47,12 +47,12 @@ async fn variables_are_encrypted_when_the_last_older_member_is_gone_and_nothing_
     assert!(is_readable(&control), "the older member might write it again");
     let placed = assignments(&control, "web");
 
-    put(&control, keyspace::node(2), &second).await;
+    put(&control, NODES.path(2), &second).await;
     until(&control, "it is encrypted", || !is_readable(&control)).await;
     // Place another object to be sure that the leader has processed the change.
     apply(&control, &containers("next", "1", 1, UNIFORM)).await;
     until(&control, "the next one is placed", || assignments(&control, "next").len() == 1).await;
     assert_eq!(assignments(&control, "web"), placed);
-    assert!(control.store().get(&keyspace::rollout("g", "web")).unwrap().is_none());
+    assert!(control.store().get(&ROLLOUTS.path(("g", "web"))).unwrap().is_none());
     assert_eq!(control.object(&key("web")).await.unwrap().unwrap().definition, open.definition);
 }

@@ -1,6 +1,6 @@
 //! Node removal.
 
-use smr_control::keyspace;
+use smr_keyspace::{HEALTH, MEMBERS, NODE_SETTINGS, NODES, REMOVED, STATUSES, TOKENS};
 use smr_model::{NodeSettings, ReplicaKey, ReplicaState};
 
 use crate::support::{UNIFORM, cluster, containers, report};
@@ -16,14 +16,10 @@ async fn a_removed_node_leaves_no_trace_but_its_id() {
     report(&it.control, &replica, 3, 1, ReplicaState::Running).await;
 
     let store = it.control.store();
-    store.put(keyspace::removed(3), "{}").await.unwrap();
-    store.delete(&keyspace::member(3)).await.unwrap();
-    let traces = [
-        keyspace::health(3),
-        keyspace::node(3),
-        keyspace::node_settings(3),
-        keyspace::status(&replica, 3),
-    ];
+    store.put(REMOVED.path(3), "{}").await.unwrap();
+    store.delete(&MEMBERS.path(3)).await.unwrap();
+    let traces =
+        [HEALTH.path(3), NODES.path(3), NODE_SETTINGS.path(3), STATUSES.path((&replica, 3))];
     it.until("its traces are gone", || {
         traces.iter().all(|key| store.get(key).unwrap().is_none()) && !it.nodes("web").contains(&3)
     })
@@ -36,8 +32,8 @@ async fn old_join_tokens_are_deleted() {
     let it = cluster(1).await;
     let store = it.control.store();
     let token = |expires: &str| format!(r#"{{"id":"x","expires":"{expires}"}}"#);
-    store.put(keyspace::token("old"), token("2020-01-01T00:00:00Z")).await.unwrap();
-    store.put(keyspace::token("new"), token("2999-01-01T00:00:00Z")).await.unwrap();
-    it.until("the old one is gone", || store.get(&keyspace::token("old")).unwrap().is_none()).await;
-    assert!(store.get(&keyspace::token("new")).unwrap().is_some());
+    store.put(TOKENS.path("old"), token("2020-01-01T00:00:00Z")).await.unwrap();
+    store.put(TOKENS.path("new"), token("2999-01-01T00:00:00Z")).await.unwrap();
+    it.until("the old one is gone", || store.get(&TOKENS.path("old")).unwrap().is_none()).await;
+    assert!(store.get(&TOKENS.path("new")).unwrap().is_some());
 }

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use smr_control::keyspace;
+use smr_keyspace::{EVENTS, STATUSES};
 use smr_model::{Availability, Health, NodeHealth, NodeSettings, ReplicaKey, ReplicaState};
-use smr_store::KeyRange;
 
 use crate::support::{Fixture, UNIFORM, cluster, containers, report, tell_engine};
 
@@ -130,7 +129,7 @@ async fn a_drained_node_is_reported_once_when_it_is_empty() {
     it.set(3, &drain).await;
     it.until("it is assigned elsewhere", || !it.nodes("web").contains(&3)).await;
     assert!(it.events("drain_success").await.is_empty(), "its container is still there");
-    it.control.store().delete(&keyspace::status(&replica, 3)).await.unwrap();
+    it.control.store().delete(&STATUSES.path((&replica, 3))).await.unwrap();
     until_told(&it, 1).await;
     // The event is emitted again only for a new drain.
     it.set(3, &NodeSettings::default()).await;
@@ -157,7 +156,7 @@ async fn a_stopped_container_that_was_left_behind_does_not_delay_a_drain() {
         smr_model::ReplicaStatus::new(replica.clone(), "node-2", 2, jiff::Timestamp::now());
     status.state = ReplicaState::Stopped;
     status.run = Some(smr_model::RunStatus { is_left_behind: true, ..Default::default() });
-    crate::support::put(&it.control, keyspace::status(&replica, 2), &status).await;
+    crate::support::put(&it.control, STATUSES.path((&replica, 2)), &status).await;
     it.set(2, &NodeSettings { availability: Availability::Drain, ..NodeSettings::default() }).await;
     until_told(&it, 1).await;
     assert_eq!(it.control.node_view("2").unwrap().replicas, 0);
@@ -165,7 +164,7 @@ async fn a_stopped_container_that_was_left_behind_does_not_delay_a_drain() {
 
 /// Waits until the drain event has been emitted `times` times.
 async fn until_told(it: &Fixture, times: usize) {
-    let mut watch = it.control.store().watch(KeyRange::prefix(keyspace::EVENTS), None).unwrap();
+    let mut watch = it.control.store().watch(EVENTS.range(), None).unwrap();
     let reported = async {
         while it.events("drain_success").await.len() < times {
             watch.next().await.unwrap().unwrap();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use smr_control::{Actor, ApplyOptions, Control, Options};
+use smr_keyspace::{ASSIGNMENTS, CLUSTER_SETTINGS, HISTORY, RESTARTS};
 use smr_model::{Availability, NodeSettings, ReplicaKey, ReplicaState};
 use smr_pki::{DataKey, Role};
 
@@ -64,13 +65,13 @@ async fn a_deleted_object_leaves_nothing() {
     it.apply(&containers("web", "1", 2, UNIFORM)).await;
     it.until("it is placed", || it.nodes("web") == [1, 2]).await;
     let store = it.control.store();
-    let token = smr_control::keyspace::restart(&ReplicaKey::new("g", "web", 1));
+    let token = RESTARTS.path(ReplicaKey::new("g", "web", 1));
     store.put(token.as_str(), "token").await.unwrap();
     it.delete("web").await;
     it.until("assignments, token and history are gone", || {
         it.nodes("web").is_empty()
             && store.get(&token).unwrap().is_none()
-            && store.list(smr_control::keyspace::HISTORY).unwrap().kvs.is_empty()
+            && store.list(HISTORY.prefix()).unwrap().kvs.is_empty()
     })
     .await;
 }
@@ -130,7 +131,7 @@ async fn a_joining_node_gets_its_share_if_rebalancing_is_enabled() {
         moves_per_minute: 1000,
         ..Default::default()
     };
-    put(&it.control, smr_control::keyspace::CLUSTER_SETTINGS.to_owned(), &settings).await;
+    put(&it.control, CLUSTER_SETTINGS.as_str().to_owned(), &settings).await;
     it.apply(&containers("web", "1", 6, "  placement: {strategy: spread}\n")).await;
     let count = |node| it.nodes("web").iter().filter(|it| **it == node).count();
     it.until("it is placed", || count(1) == 3 && count(2) == 3).await;
@@ -148,7 +149,7 @@ async fn many_objects_take_few_transactions() {
         (0..200).map(|n| containers(&format!("o{n}"), "1", 3, UNIFORM)).collect();
     it.apply(&all.join("---\n")).await;
     let store = it.control.store();
-    let placed = || store.list(smr_control::keyspace::ASSIGNMENTS).unwrap().kvs;
+    let placed = || store.list(ASSIGNMENTS.prefix()).unwrap().kvs;
     it.until("all are placed", || placed().len() == 600).await;
     let revisions: BTreeSet<u64> = placed().into_iter().map(|kv| kv.mod_revision).collect();
     assert!(revisions.len() <= 6, "{revisions:?}");

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use smr_control::{Actor, keyspace};
+use smr_control::Actor;
+use smr_keyspace::ASSIGNMENTS;
 use smr_model::{Assignment, RolloutState};
 use smr_pki::Role;
-use smr_store::KeyRange;
 use smr_wire::RolloutAction;
 
 use crate::support::{UNIFORM, agents, cluster, containers};
@@ -33,7 +33,7 @@ async fn a_change_rolls_out_replica_by_replica() {
     assert_eq!(it.events("rollout_completed").await.len(), 1);
 
     // Replicas are updated one at a time, never two in one revision.
-    let range = KeyRange::prefix(keyspace::ASSIGNMENTS);
+    let range = ASSIGNMENTS.range();
     let mut watch = it.control.store().watch(range, Some(from)).unwrap();
     let mut seen: BTreeMap<u32, u64> = BTreeMap::new();
     while seen.len() < 3 {
@@ -46,7 +46,7 @@ async fn a_change_rolls_out_replica_by_replica() {
             .collect();
         assert!(assignments.len() < 2, "{assignments:?}");
         for event in batch.events.iter() {
-            let replica = keyspace::parse_assignment(&event.kv.key).unwrap();
+            let replica = ASSIGNMENTS.parse(&event.kv.key).unwrap();
             if !assignments.is_empty() {
                 seen.insert(replica.index, batch.revision);
             }

@@ -6,7 +6,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use smr_control::{Actor, ApplyOptions, Control, keyspace};
+use smr_control::{Actor, ApplyOptions, Control};
+use smr_keyspace::{NODES, SERVICE_ADDRESSES};
 use smr_mesh::NetworkConfig;
 use smr_model::{NodeStatus, ServiceAddresses};
 use smr_pki::Role;
@@ -17,7 +18,7 @@ const VIP: &str = "  endpoint: vip\n";
 
 /// Returns an object's virtual addresses, or `None` if it has no record.
 fn addresses(control: &Control, name: &str) -> Option<BTreeMap<String, Ipv4Addr>> {
-    let kv = control.store().get(&keyspace::service_addresses("g", name)).unwrap()?;
+    let kv = control.store().get(&SERVICE_ADDRESSES.path(("g", name))).unwrap()?;
     Some(serde_json::from_slice::<ServiceAddresses>(&kv.value).unwrap().addresses)
 }
 
@@ -60,9 +61,9 @@ async fn an_object_that_asks_has_one_address_until_it_is_removed() {
 async fn with_an_older_member_nothing_is_rejected_and_no_addresses_are_assigned() {
     let it = cluster(2).await;
     create_network(&it.control).await;
-    let second = it.control.store().get(&keyspace::node(2)).unwrap().unwrap();
+    let second = it.control.store().get(&NODES.path(2)).unwrap().unwrap();
     let second: NodeStatus = serde_json::from_slice(&second.value).unwrap();
-    put(&it.control, keyspace::node(2), &NodeStatus { definitions: 2, ..second }).await;
+    put(&it.control, NODES.path(2), &NodeStatus { definitions: 2, ..second }).await;
 
     let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
     let text = containers("web", "1", 1, VIP);

@@ -9,7 +9,10 @@ use std::{
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use serde::Serialize;
-use smr_control::{Actor, Control, Options, keyspace};
+use smr_control::{Actor, Control, Options};
+use smr_keyspace::{
+    ASSIGNMENTS, HEALTH, MEMBERS, NODE_SETTINGS, NODES, OBJECTS, ROLLOUTS, STATUSES, own_range,
+};
 use smr_leader::{Leader, PeerProbe, PingStatus, ProbeError, Settings};
 use smr_model::{
     Assignment, EngineState, Kind, Member, NodeHealth, NodeRole, NodeSettings, NodeStatus,
@@ -175,7 +178,7 @@ pub(crate) async fn admit(control: &Control, id: u64) {
         epoch: 1,
         joined: now,
     };
-    put(control, keyspace::member(id), &member).await;
+    put(control, MEMBERS.path(id), &member).await;
     tell_engine(control, id, true).await;
 }
 
@@ -211,7 +214,7 @@ pub(crate) async fn tell_engine(control: &Control, id: u64, engine_ready: bool) 
         disk: None,
         dashboard: String::new(),
     };
-    put(control, keyspace::node(id), &status).await;
+    put(control, NODES.path(id), &status).await;
 }
 
 pub(crate) async fn put(control: &Control, key: String, record: &impl Serialize) {
@@ -224,7 +227,7 @@ impl Fixture {
     }
 
     pub(crate) async fn delete(&self, name: &str) {
-        self.control.store().delete(&keyspace::object(&key(name))).await.unwrap();
+        self.control.store().delete(&OBJECTS.path(key(name))).await.unwrap();
     }
 
     pub(crate) fn assignments(&self, name: &str) -> BTreeMap<u32, Assignment> {
@@ -243,7 +246,7 @@ impl Fixture {
     /// Returns whether every assigned replica is ready on its node.
     pub(crate) fn is_ready(&self, name: &str) -> bool {
         let ready = |index: u32, node: u64| {
-            let key = keyspace::status(&ReplicaKey::new("g", name, index), node);
+            let key = STATUSES.path((ReplicaKey::new("g", name, index), node));
             let kv = self.control.store().get(&key).unwrap();
             let status = kv.map(|kv| serde_json::from_slice::<ReplicaStatus>(&kv.value).unwrap());
             status.is_some_and(|status| status.ready)
@@ -253,23 +256,23 @@ impl Fixture {
 
     /// Returns the revisions at which the assignments were written.
     pub(crate) fn revisions(&self, name: &str) -> Vec<u64> {
-        let prefix = format!("{}g/{name}/", keyspace::ASSIGNMENTS);
+        let prefix = ASSIGNMENTS.of_service("g", name).prefix();
         let found = self.control.store().list(&prefix).unwrap();
         found.kvs.into_iter().map(|kv| kv.mod_revision).collect()
     }
 
     pub(crate) fn rollout(&self, name: &str) -> Option<Rollout> {
-        let kv = self.control.store().get(&keyspace::rollout("g", name)).unwrap()?;
+        let kv = self.control.store().get(&ROLLOUTS.path(("g", name))).unwrap()?;
         Some(serde_json::from_slice(&kv.value).unwrap())
     }
 
     pub(crate) fn health(&self, node: u64) -> Option<NodeHealth> {
-        let kv = self.control.store().get(&keyspace::health(node)).unwrap()?;
+        let kv = self.control.store().get(&HEALTH.path(node)).unwrap()?;
         Some(serde_json::from_slice(&kv.value).unwrap())
     }
 
     pub(crate) async fn set(&self, node: u64, settings: &NodeSettings) {
-        put(&self.control, keyspace::node_settings(node), settings).await;
+        put(&self.control, NODE_SETTINGS.path(node), settings).await;
     }
 
     pub(crate) async fn until(&self, what: &str, condition: impl FnMut() -> bool) {
@@ -293,9 +296,9 @@ pub(crate) async fn apply(control: &Control, yaml: &str) {
 }
 
 pub(crate) fn assignments(control: &Control, name: &str) -> BTreeMap<u32, Assignment> {
-    let found = control.store().list(&format!("{}g/{name}/", keyspace::ASSIGNMENTS)).unwrap();
+    let found = control.store().list(&ASSIGNMENTS.of_service("g", name).prefix()).unwrap();
     let read = |kv: smr_store::KeyValue| {
-        let replica = keyspace::parse_assignment(&kv.key).unwrap();
+        let replica = ASSIGNMENTS.parse(&kv.key).unwrap();
         (replica.index, serde_json::from_slice(&kv.value).unwrap())
     };
     found.kvs.into_iter().map(read).collect()
@@ -310,10 +313,10 @@ pub(crate) async fn until(control: &Control, what: &str, mut condition: impl FnM
         }
     };
     if timeout(PATIENCE, wait).await.is_err() {
-        let found = control.store().list("/smr/").unwrap().kvs;
+        let found = control.store().range(&smr_store::RangeQuery::new(own_range())).unwrap().kvs;
         let known: Vec<String> = found
             .into_iter()
-            .filter(|kv| !kv.key.starts_with(keyspace::OBJECTS))
+            .filter(|kv| !OBJECTS.contains(&kv.key))
             .map(|kv| format!("{} = {}", kv.key, String::from_utf8_lossy(&kv.value)))
             .collect();
         panic!("waited in vain until {what}:\n{}", known.join("\n"));
@@ -335,16 +338,16 @@ pub(crate) fn agents(control: &Control, bad: &[u64]) -> JoinHandle<()> {
     let control = control.clone();
     let bad = bad.to_vec();
     tokio::spawn(async move {
-        let range = KeyRange::prefix(keyspace::ASSIGNMENTS);
+        let range = ASSIGNMENTS.range();
         let mut watch = control.store().watch(range, Some(1)).unwrap();
         let mut homes: BTreeMap<ReplicaKey, u64> = BTreeMap::new();
         while let Some(Ok(batch)) = watch.next().await {
             for event in batch.events.iter() {
-                let replica = keyspace::parse_assignment(&event.kv.key).unwrap();
+                let replica = ASSIGNMENTS.parse(&event.kv.key).unwrap();
                 let assignment: Option<Assignment> = serde_json::from_slice(&event.kv.value).ok();
                 let node = assignment.as_ref().and_then(|it| it.node);
                 if let Some(old) = homes.remove(&replica).filter(|old| Some(*old) != node) {
-                    let key = keyspace::status(&replica, old);
+                    let key = STATUSES.path((&replica, old));
                     control.store().delete(&key).await.unwrap();
                 }
                 let (Some(assignment), Some(node)) = (assignment, node) else { continue };
@@ -374,5 +377,5 @@ pub(crate) async fn report(
         engine_state: Some(EngineState::Running),
         ..ReplicaStatus::new(replica.clone(), format!("node-{node}"), node, Timestamp::now())
     };
-    put(control, keyspace::status(replica, node), &status).await;
+    put(control, STATUSES.path((replica, node)), &status).await;
 }
