@@ -34,6 +34,14 @@ impl Map {
         self
     }
 
+    /// Makes the entry with this key, if there is one, the last.
+    pub(crate) fn move_to_end(&mut self, key: &str) {
+        if let Some(index) = self.0.iter().position(|entry| entry.0 == key) {
+            let entry = self.0.remove(index);
+            self.0.push(entry);
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,6 +1,6 @@
 //! Services and the types of their fields.
 
-use std::collections::BTreeSet;
+use std::{any::Any, collections::BTreeSet};
 
 use serde::{Serialize, Serializer};
 use smr_model::tree::{Content, Node};
@@ -17,7 +17,26 @@ use crate::{
     scalar::{Count, FilePath, Flag, Int, Mode, Number, Period, Size},
 };
 
-fields! {
+/// Declares a type as [`fields`] does, and a way to get its fields by name.
+macro_rules! named_fields {
+    ($(#[$meta:meta])* $type:ident { $($field:ident $(as $name:literal)?: $of:ty,)* }) => {
+        fields! { $(#[$meta])* $type { $($field $(as $name)?: $of,)* } }
+
+        impl $type {
+            /// Returns the field with this name, if it is set and has the type `T`.
+            pub(crate) fn field<T: 'static>(&self, name: &str) -> Option<&Located<T>> {
+                self.any_field(name)?.downcast_ref::<Option<Located<T>>>()?.as_ref()
+            }
+
+            fn any_field(&self, name: &str) -> Option<&dyn Any> {
+                let all: &[&dyn Any] = &[$(&self.$field),*];
+                Some(all[Self::FIELDS.iter().position(|it| *it == name)?])
+            }
+        }
+    };
+}
+
+named_fields! {
     /// A service.
     Service {
         annotations: Labels,

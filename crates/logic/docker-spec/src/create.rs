@@ -10,6 +10,7 @@ mod fields;
 mod mounts;
 mod names;
 mod network;
+mod options;
 mod placement;
 mod process;
 mod resources;
@@ -121,6 +122,7 @@ impl ContainerRequest {
         (request.spec.keep_container, request.spec.manual_start) = (true, true);
         request.placement.platforms.extend((!platform.is_empty()).then(|| platform.to_owned()));
         request.read_variables_and_labels(&mut config)?;
+        request.read_options(&mut config, &mut host)?;
         request.read_process(&mut config, &mut host)?;
         request.read_lifecycle(&mut config, &mut host)?;
         request.read_resources(&mut host)?;

@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::{
     Feature,
     definition::{Definition, Spec},
-    spec::ContainersSpec,
+    spec::{CONTAINER_OPTIONS, ContainersSpec},
 };
 
 /// New fields of list items in a `containers` spec, by list name.
@@ -20,7 +20,7 @@ const NEW_LIST_FIELDS: &[(&str, &[&str])] = &[
 const NEW_TOP_LEVEL_FIELDS: [&str; 2] = ["aliases", "dnsSearch"];
 
 /// Fields of a `containers` spec that require [`Feature::DockerApi`].
-const DOCKER_API_FIELDS: [&str; 17] = [
+const DOCKER_API_FIELDS: [&str; 10] = [
     "secrets",
     "rollback",
     "restartAttempts",
@@ -31,14 +31,8 @@ const DOCKER_API_FIELDS: [&str; 17] = [
     "manualStart",
     "removeWhenDone",
     "engineName",
-    "stdinOnce",
-    "publishAll",
-    "anonymousVolumes",
-    "links",
-    "hostConfig",
-    "placement/reserveLimits",
-    "placement/replaces",
 ];
+const DOCKER_API_PLACEMENT_FIELDS: [&str; 2] = ["reserveLimits", "replaces"];
 const DOCKER_API_LIST_FIELDS: &[(&str, &[&str])] = &[
     ("networks", &["aliases"]),
     ("volumes", &["subdirectory", "noCopy", "propagation", "noCreate", "recursive"]),
@@ -47,12 +41,22 @@ const DOCKER_API_LIST_FIELDS: &[(&str, &[&str])] = &[
 impl Definition {
     /// Returns the paths of the fields in use that a node without `feature` would ignore.
     pub fn fields_requiring(&self, feature: Feature) -> Vec<String> {
-        let in_spec = |fields: Vec<String>| fields.iter().map(|it| format!("spec.{it}")).collect();
         match (feature, &self.spec) {
             (Feature::NewFields, _) => self.new_fields(),
             (Feature::DockerApi, _) => self.docker_api_fields(),
-            (Feature::Ingress, Spec::Containers(spec, _)) => in_spec(spec.ingress_fields()),
-            (Feature::Failover, Spec::Containers(spec, _)) => in_spec(spec.failover_fields()),
+            (_, Spec::Containers(spec, init)) => {
+                let fields = match feature {
+                    Feature::Ingress => spec.ingress_fields(),
+                    Feature::Failover => spec.failover_fields(),
+                    _ => Vec::new(),
+                };
+                let mut found = fields.iter().map(|it| format!("spec.{it}")).collect();
+                collect_options(spec, feature, "spec", &mut found);
+                if let Some(init) = init {
+                    collect_options(init, feature, "initContainer", &mut found);
+                }
+                found
+            }
             _ => Vec::new(),
         }
     }
@@ -120,10 +124,19 @@ impl ContainersSpec {
     }
 }
 
+fn collect_options(spec: &ContainersSpec, feature: Feature, root: &str, found: &mut Vec<String>) {
+    let rows = CONTAINER_OPTIONS.iter().filter(|it| it.since == feature);
+    let used = rows.filter(|it| it.value(&spec.engine).is_some());
+    found.extend(used.map(|it| format!("{root}.{}", it.name())));
+}
+
 fn collect_docker_api_fields(spec: &ContainersSpec, root: &str, found: &mut Vec<String>) {
     let all = serde_json::to_value(spec).unwrap_or_default();
-    let used = DOCKER_API_FIELDS.iter().filter(|it| all.pointer(&format!("/{it}")).is_some());
-    found.extend(used.map(|field| format!("{root}.{}", field.replace('/', "."))));
+    let used = DOCKER_API_FIELDS.iter().filter(|it| all.get(it).is_some());
+    found.extend(used.map(|field| format!("{root}.{field}")));
+    collect_options(spec, Feature::DockerApi, root, found);
+    let used = DOCKER_API_PLACEMENT_FIELDS.iter().filter(|it| all["placement"].get(it).is_some());
+    found.extend(used.map(|field| format!("{root}.placement.{field}")));
     for (list, fields) in DOCKER_API_LIST_FIELDS {
         for (index, item) in all[list].as_array().into_iter().flatten().enumerate() {
             let used = fields.iter().filter(|field| item.get(field).is_some());

@@ -9,6 +9,7 @@ mod emptied;
 mod engine_options;
 mod files;
 mod ingress;
+mod option_table;
 mod other;
 mod placement;
 
@@ -19,9 +20,10 @@ pub use containers::{
 };
 pub use data::DataSpec;
 pub use emptied::is_emptied;
-pub use engine_options::{EngineOptions, HOST_CONFIG_KEYS};
+pub use engine_options::{CONTAINER_OPTIONS, EngineOptions, HOST_CONFIG_KEYS};
 pub use files::{FileInfo, Permissions, ResourceMount, SecretChange, SecretMount};
 pub use ingress::{Port, PortAffinity, PortMode, ProxyProtocol, Route, RouteProtocol, RouteTls};
+pub use option_table::{ContainerOption, OptionChange, OptionField, OptionName};
 pub use other::{
     CertkeySpec, CredentialRef, GitopsSpec, HttpauthSpec, MTU_OPTION, NetworkSpec, OVERLAY,
     VolumeSpec,

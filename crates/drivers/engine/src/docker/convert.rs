@@ -9,8 +9,10 @@ use bollard::models::{
     NetworkingConfig, PortBinding as ApiPortBinding, ResourcesUlimits,
 };
 use jiff::Timestamp;
+use serde_json::Value;
 use smr_model::{
-    EngineSpec, EngineState, HealthCommand, NetworkAttachment, spec::HOST_CONFIG_KEYS,
+    EngineSpec, EngineState, HealthCommand, NetworkAttachment,
+    spec::{CONTAINER_OPTIONS, HOST_CONFIG_KEYS},
 };
 
 use super::{client::ApiVersion, mounts, ports, process::process};
@@ -108,6 +110,9 @@ pub(super) fn create_body(
     let (entrypoint, cmd) = process(spec);
     let options = &spec.options;
     let shares_host_name = spec.network_mode.starts_with("container:");
+    // `unsupported` has rejected values that do not parse.
+    let mut plain = plain_options(spec).unwrap_or_default();
+    let plain_host = plain.host_config.take().unwrap_or_default();
     ContainerCreateBody {
         hostname: (!shares_host_name && options.uts_mode.is_empty()).then(|| {
             if options.hostname.is_empty() {
@@ -116,9 +121,6 @@ pub(super) fn create_body(
                 options.hostname.clone()
             }
         }),
-        domainname: non_empty_text(&options.domainname),
-        tty: options.tty.then_some(true),
-        open_stdin: options.stdin_open.then_some(true),
         // Close the command's stdin when the user's input ends.
         stdin_once: ((is_one_off || options.stdin_once) && options.stdin_open).then_some(true),
         image: Some(spec.image.clone()),
@@ -132,14 +134,19 @@ pub(super) fn create_body(
         stop_signal: non_empty_text(&spec.stop_signal),
         stop_timeout: spec.stop_timeout.map(|t| t.as_secs_f64().ceil() as i64),
         healthcheck: spec.healthcheck.as_ref().map(health_config),
-        host_config: Some(host_config(spec, mode, &replica)),
+        host_config: Some(host_config(spec, mode, &replica, plain_host)),
         networking_config: (!endpoints.is_empty())
             .then_some(NetworkingConfig { endpoints_config: Some(endpoints) }),
-        ..Default::default()
+        ..plain
     }
 }
 
-fn host_config(spec: &EngineSpec, mode: Option<String>, replica: &str) -> HostConfig {
+fn host_config(
+    spec: &EngineSpec,
+    mode: Option<String>,
+    replica: &str,
+    plain: HostConfig,
+) -> HostConfig {
     let mut bindings: HashMap<String, Option<Vec<ApiPortBinding>>> = HashMap::new();
     for port in &spec.ports {
         let Some(host) = port.host else { continue };
@@ -155,45 +162,25 @@ fn host_config(spec: &EngineSpec, mode: Option<String>, replica: &str) -> HostCo
         bindings.entry(key).or_default().get_or_insert_default().push(binding);
     }
     let options = &spec.options;
-    // `unsupported` has rejected values that do not parse.
-    let extra = extra_host_config(spec).unwrap_or_default();
     let is_on_bridge_only = user_networks(spec).is_empty();
     HostConfig {
         network_mode: mode,
         links: non_empty_list(&options.links).filter(|_| is_on_bridge_only),
-        publish_all_ports: options.publish_all.then_some(true),
         port_bindings: (!bindings.is_empty()).then_some(bindings),
         binds: mounts::binds(spec),
         mounts: mounts::mounts(spec, replica),
         dns: non_empty_list(&spec.dns),
         dns_search: non_empty_list(&spec.dns_search),
-        // May contain `ndots`, which makes single-label names try the search domains first. The
-        // engine's default does not.
-        dns_options: non_empty_list(&spec.options.dns_options),
         extra_hosts: non_empty_list(&spec.extra_hosts),
         group_add: non_empty_list(&spec.groups),
         cap_add: non_empty_list(&spec.capabilities),
-        cap_drop: non_empty_list(&options.cap_drop),
-        security_opt: non_empty_list(&options.security_opt),
-        shm_size: options.shm_size.map(|bytes| bytes.0 as i64),
-        pid_mode: non_empty_text(&options.pid_mode),
-        ipc_mode: non_empty_text(&options.ipc_mode),
-        uts_mode: non_empty_text(&options.uts_mode),
-        userns_mode: non_empty_text(&options.userns_mode),
-        cgroup_parent: non_empty_text(&options.cgroup_parent),
         cgroupns_mode: match options.cgroupns_mode.as_str() {
             "private" => Some(HostConfigCgroupnsModeEnum::PRIVATE),
             "host" => Some(HostConfigCgroupnsModeEnum::HOST),
             _ => None,
         },
-        pids_limit: options.pids_limit.map(i64::from),
-        oom_score_adj: options.oom_score_adj.parse().ok(),
-        memory_swap: options.memory_swap.map(|bytes| bytes.0 as i64).or(extra.memory_swap),
-        cpu_shares: options.cpu_shares.map(i64::from),
-        cpuset_cpus: non_empty_text(&options.cpuset),
-        runtime: non_empty_text(&options.runtime),
-        device_requests: gpus(&options.gpus).map(|request| vec![request]).or(extra.device_requests),
-        device_cgroup_rules: non_empty_list(&options.device_cgroup_rules),
+        memory_swap: options.memory_swap.map(|bytes| bytes.0 as i64).or(plain.memory_swap),
+        device_requests: gpus(&options.gpus).map(|request| vec![request]).or(plain.device_requests),
         privileged: spec.privileged.then_some(true),
         nano_cpus: spec.cpus.map(|cpus| (cpus.0 as i64).saturating_mul(1_000_000)),
         memory: spec.memory.map(|bytes| bytes.0 as i64),
@@ -220,15 +207,28 @@ fn host_config(spec: &EngineSpec, mode: Option<String>, replica: &str) -> HostCo
             typ: Some(log.driver.clone()),
             config: non_empty_map(&log.options),
         }),
-        ..extra
+        ..plain
     }
 }
 
-/// Parses `hostConfig`. Only allowed keys are read, whatever version stored the definition.
+/// Returns `hostConfig` with only the allowed keys, whatever version stored the definition.
+fn extra_keys(spec: &EngineSpec) -> Value {
+    let keys = spec.options.host_config.clone().into_iter();
+    keys.filter(|(key, _)| HOST_CONFIG_KEYS.iter().any(|(allowed, _)| allowed == key)).collect()
+}
+
 fn extra_host_config(spec: &EngineSpec) -> Result<HostConfig, serde_json::Error> {
-    let mut keys = spec.options.host_config.clone();
-    keys.retain(|key, _| HOST_CONFIG_KEYS.iter().any(|(allowed, _)| allowed == key));
-    serde_json::from_str(&serde_json::to_string(&keys)?)
+    serde_json::from_str(&extra_keys(spec).to_string())
+}
+
+/// Returns a request with `hostConfig` and the options that Docker takes as they are written.
+fn plain_options(spec: &EngineSpec) -> Result<ContainerCreateBody, serde_json::Error> {
+    let mut body = Value::Null;
+    body["HostConfig"] = extra_keys(spec);
+    for option in CONTAINER_OPTIONS {
+        option.docker.write(&mut body, option.value(&spec.options));
+    }
+    serde_json::from_str(&body.to_string())
 }
 
 /// Returns why an engine of this version cannot create the container as specified. It would ignore
@@ -236,6 +236,9 @@ fn extra_host_config(spec: &EngineSpec) -> Result<HostConfig, serde_json::Error>
 pub(super) fn unsupported(spec: &EngineSpec, version: ApiVersion) -> Option<String> {
     if let Err(error) = extra_host_config(spec) {
         return Some(format!("invalid `hostConfig`: {error}"));
+    }
+    if let Err(error) = plain_options(spec) {
+        return Some(format!("invalid container option: {error}"));
     }
     let (option, release) = spec.mounts.iter().find_map(|mount| {
         if !mount.subdirectory.is_empty() && version < ApiVersion::VOLUME_SUBPATH {
@@ -474,7 +477,7 @@ fn first_addresses(
 
 #[cfg(test)]
 mod tests {
-    use smr_model::{Bytes, Cpus, Mount, MountKind, PortBinding, Protocol};
+    use smr_model::{Bytes, Cpus, Mount, MountKind, PortBinding, Protocol, spec::OptionName};
 
     use super::*;
 
@@ -607,6 +610,17 @@ mod tests {
         for (key, example) in HOST_CONFIG_KEYS {
             spec.options.host_config = [((*key).into(), example.parse().unwrap())].into();
             assert_ne!(extra_host_config(&spec).unwrap(), HostConfig::default(), "{key}");
+        }
+    }
+
+    #[test]
+    fn every_option_with_a_path_reaches_the_request() {
+        let rows = CONTAINER_OPTIONS.iter().filter(|it| matches!(it.docker, OptionName::At(_)));
+        for option in rows {
+            let spec = EngineSpec { options: option.example(), ..Default::default() };
+            let sent = serde_json::to_value(body(&spec)).unwrap();
+            let expected = option.value(&spec.options).unwrap();
+            assert_eq!(option.docker.read(&sent), Some(&expected), "{}", option.name());
         }
     }
 

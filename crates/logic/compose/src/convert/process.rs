@@ -1,14 +1,23 @@
 //! Image, command, environment, and options passed through to the engine.
 
-use smr_model::Bytes;
+use smr_model::{
+    Bytes,
+    spec::{CONTAINER_OPTIONS, OptionField, OptionName},
+};
 
 use super::{Converter, escape_template, objects, service_object_name, string_list};
 use crate::{
+    collection::List,
     document::{Map, Yaml},
     location::{Located, SourceLocation},
-    scalar::Size,
+    scalar::{Int, Size},
     service::Service,
 };
+
+/// The order in which options are written, so that related ones are together. Others come first.
+const ORDER: &str = "shmSize pidsLimit cpuShares cpuset oomScoreAdj gpus capabilities capDrop \
+    securityOpt groupAdd deviceCgroupRules dns dnsSearch dnsOptions privileged readOnly tty \
+    stdinOpen init domainname runtime cgroupParent";
 
 impl Converter<'_> {
     /// Converts the entrypoint, command, working directory, user and environment.
@@ -108,17 +117,9 @@ impl Converter<'_> {
                 "unlimited swap is not supported: swap is limited to the size of the memory limit";
             self.warning(name, "memswap_limit", &swap.location, message, "specify a size");
         }
-        put_size(spec, "shmSize", service.shm_size.as_ref());
         let pids = limits.and_then(|it| it.pids.as_ref()).or(service.pids_limit.as_ref());
         if let Some(pids) = pids.filter(|it| it.0 > 0) {
             spec.put("pidsLimit", pids.0, &pids.location);
-        }
-        if let Some(shares) = service.cpu_shares.as_ref().filter(|it| it.0 > 0) {
-            spec.put("cpuShares", shares.0, &shares.location);
-        }
-        put_text(spec, "cpuset", service.cpuset.as_ref());
-        if let Some(score) = service.oom_score_adj.as_ref().filter(|it| it.0 != 0) {
-            spec.put("oomScoreAdj", score.0.to_string(), &score.location);
         }
         let devices = service.gpus.as_ref().or(reserved.and_then(|it| it.devices.as_ref()));
         for request in devices.iter().flat_map(|it| &it.0) {
@@ -152,38 +153,19 @@ impl Converter<'_> {
     }
 
     pub(super) fn options(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
-        let lists = [
-            ("capabilities", &service.cap_add),
-            ("capDrop", &service.cap_drop),
-            ("securityOpt", &service.security_opt),
-            ("groupAdd", &service.group_add),
-            ("deviceCgroupRules", &service.device_cgroup_rules),
-            ("dns", &service.dns),
-            ("dnsSearch", &service.dns_search),
-            ("dnsOptions", &service.dns_opt),
-        ];
-        for (field, list) in lists {
-            if let Some(list) = list.as_ref().filter(|it| !it.0.is_empty()) {
-                spec.put(field, string_list(&list.0), &list.location);
-            }
-        }
-        let flags = [
-            ("privileged", &service.privileged),
-            ("readOnly", &service.read_only),
-            ("tty", &service.tty),
-            ("stdinOpen", &service.stdin_open),
-        ];
-        for (field, flag) in flags {
-            if let Some(flag) = flag.as_ref().filter(|it| it.value) {
-                spec.put(field, true, &flag.location);
-            }
-        }
+        put_plain_options(spec, service);
+        put_list(spec, "capabilities", service.cap_add.as_ref());
+        put_list(spec, "groupAdd", service.group_add.as_ref());
+        put_list(spec, "dns", service.dns.as_ref());
+        put_list(spec, "dnsSearch", service.dns_search.as_ref());
+        put_flag(spec, "privileged", service.privileged.as_ref());
+        put_flag(spec, "readOnly", service.read_only.as_ref());
         if let Some(init) = service.init.as_ref().filter(|it| it.0) {
             spec.put("init", true, &init.location);
         }
-        put_text(spec, "domainname", service.domainname.as_ref());
-        put_text(spec, "runtime", service.runtime.as_ref());
-        put_text(spec, "cgroupParent", service.cgroup_parent.as_ref());
+        for key in ORDER.split(' ') {
+            spec.move_to_end(key);
+        }
         let modes = [
             ("pidMode", "pid", &service.pid),
             ("ipcMode", "ipc", &service.ipc),
@@ -308,6 +290,43 @@ fn split_reference(image: &str) -> (&str, &str) {
         _ => (name, "latest"),
     };
     (repository, digest.unwrap_or(tag))
+}
+
+/// Converts the options that a definition takes as Compose has them.
+fn put_plain_options(spec: &mut Map, service: &Service) {
+    for option in CONTAINER_OPTIONS {
+        let OptionName::At(key) = option.compose else { continue };
+        let (field, number) = (&option.name(), service.field::<Int>(key));
+        match option.field {
+            OptionField::Text(..) => put_text(spec, field, service.field(key)),
+            OptionField::List(..) => put_list(spec, field, service.field(key)),
+            OptionField::Flag(..) => put_flag(spec, field, service.field(key)),
+            OptionField::Size(..) => put_size(spec, field, service.field(key)),
+            OptionField::Count(..) | OptionField::Limit(..) => {
+                if let Some(number) = number.filter(|it| it.0 > 0) {
+                    spec.put(field, number.0, &number.location);
+                }
+            }
+            OptionField::Integer(..) => {
+                if let Some(number) = number.filter(|it| it.0 != 0) {
+                    spec.put(field, number.0.to_string(), &number.location);
+                }
+            }
+            OptionField::Map(..) => {}
+        }
+    }
+}
+
+fn put_list(spec: &mut Map, field: &str, list: Option<&Located<List<String>>>) {
+    if let Some(list) = list.filter(|it| !it.0.is_empty()) {
+        spec.put(field, string_list(&list.0), &list.location);
+    }
+}
+
+fn put_flag(spec: &mut Map, field: &str, flag: Option<&Located<bool>>) {
+    if let Some(flag) = flag.filter(|it| it.value) {
+        spec.put(field, true, &flag.location);
+    }
 }
 
 fn put_text(spec: &mut Map, field: &str, value: Option<&Located<String>>) {

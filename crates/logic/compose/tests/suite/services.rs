@@ -2,7 +2,10 @@
 
 use serde_json::{Value, json};
 use smr_compose::{ConvertOptions, MemoryFiles, Options, convert, load};
-use smr_model::{SourceName, Spec, parse};
+use smr_model::{
+    SourceName, Spec, parse,
+    spec::{CONTAINER_OPTIONS, OptionName},
+};
 
 /// Returns the `spec` of each `containers` object by name. All definitions must be valid.
 fn specs(text: &str) -> Value {
@@ -28,6 +31,16 @@ fn specs(text: &str) -> Value {
 fn web(fields: &str) -> Value {
     specs(&format!("services: {{web: {{image: web, {fields}}}}}\nvolumes: {{data: }}"))["web"]
         .take()
+}
+
+#[test]
+fn every_option_with_a_key_is_copied() {
+    for option in CONTAINER_OPTIONS {
+        let OptionName::At(key) = option.compose else { continue };
+        let (options, name) = (option.example(), option.name());
+        let spec = web(&format!("{key}: {}", option.value(&options).unwrap()));
+        assert_eq!(spec[&name], serde_json::to_value(&options).unwrap()[&name], "{key}");
+    }
 }
 
 #[test]

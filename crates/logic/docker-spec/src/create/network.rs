@@ -114,10 +114,8 @@ impl ContainerRequest {
     fn read_names(&mut self, config: &mut Fields<'_>, host: &mut Fields<'_>) -> Result {
         let spec = &mut self.spec;
         spec.engine.hostname = escape_template(&config.text("Hostname")?);
-        spec.engine.domainname = config.text("Domainname")?;
         spec.dns = host.list("Dns")?;
         spec.dns_search = host.list("DnsSearch")?;
-        spec.engine.dns_options = host.list("DnsOptions")?;
         for line in host.list("ExtraHosts")? {
             let Some((name, address)) = line.split_once([':', '=']) else {
                 return invalid(format!("bad format for add-host: {line:?}"));
@@ -154,7 +152,6 @@ impl ContainerRequest {
         let exposed = config.entries("ExposedPorts")?.into_iter().map(|(container, _)| container);
         let unpublished = exposed.filter(|container| !published.contains(container));
         self.spec.ports.extend(unpublished.map(|container| port(container, String::new())));
-        self.spec.engine.publish_all = host.flag("PublishAllPorts")?;
         Ok(())
     }
 

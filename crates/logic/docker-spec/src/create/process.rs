@@ -70,8 +70,6 @@ impl ContainerRequest {
         spec.user = config.text("User")?;
         spec.group_add = host.list("GroupAdd")?;
         spec.init = host.flag("Init")?;
-        spec.engine.tty = config.flag("Tty")?;
-        spec.engine.stdin_open = config.flag("OpenStdin")?;
         spec.engine.stdin_once = config.flag("StdinOnce")? && spec.engine.stdin_open;
         let mut log = host.object("LogConfig")?;
         let logging = Logging { driver: log.text("Type")?, options: log.map("Config")? };

@@ -30,7 +30,7 @@ impl ContainerRequest {
                 ));
             }
         }
-        let (spec, saturated) = (&mut self.spec, |it: u64| u32::try_from(it).unwrap_or(u32::MAX));
+        let spec = &mut self.spec;
         spec.cpus = host.amount("NanoCpus")?.map(|nanos| Cpus(nanos.div_ceil(NANOS_PER_MILLI)));
         spec.memory = host.amount("Memory")?.map(Bytes);
         spec.memory_reservation = host.amount("MemoryReservation")?.map(Bytes);
@@ -45,14 +45,6 @@ impl ContainerRequest {
                 drop(options.host_config.insert("MemorySwap".to_owned(), unlimited.into()))
             }
         }
-        options.shm_size = host.amount("ShmSize")?.map(Bytes);
-        options.cpu_shares = host.amount("CpuShares")?.map(saturated);
-        options.cpuset = host.text("CpusetCpus")?;
-        options.cgroup_parent = host.text("CgroupParent")?;
-        let processes = u64::try_from(host.number("PidsLimit")?).ok();
-        options.pids_limit = processes.filter(|limit| *limit > 0).map(saturated);
-        let score = host.number("OomScoreAdj")?;
-        options.oom_score_adj = if score == 0 { String::new() } else { score.to_string() };
         for (key, _) in HOST_CONFIG_KEYS {
             let value = host.value(key);
             let is_set = match *key {
@@ -86,15 +78,7 @@ impl ContainerRequest {
             });
         }
         let options = &mut spec.engine;
-        options.cap_drop = host.list("CapDrop")?;
-        options.security_opt = host.list("SecurityOpt")?;
-        options.device_cgroup_rules = host.list("DeviceCgroupRules")?;
-        options.runtime = host.text("Runtime")?;
-        options.uts_mode = host.text("UTSMode")?;
-        options.userns_mode = host.text("UsernsMode")?;
         options.cgroupns_mode = host.text("CgroupnsMode")?;
-        options.pid_mode = host.text("PidMode")?;
-        options.ipc_mode = host.text("IpcMode")?;
         for (mode, purpose) in
             [(&options.pid_mode, Purpose::Pid), (&options.ipc_mode, Purpose::Ipc)]
         {

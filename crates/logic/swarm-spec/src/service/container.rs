@@ -9,7 +9,9 @@ use smr_docker_spec::{
 };
 use smr_model::{
     Bytes, Cpus, Kind, MASK,
-    spec::{Permissions, Probe, ResourceMount, SecretChange, SecretMount, VolumeType},
+    spec::{
+        CONTAINER_OPTIONS, Permissions, Probe, ResourceMount, SecretChange, SecretMount, VolumeType,
+    },
 };
 
 use super::{
@@ -28,35 +30,29 @@ const ON_CHANGE_LABEL: &str = "io.smr.secrets.on-change";
 const MAX_VOLUMES: usize = 256;
 
 /// The fields of a `ContainerSpec`, with their names in Docker's `Config`.
-const CONFIG_FIELDS: [(&str, &str); 9] = [
+const CONFIG_FIELDS: [(&str, &str); 7] = [
     ("Image", "Image"),
     ("Command", "Entrypoint"),
     ("Args", "Cmd"),
     ("Dir", "WorkingDir"),
     ("User", "User"),
-    ("TTY", "Tty"),
-    ("OpenStdin", "OpenStdin"),
     ("StopSignal", "StopSignal"),
     ("Healthcheck", "Healthcheck"),
 ];
 
 /// JSON pointers into a `TaskSpec`, with the corresponding keys in Docker's `HostConfig`.
-const HOST_FIELDS: [(&str, &str); 16] = [
+const HOST_FIELDS: [(&str, &str); 12] = [
     ("/ContainerSpec/Groups", "GroupAdd"),
     ("/ContainerSpec/Init", "Init"),
     ("/ContainerSpec/ReadOnly", "ReadonlyRootfs"),
     ("/ContainerSpec/Isolation", "Isolation"),
     ("/ContainerSpec/Sysctls", "Sysctls"),
     ("/ContainerSpec/CapabilityAdd", "CapAdd"),
-    ("/ContainerSpec/CapabilityDrop", "CapDrop"),
     ("/ContainerSpec/Ulimits", "Ulimits"),
-    ("/ContainerSpec/OomScoreAdj", "OomScoreAdj"),
     ("/ContainerSpec/DNSConfig/Nameservers", "Dns"),
     ("/ContainerSpec/DNSConfig/Search", "DnsSearch"),
-    ("/ContainerSpec/DNSConfig/Options", "DnsOptions"),
     ("/Resources/Limits/NanoCPUs", "NanoCpus"),
     ("/Resources/Limits/MemoryBytes", "Memory"),
-    ("/Resources/Limits/Pids", "PidsLimit"),
     ("/Resources/MemorySwappiness", "MemorySwappiness"),
 ];
 
@@ -132,6 +128,9 @@ impl Conversion<'_> {
                 self.fixed("the target of a mount", text(&mount["Target"]), None).into();
         }
         body["HostConfig"] = host;
+        for option in CONTAINER_OPTIONS {
+            option.docker.write(&mut body, option.swarm.read(task).cloned());
+        }
         body
     }
 

@@ -8,8 +8,8 @@ use smr_model::{
     annotations::SWARM_ID,
     docker_names::swarm_node_id,
     spec::{
-        ContainersSpec, EndpointMode, FailureAction, Healthcheck, NetworkRef, Permissions,
-        RestartPolicy, UpdateOrder, UpdatePolicy, VolumeType,
+        CONTAINER_OPTIONS, ContainersSpec, EndpointMode, FailureAction, Healthcheck, NetworkRef,
+        Permissions, RestartPolicy, UpdateOrder, UpdatePolicy, VolumeType,
     },
 };
 
@@ -17,6 +17,7 @@ use super::{
     Conversion, FORCE_LABEL, Names, OWN_LABELS, containers,
     endpoint::{describe_ports, keep_dynamic_ports},
     object,
+    shape::in_order,
     update::without_rollback,
 };
 use crate::identity;
@@ -153,17 +154,16 @@ fn update_config(policy: &UpdatePolicy) -> Value {
 }
 
 fn task(spec: &ContainersSpec) -> Value {
-    let amounts = |cpus: Option<Cpus>, memory: Option<Bytes>, processes: Option<u32>| {
+    let amounts = |cpus: Option<Cpus>, memory: Option<Bytes>| {
         let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         object(&[
             ("NanoCPUs", cpus.map(|it| signed(it.0.saturating_mul(1_000_000))).into()),
             ("MemoryBytes", memory.map(|it| signed(it.0)).into()),
-            ("Pids", processes.into()),
         ])
     };
     let resources = object(&[
-        ("Limits", amounts(spec.cpus, spec.memory, spec.engine.pids_limit)),
-        ("Reservations", amounts(spec.cpu_reservation, spec.memory_reservation, None)),
+        ("Limits", amounts(spec.cpus, spec.memory)),
+        ("Reservations", amounts(spec.cpu_reservation, spec.memory_reservation)),
     ]);
     let condition = match spec.restart {
         RestartPolicy::Always => "any",
@@ -200,7 +200,7 @@ fn task(spec: &ContainersSpec) -> Value {
     let log =
         log.map(|it| object(&[("Name", it.driver.as_str().into()), ("Options", map(&it.options))]));
     let forced = spec.labels.get(FORCE_LABEL).and_then(|it| it.parse::<u32>().ok());
-    object(&[
+    let mut task = object(&[
         ("ContainerSpec", container(spec)),
         ("Resources", resources),
         ("RestartPolicy", restart),
@@ -209,7 +209,12 @@ fn task(spec: &ContainersSpec) -> Value {
         ("LogDriver", log.into()),
         ("ForceUpdate", forced.unwrap_or(0).into()),
         ("Runtime", "container".into()),
-    ])
+    ]);
+    for option in CONTAINER_OPTIONS {
+        option.swarm.write(&mut task, option.value(&spec.engine));
+    }
+    task["ContainerSpec"] = in_order(&task["ContainerSpec"], "Container");
+    task
 }
 
 fn container(spec: &ContainersSpec) -> Value {
@@ -218,11 +223,7 @@ fn container(spec: &ContainersSpec) -> Value {
     let hosts = spec.extra_hosts.iter().flat_map(|(name, addresses)| {
         addresses.split(',').map(move |address| format!("{} {name}", address.trim()))
     });
-    let dns = object(&[
-        ("Nameservers", strings(&spec.dns)),
-        ("Search", strings(&spec.dns_search)),
-        ("Options", strings(&spec.engine.dns_options)),
-    ]);
+    let dns = object(&[("Nameservers", strings(&spec.dns)), ("Search", strings(&spec.dns_search))]);
     let ulimit = |it: Ulimit| {
         object(&[("Name", it.name.into()), ("Soft", it.soft.into()), ("Hard", it.hard.into())])
     };
@@ -245,8 +246,6 @@ fn container(spec: &ContainersSpec) -> Value {
         ("Groups", strings(&spec.group_add)),
         ("Init", spec.init.into()),
         ("StopSignal", spec.stop_signal.as_str().into()),
-        ("TTY", spec.engine.tty.into()),
-        ("OpenStdin", spec.engine.stdin_open.into()),
         ("ReadOnly", spec.read_only.into()),
         ("Mounts", mounts(spec).into()),
         ("StopGracePeriod", nanos(spec.stop_timeout)),
@@ -258,12 +257,10 @@ fn container(spec: &ContainersSpec) -> Value {
         ("Isolation", "default".into()),
         ("Sysctls", map(&spec.sysctls)),
         ("CapabilityAdd", strings(&spec.capabilities)),
-        ("CapabilityDrop", strings(&spec.engine.cap_drop)),
         (
             "Ulimits",
             smr_model::ulimits(&spec.ulimits).unwrap_or_default().into_iter().map(ulimit).collect(),
         ),
-        ("OomScoreAdj", spec.engine.oom_score_adj.parse::<i32>().ok().into()),
     ])
 }
 
@@ -321,4 +318,25 @@ fn file(
         ("Mode", rights.permissions.unwrap_or(mode).into()),
     ]);
     object(&[("File", file), (&format!("{noun}ID"), name.clone()), (&format!("{noun}Name"), name)])
+}
+
+#[cfg(test)]
+mod tests {
+    use smr_model::spec::OptionName;
+
+    use super::*;
+
+    #[test]
+    fn every_option_with_a_path_is_described_and_read_back() {
+        let rows = CONTAINER_OPTIONS.iter().filter(|it| matches!(it.swarm, OptionName::At(_)));
+        for option in rows {
+            let engine = option.example();
+            let spec = ContainersSpec { image: "web".into(), engine, ..ContainersSpec::default() };
+            let names = NoLookups(&spec);
+            let mut request = super::super::normalize(&describe(&spec), &names).unwrap();
+            request["Name"] = "web".into();
+            let read = Conversion::run(&request, "id", &names).unwrap().spec;
+            assert_eq!(read.engine, spec.engine);
+        }
+    }
 }

@@ -191,6 +191,17 @@ fn default(field: &mut Value, value: Value) {
     }
 }
 
+/// Returns the names and types of the fields of the type `kind`.
+fn fields_of(kind: &str) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
+    let known = TYPES.iter().find(|it| it.0 == kind).map_or("", |it| it.1);
+    known.split(' ').filter_map(|field| field.split_once(':'))
+}
+
+/// Returns the fields of an object of the type `kind`, in the order in which Swarm writes them.
+pub(super) fn in_order(value: &Value, kind: &str) -> Value {
+    fields_of(kind).filter_map(|(name, _)| Some((name, value.get(name)?.clone()))).collect()
+}
+
 /// Checks a value against the type `kind` and returns a copy with keys in canonical case. As in Go,
 /// keys are case-insensitive and `null` is the zero value.
 fn checked(value: &Value, kind: &str, name: &str) -> Result<Value> {
@@ -214,11 +225,9 @@ fn checked(value: &Value, kind: &str, name: &str) -> Result<Value> {
         }
         _ if kind.starts_with('*') => (false, "a list"),
         (_, Value::Object(fields)) => {
-            let known = TYPES.iter().find(|it| it.0 == kind).map_or("", |it| it.1);
             let mut result = Map::new();
             for (key, value) in fields {
-                let mut known = known.split(' ').filter_map(|field| field.split_once(':'));
-                match known.find(|(name, _)| name.eq_ignore_ascii_case(key)) {
+                match fields_of(kind).find(|(name, _)| name.eq_ignore_ascii_case(key)) {
                     Some((key, kind)) => result.insert(key.to_owned(), checked(value, kind, key)?),
                     None => result.insert(key.clone(), value.clone()),
                 };

@@ -1,100 +1,93 @@
-//! Options passed through to the engine.
+//! The table of the options that are passed through to the engine.
 
-use std::collections::BTreeMap;
+use super::option_table::{ContainerOption, OptionChange, OptionField, OptionName, options, types};
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use crate::quantity::Bytes;
-
-/// Container options passed to the engine unchanged, shared by definitions and rendered specs.
-/// Unset options are not serialized, so containers created before an option existed keep their
-/// digests.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct EngineOptions {
+// `ContainerOption` explains the columns. A new row goes last, with a new `Feature`: the order is
+// stored, and an older node would ignore the option.
+options! {
     /// Host name inside the container; the replica's name when empty. Templates are rendered.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub hostname: String,
+    hostname: Text { docker: ByHand, compose: ByHand,
+        swarm: ByHand, change: Recreate, since: NewFields }
     /// Domain name of the container.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub domainname: String,
+    domainname: Text { docker: At("Domainname"), compose: At("domainname"),
+        swarm: Absent, change: Recreate, since: NewFields }
     /// Linux capabilities to drop, for example `ALL`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub cap_drop: Vec<String>,
+    cap_drop: List { docker: At("HostConfig.CapDrop"), compose: At("cap_drop"),
+        swarm: At("ContainerSpec.CapabilityDrop"), change: Recreate, since: NewFields }
     /// Security options of the engine, for example `no-new-privileges`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub security_opt: Vec<String>,
+    security_opt: List { docker: At("HostConfig.SecurityOpt"), compose: At("security_opt"),
+        swarm: ByHand, change: Recreate, since: NewFields }
     /// Size of `/dev/shm`; 64 MiB when absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub shm_size: Option<Bytes>,
+    shm_size: Size { docker: At("HostConfig.ShmSize"), compose: At("shm_size"),
+        swarm: Absent, change: Recreate, since: NewFields }
     /// Allocates a pseudo-terminal.
-    #[serde(skip_serializing_if = "is_false")]
-    pub tty: bool,
+    tty: Flag { docker: At("Tty"), compose: At("tty"),
+        swarm: At("ContainerSpec.TTY"), change: Recreate, since: NewFields }
     /// Keeps the standard input of the process open.
-    #[serde(skip_serializing_if = "is_false")]
-    pub stdin_open: bool,
+    stdin_open: Flag { docker: At("OpenStdin"), compose: At("stdin_open"),
+        swarm: At("ContainerSpec.OpenStdin"), change: Recreate, since: NewFields }
     /// PID namespace: `host` or `container:NAME`; private when empty.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub pid_mode: String,
+    pid_mode: Text { docker: At("HostConfig.PidMode"), compose: ByHand,
+        swarm: Absent, change: Recreate, since: NewFields }
     /// IPC namespace: `private`, `shareable`, `host`, `none` or `container:NAME`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub ipc_mode: String,
+    ipc_mode: Text { docker: At("HostConfig.IpcMode"), compose: ByHand,
+        swarm: Absent, change: Recreate, since: NewFields }
     /// UTS namespace: `host` shares the host's name.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub uts_mode: String,
+    uts_mode: Text { docker: At("HostConfig.UTSMode"), compose: ByHand,
+        swarm: Absent, change: Recreate, since: NewFields }
     /// User namespace: `host` opts out of the engine's user remapping.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub userns_mode: String,
+    userns_mode: Text { docker: At("HostConfig.UsernsMode"), compose: ByHand,
+        swarm: Absent, change: Recreate, since: NewFields }
     /// Parent cgroup of the container.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub cgroup_parent: String,
+    cgroup_parent: Text { docker: At("HostConfig.CgroupParent"), compose: At("cgroup_parent"),
+        swarm: Absent, change: Recreate, since: NewFields }
     /// Cgroup namespace: `private` or `host`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub cgroupns_mode: String,
+    cgroupns_mode: Text { docker: ByHand, compose: ByHand,
+        swarm: Absent, change: Recreate, since: NewFields }
     /// Options of the container's resolver, for example `ndots:1`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub dns_options: Vec<String>,
+    dns_options: List { docker: At("HostConfig.DnsOptions"), compose: At("dns_opt"),
+        swarm: At("ContainerSpec.DNSConfig.Options"), change: Recreate, since: NewFields }
     /// Maximum number of processes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub pids_limit: Option<u32>,
+    pids_limit: Limit { docker: At("HostConfig.PidsLimit"), compose: ByHand,
+        swarm: At("Resources.Limits.Pids"), change: InPlace, since: NewFields }
     /// OOM score adjustment, `-1000` to `1000`. The kernel kills processes with higher scores
     /// first.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub oom_score_adj: String,
+    oom_score_adj: Integer { docker: At("HostConfig.OomScoreAdj"), compose: At("oom_score_adj"),
+        swarm: At("ContainerSpec.OomScoreAdj"), change: Recreate, since: NewFields }
     /// Limit for memory plus swap.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub memory_swap: Option<Bytes>,
+    memory_swap: Size { docker: ByHand, compose: ByHand,
+        swarm: ByHand, change: InPlace, since: NewFields }
     /// Relative CPU weight under contention; 1024 when absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cpu_shares: Option<u32>,
+    cpu_shares: Count { docker: At("HostConfig.CpuShares"), compose: At("cpu_shares"),
+        swarm: Absent, change: InPlace, since: NewFields }
     /// CPUs that the container may use, for example `0-2,4`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub cpuset: String,
+    cpuset: Text { docker: At("HostConfig.CpusetCpus"), compose: At("cpuset"),
+        swarm: Absent, change: InPlace, since: NewFields }
     /// Container runtime, for example `runsc`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub runtime: String,
+    runtime: Text { docker: At("HostConfig.Runtime"), compose: At("runtime"),
+        swarm: Absent, change: Recreate, since: NewFields }
     /// GPUs: `all`, a count, or comma-separated ids.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub gpus: String,
+    gpus: Text { docker: ByHand, compose: ByHand,
+        swarm: ByHand, change: Recreate, since: NewFields }
     /// Device cgroup rules, for example `c 189:* rmw`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub device_cgroup_rules: Vec<String>,
+    device_cgroup_rules: List { docker: At("HostConfig.DeviceCgroupRules"),
+        compose: At("device_cgroup_rules"),
+        swarm: Absent, change: Recreate, since: NewFields }
     /// With `stdinOpen`: closes standard input when the first attached client disconnects.
-    #[serde(skip_serializing_if = "is_false")]
-    pub stdin_once: bool,
+    stdin_once: Flag { docker: ByHand, compose: Absent,
+        swarm: Absent, change: Recreate, since: DockerApi }
     /// Publishes every port that the image exposes on a free host port.
-    #[serde(skip_serializing_if = "is_false")]
-    pub publish_all: bool,
+    publish_all: Flag { docker: At("HostConfig.PublishAllPorts"), compose: Absent,
+        swarm: Absent, change: Recreate, since: DockerApi }
     /// Paths in the container that get a volume of their own, like a `VOLUME` of the image.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub anonymous_volumes: Vec<String>,
+    anonymous_volumes: List { docker: ByHand, compose: Absent,
+        swarm: ByHand, change: Recreate, since: DockerApi }
     /// Additional DNS names for containers on the same node, each `CONTAINER:ALIAS`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub links: Vec<String>,
+    links: List { docker: ByHand, compose: Absent,
+        swarm: Absent, change: Recreate, since: DockerApi }
     /// Rarely used keys of Docker's `HostConfig`, passed unchanged, for example `BlkioWeight: 300`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub host_config: BTreeMap<String, serde_json::Value>,
+    host_config: Map { docker: ByHand, compose: Absent,
+        swarm: ByHand, change: Recreate, since: DockerApi }
 }
 
 /// The keys that `hostConfig` may have, each with an example of its value. None of them concerns
@@ -124,16 +117,12 @@ pub const HOST_CONFIG_KEYS: &[(&str, &str)] = &[
 ];
 const THROTTLE: &str = r#"[{"Path": "/dev/sda", "Rate": 1000}]"#;
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
-fn is_false(value: &bool) -> bool {
-    !value
-}
-
 impl EngineOptions {
     /// Resets the limits that an engine can change on an existing container.
     pub fn clear_limits(&mut self) {
-        (self.pids_limit, self.memory_swap, self.cpu_shares) = (None, None, None);
-        self.cpuset.clear();
+        for option in CONTAINER_OPTIONS.iter().filter(|it| it.change == OptionChange::InPlace) {
+            (option.clear)(self);
+        }
         self.host_config.remove("MemorySwap");
     }
 }

@@ -4,9 +4,16 @@
 
 mod bad_input;
 mod diff;
+mod disk;
 mod explain;
 mod features;
+mod image;
+mod inventory;
+mod location;
 mod meant;
+mod options;
 mod ports;
 mod properties;
+mod routes;
+mod run_state;
 mod samples;

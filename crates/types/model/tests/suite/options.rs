@@ -1,0 +1,48 @@
+//! The table of container options.
+
+use smr_model::{
+    Feature, SourceName, Spec, parse,
+    spec::{CONTAINER_OPTIONS, EngineOptions, OptionChange, OptionField, OptionName},
+};
+
+#[test]
+fn every_option_is_stored_under_its_name_and_guarded_by_its_feature() {
+    assert_eq!(serde_json::to_string(&EngineOptions::default()).unwrap(), "{}");
+    let text = "kind: containers\nmeta: {group: a, name: b}\nspec: {image: x}";
+    let mut definition = parse(text, &SourceName::new("f")).documents.remove(0).definition;
+    for option in CONTAINER_OPTIONS {
+        let stored = serde_json::to_value(option.example()).unwrap();
+        assert_eq!(stored.as_object().unwrap().keys().collect::<Vec<_>>(), [&option.name()]);
+        let Spec::Containers(spec, _) = &mut definition.spec else { unreachable!() };
+        spec.engine = option.example();
+        for &feature in Feature::ALL {
+            let is_needed = [Feature::NewFields, option.since].contains(&feature);
+            let expected = Vec::from_iter(is_needed.then(|| format!("spec.{}", option.name())));
+            assert_eq!(definition.fields_requiring(feature), expected, "{feature:?}");
+        }
+    }
+}
+
+#[test]
+fn no_row_asks_for_a_conversion_that_does_not_exist() {
+    for option in CONTAINER_OPTIONS {
+        let [docker, compose, swarm] =
+            [option.docker, option.compose, option.swarm].map(|it| matches!(it, OptionName::At(_)));
+        assert!(docker || !swarm, "{}", option.name());
+        assert!(!(matches!(option.field, OptionField::Map(..)) && (docker || compose)));
+        assert_ne!(option.docker, OptionName::Absent, "{} would have no effect", option.name());
+    }
+}
+
+#[test]
+fn only_limits_with_code_to_update_them_change_in_place() {
+    let mut in_place = Vec::new();
+    for option in CONTAINER_OPTIONS {
+        let mut options = option.example();
+        options.clear_limits();
+        assert_eq!(options == EngineOptions::default(), option.change == OptionChange::InPlace);
+        in_place.extend((option.change == OptionChange::InPlace).then(|| option.name()));
+    }
+    let updated = ["pidsLimit", "memorySwap", "cpuShares", "cpuset"];
+    assert_eq!(in_place, updated, "see `OptionChange::InPlace`");
+}

@@ -1,0 +1,36 @@
+//! Redirects and ports of HTTP routes.
+
+use smr_model::{
+    is_redirect_loop, route_ports,
+    spec::{ContainersSpec, Route},
+};
+
+fn route(key: &str, redirect: &str) -> Route {
+    let (host, path) = key.split_at(key.find('/').unwrap_or(key.len()));
+    Route { host: host.into(), path: path.into(), redirect: redirect.into(), ..Route::default() }
+}
+
+#[test]
+fn a_redirect_loops_only_if_it_returns_to_its_own_route() {
+    let loops = |routes: &[(&str, &str)]| {
+        let routes: Vec<Route> = routes.iter().map(|(key, to)| route(key, to)).collect();
+        is_redirect_loop(&routes[0], &routes.iter().collect::<Vec<_>>())
+    };
+    assert!(loops(&[("a.org", "A.org")]));
+    assert!(loops(&[("a.org", "https://a.org:443/app")]));
+    assert!(loops(&[("a.org", "b.org"), ("b.org", "https://a.org")]));
+    assert!(loops(&[("*.a.org", "www.a.org")]));
+    assert!(!loops(&[("*.a.org", "www.a.org"), ("www.a.org", "")]));
+    assert!(!loops(&[("a.org", "https://a.org/app?x"), ("a.org/app", "")]));
+    assert!(!loops(&[("a.org/old", "https://a.org/older")]));
+    assert!(!loops(&[("a.org", "https://a.org:8443")]));
+    assert!(!loops(&[("a.org", "b.org"), ("b.org", "b.org")]), "that loop is another route's");
+}
+
+#[test]
+fn only_routes_to_replicas_have_a_port() {
+    let api = Route { port: "9000".into(), ..route("a.org/api", "") };
+    let routes = vec![route("a.org", ""), api, route("www.a.org", "a.org")];
+    let ports = route_ports(&ContainersSpec { routes, ..ContainersSpec::default() });
+    assert_eq!(ports, [("a.org".to_owned(), 80), ("a.org/api".to_owned(), 9000)].into());
+}
