@@ -1,16 +1,17 @@
 //! Downloads definitions from arbitrary URLs.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use rustls::{ClientConfig, RootCertStore};
+use reqwest::redirect::Policy;
+use smr_https::{Protocols, Trust};
 
 use crate::{Error, error::root_cause};
 
 /// Size limit for a downloaded text.
 const TEXT_LIMIT: usize = 16 << 20;
 
-/// Downloads a text. Certificates are verified against the built-in public roots. Plain `http` is
+/// Downloads a text. Certificates are verified against the CAs of [`Trust::load`]. Plain `http` is
 /// accepted without verification.
 ///
 /// # Errors
@@ -62,14 +63,17 @@ async fn fetch_bytes(
         url: url.to_owned(),
         source: root_cause(&err.without_url()),
     };
-    let client = reqwest::Client::builder()
-        .tls_backend_preconfigured(public_tls(url)?)
-        .timeout(timeout)
+    let options = smr_https::Options {
+        redirects: Policy::default(),
         // A redirect to plain HTTP would let an on-path attacker replace the definitions.
-        .https_only(url.starts_with("https://"))
-        .user_agent(concat!("smrctl/", env!("CARGO_PKG_VERSION")))
-        .build()
-        .map_err(failed)?;
+        is_https_only: url.starts_with("https://"),
+        uses_proxy: true,
+        protocols: Protocols::Http1,
+        connect_timeout: None,
+        timeout: Some(timeout),
+        user_agent: concat!("smrctl/", env!("CARGO_PKG_VERSION")),
+    };
+    let client = smr_https::client(Trust::load(), options).map_err(failed)?;
     let response = client.get(url).send().await.map_err(failed)?;
     let status = response.status().as_u16();
     if !response.status().is_success() {
@@ -85,16 +89,4 @@ async fn fetch_bytes(
         }
     }
     Ok(body)
-}
-
-fn public_tls(url: &str) -> Result<ClientConfig, Error> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|err| Error::Download { url: url.to_owned(), source: err.into() })?;
-    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(config)
 }

@@ -2,9 +2,10 @@
 
 use std::{error::Error as StdError, time::Duration};
 
-use reqwest::{Certificate, Url, redirect::Policy};
+use reqwest::{Url, redirect::Policy};
 use smr_config::{Receiver, ReceiverType, Source};
 use smr_control::Control;
+use smr_https::{Protocols, Trust, is_loopback};
 use smr_model::{Kind, ObjectKey, Spec};
 
 use crate::{mail, message::Message, state::Delivery, webhook::Post};
@@ -42,19 +43,21 @@ pub(crate) async fn deliver(
         Some(source) => Some(read_source(control, source).await?),
         None => None,
     };
-    let authorities = match &receiver.ca_file {
-        Some(path) => Some(tokio::fs::read(path).await.map_err(|error| {
-            Failure::refused(format!("cannot read `{}`: {error}", path.display()))
-        })?),
-        None => None,
-    };
+    let mut trust = Trust::load();
+    if let Some(path) = &receiver.ca_file {
+        let unreadable =
+            |why: String| Failure::refused(format!("cannot read `{}`: {why}", path.display()));
+        let pem = tokio::fs::read(path).await.map_err(|error| unreadable(error.to_string()))?;
+        if trust.add_pem(&pem).invalid > 0 {
+            return Err(unreadable("a certificate is damaged".to_owned()));
+        }
+    }
     let password = password.as_deref();
     if receiver.kind == ReceiverType::Mail {
-        return mail::send(receiver, &url, password, authorities.as_deref(), message, mail_timeout)
-            .await;
+        return mail::send(receiver, &url, password, &trust, message, mail_timeout).await;
     }
     let request = Post::new(receiver.kind, url.path(), password, message);
-    post(url, authorities.as_deref(), request).await
+    post(url, trust, request).await
 }
 
 /// Reads the value of a source. It is read for every message, so that changes take effect
@@ -87,8 +90,8 @@ async fn read_source(control: &Control, source: &Source) -> Result<String, Failu
     Ok(text.to_owned())
 }
 
-async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<String, Failure> {
-    let client = client(&url, authorities).map_err(|error| {
+async fn post(mut url: Url, trust: Trust, post: Post) -> Result<String, Failure> {
+    let client = client(&url, trust).map_err(|error| {
         Failure::refused(format!("cannot load trusted certificates: {}", root_cause(&error)))
     })?;
     if !post.path.is_empty() && !url.path().ends_with(&format!("/{}", post.path)) {
@@ -131,29 +134,18 @@ async fn first_line(mut response: reqwest::Response, url: &Url) -> String {
     if is_shown { format!(": {}", line.trim()) } else { String::new() }
 }
 
-/// Builds a client that trusts the built-in public CAs and the receiver's own.
-fn client(url: &Url, authorities: Option<&[u8]>) -> Result<reqwest::Client, reqwest::Error> {
-    let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
-    let mut roots = public.map(|der| Certificate::from_der(der)).collect::<Result<Vec<_>, _>>()?;
-    if let Some(pem) = authorities {
-        roots.extend(Certificate::from_pem_bundle(pem)?);
-    }
-    let mut builder = reqwest::Client::builder()
-        .tls_certs_only(roots)
-        .timeout(REQUEST_TIMEOUT)
+fn client(url: &Url, trust: Trust) -> Result<reqwest::Client, reqwest::Error> {
+    let options = smr_https::Options {
         // Never follow redirects: the message must go only to the configured URL.
-        .redirect(Policy::none())
-        .user_agent(concat!("smr/", env!("CARGO_PKG_VERSION")));
-    if is_loopback(url) {
-        builder = builder.no_proxy();
-    }
-    builder.build()
-}
-
-pub(crate) fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let is_address = host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback());
-    host == "localhost" || is_address
+        redirects: Policy::none(),
+        is_https_only: false,
+        uses_proxy: !is_loopback(url),
+        protocols: Protocols::Http1And2,
+        connect_timeout: None,
+        timeout: Some(REQUEST_TIMEOUT),
+        user_agent: concat!("smr/", env!("CARGO_PKG_VERSION")),
+    };
+    smr_https::client(trust, options)
 }
 
 /// Returns the message of the root cause.

@@ -13,17 +13,18 @@ use lettre::{
     transport::smtp::{
         Error as SmtpError,
         authentication::{Credentials, DEFAULT_MECHANISMS},
-        client::{AsyncSmtpConnection, Certificate, Tls, TlsParameters},
+        client::{AsyncSmtpConnection, Certificate, CertificateStore, Tls, TlsParameters},
         commands,
         extension::{ClientId, MailBodyParameter, MailParameter},
     },
 };
 use reqwest::Url;
 use smr_config::Receiver;
+use smr_https::{Trust, is_loopback};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    deliver::{Failure, REQUEST_TIMEOUT, is_loopback, root_cause},
+    deliver::{Failure, REQUEST_TIMEOUT, root_cause},
     message::Message,
     state::Delivery,
 };
@@ -42,16 +43,17 @@ pub(crate) async fn send(
     receiver: &Receiver,
     server: &Url,
     password: Option<&str>,
-    authorities: Option<&[u8]>,
+    trust: &Trust,
     message: &Message,
     limit: Duration,
 ) -> Result<String, Failure> {
     let mail = mail(receiver, message)?;
     let host = server.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let tls = || -> Result<TlsParameters, SmtpError> {
-        let mut tls = TlsParameters::builder(host.to_owned());
-        if let Some(pem) = authorities {
-            tls = tls.add_root_certificate(Certificate::from_pem(pem)?);
+        let mut tls =
+            TlsParameters::builder(host.to_owned()).certificate_store(CertificateStore::None);
+        for der in trust.certificates() {
+            tls = tls.add_root_certificate(Certificate::from_der(der.to_vec())?);
         }
         tls.build()
     };
@@ -59,7 +61,7 @@ pub(crate) async fn send(
     let (tls, port) = match server.scheme() {
         "smtps" => (Tls::Wrapper(tls()?), IMPLICIT_TLS_PORT),
         // A local mail server rarely has a certificate, and the traffic stays on the machine.
-        "smtp" if is_loopback(server) && authorities.is_none() => (Tls::None, LOCAL_SMTP_PORT),
+        "smtp" if is_loopback(server) && receiver.ca_file.is_none() => (Tls::None, LOCAL_SMTP_PORT),
         "smtp" => (Tls::Required(tls()?), STARTTLS_PORT),
         _ => return Err(Failure::refused("invalid URL; expected `smtp://...`")),
     };

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use smr_git::{File, Tree};
 use smr_model::{Kind, ObjectKey, Spec, spec::GitopsSpec};
 use smr_registry::{
-    Bundle, Client, Credential, Digest, Options, Reference, ReferenceError, Version, is_loopback,
+    Bundle, Client, Credential, Digest, Options, Reference, ReferenceError, Version,
 };
 use smr_wire::{GitCommit, GitopsStatus};
 use tokio_util::sync::CancellationToken;
@@ -128,15 +128,7 @@ impl Gitops {
             plain_http: spec.plain_http.then(|| registry.to_owned()).into_iter().collect(),
             ..Options::default()
         };
-        let ca_bundle = smr_git::system_ca_bundle().filter(|_| !is_loopback(registry));
-        let trusting = Options {
-            ca_certificates: ca_bundle.and_then(|it| fs::read(it).ok()),
-            ..options.clone()
-        };
-        // One unusable certificate invalidates the whole bundle: fall back to the built-in CAs.
-        let client = Client::new(registry, credential.clone(), &trusting)
-            .or_else(|_| Client::new(registry, credential, &options));
-        Ok(client?)
+        Ok(Client::new(registry, credential, &options)?)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The connection to a CA: trusted roots, limits, error responses and renewal information.
 
-use std::{net::IpAddr, pin::Pin, sync::Arc, time::Duration};
+use std::{net::IpAddr, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode, header::RETRY_AFTER};
@@ -8,11 +8,8 @@ use http_body_util::{BodyExt as _, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
 use jiff::Timestamp;
 use reqwest::{Url, redirect::Policy};
-use rustls::{
-    ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, pem::PemObject as _},
-};
 use serde::{Deserialize, de::DeserializeOwned};
+use smr_https::{Protocols, Trust, is_loopback};
 
 use crate::{Error, Problem, Window, error::one_line};
 
@@ -46,8 +43,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Prepares a client for `directory`, without connecting. It trusts the built-in public roots
-    /// and the PEM certificates in `authorities`.
+    /// Prepares a client for `directory`, without connecting. It trusts the CAs of
+    /// [`Trust::load`] and the PEM certificates in `authorities`.
     ///
     /// # Errors
     /// [`Error::Settings`].
@@ -59,16 +56,21 @@ impl Server {
         let url = url.ok_or(Error::Settings(
             "the ACME directory must be an `https://` URL without a user name or password",
         ))?;
-        let mut builder = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls_config(authorities)?)
-            .https_only(true)
-            .redirect(Policy::none())
-            .timeout(REQUEST_TIMEOUT)
-            .user_agent(concat!("smr/", env!("CARGO_PKG_VERSION")));
-        if is_loopback(&url) {
-            builder = builder.no_proxy();
+        let mut trust = Trust::load();
+        if authorities.is_some_and(|pem| trust.add_pem(pem.as_bytes()).valid == 0) {
+            return Err(Error::Settings("the CA file does not contain a certificate (X.509, PEM)"));
         }
-        let client = builder.build().map_err(|error| unreachable(&url, &error))?;
+        let options = smr_https::Options {
+            redirects: Policy::none(),
+            is_https_only: true,
+            uses_proxy: !is_loopback(&url),
+            protocols: Protocols::Http1,
+            connect_timeout: None,
+            timeout: Some(REQUEST_TIMEOUT),
+            user_agent: concat!("smr/", env!("CARGO_PKG_VERSION")),
+        };
+        let client =
+            smr_https::client(trust, options).map_err(|error| unreachable(&url, &error))?;
         Ok(Self { directory: directory.to_owned(), client })
     }
 
@@ -162,27 +164,6 @@ impl HttpClient for Transport {
             }
         })
     }
-}
-
-fn tls_config(authorities: Option<&str>) -> Result<ClientConfig, Error> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
-    if let Some(pem) = authorities {
-        let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok);
-        if roots.add_parsable_certificates(certificates).0 == 0 {
-            return Err(Error::Settings("the CA file does not contain a certificate (X.509, PEM)"));
-        }
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default TLS versions");
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
-}
-
-fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 fn unreachable(url: &Url, error: &(dyn std::error::Error + 'static)) -> Error {

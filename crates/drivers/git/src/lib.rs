@@ -30,5 +30,4 @@ pub use push::{Author, Change};
 pub use repository::{Commit, Fetched, Repository};
 pub use signature::SignatureError;
 pub use source::{Credentials, Limits, Source};
-pub use transport::system_ca_bundle;
 pub use tree::{File, Tree};

@@ -8,8 +8,6 @@ mod http;
 mod socket;
 mod ssh;
 
-pub use http::system_ca_bundle;
-
 use std::{
     collections::BTreeMap,
     future::Future,

@@ -10,8 +10,6 @@
 //! Invariants: the same files give the same digest; downloads are verified against their digest; a
 //! failed pull leaves nothing behind; credentials are sent only to the registry and its token
 //! service, and never appear in messages.
-//!
-//! The caller must install a `rustls` crypto provider before creating a [`Client`].
 
 mod archive;
 mod bundle;

@@ -2,7 +2,8 @@
 
 use std::{error::Error as StdError, io, time::Duration};
 
-use reqwest::{Certificate, redirect::Policy};
+use reqwest::redirect::Policy;
+use smr_https::{Protocols, Trust};
 
 use crate::{
     Error, PACK_LIMIT,
@@ -18,8 +19,8 @@ pub(crate) const NO_ENCRYPTION: &str = "the URL is not HTTPS";
 pub struct Options {
     /// Registries (`HOST[:PORT]`) to access over plain HTTP, in addition to those on loopback.
     pub plain_http: Vec<String>,
-    /// PEM certificates to trust in addition to the public CAs. If set, loopback registries use TLS
-    /// too.
+    /// PEM certificates to trust in addition to the public CAs and the system's. If set, loopback
+    /// registries use TLS too.
     pub ca_certificates: Option<Vec<u8>>,
     /// The timeout for a request, and for inactivity during a long download.
     pub timeout: Duration,
@@ -51,30 +52,29 @@ impl Options {
     }
 }
 
-/// Builds a client that trusts the built-in public CAs and those in `options`.
+/// Builds a client that also trusts the CAs in `options`.
 pub(crate) fn http_client(registry: &str, options: &Options) -> Result<reqwest::Client, Error> {
-    let unusable = |err: reqwest::Error| Error::Authorities { source: Cause::root_of(&err) };
-    let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
-    let mut roots = public
-        .map(|der| Certificate::from_der(der))
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(unusable)?;
+    let mut trust = Trust::load();
     if let Some(pem) = &options.ca_certificates {
-        let own = Certificate::from_pem_bundle(pem).map_err(unusable)?;
-        if own.is_empty() {
+        let added = trust.add_pem(pem);
+        if added.invalid > 0 {
+            return Err(Error::Authorities { source: Cause::new("a certificate is damaged") });
+        } else if added.valid == 0 {
             return Err(Error::Authorities { source: Cause::new("no certificates found") });
         }
-        roots.extend(own);
     }
-    let mut builder = reqwest::Client::builder()
-        .tls_certs_only(roots)
-        .connect_timeout(options.timeout.min(Duration::from_secs(10)))
-        .redirect(redirect_policy(options.is_plain(registry)))
-        .user_agent(concat!("smrctl/", env!("CARGO_PKG_VERSION")));
-    if is_loopback(registry) {
-        builder = builder.no_proxy();
-    }
-    builder.build().map_err(unusable)
+    let options = smr_https::Options {
+        redirects: redirect_policy(options.is_plain(registry)),
+        is_https_only: false,
+        uses_proxy: !is_loopback(registry),
+        protocols: Protocols::Http1And2,
+        connect_timeout: Some(options.timeout.min(Duration::from_secs(10))),
+        // Each request sets its own.
+        timeout: None,
+        user_agent: concat!("smrctl/", env!("CARGO_PKG_VERSION")),
+    };
+    smr_https::client(trust, options)
+        .map_err(|err| Error::Authorities { source: Cause::root_of(&err) })
 }
 
 /// Returns a policy that follows redirects, such as to blob storage, but never from HTTPS to HTTP.

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod company_ca;
 mod receivers;
 mod servers;
 mod telling;

@@ -92,8 +92,8 @@ pub(crate) enum Encryption {
     Tls,
 }
 
-/// Starts a mail server. Also returns the certificate to trust for it.
-pub(crate) async fn mail(encryption: Encryption) -> (SocketAddr, Received, String) {
+/// Returns the TLS of a server on `localhost`, and the certificate of its new CA.
+fn acceptor() -> (TlsAcceptor, String) {
     let now = jiff::Timestamp::now();
     let authority = Authority::create(DAY, now).unwrap();
     let credentials = authority.issue(&Subject::node("mail", &[], &[]).unwrap(), DAY, now).unwrap();
@@ -107,7 +107,27 @@ pub(crate) async fn mail(encryption: Encryption) -> (SocketAddr, Received, Strin
         .with_no_client_auth()
         .with_single_cert(vec![chain], key)
         .unwrap();
-    let acceptor = TlsAcceptor::from(Arc::new(tls));
+    (TlsAcceptor::from(Arc::new(tls)), authority.certificate_pem())
+}
+
+/// Starts a TLS front for a server. Returns its address and the certificate to trust for it.
+pub(crate) async fn behind_tls(server: SocketAddr) -> (SocketAddr, String) {
+    let (acceptor, authority) = acceptor();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let Ok(mut stream) = acceptor.accept(stream).await else { continue };
+            let mut server = tokio::net::TcpStream::connect(server).await.unwrap();
+            let _ = tokio::io::copy_bidirectional(&mut stream, &mut server).await;
+        }
+    });
+    (address, authority)
+}
+
+/// Starts a mail server. Also returns the certificate to trust for it.
+pub(crate) async fn mail(encryption: Encryption) -> (SocketAddr, Received, String) {
+    let (acceptor, authority) = acceptor();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (sender, received) = mpsc::unbounded_channel();
@@ -130,7 +150,7 @@ pub(crate) async fn mail(encryption: Encryption) -> (SocketAddr, Received, Strin
             });
         }
     });
-    (address, Received(received), authority.certificate_pem())
+    (address, Received(received), authority)
 }
 
 /// Handles the plaintext exchange before STARTTLS.

@@ -2,7 +2,6 @@
 
 use std::{
     io::{self, Read, Write},
-    path::PathBuf,
     sync::{Arc, PoisonError, atomic::Ordering},
     time::Duration,
 };
@@ -11,20 +10,11 @@ use bytes::Bytes;
 use git2::transport::Service;
 use jiff::{Timestamp, fmt::rfc2822::DateTimeParser};
 use reqwest::{Client, Method, Response, StatusCode, Url, header, redirect::Policy};
-use rustls::{
-    ClientConfig, RootCertStore, pki_types::CertificateDer, pki_types::pem::PemObject as _,
-};
 use secrecy::ExposeSecret as _;
+use smr_https::{Protocols, Trust};
 
 use super::{Session, program};
 use crate::{Credentials, Error, Source};
-
-/// Locations of the system CA bundle on Linux distributions.
-const CA_BUNDLE_PATHS: [&str; 3] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-];
 
 /// Maximum number of redirects.
 const MAX_REDIRECTS: usize = 5;
@@ -234,36 +224,20 @@ impl Write for Exchange {
     }
 }
 
-/// Returns the path of the system CA bundle, if there is one.
-pub fn system_ca_bundle() -> Option<PathBuf> {
-    let from_env = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let mut bundles = from_env.into_iter().chain(CA_BUNDLE_PATHS.iter().map(PathBuf::from));
-    bundles.find(|path| path.is_file())
-}
-
-/// Builds a client that trusts the built-in public CAs and the system CA bundle.
 fn client() -> Result<Client, String> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
-    if let Some(bundle) = system_ca_bundle()
-        && let Ok(certificates) = CertificateDer::pem_file_iter(bundle)
-    {
-        roots.add_parsable_certificates(certificates.filter_map(Result::ok));
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
-    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Client::builder()
-        .tls_backend_preconfigured(config)
+    let options = smr_https::Options {
         // Follow redirects manually, to decide for each hop whether it gets the credentials.
-        .redirect(Policy::none())
+        redirects: Policy::none(),
+        is_https_only: false,
+        uses_proxy: true,
+        protocols: Protocols::Http1,
+        // The session has one deadline for all its requests.
+        connect_timeout: None,
+        timeout: None,
         // Some servers offer the smart protocol only to `git/` user agents.
-        .user_agent(concat!("git/2.0 (smr ", env!("CARGO_PKG_VERSION"), ")"))
-        .build()
-        .map_err(root_cause)
+        user_agent: concat!("git/2.0 (smr ", env!("CARGO_PKG_VERSION"), ")"),
+    };
+    smr_https::client(Trust::load(), options).map_err(root_cause)
 }
 
 /// Parses a `Retry-After` header: a number of seconds, or a date in the future.

@@ -100,7 +100,6 @@ mod tests {
 
     #[test]
     fn blobs_are_never_sent_without_encryption_by_accident() {
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::new("registry.example.com", None, &Options::default()).unwrap();
         let asked = client.url("a/b", "blobs/uploads/").unwrap();
         let url = |location| client.upload_url(&asked, location).map(String::from);

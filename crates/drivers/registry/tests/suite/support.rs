@@ -161,9 +161,7 @@ pub(crate) fn client(registry: &str, password: Option<&str>) -> Client {
 }
 
 /// Installs the crypto provider, as `main` does.
-fn prepare() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
-}
+fn prepare() {}
 
 /// Creates a directory with a small pack.
 pub(crate) fn pack(version: &str) -> TempDir {
