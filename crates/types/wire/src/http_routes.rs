@@ -142,7 +142,7 @@ pub struct AcmeSettings {
     pub email: String,
     /// Certificate profile, such as `shortlived`.
     pub profile: String,
-    /// PEM certificates to trust for connections to the CA, in addition to the public roots.
+    /// PEM certificates to trust for connections to the CA, in addition to the default ones.
     pub ca: String,
     /// Key ID of the external account binding. Its key is never returned.
     pub eab_key_id: String,

@@ -35,7 +35,7 @@ pub struct AcmeSetArgs {
     /// PEM file with the root certificate of a private ACME server
     #[arg(long, value_name = "FILE", group = "setting")]
     pub ca_file: Option<PathBuf>,
-    /// Trust only the public roots again
+    /// Trust only the public and the system's CAs again
     #[arg(long, group = "setting", conflicts_with = "ca_file")]
     pub no_ca_file: bool,
     /// Certificate profile of the CA for new orders, such as `shortlived`

@@ -1,6 +1,6 @@
 //! Collects issues of one source.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use super::node::Position;
 use crate::{
@@ -16,12 +16,20 @@ pub(super) struct Reporter {
     /// The ports and patterns of the documents read so far.
     pub(super) budget: crate::RequestBudget,
     issues: Vec<Issue>,
+    /// The document and path of each error. Searching `issues` for each new one would be quadratic.
+    failed: BTreeSet<(usize, String)>,
 }
 
 impl Reporter {
     pub(super) fn new(source: &SourceName) -> Self {
         let budget = crate::RequestBudget::default();
-        Self { source: source.clone(), document: 1, budget, issues: Vec::new() }
+        Self {
+            source: source.clone(),
+            document: 1,
+            budget,
+            issues: Vec::new(),
+            failed: BTreeSet::new(),
+        }
     }
 
     pub(super) fn error(&mut self, at: Position, path: &str, message: String, hint: String) {
@@ -40,13 +48,17 @@ impl Reporter {
         message: String,
         hint: String,
     ) {
+        let path = escape_invisible(&shortened(path));
+        if severity == Severity::Error {
+            self.failed.insert((self.document, path.clone()));
+        }
         self.issues.push(Issue {
             severity,
             file: self.source.as_str().to_owned(),
             document: self.document,
             line: at.line,
             column: at.column,
-            path: escape_invisible(&shortened(path)),
+            path,
             message: escape_invisible(&shortened(&message)),
             hint: escape_invisible(&shortened(&hint)),
         });
@@ -54,22 +66,24 @@ impl Reporter {
 
     /// Returns whether an error was reported for the current document.
     pub(super) fn failed(&self) -> bool {
-        self.issues.iter().any(|i| i.document == self.document && i.is_error())
+        self.first_failed_from(String::new()).is_some()
     }
 
     /// Returns whether an error was reported for this field, an ancestor or a descendant.
     pub(super) fn failed_at(&self, path: &str) -> bool {
-        let encloses = |outer: &str, inner: &str| {
-            inner
-                .strip_prefix(outer)
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+        let mut ends = path.match_indices(['.', '[']).map(|(at, _)| at).chain([path.len()]);
+        let has_failed = |path: &str| self.failed.contains(&(self.document, path.to_owned()));
+        let has_failed_below = |separator: char| {
+            let start = format!("{path}{separator}");
+            self.first_failed_from(start.clone()).is_some_and(|it| it.starts_with(&start))
         };
-        self.issues.iter().any(|i| {
-            i.document == self.document
-                && i.is_error()
-                && !i.path.is_empty()
-                && (encloses(&i.path, path) || encloses(path, &i.path))
-        })
+        ends.any(|end| end > 0 && has_failed(&path[..end]))
+            || ['.', '['].into_iter().any(has_failed_below)
+    }
+
+    fn first_failed_from(&self, start: String) -> Option<&str> {
+        let (document, path) = self.failed.range((self.document, start)..).next()?;
+        (*document == self.document).then_some(path)
     }
 
     /// Returns all issues in source order.
