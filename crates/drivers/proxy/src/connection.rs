@@ -29,7 +29,7 @@ use crate::{
     admission::Permit,
     backlog::Backlog,
     handler,
-    pacing::{HTTP1_BUFFER_BYTES, LARGE_WINDOW},
+    pacing::LARGE_WINDOW,
     proxy::Shared,
     proxy_header,
     socket::SingleWrite,
@@ -211,7 +211,7 @@ impl Accepted {
                 .header_read_timeout(None)
                 .preserve_header_case(true)
                 .max_header_size(max_header_bytes)
-                .max_buf_size(HTTP1_BUFFER_BYTES.max(max_header_bytes))
+                .max_buf_size(LARGE_WINDOW.max(max_header_bytes))
                 .serve_connection(TokioIo::new(stream), service)
                 .with_upgrades();
             let close = http1::UpgradeableConnection::graceful_shutdown;

@@ -16,10 +16,10 @@ use smr_listener::{Pass, Permit, Priority, Quota};
 use tokio::time::Instant;
 
 /// The bytes for large buffers, per client and in total.
-pub(crate) const BUDGET: Quota = Quota { per_client: 4 << 20, total: 8 << 20, reserve: 32 << 20 };
+pub(crate) const BUDGET: Quota = Quota { per_client: 24 << 20, total: 32 << 20, reserve: 32 << 20 };
 
-/// The size of each buffer of an HTTP/1 connection, which also limits the headers of a response.
-pub(crate) const HTTP1_BUFFER_BYTES: usize = 128 << 10;
+/// The size of a large read, which also limits the headers of an HTTP/1 response.
+pub(crate) const LARGE_READ: usize = 384 << 10;
 
 /// The size of a small read. It is just below hyper's first read buffer, which doubles after a read
 /// that fills it.
@@ -27,9 +27,9 @@ pub(crate) const SMALL_READ: usize = (8 << 10) - 1;
 /// The unsent bytes at which a response with small buffers waits for its client.
 const SMALL_WINDOW: usize = 4 << 10;
 /// The same with large buffers.
-pub(crate) const LARGE_WINDOW: usize = 2 * HTTP1_BUFFER_BYTES;
+pub(crate) const LARGE_WINDOW: usize = 256 << 10;
 /// What large buffers hold at most: the window, the chunk that exceeds it, and the next read.
-const GRANT_BYTES: usize = LARGE_WINDOW + 2 * HTTP1_BUFFER_BYTES;
+const GRANT_BYTES: usize = LARGE_WINDOW + 2 * LARGE_READ;
 /// The least that a chunk counts for, because even a short one keeps its read buffer allocated.
 const MIN_CHUNK_COST: usize = 1 << 10;
 
@@ -75,7 +75,7 @@ impl Pacer {
 
     /// Returns how much to read from the backend at once.
     pub(crate) fn read_size(&self) -> usize {
-        if self.grant.is_some() { HTTP1_BUFFER_BYTES } else { SMALL_READ }
+        if self.grant.is_some() { LARGE_READ } else { SMALL_READ }
     }
 
     /// Counts a chunk of `length` bytes, and chooses the buffers for the next ones.

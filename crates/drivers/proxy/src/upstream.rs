@@ -37,7 +37,7 @@ use crate::{
     backend_tls,
     body::RequestBody,
     external,
-    pacing::{HTTP1_BUFFER_BYTES, SMALL_READ},
+    pacing::{LARGE_READ, LARGE_WINDOW, SMALL_READ},
     socket::LimitedReads,
 };
 
@@ -286,7 +286,7 @@ impl Upstream {
         let socket = TokioIo::new(LimitedReads { stream, size: Arc::clone(&read_size) });
         let (sender, driver) = http1::Builder::new()
             .max_headers(MAX_RESPONSE_HEADERS)
-            .max_buf_size(HTTP1_BUFFER_BYTES)
+            .max_buf_size(LARGE_READ)
             // A proxy must repair both instead of failing (RFC 9112, 5.1 and 5.2).
             .allow_spaces_after_header_name_in_responses(true)
             .allow_obsolete_multiline_headers_in_responses(true)
@@ -313,7 +313,7 @@ impl Upstream {
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(STREAM_WINDOW * MAX_STREAMS as u32)
             .max_header_list_size(64 * 1024)
-            .max_send_buf_size(HTTP1_BUFFER_BYTES)
+            .max_send_buf_size(LARGE_WINDOW)
             .handshake(TokioIo::new(self.open_socket(Protocol::Http2).await?))
             .await
             .map_err(io::Error::other)?;

@@ -21,7 +21,9 @@ pub(super) fn collect(key: &ReplicaKey, rendered: &Rendered, mask: &mut Mask) {
         match &probe.check {
             ProbeCheck::Command(words) => words.iter().for_each(|it| mask.add_input(&field, it)),
             ProbeCheck::Url { url, body, .. } => {
-                body.values().for_each(|it| mask.add_input(&field, it));
+                for value in body.values() {
+                    mask.add_input(&field, value);
+                }
                 mask.add_input(&field, url.rsplit_once('@').map_or("", |it| it.0));
             }
             ProbeCheck::Tcp(port) => mask.add_public(port.to_string()),
@@ -47,7 +49,9 @@ fn container(at: &str, spec: &EngineSpec, mask: &mut Mask) {
     ];
     for (name, words) in lists {
         for (i, word) in words.iter().enumerate() {
-            mask.add_input(&format!("{at}.{name}[{i}]"), word);
+            if i > 0 || !is_program_path(word) {
+                mask.add_input(&format!("{at}.{name}[{i}]"), word);
+            }
         }
     }
     for (i, secret) in spec.secrets.iter().enumerate() {
@@ -62,5 +66,25 @@ fn container(at: &str, spec: &EngineSpec, mask: &mut Mask) {
     let targets = spec.mounts.iter().map(|it| &it.target);
     for name in [&spec.name, &spec.image].into_iter().chain(volumes).chain(targets) {
         mask.add_public(name.clone());
+    }
+}
+
+/// A misspelled program is the most common reason why a container does not start, so its path stays
+/// readable. A whole command line in one word, or a token, does not pass as a path.
+fn is_program_path(word: &str) -> bool {
+    let is_plain = |it: u8| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'/' | b'.' | b'_' | b'-');
+    (word.starts_with('/') || word.starts_with("./")) && word.bytes().all(is_plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_program_path;
+
+    #[test]
+    fn only_the_plain_path_of_a_program_stays_readable() {
+        assert!(is_program_path("/app/start.sh") && is_program_path("./run"));
+        for word in ["hunter2", "/bin/server --password hunter2", "/q3Zx+k9=", "PASSWORD=/a"] {
+            assert!(!is_program_path(word), "{word}");
+        }
     }
 }
