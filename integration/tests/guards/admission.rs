@@ -1,7 +1,5 @@
 //! Clients that use all that they are allowed take nothing from the cluster or its administrators.
 
-#![expect(clippy::print_stderr, reason = "the times are a result")]
-
 use std::{
     io::{self, Read, Write},
     net::TcpStream,

@@ -34,7 +34,7 @@ pub(super) fn documents() -> Vec<String> {
         "- ".repeat(FILL / 2),
         "--- {}\n".repeat(FILL / 7),
         format!("kind: secret\na0: &a0 x\n{}", aliases.collect::<String>()),
-        Value::from_iter(variants("k#", 3, FILL).map(|key| (key, 1))).to_string(),
+        variants("k#", 3, FILL).map(|key| (key, 1)).collect::<Value>().to_string(),
     ]
 }
 
@@ -62,7 +62,9 @@ pub(super) fn schema_fields(
         return schema_fields(root, root.pointer(&target[1..]).unwrap(), way, all);
     }
     for choices in ["oneOf", "anyOf", "allOf"].iter().filter_map(|it| schema[it].as_array()) {
-        choices.iter().for_each(|choice| schema_fields(root, choice, way, all));
+        for choice in choices {
+            schema_fields(root, choice, way, all);
+        }
     }
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {
         schema_fields(root, field, &next(Step::Field(name.clone())), all);

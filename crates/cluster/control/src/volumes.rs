@@ -107,7 +107,7 @@ impl Control {
         update: impl Fn(&mut ReplicaVolumes),
         if_gone: bool,
     ) -> Result<bool, Error> {
-        let (key, object) = (LOCATIONS.key(replica), OBJECTS.key(&replica.object()));
+        let (key, object) = (LOCATIONS.key(replica), OBJECTS.key(replica.object()));
         self.update_optimistically(&key, async |tx| {
             if if_gone && tx.get_raw(&object)?.is_some() {
                 return Ok(false);
