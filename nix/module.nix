@@ -1,4 +1,4 @@
-# A node as a service of NixOS. docs/nixos.md is its manual.
+# A node as a service of NixOS. docs/reference/nixos.md is its manual.
 {
   config,
   lib,

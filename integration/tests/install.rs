@@ -35,12 +35,12 @@ fn answers(machine: &Machine, commands: &str, smrctl: &str) {
 fn every_section_of_the_page_is_run_by_a_test() {
     let known = [
         "Say hello",
+        // These two need systemd, and `cargo` takes minutes; see `vm_install.rs`.
+        "Debian package",
+        "By hand",
         "With smrmgr",
         "In a container",
         "In a container with published ports",
-        // Two of these need systemd and the last takes minutes; see `vm_install.rs`.
-        "Debian package",
-        "By hand",
         "With cargo",
     ];
     assert_eq!(page::sections(), known);

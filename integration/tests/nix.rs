@@ -229,7 +229,7 @@ fn the_package_is_built_from_every_file_that_the_program_includes() {
 #[test]
 fn the_examples_of_the_manual_work() {
     let Some(nix) = Nix::require() else { return };
-    let manual = fs::read_to_string("../docs/nixos.md").unwrap();
+    let manual = fs::read_to_string("../docs/reference/nixos.md").unwrap();
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("configuration.nix"), "{ }").unwrap();
     let examples = manual.split("```nix\n").skip(1).map(|rest| rest.split("```").next().unwrap());

@@ -68,14 +68,14 @@ pub(crate) const GENERATED: &[Generated] = &[
     },
     Generated {
         what: "differences from Docker",
-        file: "docs/docker.md",
+        file: "docs/reference/docker.md",
         package: "smr-integration",
         test: "the_manual_lists_the_current_differences",
         writer: Writer::Test,
     },
     Generated {
         what: "differences from Swarm mode",
-        file: "docs/swarm.md",
+        file: "docs/reference/swarm.md",
         package: "smr-integration",
         test: "the_manual_lists_the_current_differences_from_swarm",
         writer: Writer::Test,

@@ -56,7 +56,7 @@ fn each_example_differs_from_the_versions_that_it_names() {
 
 #[test]
 fn the_manual_lists_the_same_differences() {
-    let manual = std::fs::read_to_string("../docs/compose.md").unwrap();
+    let manual = std::fs::read_to_string("../docs/reference/compose.md").unwrap();
     let section = manual.split("\n## ").find(|it| it.starts_with("Intended differences")).unwrap();
     let rows = section.lines().filter_map(|line| line.strip_prefix("| **")?.split("**").next());
     let mut examples: Vec<&str> = DIFFERENCES.iter().map(|(row, ..)| *row).collect();

@@ -1,6 +1,9 @@
-//! The commands of `docs/install.md`.
+//! The commands of `docs/install.md` and `docs/reference/installation.md`.
 
-const PAGE: &str = include_str!("../../../docs/install.md");
+const PAGE: &str = concat!(
+    include_str!("../../../docs/install.md"),
+    include_str!("../../../docs/reference/installation.md")
+);
 
 /// Returns the titles of the sections that have commands.
 pub(crate) fn sections() -> Vec<&'static str> {

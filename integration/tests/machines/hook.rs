@@ -4,7 +4,7 @@ use smr_integration::vm::Shell as _;
 
 use super::laptop::Laptop;
 
-const PAGE: &str = include_str!("../../../docs/certificates-for-routes.md");
+const PAGE: &str = include_str!("../../../docs/reference/certificates.md");
 
 mod long {
     use super::*;
@@ -14,7 +14,7 @@ mod long {
         let Some(laptop) = Laptop::require() else { return };
         let mut host = laptop.rent(1);
         laptop.ok("smrctl machine add a --host root@10.77.0.1");
-        let section = PAGE.split("#### The hook's sandbox").nth(1).unwrap();
+        let section = PAGE.split("# The hook's sandbox").nth(1).unwrap();
         let block =
             |index| section.split("```sh\n").nth(index).unwrap().split("```").next().unwrap();
         let install = |name: &str, text: &str| {

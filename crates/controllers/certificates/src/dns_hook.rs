@@ -46,7 +46,7 @@ pub(crate) async fn run(
         // systemd sets this variable for the processes of a unit.
         Ok(Ok(status)) if std::env::var_os("INVOCATION_ID").is_some() => format!(
             "failed ({status}); see the leader's log, and if it works in a shell, \"The hook's sandbox\" in \
-             docs/certificates-for-routes.md"
+             docs/reference/certificates.md"
         ),
         Ok(Ok(status)) => format!("failed ({status}); see the leader's log"),
         Ok(Err(error)) => format!("cannot be started: {error}"),

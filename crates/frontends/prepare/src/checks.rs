@@ -72,7 +72,7 @@ pub(crate) fn system(system: &System) -> Result {
                 docs/install.md has other ways to install";
     let (problem, hint) = if system.ids.iter().any(|id| id == "nixos") {
         let hint = "import smr's NixOS module and add `services.smr.enable = true;` to \
-                    `configuration.nix`; see docs/nixos.md";
+                    `configuration.nix`; see docs/reference/nixos.md";
         ("it is configured declaratively".to_owned(), hint)
     } else if major_minor(&system.kernel).is_some_and(|kernel| kernel < MIN_KERNEL) {
         (format!("its kernel {} is too old", system.kernel), hint)

@@ -46,8 +46,8 @@ impl Suite {
     /// Returns the page that lists the differences, relative to the repository.
     pub(super) fn page(self) -> &'static str {
         match self {
-            Self::Containers => "docs/docker.md",
-            Self::Swarm => "docs/swarm.md",
+            Self::Containers => "docs/reference/docker.md",
+            Self::Swarm => "docs/reference/swarm.md",
         }
     }
 }

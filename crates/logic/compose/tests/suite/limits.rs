@@ -213,7 +213,7 @@ fn a_large_project_is_read() {
 
 #[test]
 fn every_limit_is_in_the_manual() {
-    let manual = fs::read_to_string("../../../docs/compose.md").unwrap();
+    let manual = fs::read_to_string("../../../docs/reference/compose.md").unwrap();
     let limits = manual.split("\n## Limits\n").nth(1).unwrap().split("\n## ").next().unwrap();
     let Budget { files, text, produced_bytes: made } = Budget::default();
     let sizes = [text, made].map(|it| format!("{} MiB", it >> 20));

@@ -219,7 +219,7 @@ fn a_missing_directory_is_created() {
 
 #[test]
 fn every_field_is_in_the_manual() {
-    let manual = fs::read_to_string("../../../docs/compose.md").unwrap();
+    let manual = fs::read_to_string("../../../docs/reference/compose.md").unwrap();
     let rows: String = manual.lines().filter(|line| line.starts_with("| `")).collect();
     let fields = smr_compose::Service::FIELDS.iter().chain(smr_compose::deploy::Deploy::FIELDS);
     let missing: Vec<_> = fields.filter(|field| !rows.contains(&format!("`{field}`"))).collect();

@@ -1,0 +1,119 @@
+//! Runs the commands of the README and of the first-application guide, as written.
+
+use std::{fs, net::Ipv4Addr, process::Command};
+
+use smr_integration::{
+    Pebble, PebbleOptions, images,
+    vm::{Shell as _, SystemContainer},
+};
+
+use super::laptop::{self, Laptop};
+
+/// The images that the pages name, each with the recipe that stands in for it.
+const IMAGES: [(&str, &str); 2] = [("nginx", "nginx:alpine"), ("redis", "redis:alpine")];
+
+/// The commands of a page, apart from those that create the cluster.
+struct Page {
+    /// The `machine add` lines.
+    machines: String,
+    blocks: Vec<String>,
+}
+
+impl Page {
+    fn read(path: &str) -> Self {
+        let text = fs::read_to_string(path).unwrap().replace("192.0.2.", "10.77.0.");
+        let mut page = Self { machines: String::new(), blocks: Vec::new() };
+        for block in text.split("```sh\n").skip(1) {
+            let (machines, others): (Vec<_>, Vec<_>) = block
+                .split_inclusive('\n')
+                .take_while(|line| !line.starts_with("```"))
+                .partition(|line| line.starts_with("smrctl machine add"));
+            page.machines.push_str(&machines.concat());
+            // `cargo xtask test` is what runs this test, and `up` would change the host.
+            if !others.iter().all(|line| line.starts_with("cargo xtask ")) {
+                page.blocks.push(others.concat());
+            }
+        }
+        page
+    }
+}
+
+/// Runs a block. If its last line has a comment `# prints: TEXT`, the output must end with that text.
+/// Returns whether it has one.
+fn run(laptop: &Laptop, block: &str) -> bool {
+    let printed = laptop.ok(block);
+    println!("{block}{printed}");
+    let Some((_, expected)) = block.split_once("# prints: ") else { return false };
+    assert_eq!(printed.lines().last(), Some(expected.trim_end()), "{block}{printed}");
+    true
+}
+
+/// Starts Pebble, which stands in for Let's Encrypt and for DNS.
+fn start_pebble(laptop: &Laptop, hosts: &mut [SystemContainer]) -> Option<Pebble> {
+    let launch = |program: &str| {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net=/proc/{}/ns/net", laptop.system.namespace()));
+        command.args(["setpriv", "--pdeathsig", "KILL", program]);
+        command
+    };
+    let listen = laptop.rig.address_of(laptop::NUMBER).parse().unwrap();
+    let options = PebbleOptions { listen, dns_port: Some(53), ..PebbleOptions::loopback(80, 443) };
+    let pebble = Pebble::require(laptop.rig.dir(), &launch, &options)?;
+    pebble.set_default_address(Ipv4Addr::new(10, 77, 0, 2)).unwrap();
+    for host in hosts {
+        host.sh(&format!("echo nameserver {listen} >/etc/resolv.conf")).unwrap();
+    }
+    laptop.write("acme.pem", &fs::read_to_string(pebble.ca_file()).unwrap());
+    laptop.write("root.pem", &pebble.root().unwrap());
+    laptop.write(
+        ".curlrc",
+        "silent\nshow-error\nfail\ncacert root.pem\nresolve shop.example.com:443:10.77.0.2",
+    );
+    Some(pebble)
+}
+
+/// Checks that the two replicas of `shop/web` run on different hosts.
+fn assert_spread(hosts: &mut [SystemContainer]) {
+    for host in hosts {
+        let replicas = host.sh("docker -H unix:///var/run/docker.sock ps -q -f name=shop-web-");
+        assert_eq!(replicas.unwrap().lines().count(), 1);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn two_servers_serve_https_as_the_manual_says() {
+        let Some(laptop) = Laptop::require() else { return };
+        let (readme, guide) =
+            (Page::read("../README.md"), Page::read("../docs/first-application.md"));
+        let mut hosts = [1, 2].map(|number| laptop.rent(number));
+        let Some(pebble) = start_pebble(&laptop, &mut hosts) else { return };
+
+        assert_eq!(readme.machines, guide.machines);
+        laptop.ok(&readme.machines);
+        laptop.wait_for_nodes(&["node-1", "node-2"]);
+        for host in &hosts {
+            for (recipe, image) in IMAGES {
+                images::install_as(&host.engine(), recipe, image, &|_| {}).unwrap();
+            }
+        }
+        laptop
+            .ok(&format!("smrctl acme set --directory {} --ca-file acme.pem", pebble.directory()));
+
+        let (removal, steps) = guide.blocks.split_last().unwrap();
+        let checked = steps.iter().filter(|block| run(&laptop, block)).count();
+        assert_eq!(checked, 4, "the first release, the database, the update and the rollback");
+        assert_spread(&mut hosts);
+        run(&laptop, removal);
+
+        let (application, others) = readme.blocks.split_first().unwrap();
+        let printed = laptop.ok(application);
+        assert!(printed.ends_with("it works\n"), "{printed}");
+        assert_spread(&mut hosts);
+        for block in others {
+            run(&laptop, block);
+        }
+    }
+}
