@@ -49,16 +49,14 @@ fn run(laptop: &Laptop, block: &str) -> bool {
 }
 
 /// Starts Pebble, which stands in for Let's Encrypt and for DNS.
-fn start_pebble(laptop: &Laptop, hosts: &mut [SystemContainer]) -> Option<Pebble> {
-    let launch = |program: &str| {
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net=/proc/{}/ns/net", laptop.system.namespace()));
-        command.args(["setpriv", "--pdeathsig", "KILL", program]);
-        command
-    };
+fn start_pebble<'l>(
+    laptop: &Laptop,
+    launch: &'l (dyn Fn(&str) -> Command + 'l),
+    hosts: &mut [SystemContainer],
+) -> Option<Pebble<'l>> {
     let listen = laptop.rig.address_of(laptop::NUMBER).parse().unwrap();
     let options = PebbleOptions { listen, dns_port: Some(53), ..PebbleOptions::loopback(80, 443) };
-    let pebble = Pebble::require(laptop.rig.dir(), &launch, &options)?;
+    let pebble = Pebble::require(laptop.rig.dir(), launch, &options)?;
     pebble.set_default_address(Ipv4Addr::new(10, 77, 0, 2)).unwrap();
     for host in hosts {
         host.sh(&format!("echo nameserver {listen} >/etc/resolv.conf")).unwrap();
@@ -89,7 +87,13 @@ mod long {
         let (readme, guide) =
             (Page::read("../README.md"), Page::read("../docs/first-application.md"));
         let mut hosts = [1, 2].map(|number| laptop.rent(number));
-        let Some(pebble) = start_pebble(&laptop, &mut hosts) else { return };
+        let launch = |program: &str| {
+            let mut command = Command::new("nsenter");
+            command.arg(format!("--net=/proc/{}/ns/net", laptop.system.namespace()));
+            command.args(["setpriv", "--pdeathsig", "KILL", program]);
+            command
+        };
+        let Some(pebble) = start_pebble(&laptop, &launch, &mut hosts) else { return };
 
         assert_eq!(readme.machines, guide.machines);
         laptop.ok(&readme.machines);
