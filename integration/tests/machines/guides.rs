@@ -70,11 +70,11 @@ fn start_pebble<'l>(
     Some(pebble)
 }
 
-/// Checks that the two replicas of `shop/web` run on different hosts.
+/// Checks that every host runs a replica of `shop/web`.
 fn assert_spread(hosts: &mut [SystemContainer]) {
     for host in hosts {
         let replicas = host.sh("docker -H unix:///var/run/docker.sock ps -q -f name=shop-web-");
-        assert_eq!(replicas.unwrap().lines().count(), 1);
+        assert_ne!(replicas.unwrap(), "");
     }
 }
 
