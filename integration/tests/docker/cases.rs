@@ -32,7 +32,7 @@ use self::{
     run::{KILLED, Target},
 };
 
-/// The API version that the cluster announces.
+/// The API version of the cases. `newer_api.rs` tests what later versions add.
 const API_VERSION: &str = "1.44";
 
 /// The engines that cases are recorded against, each with its closest API version.

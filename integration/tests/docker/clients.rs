@@ -38,7 +38,7 @@ fn use_command_line(node: &Node, version: DockerVersion) -> Result<()> {
     let (_, versions) =
         docker(&["version", "--format", "{{.Client.Version}} {{.Server.APIVersion}}"])?;
     ensure!(
-        versions.starts_with(&format!("{version}.")) && versions.ends_with(" 1.44"),
+        versions.starts_with(&format!("{version}.")) && versions.ends_with(" 1.49"),
         "{versions}"
     );
 
@@ -124,7 +124,7 @@ fn call_as_version_29(node: &Node) -> Result<()> {
         .arg("http://docker/_ping");
     let headers = String::from_utf8(ping.output()?.stdout)?.to_lowercase();
     ensure!(
-        headers.starts_with("http/1.1 200") && headers.contains("\napi-version: 1.44\r"),
+        headers.starts_with("http/1.1 200") && headers.contains("\napi-version: 1.49\r"),
         "{headers}"
     );
 

@@ -121,7 +121,7 @@ fn docker_shows_the_containers_of_all_nodes_and_no_secret() {
     {
         assert!(info.contains(text), "{text}: {info}");
     }
-    assert_eq!(node.docker_ok(&["version", "--format", "{{.Server.APIVersion}}"]).unwrap(), "1.44");
+    assert_eq!(node.docker_ok(&["version", "--format", "{{.Server.APIVersion}}"]).unwrap(), "1.49");
     let usage = node.docker_ok(&["system", "df", "--format", "{{.Type}} {{.TotalCount}}"]).unwrap();
     assert!(usage.contains("Containers 1\n"), "{usage}");
 

@@ -91,6 +91,19 @@ impl Control {
         self.apply_owned(vec![definition], None, HomePolicy::KeptAt(revision), false, actor).await
     }
 
+    /// Like [`apply_at_revision`](Self::apply_at_revision), for an object that must own its ports.
+    /// If they are new, it also fails unless [`smr_keyspace::ROUTE_CLAIM`] is still at `claim`.
+    pub async fn apply_claiming_ports(
+        &self,
+        definition: Definition,
+        revision: u64,
+        claim: u64,
+        actor: &Actor,
+    ) -> Result<ApplyResponse, Error> {
+        let home = HomePolicy::KeptAtClaiming(revision, claim);
+        self.apply_owned(vec![definition], None, home, false, actor).await
+    }
+
     /// Like [`apply_at_revision`](Self::apply_at_revision), for a secret or config of a stack. Its
     /// `services` keep their version until their next update, which the same deploy sends. Otherwise
     /// their previous image would first start with the new content.

@@ -37,6 +37,24 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
+    /// Makes the objects with new ports claimants too. The caller chose those ports when the claim
+    /// had the revision `seen`, and must choose again after any later claim.
+    pub(crate) fn claim_ports(
+        &mut self,
+        request: &[Replacement<'_>],
+        seen: Revision,
+    ) -> Result<(), Error> {
+        for key in
+            request.iter().filter(|it| it.changes_published_ports()).map(|it| it.wanted.key())
+        {
+            if self.seen != seen {
+                return Err(Error::Contended { key: key.to_string() });
+            }
+            self.claimants.insert(key);
+        }
+        Ok(())
+    }
+
     /// Guards the claiming steps and moves them to the end, so that a request that spans several
     /// transactions releases a route before claiming it again.
     pub(crate) fn guard_and_order(&self, steps: &mut [Step]) {

@@ -49,6 +49,8 @@ pub(crate) enum HomePolicy<'a> {
     KeptAt(Revision),
     /// Like `KeptAt`. These users of the object get the change only with their next update.
     KeptAtDeferring(Revision, &'a [ObjectKey]),
+    /// Like `KeptAt`. The object's ports were found free at this revision of the route claim.
+    KeptAtClaiming(Revision, Revision),
 }
 
 impl HomePolicy<'_> {
@@ -56,7 +58,9 @@ impl HomePolicy<'_> {
         let is_match = |name: &str| name.split_once('/') == Some((&key.group, &key.name));
         match self {
             Self::Applied(it) => it.is_project || it.compose_services.split(',').any(is_match),
-            Self::Kept | Self::KeptAt(_) | Self::KeptAtDeferring(..) => false,
+            Self::Kept | Self::KeptAt(_) | Self::KeptAtDeferring(..) | Self::KeptAtClaiming(..) => {
+                false
+            }
             Self::KeptForProject => true,
         }
     }
@@ -150,7 +154,7 @@ impl Control {
                 if results[index].is_none() {
                     let it = self.load_stored(definition, owner)?;
                     let revision = it.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-                    if matches!(home, HomePolicy::KeptAt(expected) | HomePolicy::KeptAtDeferring(expected, _) if expected != revision)
+                    if matches!(home, HomePolicy::KeptAt(expected) | HomePolicy::KeptAtDeferring(expected, _) | HomePolicy::KeptAtClaiming(expected, _) if expected != revision)
                     {
                         return Err(Error::Contended { key: definition.key().to_string() });
                     }
@@ -161,7 +165,11 @@ impl Control {
                 }
             }
             let replacements: Vec<_> = comparisons.iter().map(|(_, it)| it.replacement()).collect();
-            let admission = self.admit_ingress(&replacements).await?;
+            crate::socket_roles::check_socket_roles(&replacements, actor)?;
+            let mut admission = self.admit_ingress(&replacements).await?;
+            if let HomePolicy::KeptAtClaiming(_, claim) = home {
+                admission.claim_ports(&replacements, claim)?;
+            }
             let changed = changed_lookups(&comparisons);
             let mut affected = self.affected_by(&changed).await?;
             if let HomePolicy::KeptAtDeferring(_, users) = home {

@@ -72,10 +72,17 @@ impl Call {
                 self.store(&request, &image_volumes(&image.config), &id, name, client_node).await?;
             warnings.extend(self.api.wait_until_created(&id).await?);
             warnings.extend(self.host_path_warning(&request, &id, client_node)?);
+            warnings.extend(self.random_port_warning(&request, &id)?);
             Ok::<_, Failure>(warnings)
         };
         match created.await {
-            Ok(warnings) => Ok((id, [request.warnings, warnings].concat())),
+            Ok(warnings) => {
+                if !request.spec.engine.network_options.is_empty() {
+                    request.warnings.extend(self.network_options_warning(&id).await);
+                }
+                self.report_ignored(&container_key(&id), &request.warnings).await;
+                Ok((id, [request.warnings, warnings].concat()))
+            }
             Err(failure) => {
                 self.discard(&id, new_volumes).await;
                 Err(failure)
@@ -129,11 +136,24 @@ impl Call {
     /// Returns Docker's error for a name that is already used by `holder`.
     pub(crate) async fn name_conflict(&self, name: &str, holder: &ObjectKey) -> Failure {
         let object = self.control().object(holder).await.ok().flatten();
-        let id = object.as_ref().and_then(|it| docker_id(&it.definition));
+        let definition = object.as_ref().map(|it| &it.definition);
+        let id = definition.and_then(docker_id);
+        // A replica cannot be removed or renamed like a container, so Docker's advice does not help.
+        let deployment = match definition.and_then(smr_model::Deployment::from_definition) {
+            _ if id.is_some() => None,
+            None => self.control().deployment(&holder.group).await.ok().flatten(),
+            stack => stack,
+        };
+        let advice = deployment.map_or_else(
+            || {
+                "You have to remove (or rename) that container to be able to reuse that name"
+                    .to_owned()
+            },
+            |it| it.to_string(),
+        );
         let id = id.map_or_else(|| holder.short(), str::to_owned);
         Failure::conflict(format!(
-            "Conflict. The container name \"/{name}\" is already in use by container \"{id}\". You have to remove \
-             (or rename) that container to be able to reuse that name."
+            "Conflict. The container name \"/{name}\" is already in use by container \"{id}\". {advice}."
         ))
     }
 

@@ -5,6 +5,7 @@
 //! image, and their nodes fetch it.
 
 mod build;
+mod build_network;
 mod find;
 mod recent_pulls;
 mod registry;
@@ -12,11 +13,14 @@ mod remove;
 mod tags;
 mod transfer;
 
-use http::StatusCode;
+use http::{Method, StatusCode};
 pub(crate) use recent_pulls::RecentPulls;
 use serde_json::Value;
 use smr_control::RelayBody;
-use smr_docker_spec::images::{Catalog, Image, check_reference, familiar_name, is_tag};
+use smr_docker_spec::{
+    ApiVersion, Query,
+    images::{Catalog, Image, check_reference, familiar_name, is_tag},
+};
 
 use crate::{
     call::Call,
@@ -57,13 +61,15 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
     // `docker inspect` tries the next kind of object only after a 404.
     check_reference(&call.name).map_err(|_| no_such_image(&call.name))?;
     let (catalog, image) = call.named_image().await?;
-    let found = call.ask_holder(&catalog, &image, "json").await?;
+    let found =
+        call.ask_holder(&catalog, &image, "json", Some(ApiVersion::INSPECT_PLATFORM)).await?;
     Ok(json(StatusCode::OK, &catalog.inspection(&image, found)))
 }
 
 async fn history(call: Call, _: RelayBody) -> Reply {
     let (catalog, image) = call.named_image().await?;
-    let steps = call.ask_holder(&catalog, &image, "history").await?;
+    let steps =
+        call.ask_holder(&catalog, &image, "history", Some(ApiVersion::ARCHIVE_PLATFORM)).await?;
     Ok(json(StatusCode::OK, &catalog.history(&image, steps)))
 }
 
@@ -74,6 +80,32 @@ impl Call {
         let catalog = self.catalog(!is_tag(&self.name)).await?;
         let image = catalog.find(&self.name)?.ok_or_else(|| no_such_image(&self.name))?.clone();
         Ok((catalog, image))
+    }
+
+    /// Returns those of the named parameters that the client has set. Fails if the engine of `node`
+    /// is older than `since`, because it would ignore them.
+    async fn engine_options(
+        &self,
+        node: u64,
+        names: &[&str],
+        since: ApiVersion,
+    ) -> Result<Query, Failure> {
+        let (mut options, mut last) = (Query::default(), None);
+        for name in names.iter().filter(|name| self.query.flag(name)) {
+            options.push(name, self.query.text(name));
+            last = Some(name);
+        }
+        let Some(name) = last else { return Ok(options) };
+        let version = self.engine_json(node, Method::GET, "/version", None).await?;
+        let version = version["ApiVersion"].as_str().unwrap_or_default();
+        if ApiVersion::parse(version).is_some_and(|it| it >= since) {
+            return Ok(options);
+        }
+        Err(Failure::invalid(format!(
+            "\"{name}\" requires API version {since}, but the engine of node `{}` has {version}; omit the option, or \
+             upgrade Docker there",
+            self.member_name(node)
+        )))
     }
 
     fn member_name(&self, node: u64) -> String {

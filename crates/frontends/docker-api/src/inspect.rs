@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -109,7 +110,7 @@ async fn list(call: Call, _: RelayBody) -> Reply {
     call.api.catch_up().await;
     filter.before = positions(&call, &filter, "before").await?;
     filter.since = positions(&call, &filter, "since").await?;
-    let mut containers = call.api.containers().await?;
+    let mut containers = call.api.listed_containers().await?;
     containers.retain(|it| filter.matches_state(it.state()));
     containers.sort_by(|a, b| (b.created(), &b.id).cmp(&(a.created(), &a.id)));
     let surroundings = Surroundings::read(&call).await?;
@@ -118,12 +119,30 @@ async fn list(call: Call, _: RelayBody) -> Reply {
     let now = Timestamp::now();
     let mut rows: Vec<Value> = views.iter().map(|it| show::list_row(it, now)).collect();
     call.add_image_commands(&mut rows, &views).await;
+    add_gateways(&mut rows, &call.control().network().state()?);
     if call.query.flag("size") {
         let nodes = views.iter().filter_map(|it| it.node).filter(|node| node.is_ready());
         let measured = measure(&call, nodes.map(|node| node.status.id).collect()).await;
         add_sizes(&mut rows, &views, &measured);
     }
     Ok(json(StatusCode::OK, &rows))
+}
+
+/// Completes the rows' addresses with the gateway and prefix length of their node's subnet. Inside a
+/// container, Testcontainers connects to published ports at that gateway.
+fn add_gateways(rows: &mut [Value], overlay: &smr_control::NetworkState) {
+    let networks =
+        rows.iter_mut().filter_map(|it| it["NetworkSettings"]["Networks"].as_object_mut());
+    for endpoint in networks.flat_map(|it| it.values_mut()) {
+        let address = endpoint["IPAddress"].as_str().and_then(|it| it.parse::<Ipv4Addr>().ok());
+        let Some(address) = address else { continue };
+        if let Some(subnet) = overlay.leases.keys().find(|it| it.v4.contains(&address))
+            && let Some(gateway) = subnet.v4.hosts().next()
+        {
+            endpoint["Gateway"] = gateway.to_string().into();
+            endpoint["IPPrefixLen"] = subnet.v4.prefix_len().into();
+        }
+    }
 }
 
 /// Resolves the containers given in the `before` or `since` filter, or in the legacy query

@@ -2,6 +2,7 @@
 
 mod changes;
 mod lookups;
+mod port_claim;
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use http::StatusCode;
 use jiff::Timestamp;
 use serde_json::Value;
 use smr_control::{Control, DecryptedObject, RelayBody, RollbackCause};
-use smr_keyspace::{ROLLOUTS, SERVICE_ADDRESSES};
+use smr_keyspace::{ROLLOUTS, SERVICE_ADDRESSES, UNCHANGED_UPDATES};
 use smr_model::{Kind, ReplicaState, Rollout};
 use smr_swarm_spec::{
     identity,
@@ -27,8 +28,8 @@ use crate::{
 pub(crate) const ROUTES: &[Route] = &[
     route!(GET "/services", Viewer, list),
     route!(GET "/services/{}", Viewer, inspect),
-    route!(POST "/services/create", Operator, changes::create),
-    route!(POST "/services/{}/update", Operator, changes::update),
+    route!(POST "/services/create", Operator, port_claim::create),
+    route!(POST "/services/{}/update", Operator, port_claim::update),
     route!(DELETE "/services/{}", Operator, changes::remove),
 ];
 
@@ -46,16 +47,29 @@ struct Generations {
     previous: Option<DecryptedObject>,
     /// Whether the stored generation needed no rollout.
     is_scaled: bool,
+    /// The revision and time of the last update, if that changed nothing. Swarm counts it like any
+    /// other. Here it is no generation, or periodic updates would push the last real change out of
+    /// the history.
+    unchanged_update: Option<(u64, Timestamp)>,
 }
 
 impl Generations {
+    /// Returns the version that clients see, and when it was written.
+    fn version(&self, stored: &DecryptedObject) -> (u64, Timestamp) {
+        self.unchanged_update.unwrap_or((stored.revision, stored.updated))
+    }
+
     async fn load(control: &Control, stored: &DecryptedObject) -> Result<Self, Failure> {
         let key = stored.key();
         let rollout = control.row(&ROLLOUTS.key((&key.group, &key.name)))?;
         let rollout = rollout.filter(|it| it.uid == stored.uid);
         let running =
             service::running_generation(&stored.definition, stored.generation, rollout.as_ref());
-        let mut found = Self { rollout, restored: None, previous: None, is_scaled: false };
+        let unchanged_update = control
+            .row_with_revision(&UNCHANGED_UPDATES.key((&key.group, &key.name)))?
+            .and_then(|((of, time), revision)| (of == stored.revision).then_some((revision, time)));
+        let mut found =
+            Self { rollout, restored: None, previous: None, is_scaled: false, unchanged_update };
         if running != stored.generation {
             found.restored = control.object_at(&key, running).await?;
             return Ok(found);
@@ -152,13 +166,16 @@ async fn describe(call: &Call, found: &SwarmObject, names: &Lookups) -> Result<V
     let addresses = call.control().row(&key)?.unwrap_or_default().addresses;
     let mut shown = Value::Null;
     shown["ID"] = found.id.as_str().into();
-    shown["Version"]["Index"] = stored.revision.into();
+    let (version, updated) = generations.version(stored);
+    shown["Version"]["Index"] = version.into();
     shown["CreatedAt"] = stored.created.to_string().into();
-    shown["UpdatedAt"] = stored.updated.to_string().into();
+    shown["UpdatedAt"] = updated.to_string().into();
     let (endpoint, is_job) =
         (service::endpoint(running, &spec, &addresses, names), service::is_job(&spec));
     shown["Spec"] = spec;
-    if let Some(previous) = &generations.previous {
+    if generations.unchanged_update.is_some() {
+        shown["PreviousSpec"] = shown["Spec"].clone();
+    } else if let Some(previous) = &generations.previous {
         shown["PreviousSpec"] = current_spec(&previous.definition);
     }
     shown["Endpoint"] = endpoint;

@@ -6,6 +6,7 @@
 //!
 //! No field is dropped silently: each one takes effect, is rejected, or causes a warning.
 
+pub(crate) mod endpoint;
 mod fields;
 mod mounts;
 mod names;
@@ -27,6 +28,7 @@ use smr_model::{
 
 use self::fields::Fields;
 pub use self::{
+    endpoint::{Endpoint, remove_link},
     mounts::RequestedVolume,
     names::{check_name, generated_name, replaced_id},
     network::RequestedNetwork,
@@ -57,10 +59,14 @@ pub struct ContainerRequest {
     /// The specification so far, without its placement.
     pub spec: ContainersSpec,
     placement: Placement,
+    /// For each link that sets variables: its alias, their prefix, and the variables.
+    link_variables: Vec<(String, String, Vec<String>)>,
     /// The request body as JSON, to be stored in an annotation.
     text: String,
     /// Whether a hard placement rule or a dependency on another container determines the node.
     has_required_node: bool,
+    /// Whether the user wrote a soft placement rule.
+    has_preferred_node: bool,
     /// Whether this is a one-off command whose output the client waits for, as in
     /// `docker run --rm`.
     is_one_off: bool,
@@ -145,7 +151,7 @@ impl ContainerRequest {
         self.spec.tag = if digest.is_empty() { tag } else { digest }.to_owned();
         // Prefer the nodes that have the image: an image cannot be pulled by id, and copying it
         // takes longer than most one-off commands run.
-        if self.is_one_off || image == "sha256" {
+        if (self.is_one_off || image == "sha256") && !self.follows_client() {
             self.restrict_to(nodes, false, true);
         }
         self.inherit_health_command(config)
@@ -197,6 +203,7 @@ impl ContainerRequest {
     pub fn to_definition(&self, id: &str, name: &str, client_node: u64) -> Result<Definition> {
         let mut spec = self.spec.clone();
         name.clone_into(&mut spec.engine_name);
+        spec.envs = self.all_variables(name);
         spec.placement = Some(self.final_placement(client_node));
         network::default_hostname(&mut spec, id);
         let annotations = BTreeMap::from([

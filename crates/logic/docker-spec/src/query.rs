@@ -47,8 +47,13 @@ impl Query {
     /// Replaces all values of a parameter.
     pub fn with(mut self, name: &str, value: impl Into<String>) -> Self {
         self.0.retain(|(key, _)| key != name);
-        self.0.push((name.to_owned(), value.into()));
+        self.push(name, value);
         self
+    }
+
+    /// Adds a value of a parameter.
+    pub fn push(&mut self, name: &str, value: impl Into<String>) {
+        self.0.push((name.to_owned(), value.into()));
     }
 }
 

@@ -7,11 +7,24 @@ use std::fmt;
 pub struct ApiVersion(pub u16);
 
 impl ApiVersion {
-    /// The advertised version: the lowest that every Docker client accepts. With later versions,
-    /// Compose compares digests that differ between the classic and containerd image stores.
-    pub const CURRENT: Self = Self(44);
+    /// The advertised version, whatever the engines have. Clients take it as a promise, so each
+    /// option up to it must be honoured, refused or reported, also where an engine would ignore it.
+    pub const CURRENT: Self = Self(49);
     /// The oldest accepted version.
     pub const OLDEST: Self = Self(24);
+    /// The first version in which `push` selects a platform.
+    pub const PUSH_PLATFORM: Self = Self(46);
+    /// The first version in which `save`, `load` and `history` select a platform.
+    pub const ARCHIVE_PLATFORM: Self = Self(48);
+    /// The first version in which `builder prune` has limits for used and free space.
+    pub const PRUNE_LIMITS: Self = Self(48);
+    /// The first version in which `image inspect` selects a platform.
+    pub const INSPECT_PLATFORM: Self = Self(49);
+
+    /// Parses a version such as `1.44`.
+    pub fn parse(text: &str) -> Option<Self> {
+        text.strip_prefix("1.")?.parse().ok().map(Self)
+    }
 
     /// Splits `/v1.41/info` into the version and `/info`. A missing or newer version is treated as
     /// the current version.

@@ -168,7 +168,20 @@ impl QueryHandler {
         out: &mut Vec<u8>,
     ) -> FastOutcome {
         let limit = transport.limit(query);
-        if answer::answer(out, packet, query, &view.zone, rotation, limit) {
+        let mut searcher = None;
+        if view.zone.missed_search(query.name()).is_some() {
+            if view.needs_slow_path(query, source, (&self.unmanaged, now)) {
+                return FastOutcome::Deferred;
+            }
+            searcher = view.client(source);
+        }
+        let searcher = searcher.or_else(|| {
+            view.client(source).filter(|it| view.zone.find_link(query.name(), it).is_some())
+        });
+        if searcher.is_some_and(|it| {
+            answer::answer_short(out, packet, query, (&view.zone, it), rotation, limit)
+        }) || answer::answer(out, packet, query, &view.zone, rotation, limit)
+        {
             counters.local.fetch_add(1, Relaxed);
             return FastOutcome::Answered;
         }

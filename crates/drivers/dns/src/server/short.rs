@@ -17,10 +17,10 @@ use tokio::time::timeout;
 
 use super::handler::{QueryHandler, ServerState, Transport};
 use crate::{
-    answer::answer_short,
+    answer::{answer, answer_short},
     name::MAX_NAME_LEN,
     wire::{self, OPT_LENGTH, Query, flag, kind, rcode},
-    zone::{ClientContainer, record},
+    zone::{ClientContainer, NameLookup, record},
 };
 
 /// The maximum wait for a querying container to be reported. Clients retry after 5 s.
@@ -70,7 +70,8 @@ impl ServerState {
         match self.client(source) {
             Some(_) => is_searched,
             None => {
-                (is_searched || self.zone.may_be_object(query.name()))
+                let (zone, name) = (&self.zone, query.name());
+                (is_searched || zone.may_be_object(name) || zone.missed_search(name).is_some())
                     && self.access.may_be_container(source.ip())
                     && !unmanaged.contains(source.ip(), now)
             }
@@ -86,6 +87,18 @@ impl QueryHandler {
         query: &Query,
         (source, transport): (SocketAddr, Transport),
     ) -> Option<Vec<u8>> {
+        let limit = transport.limit(query);
+        if !matches!(self.view().zone.find(query.name()), NameLookup::OutsideZone) {
+            // A missed search. It is never forwarded, whether or not the container is reported.
+            self.wait_for_client(source).await;
+            let (view, rotation, mut out) = (self.view(), self.next_rotation(), Vec::new());
+            let client =
+                view.client(source).filter(|_| view.zone.missed_search(query.name()).is_some());
+            let is_answered = client.is_some_and(|it| {
+                answer_short(&mut out, packet, query, (&view.zone, it), rotation, limit)
+            }) || answer(&mut out, packet, query, &view.zone, rotation, limit);
+            return is_answered.then_some(out);
+        }
         {
             let (view, unmanaged) = (self.view(), (&self.unmanaged, self.forwarder.now()));
             // The container may have been reported since the fast path deferred the query.
@@ -95,15 +108,7 @@ impl QueryHandler {
                 return None;
             }
         }
-        let mut changes = self.clients_changed.subscribe();
-        let known = async {
-            while self.view().client(source).is_none() && changes.changed().await.is_ok() {}
-        };
-        if timeout(CLIENT_WAIT_TIMEOUT, known).await.is_err() {
-            self.unmanaged.add(source.ip(), self.forwarder.now());
-            return None;
-        }
-        let limit = transport.limit(query);
+        self.wait_for_client(source).await;
         let search = {
             let view = self.view();
             let client = view.client(source)?;
@@ -123,6 +128,17 @@ impl QueryHandler {
             }
         }
         None
+    }
+
+    /// Waits until the container at `source` is reported, or else marks it as unmanaged.
+    async fn wait_for_client(&self, source: SocketAddr) {
+        let mut changes = self.clients_changed.subscribe();
+        let known = async {
+            while self.view().client(source).is_none() && changes.changed().await.is_ok() {}
+        };
+        if timeout(CLIENT_WAIT_TIMEOUT, known).await.is_err() {
+            self.unmanaged.add(source.ip(), self.forwarder.now());
+        }
     }
 
     /// Resolves a single label under `domain` and returns a response with its addresses, or `None`

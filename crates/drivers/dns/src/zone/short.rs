@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{SVC_LABEL, Zone, records::Node};
+use super::{NameLookup, SVC_LABEL, Zone, records::Node};
 use crate::name::{self, MAX_NAME_LEN, NameError};
 
 /// The prefix label that selects an object's running replicas instead of its virtual address.
@@ -27,6 +27,8 @@ type Labels = Box<[u8]>;
 pub struct ClientContainer {
     group: Labels,
     networks: Box<[Labels]>,
+    /// Names that only this container has for others, each with the other's name.
+    links: Vec<(Labels, Labels)>,
 }
 
 /// A name or alias of an object, with its group.
@@ -45,7 +47,17 @@ impl ClientContainer {
     ) -> Result<Self, NameError> {
         let labels = |text: &str| name::labels(text).map(Vec::into_boxed_slice);
         let networks: Result<Vec<_>, _> = networks.into_iter().map(labels).collect();
-        Ok(Self { group: labels(group)?, networks: networks?.into() })
+        Ok(Self { group: labels(group)?, networks: networks?.into(), links: Vec::new() })
+    }
+
+    /// Adds links, each `CONTAINER:ALIAS`. Those that are not DNS names are skipped.
+    #[must_use]
+    pub fn with_links<'l>(mut self, links: impl IntoIterator<Item = &'l str>) -> Self {
+        let labels =
+            |text: &str| name::labels(text).ok().filter(|it| !it.is_empty()).map(Labels::from);
+        let pairs = links.into_iter().filter_map(|link| link.split_once(':'));
+        self.links.extend(pairs.filter_map(|(target, alias)| labels(alias).zip(labels(target))));
+        self
     }
 }
 
@@ -114,9 +126,52 @@ impl Zone {
             || name.strip_prefix(TASKS_LABEL).is_some_and(is_name)
     }
 
-    /// Resolves an absolute lowercase name outside the domain for a container. Returns `None` if no
+    /// If a name is an object's short name under a search domain that lacks it, returns the short
+    /// name and the domain's group and network.
+    ///
+    /// The `nslookup` of busybox asks in all search domains, and fails if any of them lacks the name.
+    /// An empty answer would end musl's search, so each domain answers as the short name does.
+    pub(crate) fn missed_search<'n>(&self, name: &'n [u8]) -> Option<(&'n [u8], &'n [u8])> {
+        let relative = name.strip_suffix(&**self.apexes.first()?)?;
+        let relative = relative.strip_suffix(SVC_LABEL.as_bytes())?;
+        let relative = relative.strip_suffix(&[SVC_LABEL.len() as u8])?;
+        let (label, scope) = relative.split_at_checked(1 + usize::from(*relative.first()?))?;
+        let is_missed = matches!(self.find(name), NameLookup::Missing { .. })
+            && self.groups.by_name.contains_key(label);
+        is_missed.then_some((label, scope))
+    }
+
+    /// Resolves the alias of one of a container's links, alone or in one of its search domains.
+    pub(crate) fn find_link(&self, name: &[u8], client: &ClientContainer) -> Option<&Node> {
+        let is_search_domain = |domain: &[u8]| {
+            let scope = domain.strip_suffix(&**self.apexes.first()?)?;
+            let scope =
+                scope.strip_suffix(SVC_LABEL.as_bytes())?.strip_suffix(&[SVC_LABEL.len() as u8])?;
+            let mut groups = client.networks.iter().filter_map(|it| scope.strip_suffix(&**it));
+            Some(groups.any(|group| group.is_empty() || *group == *client.group))
+        };
+        let (_, target) = client.links.iter().find(|(alias, _)| {
+            name.strip_prefix(&**alias)
+                .is_some_and(|rest| rest == [0] || is_search_domain(rest) == Some(true))
+        })?;
+        self.find_object(target, ALIAS_GROUP, client, Lookup::Service)
+            .filter(|it| it.has_addresses())
+    }
+
+    /// Resolves an absolute lowercase name for a container: a short name, or a
+    /// [missed search](Self::missed_search) in one of its own search domains. Returns `None` if no
     /// object matches, or if objects in several other groups do.
     pub(crate) fn find_short(&self, name: &[u8], client: &ClientContainer) -> Option<&Node> {
+        if let Some(node) = self.find_link(name, client) {
+            return Some(node);
+        }
+        if let Some((label, scope)) = self.missed_search(name) {
+            let mut groups = client.networks.iter().filter_map(|it| scope.strip_suffix(&**it));
+            groups.find(|group| group.is_empty() || **group == *client.group)?;
+            return self
+                .find_short(&[label, &[0]].concat(), client)
+                .filter(|it| it.has_addresses());
+        }
         let name = name.strip_suffix(&[0]).filter(|name| !name.is_empty())?;
         let own = self.find_object(name, &client.group, client, Lookup::Service);
         let alias = self.find_object(name, ALIAS_GROUP, client, Lookup::Service);
@@ -345,6 +400,36 @@ mod tests {
         assert_eq!(said(&zone, "shop", &["cluster"], "db"), "10.9.9.9");
         assert_eq!(said(&zone, "blog", &["one", "cluster"], "db"), "10.9.9.9");
         assert_eq!(said(&zone, "docker", &["one"], "stopped"), "");
+        // A link's alias exists only where its client can reach the linked container.
+        for (network, name, is_found) in [
+            ("one", "store", true),
+            ("one", "store.docker.one.svc.private", true),
+            ("one", "store.shop.one.svc.private", false),
+            ("one", "store.example.com", false),
+            ("three", "store", false),
+        ] {
+            let client =
+                ClientContainer::new("docker", [network]).unwrap().with_links(["db:Store"]);
+            let found = zone.find_short(&name::absolute(name).unwrap(), &client);
+            assert_eq!(found.is_some(), is_found, "{name} on {network}");
+        }
+    }
+
+    #[test]
+    fn a_short_name_with_an_address_exists_in_all_search_domains_of_its_client_only() {
+        let (zone, client) = (zone(), ClientContainer::new("shop", ["cluster", "back"]).unwrap());
+        for (name, is_found) in [
+            ("app.cluster", true),
+            ("app.shop.back", true),
+            ("mail.shop.cluster", true),
+            ("app.wiki.cluster", false),
+            ("app.shop.bridge", false),
+            ("idle.shop.cluster", false),
+            ("nobody.shop.cluster", false),
+        ] {
+            let wire = name::absolute(&format!("{name}.svc.private")).unwrap();
+            assert_eq!(zone.find_short(&wire, &client).is_some(), is_found, "{name}");
+        }
     }
 
     #[test]

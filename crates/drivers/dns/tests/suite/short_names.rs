@@ -61,3 +61,21 @@ async fn a_single_label_is_resolved_under_the_search_domains_of_the_host() {
     assert_eq!(summarize(&ask(address, "intranet.").await).0, ResponseCode::NXDomain);
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_search_domain_of_a_container_has_its_short_names_from_the_start() {
+    let upstream = upstream().await;
+    let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
+    server.allow(&["127.0.0.0/8".parse().unwrap()]);
+    let name = "web.cluster.svc.private.";
+    let asked = tokio::spawn(async move { summarize(&ask(address, name).await) });
+    until("the question came", || server.stats().queries > 0).await;
+    asks(&server, "shop");
+    let short = summarize(&ask(address, "web.").await);
+    assert_eq!((asked.await.unwrap(), short.1.len()), (short.clone(), 1));
+    assert_eq!(summarize(&ask(address, name).await), short);
+    server.set_clients(HashMap::new());
+    assert_eq!(summarize(&ask(address, name).await).0, ResponseCode::NXDomain);
+    assert_eq!(upstream.asked(), 0);
+    server.stop().await;
+}

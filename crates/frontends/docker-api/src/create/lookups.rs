@@ -27,14 +27,32 @@ impl Call {
         request: &mut ContainerRequest,
         name: Option<&str>,
     ) -> Result<u64, Failure> {
+        if self.api.is_mounted {
+            // The caller lists only this node's containers, and must find its own among them.
+            request.require_node(self.control().node_id());
+        }
         for requested in request.networks.clone() {
             let missing = || Failure::invalid(format!("network {} not found", requested.name));
             let network =
                 optional(self.api.find_network(&requested.name).await)?.ok_or_else(missing)?;
             request.join(&requested, network.reference)?;
         }
+        if !request.spec.engine.network_options.is_empty()
+            && let Some(warning) = self.network_options_obstacle()?
+        {
+            request.spec.engine.network_options.clear();
+            request.warnings.push(warning);
+        }
         for reference in request.references.clone() {
             let found = optional(self.api.find_container(&reference.target).await)?;
+            // The variables of other containers may be templates that only their own object can render.
+            if let Some(linked) = found.as_ref().filter(|it| it.is_standalone()) {
+                request.inherit_variables(
+                    &reference,
+                    linked.spec(),
+                    &linked.status.container.ports,
+                );
+            }
             let neighbor = found.as_ref().map(|it| Neighbor {
                 name: &it.name,
                 object: (it.spec().replica_count() == 1 && !it.spec().is_global())
@@ -109,15 +127,37 @@ impl Call {
         let (Some(path), Some(other)) = (request.host_path(), request.references.first()) else {
             return Ok(None);
         };
-        let node = self.node_of(&container_key(id))?.filter(|node| *node != client_node);
-        let member = self.control().members()?.into_iter().find(|it| Some(it.id) == node);
-        Ok(member.map(|member| {
+        Ok(self.other_node(id, client_node)?.map(|node| {
             format!(
-                "the container runs on {0} because of {1}, so {path} is a path on {0}; to get files to this \
+                "the container runs on {node} because of {}, so {path} is a path on {node}; to get files to this \
                  machine, write them to standard output or use `docker cp`",
-                member.name, other.target
+                other.target
             )
         }))
+    }
+
+    /// Returns a warning if a container with a random port is not on this node, where the same number
+    /// may belong to another container.
+    pub(super) fn random_port_warning(
+        &self,
+        request: &ContainerRequest,
+        id: &str,
+    ) -> Result<Option<String>, Failure> {
+        if !request.has_random_port() {
+            return Ok(None);
+        }
+        Ok(self.other_node(id, self.control().node_id())?.map(|node| {
+            format!(
+                "the container runs on {node}, so its random ports are open only there; connect to the address that \
+                 `docker port` shows"
+            )
+        }))
+    }
+
+    /// Returns the name of a new container's node, unless that is `expected`.
+    fn other_node(&self, id: &str, expected: u64) -> Result<Option<String>, Failure> {
+        let node = self.node_of(&container_key(id))?.filter(|node| *node != expected);
+        Ok(self.control().members()?.into_iter().find(|it| Some(it.id) == node).map(|it| it.name))
     }
 
     /// Returns the node of an object's first replica.

@@ -1,9 +1,9 @@
 //! `docker build`, with the classic builder or BuildKit.
 //!
 //! A build uses several connections that must reach the same engine, so it runs on the node that
-//! received the request. The connections are relayed unchanged, but paused at two points: before
-//! the engine reads a `FROM` whose image is on another node, and before the client reads the
-//! result.
+//! received the request, unless the classic builder needs another for `--network`. The connections
+//! are relayed unchanged, but paused at two points: before the engine reads a `FROM` whose image is
+//! on another node, and before the client reads the result.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -12,7 +12,10 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
 use http_body_util::BodyExt as _;
 use smr_control::{RelayBody, RelayError};
-use smr_docker_spec::images::{BaseImages, BuildkitCalls, Catalog, EngineImage, familiar_name};
+use smr_docker_spec::{
+    ApiVersion,
+    images::{BaseImages, BuildkitCalls, Catalog, EngineImage, familiar_name},
+};
 
 use super::tags::after_success;
 use crate::{
@@ -22,10 +25,11 @@ use crate::{
     stream_end::body_from,
 };
 
-pub(super) async fn build(call: Call, body: RelayBody) -> Reply {
-    let node = call.control().node_id();
-    call.refresh_moved_tags().await;
-    let response = call.relay(node, "/build", with_base_images(&call, body)).await?;
+pub(super) async fn build(mut call: Call, body: RelayBody) -> Reply {
+    let (node, query) = call.place_build().await?;
+    call.query = query;
+    call.refresh_moved_tags(node).await;
+    let response = call.relay(node, "/build", with_base_images(&call, node, body)).await?;
     // With `--output`, no image is stored, so any matching tags belong to an earlier build.
     let is_stored = ["", "null", "[]"].contains(&call.query.text("outputs"));
     let tags: Vec<String> =
@@ -33,8 +37,16 @@ pub(super) async fn build(call: Call, body: RelayBody) -> Reply {
     Ok(after_success(response, async move |_| call.record_tags(node, &tags, false).await))
 }
 
-pub(super) async fn prune(call: Call, body: RelayBody) -> Reply {
-    call.relay(call.control().node_id(), "/build/prune", body).await
+pub(super) async fn prune(mut call: Call, body: RelayBody) -> Reply {
+    let node = call.control().node_id();
+    // An engine that ignored a limit would delete the whole cache.
+    call.engine_options(node, &["max-used-space", "min-free-space"], ApiVersion::PRUNE_LIMITS)
+        .await?;
+    let reserved = call.query.text("reserved-space").to_owned();
+    if !reserved.is_empty() {
+        call.query = call.query.with("keep-storage", reserved);
+    }
+    call.relay(node, "/build/prune", body).await
 }
 
 pub(super) async fn cancel(call: Call, body: RelayBody) -> Reply {
@@ -43,10 +55,11 @@ pub(super) async fn cancel(call: Call, body: RelayBody) -> Reply {
 
 /// The connection over which BuildKit reads the client's files and credentials.
 pub(super) async fn session(call: Call, body: RelayBody) -> Reply {
-    call.refresh_moved_tags().await;
+    let node = call.control().node_id();
+    call.refresh_moved_tags(node).await;
     let observer =
-        Observer { input: &|input| with_base_images(&call, input), output: &|output| output };
-    call.relay_observed(&observer, Format::Opaque, call.control().node_id(), "/session", body).await
+        Observer { input: &|input| with_base_images(&call, node, input), output: &|output| output };
+    call.relay_observed(&observer, Format::Opaque, node, "/session", body).await
 }
 
 /// The connection over which buildx controls BuildKit.
@@ -86,31 +99,31 @@ pub(super) async fn grpc(call: Call, body: RelayBody) -> Reply {
     .await
 }
 
-/// Wraps the upload so that it pauses at each `FROM` until this node has that image.
-fn with_base_images(call: &Call, upload: RelayBody) -> RelayBody {
+/// Wraps the upload so that it pauses at each `FROM` until `node` has that image.
+fn with_base_images(call: &Call, node: u64, upload: RelayBody) -> RelayBody {
     let state = (upload.into_data_stream(), BaseImages::default(), None, call.clone());
-    let chunks = stream::unfold(state, |(mut chunks, mut images, mut catalog, call)| async move {
-        let chunk = chunks.next().await?;
-        for name in chunk.as_ref().map(|bytes| images.read(bytes)).unwrap_or_default() {
-            if catalog.is_none() {
-                catalog = call.catalog(false).await.ok();
+    let chunks =
+        stream::unfold(state, move |(mut chunks, mut images, mut catalog, call)| async move {
+            let chunk = chunks.next().await?;
+            for name in chunk.as_ref().map(|bytes| images.read(bytes)).unwrap_or_default() {
+                if catalog.is_none() {
+                    catalog = call.catalog(false).await.ok();
+                }
+                if let Some(catalog) = &catalog {
+                    call.fetch_for_build(catalog, &name, node).await;
+                }
             }
-            if let Some(catalog) = &catalog {
-                call.fetch_for_build(catalog, &name).await;
-            }
-        }
-        Some((chunk, (chunks, images, catalog, call)))
-    });
+            Some((chunk, (chunks, images, catalog, call)))
+        });
     body_from(chunks.boxed())
 }
 
 impl Call {
-    /// Copies a tagged image to this node if another node has it. If that fails, the engine falls
+    /// Copies a tagged image to `node` if another node has it. If that fails, the engine falls
     /// back to the registry.
-    async fn fetch_for_build(&self, catalog: &Catalog, tag: &str) {
+    async fn fetch_for_build(&self, catalog: &Catalog, tag: &str, node: u64) {
         let Some(image) = catalog.tagged(tag) else { return };
-        let node = self.control().node_id();
-        // If the tag is not recorded cluster-wide, keep this node's own image for it.
+        // If the tag is not recorded cluster-wide, keep the node's own image for it.
         let is_recorded = self.control().tagged_image(tag).is_ok_and(|record| record.is_some());
         let has_own = !is_recorded && self.inspect_on(node, tag).await.is_ok();
         if !has_own && let Err(error) = self.provide(catalog, image, Some(tag), node).await {
@@ -122,13 +135,12 @@ impl Call {
         }
     }
 
-    /// Updates this engine's tags that were reassigned on another node, so that a build does not
+    /// Updates an engine's tags that were reassigned on another node, so that a build does not
     /// use a stale image. Watching for `FROM` is not enough, because BuildKit does not upload an
     /// unchanged Dockerfile again.
-    async fn refresh_moved_tags(&self) {
+    async fn refresh_moved_tags(&self, node: u64) {
         let refresh = async {
             self.api.catch_up().await;
-            let node = self.control().node_id();
             let mut list = self.engine_json(node, Method::GET, "/images/json", None).await?;
             let list = list.as_array_mut().map(std::mem::take).unwrap_or_default();
             let own: Vec<EngineImage> =
@@ -145,7 +157,7 @@ impl Call {
             if !moved.is_empty() {
                 let catalog = self.catalog(false).await?;
                 for tag in moved {
-                    self.fetch_for_build(&catalog, &tag).await;
+                    self.fetch_for_build(&catalog, &tag, node).await;
                 }
             }
             Ok::<(), Failure>(())

@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use http::{Method, StatusCode};
 use serde_json::Value;
-use smr_docker_spec::images::{
-    Catalog, EngineImage, Image, TaggedImage, check_reference, familiar_name, is_tag,
+use smr_docker_spec::{
+    ApiVersion, Query,
+    images::{Catalog, EngineImage, Image, TaggedImage, check_reference, familiar_name, is_tag},
 };
 use smr_model::Health;
 use tokio::time::{Instant, timeout_at};
@@ -58,7 +59,7 @@ impl Call {
         if !reference.contains('@') && catalog.tagged(reference).is_none() {
             name.clone_from(&image.id);
         }
-        let config = self.ask_holder(&catalog, image, "json").await?["Config"].take();
+        let config = self.ask_holder(&catalog, image, "json", None).await?["Config"].take();
         let nodes = image.nodes.iter().copied().collect();
         Ok(Some(ClusterImage { reference: name, nodes, config }))
     }
@@ -132,24 +133,38 @@ impl Call {
             )
         });
         let mut found = Vec::new();
-        for (node, list) in self.ask_all(&format!("/images/json?all={}", u8::from(all))).await? {
+        let (all, manifests) = (u8::from(all), u8::from(self.query.flag("manifests")));
+        for (node, list) in
+            self.ask_all(&format!("/images/json?all={all}&manifests={manifests}")).await?
+        {
             let Value::Array(list) = list else { continue };
             found.extend(list.into_iter().map(|json| EngineImage::new(node, json)));
         }
         Ok(Catalog::new(found, &records.collect()))
     }
 
-    /// Fetches an image's `json` or `history` endpoint from the first engine that responds.
+    /// Fetches an image's `json` or `history` endpoint from the first engine that responds. With
+    /// `platform_since`, the client's `platform` is passed on to engines of at least that version.
     pub(super) async fn ask_holder(
         &self,
         catalog: &Catalog,
         image: &Image,
         what: &str,
+        platform_since: Option<ApiVersion>,
     ) -> Result<Value, Failure> {
         let mut failure = no_engine();
-        for holder in catalog.holders(image) {
-            let target = format!("/images/{}/{what}", holder.id);
-            let answer = self.engine_json(holder.node, Method::GET, &target, None);
+        for holder in catalog.describers(image) {
+            let answer = async {
+                let mut query = Query::default();
+                if let Some(since) = platform_since {
+                    query = self.engine_options(holder.node, &["platform"], since).await?;
+                }
+                query.push("manifests", self.query.flag("manifests").to_string());
+                let target = format!("/images/{}/{what}?{query}", holder.id);
+                let mut json = self.engine_json(holder.node, Method::GET, &target, None).await?;
+                holder.hide_foreign_manifests(image, &mut json);
+                Ok::<_, Failure>(json)
+            };
             match tokio::time::timeout(NODE_TIMEOUT, answer).await {
                 Ok(Ok(json)) => return Ok(json),
                 Ok(Err(error)) => failure = error,

@@ -7,8 +7,12 @@ use futures_util::{StreamExt as _, stream};
 use http::{HeaderValue, Method, StatusCode, header};
 use http_body_util::BodyExt as _;
 use smr_control::RelayBody;
-use smr_docker_spec::images::{
-    auth_header, check_reference, error_line, familiar_name, join_tag, registry_auth, repository,
+use smr_docker_spec::{
+    ApiVersion,
+    images::{
+        auth_header, check_reference, error_line, familiar_name, join_tag, registry_auth,
+        repository,
+    },
 };
 
 use super::{tags::after_success, transfer::tags_named};
@@ -63,6 +67,7 @@ pub(super) async fn push(call: Call, _: RelayBody) -> Reply {
     let mut pushes = Vec::new();
     for (tag, image) in tags_named(&catalog, &reference) {
         let node = call.best_node(&catalog, &[image]);
+        call.engine_options(node, &["platform"], ApiVersion::PUSH_PLATFORM).await?;
         call.provide(&catalog, image, Some(&tag), node).await?;
         pushes.push((node, tag));
     }

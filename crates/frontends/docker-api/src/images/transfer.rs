@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderValue, Method, header};
 use http_body_util::BodyExt as _;
 use smr_control::RelayBody;
 use smr_docker_spec::{
-    Query,
+    ApiVersion,
     images::{
         Catalog, Image, Progress, check_reference, familiar_name, internal_name, is_tag, repository,
     },
@@ -34,7 +34,8 @@ pub(super) async fn save(call: Call, _: RelayBody) -> Reply {
     }
     let images: Vec<&Image> = wanted.iter().map(|(_, image)| *image).collect();
     let node = call.best_node(&catalog, &images);
-    let (mut target, mut provided) = ("/images/get?".to_owned(), Vec::<(&str, String)>::new());
+    let mut query = call.engine_options(node, &["platform"], ApiVersion::ARCHIVE_PLATFORM).await?;
+    let mut provided = Vec::<(&str, String)>::new();
     for (tag, image) in wanted {
         let earlier =
             provided.iter().find(|(id, _)| *id == image.id).map(|(_, local)| local.clone());
@@ -45,14 +46,22 @@ pub(super) async fn save(call: Call, _: RelayBody) -> Reply {
         if let Some(tag) = &tag {
             call.tag_on(node, &id, tag).await?;
         }
-        target += &format!("{}&", Query::default().with("names", tag.as_ref().unwrap_or(&id)));
+        query.push("names", tag.as_ref().unwrap_or(&id));
         provided.push((&image.id, id));
     }
-    call.send(node, Method::GET, &target, HeaderMap::new(), RelayBody::default()).await
+    call.send(
+        node,
+        Method::GET,
+        &format!("/images/get?{query}"),
+        HeaderMap::new(),
+        RelayBody::default(),
+    )
+    .await
 }
 
 pub(super) async fn load(call: Call, body: RelayBody) -> Reply {
     let node = call.control().node_id();
+    call.engine_options(node, &["platform"], ApiVersion::ARCHIVE_PLATFORM).await?;
     let response = call.relay(node, "/images/load", body).await?;
     Ok(after_success(response, async move |progress| {
         call.record_tags(node, &progress.loaded, false).await

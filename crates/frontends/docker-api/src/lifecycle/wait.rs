@@ -40,7 +40,8 @@ pub(super) async fn wait(call: Call, body: RelayBody) -> Reply {
                 "next-exit" => has_exited,
                 _ => {
                     let has_changed = !is_starting || status.run != container.status.run;
-                    (status.is_at_rest() && has_changed) || (has_exited && !is_active(status))
+                    // As in Docker, an exit ends the wait even if a restart follows.
+                    has_exited || (status.is_at_rest() && has_changed)
                 }
             }
         };
@@ -58,8 +59,4 @@ pub(super) async fn wait(call: Call, body: RelayBody) -> Reply {
         Bytes::from(format!("{answer}\n"))
     };
     Ok(stream("application/json", once(answer)))
-}
-
-fn is_active(status: &ReplicaStatus) -> bool {
-    status.run.as_ref().is_some_and(smr_model::RunStatus::is_active)
 }

@@ -1,29 +1,25 @@
 //! Creates, updates, rolls back and removes services.
 
 use http::StatusCode;
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use smr_control::{Error, RelayBody, is_rollback_unstored};
 use smr_docker_spec::{InvalidRequest, create::generated_name, images::registry_auth, volume};
+use smr_keyspace::UNCHANGED_UPDATES;
 use smr_model::{Definition, Kind, ObjectKey, RolloutState, Spec, docker_names::GROUP};
 use smr_swarm_spec::service;
 use smr_wire::RolloutAction;
-use tokio::sync::Mutex;
 
-use super::{Generations, REPLACES, lookups::Lookups};
+use super::{Generations, REPLACES, lookups::Lookups, port_claim::PortClaim};
 use crate::{
     call::{Call, read_json},
     ids::{random_id, random_swarm_id},
     reply::{Failure, Reply, empty, json},
 };
 
-/// Held from checking a service's name and ports until the service is stored, so that concurrent
-/// requests to this node cannot claim the same port.
-static CLAIMS: Mutex<()> = Mutex::const_new(());
-
 pub(super) async fn create(call: Call, body: RelayBody) -> Reply {
     let (request, id) = (read_json(body).await?, random_swarm_id()?);
-    let _claims = CLAIMS.lock().await;
-    call.control().strict_barrier().await?;
+    let claim = PortClaim::begin(&call).await?;
     let mut lookups = Lookups::all(&call, &id).await?;
     let mut spec = service::normalize(&request, &lookups).map_err(invalid_argument)?;
     if spec["Name"].as_str().is_none_or(str::is_empty) {
@@ -39,15 +35,20 @@ pub(super) async fn create(call: Call, body: RelayBody) -> Reply {
     lookups.add_image(&call, &spec).await?;
     let (mut definition, mut warnings) =
         service::to_definition(&spec, &id, &lookups).map_err(invalid_argument)?;
+    warnings.extend(service::ignored_fields(&spec));
+    let ignored = warnings.clone();
     if let Spec::Containers(spec, _) = &mut definition.spec {
         spec.registry_auth = call.service_credentials(&mut warnings).unwrap_or_default();
     }
     warnings.extend(call.api.admit_service(&spec, &definition).await?);
     call.create_service_volumes(&spec, &id, &definition).await?;
     let key = definition.key();
-    match call.control().apply_at_revision(definition, 0, &call.actor).await {
-        Ok(_) if warnings.is_empty() => Ok(json(StatusCode::CREATED, &json!({ "ID": id }))),
-        Ok(_) => Ok(json(StatusCode::CREATED, &json!({ "ID": id, "Warnings": warnings }))),
+    match claim.store(&call, definition, 0).await? {
+        Ok(()) if warnings.is_empty() => Ok(json(StatusCode::CREATED, &json!({ "ID": id }))),
+        Ok(()) => {
+            call.report_ignored(&key, &ignored).await;
+            Ok(json(StatusCode::CREATED, &json!({ "ID": id, "Warnings": warnings })))
+        }
         Err(Error::Contended { .. }) => {
             Err(name_conflict(&format!("`{}` already exists", key.short())))
         }
@@ -70,16 +71,20 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
     let version: u64 = version
         .parse()
         .map_err(|_| Failure::invalid(format!("invalid service version '{version}'")))?;
-    let _claims = CLAIMS.lock().await;
+    let claim = PortClaim::begin(&call).await?;
     let found = call.api.find_swarm_object(Kind::Containers, "service", &call.name).await?;
     let (stored, control) = (&*found.object, call.control());
-    if stored.revision != version {
+    let generations = Generations::load(control, stored).await?;
+    if generations.version(stored).0 != version {
         return Err(Failure::out_of_sequence());
     }
-    let generations = Generations::load(control, stored).await?;
+    let version = stored.revision;
     let running = &generations.restored.as_ref().unwrap_or(stored).definition;
     let (mut lookups, mut warnings) = (Lookups::all(&call, &found.id).await?, Vec::new());
-    let mut definition = match call.query.text("rollback") {
+    let (mut definition, ignored) = match call.query.text("rollback") {
+        "previous" if generations.previous.is_none() && generations.unchanged_update.is_some() => {
+            return Ok(json(StatusCode::OK, &json!({ "Warnings": null })));
+        }
         "previous" => {
             let missing = || {
                 Failure::invalid(format!(
@@ -113,12 +118,13 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
             let (definition, more) =
                 service::updated(running, &spec, &found.id, credentials.as_deref(), &lookups)
                     .map_err(invalid_argument)?;
-            warnings.extend(more);
+            let ignored = [more, service::ignored_fields(&spec)].concat();
+            warnings.extend_from_slice(&ignored);
             warnings.extend(call.api.admit_service(&spec, &definition).await?);
             if smr_swarm_spec::identity::is_from_swarm_client(running) {
                 call.create_service_volumes(&spec, &found.id, &definition).await?;
             }
-            definition
+            (definition, ignored)
         }
         other => return Err(Failure::invalid(format!("unrecognized rollback option {other}"))),
     };
@@ -136,10 +142,16 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
         definition.meta.annotations.insert(REPLACES.to_owned(), note);
     }
     let is_unchanged = definition == stored.definition && !stored.inputs.has_deferred_changes();
-    match control.apply_at_revision(definition, version, &call.actor).await {
-        Ok(_) => {}
+    match claim.store(&call, definition, version).await? {
+        Ok(()) => {}
         Err(Error::Contended { .. }) => return Err(Failure::out_of_sequence()),
         Err(error) => return Err(error.into()),
+    }
+    if is_unchanged {
+        let row = UNCHANGED_UPDATES.key((&key.group, &key.name));
+        control.write(vec![row.put(&(version, Timestamp::now()))]).await?;
+    } else {
+        call.report_ignored(&key, &ignored).await;
     }
     // As in Swarm, an update without changes resumes a rollout that was paused by failures.
     if is_unchanged
@@ -154,6 +166,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
 
 pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
     let found = call.api.find_swarm_object(Kind::Containers, "service", &call.name).await?;
+    call.api.check_service_removal(&found).await?;
     match call.control().delete(&found.object.key(), None, &call.actor).await {
         Ok(_) => Ok(empty(StatusCode::OK)),
         Err(Error::NoObject { .. }) => {

@@ -162,6 +162,12 @@ impl ContainerRequest {
                     "invalid mount config for type \"tmpfs\": field Source must not be specified",
                 );
             }
+            "image" => {
+                return invalid(
+                    "invalid mount config for type \"image\": a cluster does not mount images; add the files to the \
+                     container's image with `COPY --from`, or put them into a volume",
+                );
+            }
             _ => {
                 return invalid(format!(
                     "invalid mount config for type {kind:?}: mount type unknown; use bind, volume or tmpfs"

@@ -130,11 +130,13 @@ impl ContainerRequest {
         let refused = |error| InvalidRequest(format!("invalid constraint '{text}': {error}"));
         self.placement.constraints.push(text.parse::<Constraint>().map_err(refused)?.to_string());
         self.has_required_node |= !is_soft;
+        self.has_preferred_node |= is_soft;
         Ok(())
     }
 
     fn read_affinity(&mut self, rule: &Expression<'_>) -> Result {
         let (anti, soft) = (rule.operator == "!=", rule.is_soft);
+        self.has_preferred_node |= soft;
         if !matches!(rule.operator, "=" | "==" | "!=") {
             return invalid(format!("One of operator ==, != is expected after '{}'", rule.key));
         }
@@ -222,6 +224,23 @@ impl ContainerRequest {
         self.spec.labels.get(COMPOSE_PROJECT).map(String::as_str)
     }
 
+    /// Returns whether the engine chooses the number of a published port.
+    pub fn has_random_port(&self) -> bool {
+        let spec = &self.spec;
+        let mut published = smr_model::port_ranges(&spec.ports).filter(|it| !it.0.host.is_empty());
+        spec.has_addresses()
+            && (spec.engine.publish_all || published.any(|(_, range)| range.fixed_host().is_none()))
+    }
+
+    /// Returns whether the container belongs on the client's node because of a random port.
+    ///
+    /// Clients such as Testcontainers read only the port's number, and connect to the host whose API
+    /// they called. Every engine counts from the same number, so they would reach another container.
+    /// The preferences that a request implies therefore give way; those that the user wrote do not.
+    pub(super) fn follows_client(&self) -> bool {
+        self.has_random_port() && !self.has_required_node && !self.has_preferred_node
+    }
+
     pub(super) fn final_placement(&self, client_node: u64) -> Placement {
         let (spec, mut placement) = (&self.spec, self.placement.clone());
         // The limits in a Compose file often add up to more than a machine has. Docker runs such a
@@ -234,7 +253,8 @@ impl ContainerRequest {
         }
         let project =
             self.compose_project().map(|name| format!("~label.{COMPOSE_PROJECT}=={name}"));
-        placement.affinity.extend(project.filter(|rule| rule.parse::<Affinity>().is_ok()));
+        let project = project.filter(|rule| rule.parse::<Affinity>().is_ok());
+        placement.affinity.extend(project.filter(|_| !self.follows_client()));
         let bound = smr_model::port_ranges(&spec.ports).map(|(_, range)| range);
         let mut bound = bound.filter_map(|port| port.host_ip.parse::<IpAddr>().ok());
         let address = bound.find(|address| !address.is_unspecified());
@@ -251,13 +271,16 @@ impl ContainerRequest {
             Some(address) if !address.is_loopback() => {
                 placement.constraints.push(format!("node.ip==~{address}"));
             }
-            // A preference, because the container may have to run where its volumes are.
-            Some(_) => placement.constraints.push(format!("node.id==~{client_node}")),
-            None => {}
-        }
-        // Every node has such a path, but the user means that of this one while it is up.
-        if !needs_client_node && address.is_none() && host_paths(spec).next().is_some() {
-            placement.constraints.push(format!("node.id==~{client_node}"));
+            // Every node has a loopback address, a system path and free ports, but the user means
+            // those of this one. A preference, because the container may have to run where its
+            // volumes are.
+            _ if address.is_some()
+                || host_paths(spec).next().is_some()
+                || self.follows_client() =>
+            {
+                placement.constraints.push(format!("node.id==~{client_node}"));
+            }
+            _ => {}
         }
         placement
     }

@@ -147,6 +147,26 @@ fn host_paths_tie_a_container_to_the_asked_node_unless_a_rule_decides() {
 }
 
 #[test]
+fn a_random_port_draws_a_container_to_the_asked_node_unless_a_rule_decides() {
+    let host = |port: &str| json!({"PortBindings": {"80/tcp": [{"HostPort": port}]}});
+    let here = json!({"placement/constraints": ["node.id==~1"], "placement/affinity": null});
+    for host in [host(""), host("0"), host("8000-8010"), json!({"PublishAllPorts": true})] {
+        check(json!({"HostConfig": host}), &here);
+    }
+    let labels = json!({"com.docker.compose.project": "shop"});
+    check(json!({"HostConfig": host(""), "Labels": labels}), &here);
+    check(json!({"HostConfig": host(""), "Image": format!("sha256:{ID}")}), &here);
+
+    let anywhere = json!({"placement/constraints": null});
+    check(json!({"HostConfig": host("80"), "ExposedPorts": {"81/tcp": {}}}), &anywhere);
+    check(json!({"HostConfig": {"PublishAllPorts": true, "NetworkMode": "host"}}), &anywhere);
+    for rule in ["node==b", "node==~b"] {
+        let body = json!({"HostConfig": host(""), "Env": [format!("constraint:{rule}")]});
+        check(body, &json!({"placement/constraints": [rule]}));
+    }
+}
+
+#[test]
 fn containers_that_share_something_run_together() {
     let host =
         json!({"NetworkMode": "container:db", "PidMode": "container:db", "VolumesFrom": ["db:ro"]});
@@ -192,11 +212,10 @@ fn a_one_off_command_runs_once_and_where_its_image_is() {
 
 #[test]
 fn what_has_no_effect_is_named() {
-    let endpoint =
-        json!({"IPAMConfig": {"IPv4Address": "10.0.0.9"}, "MacAddress": "02:00:00:00:00:01"});
+    let endpoint = json!({"IPAMConfig": {"IPv4Address": "10.0.0.9"}, "GwPriority": 1});
     let body = json!({"HostConfig": {"KernelMemory": 9}, "NetworkingConfig": {"EndpointsConfig": {"n": endpoint}}});
     let warnings = convert(body).unwrap().1.join("\n");
-    for word in ["fixed address on network n", "MacAddress", "HostConfig.KernelMemory"] {
+    for word in ["fixed address on network n", "GwPriority", "HostConfig.KernelMemory"] {
         assert!(warnings.contains(word), "{warnings}");
     }
 }
@@ -218,6 +237,7 @@ fn invalid_requests_say_why() {
         (host(json!({"Binds": ["/a:/x", "b:/x/"]})), "Duplicate mount point: /x"),
         (host(json!({"Binds": ["/a:/x:nocopy"]})), "invalid mode: nocopy"),
         (host(json!({"Mounts": [{"Type": "npipe", "Target": "/x"}]})), "mount type unknown"),
+        (host(json!({"Mounts": [{"Type": "image", "Target": "/x"}]})), "COPY --from"),
         (host(json!({"IpcMode": "container:gone"})), "No such container: gone"),
         (host(json!({"AutoRemove": true, "RestartPolicy": {"Name": "always"}})), "'AutoRemove'"),
     ] {

@@ -13,6 +13,9 @@ use smr_model::copied_digest;
 use super::reference::{UNNAMED_REPOSITORY, familiar_name, id_prefix, repository};
 use crate::InvalidRequest;
 
+/// The fields of an image that only the containerd image store has.
+pub(super) const MANIFEST_FIELDS: [&str; 2] = ["Descriptor", "Manifests"];
+
 /// An image on one engine.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EngineImage {
@@ -79,6 +82,17 @@ impl EngineImage {
             self.repo_digests.iter().filter_map(|it| Some(it.split_once('@')?.1.to_owned()));
         let copied = self.internal_tags.iter().filter_map(|it| copied_digest(it));
         std::iter::once(self.id.clone()).chain(pulled).chain(copied)
+    }
+
+    /// Removes the manifests from this engine's description of `image`, unless the image has its
+    /// cluster-wide id here.
+    ///
+    /// Compose recreates a container when its image's manifest, or without one its id, has changed.
+    /// That must not happen because a node with the other image store has fetched the image.
+    pub fn hide_foreign_manifests(&self, image: &Image, json: &mut Value) {
+        if let Some(fields) = json.as_object_mut().filter(|_| self.id != image.id) {
+            fields.retain(|key, _| !MANIFEST_FIELDS.contains(&key.as_str()));
+        }
     }
 
     /// Returns the image's labels.
@@ -162,6 +176,17 @@ impl Catalog {
     /// Returns the image on each engine that has it. The list is never empty.
     pub fn holders(&self, image: &Image) -> &[EngineImage] {
         &self.groups[&image.group]
+    }
+
+    /// Returns the holders in the order in which they are asked about the image: first those on
+    /// which it has its cluster-wide id.
+    pub fn describers(&self, image: &Image) -> Vec<&EngineImage> {
+        let holders = self.holders(image).iter();
+        holders
+            .clone()
+            .filter(|it| it.id == image.id)
+            .chain(holders.filter(|it| it.id != image.id))
+            .collect()
     }
 
     /// Returns whether a digest or any engine's id identifies the image.

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use smr_model::pattern::{Pattern, PatternBudget, PatternError};
 
-use super::{Catalog, Image, repository};
+use super::{Catalog, Image, catalog::MANIFEST_FIELDS, repository};
 use crate::{
     ApiVersion, Filters, InvalidRequest, Query,
     resource::{flag_filter, until_filter},
@@ -103,6 +103,11 @@ impl Catalog {
         for field in ["Created", "Labels", "ParentId", "Size"] {
             row[field] = source[field].clone();
         }
+        let describer = self.describers(image)[0];
+        for field in MANIFEST_FIELDS.into_iter().filter(|it| !describer.json[it].is_null()) {
+            row[field] = describer.json[field].clone();
+        }
+        describer.hide_foreign_manifests(image, &mut row);
         hide_cleared_labels(&mut row);
         if version < ApiVersion(44) {
             row["VirtualSize"] = source["Size"].clone();
@@ -205,6 +210,26 @@ mod tests {
         for (key, value) in [("dangling", "maybe"), ("reference", "["), ("since", "absent")] {
             assert!(filtered(key, value).is_err(), "{key}={value}");
         }
+    }
+
+    #[test]
+    fn manifests_do_not_depend_on_which_nodes_have_fetched_an_image() {
+        let pulled = format!("web@{}", id('d'));
+        let (classic, mut containerd) = (on(1, 'a', &[&pulled]), on(2, 'd', &[&pulled]));
+        containerd.json["Manifests"] = json!([{"ID": id('e')}]);
+        let manifests = |images: &[crate::images::EngineImage], recorded| {
+            let (catalog, query) = (catalog(images, &[("web:1", recorded)]), Query::default());
+            let rows = catalog.list(&query, ApiVersion::CURRENT, &[], Timestamp::UNIX_EPOCH);
+            rows.unwrap()[0]["Manifests"].clone()
+        };
+        let both = [classic, containerd];
+        assert_eq!(manifests(&both, 'd'), both[1].json["Manifests"]);
+        assert_eq!(manifests(&both, 'a'), Value::Null);
+        let copy = crate::images::EngineImage {
+            internal_tags: vec![internal_name(&id('a'))],
+            ..both[1].clone()
+        };
+        assert_eq!(manifests(&[copy], 'a'), Value::Null);
     }
 
     #[test]

@@ -18,6 +18,9 @@ pub fn list_row(view: &ContainerView<'_>, now: Timestamp) -> Value {
         labels.insert(NODE_LABEL.to_owned(), status.node.clone());
     }
     let networks = view.networks.iter().map(|it| (it.name, endpoint(view, it, Value::Null)));
+    let mut host_config = vec![("NetworkMode", view.network_mode().into())];
+    let annotations = view.spec.engine.host_config.get("Annotations");
+    host_config.extend(annotations.map(|it| ("Annotations", it.clone())));
     object(vec![
         ("Id", view.id.into()),
         ("Names", vec![format!("/{}", view.name)].into()),
@@ -29,7 +32,7 @@ pub fn list_row(view: &ContainerView<'_>, now: Timestamp) -> Value {
         ("Labels", text_map(labels)),
         ("State", view.state().as_str().into()),
         ("Status", status_text(status, now).into()),
-        ("HostConfig", object(vec![("NetworkMode", view.network_mode().into())])),
+        ("HostConfig", object(host_config)),
         ("NetworkSettings", object(vec![("Networks", object(networks.collect()))])),
         ("Mounts", status.container.mounts.iter().map(mount).collect()),
     ])
@@ -92,6 +95,7 @@ pub(super) fn endpoint(
     defaults.extend(empty.map(|key| (key, "".into())));
     defaults.extend([
         ("IPAddress", address.into()),
+        ("GwPriority", 0.into()),
         ("IPPrefixLen", 0.into()),
         ("GlobalIPv6PrefixLen", 0.into()),
     ]);
