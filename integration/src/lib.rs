@@ -47,7 +47,7 @@ pub use firewalld::Firewalld;
 pub use git_server::{GitRepository, GitServer, LOGIN, Launcher};
 pub use lab::Lab;
 pub use netns::{enter_network, in_network};
-pub use node::{Node, clock_library, next_binary, smr_binary};
+pub use node::{Node, client_binary, clock_library, next_binary, smr_binary};
 pub use pebble::{Pebble, PebbleOptions};
 pub use random::Random;
 pub use ready::ReadySocket;

@@ -46,16 +46,27 @@ impl Deref for Node<'_> {
 
 /// Returns the binary under test: `SMR_BIN`, or `smr` in the test's target directory.
 pub fn smr_binary() -> Result<PathBuf> {
-    if let Some(path) = std::env::var_os("SMR_BIN") {
-        return fs::canonicalize(&path).with_context(|| format!("SMR_BIN={}", path.display()));
+    built_binary("smr", "SMR_BIN")
+}
+
+/// Returns the client without a node: `SMR_BIN_CLIENT`, or `smrctl` in the test's target directory.
+pub fn client_binary() -> Result<PathBuf> {
+    built_binary("smrctl", "SMR_BIN_CLIENT")
+}
+
+fn built_binary(name: &str, variable: &str) -> Result<PathBuf> {
+    if let Some(path) = std::env::var_os(variable) {
+        return fs::canonicalize(&path).with_context(|| format!("{variable}={}", path.display()));
     }
     let own = std::env::current_exe()?;
     own.ancestors()
         .skip(1)
         .take(2)
-        .map(|folder| folder.join("smr"))
+        .map(|folder| folder.join(name))
         .find(|path| path.is_file())
-        .context("no `smr` binary: run `cargo build -p smr` first, or set SMR_BIN")
+        .with_context(|| {
+            format!("no `{name}` binary: run `cargo build --workspace` first, or set {variable}")
+        })
 }
 
 /// Returns the binary built as a later version: `SMR_BIN_NEXT`, or the `smr-next` example next to

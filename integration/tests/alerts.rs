@@ -56,7 +56,7 @@ fn take(stream: TcpStream, sender: &Sender<Value>) {
 
 /// Starts a webhook receiver in the node's network namespace. Returns its port and a channel of
 /// messages.
-fn receiver(node: &Client, address: &str) -> (u16, Receiver<Value>) {
+pub(crate) fn receiver(node: &Client, address: &str) -> (u16, Receiver<Value>) {
     let bind = || {
         node.enter().unwrap();
         TcpListener::bind(address).unwrap()

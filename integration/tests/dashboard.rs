@@ -7,7 +7,8 @@ use smr_integration::{
 };
 
 /// An XSS payload, placed wherever user text is displayed.
-const HOSTILE: &str = "<img src=x onerror=\"window.ran=1\"><script>window.ran=1</script>";
+pub(crate) const HOSTILE: &str =
+    "<img src=x onerror=\"window.ran=1\"><script>window.ran=1</script>";
 
 fn web(command: &str) -> String {
     let command = json!(command);
@@ -29,7 +30,8 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_rollback() {
         return;
     }
     let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
+    // If the crash lasts long enough for an alert, the overview is calm only after that resolves.
+    let node = Node::start(&lab, "[alerts]\nquiet = \"1s\"\n").unwrap();
     node.apply(&web("echo started; sleep 3600")).unwrap();
 
     // The link signs in and opens its target page.
@@ -90,6 +92,8 @@ fn no_text_is_executed_as_script_and_every_page_fits_a_phone() {
         ("/containers/shop/lost", "none"),
         ("/objects", "shop/web"),
         ("/nodes", "leader"),
+        ("/alerts", "No notifications are sent"),
+        ("/routes", "No published ports"),
         ("/events", "applied"),
         ("/network", "Peers"),
         ("/gitops", "No repositories"),

@@ -255,6 +255,8 @@ fn everything_is_done_by_keyboard_alone() {
     // Navigate to every page.
     for (key, title) in [
         ("n", "Nodes"),
+        ("a", "Alerts"),
+        ("p", "Routes and ports"),
         ("e", "Events"),
         ("b", "Objects"),
         ("i", "GitOps"),

@@ -18,6 +18,7 @@ mod cluster;
 mod compose;
 mod compose_projects;
 mod dashboard;
+mod dashboard_alerts;
 mod dashboard_node;
 mod dashboard_stories;
 mod data;

@@ -22,6 +22,7 @@ mod host;
 mod image;
 mod integration_tests;
 mod licences;
+mod macos;
 mod options;
 mod paths;
 mod program;
@@ -52,6 +53,7 @@ Developer commands; run as `cargo xtask COMMAND`.
                        shares of the long tests (one, and more for up to 30 minutes); --long runs only shares (all)
   test --arm [--program FILE]
                        the ARM64 program and the tests of state, store and wire, in an emulator
+  macos                type-check the client, `smrctl`, for macOS on ARM64; installs the target
   tidy                 crate arrows, purity, file sizes, documented invariants
   prepare              install the packages, and cache the images, engines and kernel, that the tests need
   released [COMMIT...] cache the programs of earlier releases, which upgrade tests begin with (all)
@@ -91,6 +93,7 @@ fn main() -> ExitCode {
         ["test", "--arm", rest @ ..] => suite::arm::test(rest),
         ["test", rest @ ..] => suite::test(rest),
         ["prepare"] => suite::prepare(),
+        ["macos"] => macos::check(),
         ["tidy"] => tidy::tidy(),
         ["released", names @ ..] => released::released(names),
         ["generate"] => generate::generate(),

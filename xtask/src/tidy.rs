@@ -4,8 +4,10 @@
 mod arrows;
 mod ceilings;
 mod circles;
+mod client;
 mod documents;
 pub(crate) mod layers;
+mod manual;
 mod product;
 mod purity;
 mod scrub;
@@ -39,12 +41,14 @@ fn problems() -> Result<Vec<String>> {
     let root = paths::root();
     let metadata = paths::metadata()?;
     let mut problems = arrows::problems(&metadata);
+    problems.extend(client::problems(&root, &metadata));
     problems.extend(unreached::problems(&root, &metadata));
     problems.extend(purity::problems(&root));
     problems.extend(watches::problems(&root));
     problems.extend(sources::problems(&root));
     problems.extend(ceilings::problems(&root, &metadata));
     problems.extend(documents::problems(&root));
+    problems.extend(manual::problems(&root));
     problems.extend(generate::problems());
     Ok(problems)
 }

@@ -1,16 +1,12 @@
-//! `machine add`: one host, many hosts, interruptions, and the example of the manual.
-
-use std::{net::Ipv4Addr, process::Command};
+//! `machine add`: one host, many hosts, and interruptions.
 
 use smr_integration::{
-    Pebble, PebbleOptions, images, process,
+    process,
     vm::{Shell as _, SystemContainer, server},
     wait,
 };
 
-use super::laptop::{self, LIMIT, Laptop, PASSWORD};
-
-const PAGE: &str = include_str!("../../../docs/machines.md");
+use super::laptop::{LIMIT, Laptop, PASSWORD};
 
 /// Prints the processes of the services, and when each file that `machine add` writes was changed.
 const STATE: &str = "systemctl show -p MainPID smr docker
@@ -50,50 +46,8 @@ mod long {
     }
 
     #[test]
-    fn two_servers_serve_https_as_the_manual_says() {
-        let Some(laptop) = Laptop::require() else { return };
-        let mut hosts = [1, 2].map(|number| laptop.rent(number));
-        let example = PAGE.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
-        assert!(example.lines().count() <= 10, "{example}");
-        let example = example.replace("192.0.2.", "10.77.0.");
-        let (machines, application) = example.split_at(example.find("smrctl apply").unwrap());
-
-        // Pebble stands in for Let's Encrypt and for DNS.
-        let launch = |program: &str| {
-            let mut command = Command::new("nsenter");
-            command.arg(format!("--net=/proc/{}/ns/net", laptop.system.namespace()));
-            command.args(["setpriv", "--pdeathsig", "KILL", program]);
-            command
-        };
-        let listen = laptop.rig.address_of(laptop::NUMBER).parse().unwrap();
-        let options =
-            PebbleOptions { listen, dns_port: Some(53), ..PebbleOptions::loopback(80, 443) };
-        let Some(pebble) = Pebble::require(laptop.rig.dir(), &launch, &options) else { return };
-        pebble.set_default_address(Ipv4Addr::new(10, 77, 0, 2)).unwrap();
-        for host in &mut hosts {
-            host.sh(&format!("echo nameserver {listen} >/etc/resolv.conf")).unwrap();
-        }
-
-        laptop.ok(machines);
-        laptop.wait_for_nodes(&["node-1", "node-2"]);
-        for host in &hosts {
-            images::install_as(&host.engine(), "nginx", "nginx:latest", &|_| {}).unwrap();
-        }
-        laptop.write("acme.pem", &std::fs::read_to_string(pebble.ca_file()).unwrap());
-        laptop.write("root.pem", &pebble.root().unwrap());
-        laptop.write(
-            ".curlrc",
-            "silent\nshow-error\ncacert root.pem\nresolve shop.example.com:443:10.77.0.2",
-        );
-        laptop
-            .ok(&format!("smrctl acme set --directory {} --ca-file acme.pem", pebble.directory()));
-        let printed = laptop.ok(application);
-        assert!(printed.ends_with("it works\n"), "{printed}");
-    }
-
-    #[test]
     fn machines_are_added_from_a_file_and_a_second_run_changes_nothing() {
-        let Some(laptop) = Laptop::require() else { return };
+        let Some(laptop) = Laptop::require_with_client() else { return };
         let mut hosts = [1, 2, 3].map(|number| laptop.rent(number));
         laptop.write(
             "machines.toml",
@@ -103,7 +57,8 @@ mod long {
             { name = "c", host = "asked@10.77.0.3", role = "worker" },
         ]"#,
         );
-        let add = format!("smrctl machine add --file machines.toml {PASSWORD}");
+        let add =
+            format!("smrctl machine add --file machines.toml --program /opt/release {PASSWORD}");
 
         let plan = laptop.ok(&format!("{add} --plan"));
         assert_eq!(plan.matches("install Docker").count(), 3, "{plan}");

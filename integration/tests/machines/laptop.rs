@@ -3,12 +3,13 @@
 
 use std::{
     io::{BufRead as _, BufReader, Read as _},
+    path::PathBuf,
     process::{Command, Stdio},
     time::Duration,
 };
 
 use smr_integration::{
-    Rig, clock_library, smr_binary,
+    Rig, client_binary, clock_library, smr_binary,
     vm::{Contents, Shell as _, SystemContainer, server, stripped},
     wait,
 };
@@ -28,11 +29,26 @@ pub(crate) struct Laptop {
 impl Laptop {
     /// Starts a laptop on a new network, or returns `None` if this machine cannot.
     pub(crate) fn require() -> Option<Self> {
+        Self::with(&[(smr_binary().unwrap(), "usr/local/bin/smrctl")])
+    }
+
+    /// Starts a laptop whose `smrctl` has no node, as on macOS. A release is in `/opt/release`.
+    pub(crate) fn require_with_client() -> Option<Self> {
+        Self::with(&[
+            (client_binary().unwrap(), "usr/local/bin/smrctl"),
+            (smr_binary().unwrap(), "opt/release/smr"),
+        ])
+    }
+
+    fn with(programs: &[(PathBuf, &str)]) -> Option<Self> {
         let rig = server::possible().then(|| Rig::require(0))??;
-        let program = rig.dir().join("smr");
-        stripped(&smr_binary().unwrap(), &program).unwrap();
+        let strip = |(program, place): &(PathBuf, &str)| {
+            let copy = rig.dir().join(place.replace('/', "-"));
+            stripped(program, &copy).unwrap();
+            (copy, (*place).into())
+        };
         let contents = Contents {
-            programs: vec![(program, "usr/local/bin/smrctl".into())],
+            programs: programs.iter().map(strip).collect(),
             copies: vec![(clock_library().unwrap().into(), "usr/lib/libfaketime.so".into())],
             ..Contents::default()
         };

@@ -68,7 +68,7 @@ volumes: {data: {}}
         fs::write(&file, web).unwrap();
         let (code, text) =
             run(node, &format!("stack deploy --resolve-image never -c {} shop", file.display()));
-        assert!(code != 0 && text.contains("taken by the Compose project shop"), "{text}");
+        assert!(code != 0 && text.contains("`shop` was deployed with `smrctl apply`"), "{text}");
 
         let container = "run -d --stop-signal KILL";
         let service = "service create -d --no-resolve-image --stop-signal KILL";

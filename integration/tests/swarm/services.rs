@@ -94,10 +94,11 @@ fn a_stack_is_reachable_by_name_and_port_and_left_alone_by_a_second_deploy() {
     assert!(hidden.stderr.contains("bad address"), "{}{}", hidden.stdout, hidden.stderr);
     assert_eq!(ok(one, &format!("{} stat -fc %T /z", exec("web"))), "tmpfs");
 
-    let version = "service inspect -f {{.Version.Index}} my_app_web my_app_db";
-    let (versions, before) = (ok(one, version), containers(&rig, "my_app_web"));
+    let inspect =
+        |field| ok(one, &format!("service inspect -f {{{{{field}}}}} my_app_web my_app_db"));
+    let (specs, before) = (inspect(".Spec|json"), containers(&rig, "my_app_web"));
     ok(two, &deploy);
-    assert_eq!(ok(one, version), versions);
+    assert_eq!([inspect(".Spec|json"), inspect(".PreviousSpec|json")], [specs.as_str(); 2]);
     ok(two, "service update -d --label-add a=b my_app_web");
     ok(two, "service scale -d my_app_web=3");
     expect(one, "service ls -f label=a=b --format {{.Replicas}}{{.Ports}}", "3/3*:30000->80/tcp");

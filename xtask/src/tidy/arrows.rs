@@ -17,6 +17,7 @@ const CLIENTS: &[&str] = &[
     "smr-ctl",
     "smr-prepare",
     "smr-machines",
+    "smrctl",
     "smr-cli",
 ];
 
@@ -41,8 +42,8 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("russh", &["smr-git"]),
     ("axum", &["smr-server", "smr-dashboard"]),
     ("utoipa-axum", &["smr-server"]),
-    ("clap", &["smr-cli-runtime", "smr-cli", "smr"]),
-    ("clap_complete", &["smr-cli-runtime", "smr-cli", "smr"]),
+    ("clap", &["smr-cli-runtime", "smrctl", "smr-cli", "smr"]),
+    ("clap_complete", &["smr-cli-runtime", "smrctl"]),
     ("clap_mangen", &["smr-cli", "smr"]),
     ("anyhow", &["smr-node", "smr-network", "smr-data-dir", "smr-upgrade", "smr"]),
 ];

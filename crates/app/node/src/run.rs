@@ -1,6 +1,7 @@
 //! The lifecycle of a node, from startup to shutdown.
 
 mod apis;
+mod container_sockets;
 mod controllers;
 mod docker;
 mod runtime;
@@ -296,7 +297,7 @@ async fn serve(
         owner: owner.clone(),
     };
     let is_clear = cleanup.clear_early().await;
-    let workloads = Workloads::start(config, &control, &peer_network, owner).await?;
+    let (workloads, listeners) = Workloads::start(config, &control, &peer_network, owner).await?;
     let controllers = Controllers::new(config, &control)?;
     let (engine_info, info) = watch::channel(EngineInfo::default());
     let runtime = runtime::assemble(
@@ -316,9 +317,17 @@ async fn serve(
         streams: smr_runtime::OpenStreams::default(),
     });
     let network = &workloads.network;
-    let apis =
-        Apis::start(config, &control, &identity, network, runtime, engines, certificate, socket)
-            .await?;
+    let apis = Apis::start(
+        config,
+        &control,
+        &identity,
+        network,
+        runtime,
+        engines,
+        certificate,
+        (socket, listeners),
+    )
+    .await?;
     let bound = apis.server.addresses().to_vec();
     let leader = controllers.start(config, &control, &peer_network);
     let stopped = CancellationToken::new();
@@ -372,8 +381,10 @@ async fn serve(
             stopped.clone(),
         )),
     ];
-    let rotations =
-        stopped.clone().run_until_cancelled_owned(swarm::complete_rotations(control.clone()));
+    let rotations = stopped.clone().run_until_cancelled_owned(swarm::follow_settings(
+        control.clone(),
+        config.store.snapshot_every,
+    ));
     tasks.push(tokio::spawn(async move { rotations.await.unwrap_or_default() }));
     let leftovers =
         stopped.clone().run_until_cancelled_owned(swarm::clean_up_later(config.clone()));

@@ -20,7 +20,9 @@ use jiff::Timestamp;
 use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
 use smr_control::{Control, Reflector};
-use smr_docker_api::{MembershipChange, MembershipRequest, SwarmHost};
+use smr_docker_api::{
+    MembershipChange, MembershipRequest, SwarmHost, report_ignored, swarm_settings,
+};
 use smr_keyspace::{AUTHORITIES, MEMBERS, SWARM, TRUST};
 use smr_model::{Availability, docker_names::swarm_node_id};
 use smr_swarm_spec::node::cluster::Settings;
@@ -196,6 +198,7 @@ async fn finish(
             (options, Some(swarm_node_id(control.node_name())))
         }
     };
+    report_ignored(control, &swarm_settings(), &options.warnings, actor).await;
     if options.availability != Availability::Active {
         let patch = NodePatch { availability: Some(options.availability), ..NodePatch::default() };
         control.admin().patch_node(control.node_name(), &patch, actor).await?;
@@ -231,12 +234,15 @@ pub(crate) fn host(config: &Config, requests: mpsc::Sender<MembershipRequest>) -
     SwarmHost { settings, authority_lifetime: config.certificates.authority, requests }
 }
 
-/// While this node is the leader, completes a rotation that `docker swarm ca --rotate` has begun.
-pub(crate) async fn complete_rotations(control: Control) {
+/// Applies the swarm's snapshot interval in place of `snapshot_every`. While this node is the leader,
+/// also completes a rotation that `docker swarm ca --rotate` has begun.
+pub(crate) async fn follow_settings(control: Control, snapshot_every: u64) {
     let ranges = [SWARM.range(), AUTHORITIES.range(), TRUST.range()];
     let mut changes = Reflector::new(control.store(), ranges);
     loop {
-        let is_rotating = control.admin().swarm().is_ok_and(|(it, _)| it.completes_rotation);
+        let (record, _) = control.admin().swarm().unwrap_or_default();
+        control.store().set_snapshot_interval(record.snapshot_interval.unwrap_or(snapshot_every));
+        let is_rotating = record.completes_rotation;
         if control.store().is_leader()
             && let Err(error) = control.admin().advance_swarm_rotation(Timestamp::now()).await
         {

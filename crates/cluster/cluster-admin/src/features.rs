@@ -24,7 +24,12 @@ impl ClusterAdmin<'_> {
         let services = match feature {
             Feature::ServiceAddresses => self.control.keys(&SERVICE_ADDRESSES)?,
             Feature::StoppedReplicas => self.control.keys(&STOPS)?,
-            Feature::NewFields | Feature::Ingress | Feature::DockerApi | Feature::Failover => {
+            Feature::NewFields
+            | Feature::Ingress
+            | Feature::DockerApi
+            | Feature::Failover
+            | Feature::NetworkOptions
+            | Feature::MountedSocket => {
                 let objects = self.control.objects().await?.objects;
                 let user =
                     objects.iter().find(|it| !it.definition.fields_requiring(feature).is_empty());

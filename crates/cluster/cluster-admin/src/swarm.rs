@@ -34,6 +34,12 @@ pub struct SwarmRecord {
     pub labels: BTreeMap<String, String>,
     /// The maximum number of tasks to list per slot, if a client has set a limit.
     pub task_history: Option<i64>,
+    /// The number of log entries between snapshots, if a client has overridden `store.snapshot_every`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot_interval: Option<u64>,
+    /// The name of the ingress network, if a client has recreated it; empty while it is removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ingress: Option<String>,
     /// The counter that clients increment to rotate the CA.
     pub force_rotate: u64,
     /// Whether the leader completes the current CA rotation automatically.

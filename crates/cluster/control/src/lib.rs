@@ -74,6 +74,7 @@ mod rollouts;
 mod rows;
 mod runs;
 mod selector;
+mod socket_roles;
 mod steps;
 mod stops;
 mod stream;

@@ -118,6 +118,7 @@ impl Control {
             let stored = self.decode(&kv)?;
             let next = next(&stored)?;
             let change = Replacement { wanted: &next.definition, stored: Some(&stored.definition) };
+            crate::socket_roles::check_socket_roles(&[change], actor)?;
             let admission = self.admit_ingress(&[change]).await?;
             let next = DecryptedObject { updated: now(), updated_by: actor.name.clone(), ..next };
             let event = self.event(event, key.clone(), verb, actor);

@@ -113,7 +113,11 @@ impl Control {
                 wanted: &copy.object.definition,
                 stored: Some(&target.current.definition),
             });
-            let admission = self.admit_ingress(&replacements.collect::<Vec<_>>()).await?;
+            let replacements: Vec<_> = replacements.collect();
+            if cause != RollbackCause::Failure {
+                crate::socket_roles::check_socket_roles(&replacements, actor)?;
+            }
+            let admission = self.admit_ingress(&replacements).await?;
             let (mut steps, mut results) = (Vec::new(), Vec::new());
             for (target, copy) in targets.iter().zip(copies) {
                 for network in copy.removed_networks {

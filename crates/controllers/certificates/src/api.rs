@@ -54,7 +54,19 @@ pub async fn list_routes(control: &Control, now: Timestamp) -> Result<RouteList,
     }
     // The sort is stable, so a stored definition wins over an earlier release.
     items.sort_by(|a, b| (&a.host, &a.path).cmp(&(&b.host, &b.path)));
-    items.dedup_by(|a, b| (&a.host, &a.path) == (&b.host, &b.path));
+    items.dedup_by(|next, first| {
+        let is_same = (&next.host, &next.path) == (&first.host, &first.path);
+        // The containers of a Compose service are separate objects that share their routes.
+        if is_same
+            && [&next.object, &first.object]
+                .into_iter()
+                .all(smr_model::docker_names::is_container_key)
+        {
+            first.ready += next.ready;
+            first.replicas += next.replicas;
+        }
+        is_same
+    });
     Ok(RouteList { revision: sites.revision, stale: control.is_stale(), items })
 }
 

@@ -7,16 +7,20 @@ use std::{
 };
 
 use smr_dns::ClientContainer;
-use smr_endpoints::{CLUSTER, LocalEndpoints};
+use smr_endpoints::{CLUSTER, Links, LocalEndpoints};
 
 /// The engine's default network, which is local to the node.
 const DEFAULT_BRIDGE: &str = "bridge";
 
 /// Returns this node's containers by address.
-pub(crate) fn clients_by_address(local: &LocalEndpoints) -> HashMap<IpAddr, Arc<ClientContainer>> {
+pub(crate) fn clients_by_address(
+    local: &LocalEndpoints,
+    links: &Links,
+) -> HashMap<IpAddr, Arc<ClientContainer>> {
     let mut clients: HashMap<IpAddr, Arc<ClientContainer>> = HashMap::new();
     let mut ambiguous = HashSet::new();
     for (key, containers) in &local.containers {
+        let links = links.get(&(key.group.clone(), key.name.clone()));
         for addresses in containers {
             // smr does not create such names; treat the container as unmanaged.
             let Ok(client) = ClientContainer::new(
@@ -25,7 +29,8 @@ pub(crate) fn clients_by_address(local: &LocalEndpoints) -> HashMap<IpAddr, Arc<
             ) else {
                 continue;
             };
-            let client = Arc::new(client);
+            let client =
+                Arc::new(client.with_links(links.into_iter().flatten().map(String::as_str)));
             for address in addresses.values().filter_map(|it| it.parse::<IpAddr>().ok()) {
                 let other = clients.insert(address, Arc::clone(&client));
                 if other.is_some_and(|other| other != client) {
@@ -75,7 +80,7 @@ mod tests {
             .into(),
             ..LocalEndpoints::default()
         };
-        let found = clients_by_address(&own);
+        let found = clients_by_address(&own, &Links::new());
         let of = |ip: &str| found.get(&ip.parse().unwrap()).map(|it| (**it).clone());
         let all = ClientContainer::new("shop", ["cluster", "back", "bridge"]).unwrap();
         assert_eq!(of("172.17.0.2"), Some(all.clone()));

@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use smr_agent::{Networks, Resolver, bridge_address};
 use smr_control::Reflector;
 use smr_dns::{CacheOptions, HostResolver, Options, Server, Zone};
-use smr_endpoints::{Endpoints, LocalEndpoints};
+use smr_endpoints::{Endpoints, Links, LocalEndpoints};
 use smr_model::ReplicaKey;
 use tokio::sync::watch;
 
@@ -41,6 +41,8 @@ pub(crate) struct DnsService {
     pub(crate) routed: watch::Receiver<Arc<BTreeSet<Ipv4Addr>>>,
     /// The containers last given to the server for identifying clients.
     pub(crate) containers: BTreeMap<ReplicaKey, Vec<BTreeMap<String, String>>>,
+    /// The links that the server was given with them.
+    pub(crate) links: Links,
     pub(crate) diff: ZoneDiff,
     /// The host ports that replicas publish, which the resolver must avoid.
     pub(crate) published: watch::Receiver<smr_agent::HostPorts>,
@@ -153,8 +155,9 @@ impl DnsService {
                 self.context.shared.set_problems("names", vec![error.to_string()]);
             }
         }
-        if self.containers != local.containers {
-            server.set_clients(clients_by_address(&local));
+        if self.containers != local.containers || self.links != *endpoints.links() {
+            self.links.clone_from(endpoints.links());
+            server.set_clients(clients_by_address(&local, &self.links));
             self.containers.clone_from(&local.containers);
         }
         let cluster_only = endpoints.addresses_with_own_dns();

@@ -187,6 +187,7 @@ impl Network {
                 cluster_only: HashSet::new(),
                 routed: self.shared.routed_addresses(),
                 containers: BTreeMap::new(),
+                links: smr_endpoints::Links::new(),
                 diff: ZoneDiff::default(),
                 published,
                 listener: dns_listener::DnsListener::new(&self.config.overlay.interface),

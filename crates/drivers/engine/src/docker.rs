@@ -7,6 +7,7 @@
 mod attach;
 mod caches;
 mod client;
+mod cluster_socket;
 mod compose;
 mod containers;
 mod convert;
@@ -49,6 +50,7 @@ use futures_util::{StreamExt, stream::BoxStream};
 use jiff::Timestamp;
 use smr_model::{ContainerFile, EngineSpec, RegistryAuth, SecretFile};
 
+pub use cluster_socket::{SocketOwner, SocketProvider};
 pub use compose::COMPOSE_PROJECT;
 pub use node_container::{NodeContainer, NodeContainerRequest, NodeContainerState, container_of};
 
@@ -83,6 +85,8 @@ pub struct DockerEngine {
     file_volumes: Mutex<FileVolumes>,
     /// The files that hold the secrets of containers.
     secrets: SecretStore,
+    /// The sockets through which containers reach the cluster.
+    sockets: cluster_socket::ClusterSockets,
     /// Warnings from container creation, by id, kept until taken.
     warnings: Mutex<HashMap<String, Vec<String>>>,
     /// Cached layer lists of images.
@@ -107,6 +111,7 @@ impl DockerEngine {
             owned_ids: Mutex::default(),
             file_volumes: Mutex::default(),
             secrets: SecretStore::default(),
+            sockets: cluster_socket::ClusterSockets::default(),
             warnings: Mutex::default(),
             layer_cache: LayerCache::default(),
             disk_paths: tokio::sync::Mutex::default(),
@@ -199,7 +204,7 @@ impl ContainerEngine for DockerEngine {
     }
 
     async fn list(&self) -> Result<Vec<Container>, Error> {
-        self.list_containers().await
+        self.list_with_sockets().await
     }
 
     async fn inspect(&self, id_or_name: &str) -> Result<Option<Container>, Error> {
@@ -240,7 +245,7 @@ impl ContainerEngine for DockerEngine {
     }
 
     async fn create(&self, spec: &EngineSpec, ownership: &Ownership) -> Result<String, Error> {
-        self.create_container(spec, ownership).await
+        self.create_with_socket(spec, ownership).await
     }
 
     fn take_warnings(&self, id: &str) -> Vec<String> {

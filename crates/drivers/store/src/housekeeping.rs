@@ -19,10 +19,11 @@ use crate::{
 pub(crate) struct Housekeeping {
     wal: Arc<Wal>,
     log_bytes: u64,
-    log_entries: u64,
+    log_entries: AtomicU64,
     keep_revisions: u64,
     snapshot_at_bytes: AtomicU64,
-    snapshot_at_index: AtomicU64,
+    /// The log index of the last snapshot.
+    snapshot_index: AtomicU64,
     due: Notify,
 }
 
@@ -33,12 +34,16 @@ impl Housekeeping {
         Self {
             wal: Arc::clone(wal),
             log_bytes: options.snapshot_log_bytes,
-            log_entries: options.snapshot_log_entries,
+            log_entries: AtomicU64::new(options.snapshot_log_entries),
             keep_revisions: options.keep_revisions,
             snapshot_at_bytes: AtomicU64::new(options.snapshot_log_bytes),
-            snapshot_at_index: AtomicU64::new(covered + options.snapshot_log_entries),
+            snapshot_index: AtomicU64::new(covered),
             due: Notify::new(),
         }
+    }
+
+    pub(crate) fn set_log_entries(&self, entries: u64) {
+        self.log_entries.store(entries, Ordering::Relaxed);
     }
 
     /// Wakes the task if a limit has been reached. Cheap.
@@ -50,7 +55,8 @@ impl Housekeeping {
 
     fn snapshot_due(&self, index: u64) -> bool {
         self.wal.appended_bytes() >= self.snapshot_at_bytes.load(Ordering::Relaxed)
-            || index >= self.snapshot_at_index.load(Ordering::Relaxed)
+            || index.saturating_sub(self.snapshot_index.load(Ordering::Relaxed))
+                >= self.log_entries.load(Ordering::Relaxed)
     }
 
     /// Returns the revision to compact at, if due. Allows 10% excess so that compaction runs in
@@ -76,9 +82,7 @@ pub(crate) async fn run(
         if housekeeping.snapshot_due(index) {
             let bytes = housekeeping.wal.appended_bytes();
             housekeeping.snapshot_at_bytes.store(bytes + housekeeping.log_bytes, Ordering::Relaxed);
-            housekeeping
-                .snapshot_at_index
-                .store(index + housekeeping.log_entries, Ordering::Relaxed);
+            housekeeping.snapshot_index.store(index, Ordering::Relaxed);
             if raft.trigger().snapshot().await.is_err() {
                 return;
             }

@@ -77,6 +77,7 @@ pub(crate) struct Inner {
     applied: Arc<Applied>,
     snapshots: SharedSnapshots,
     hub: Arc<Hub>,
+    housekeeper: Arc<Housekeeping>,
     /// Background tasks, aborted when the last handle is dropped.
     tasks: Mutex<JoinSet<()>>,
 }
@@ -274,6 +275,11 @@ impl Store {
         backup::create(&self.0.applied, to, SystemTime::now()).await
     }
 
+    /// Changes the number of log entries between snapshots, beginning with the next write.
+    pub fn set_snapshot_interval(&self, entries: u64) {
+        self.0.housekeeper.set_log_entries(entries);
+    }
+
     /// Returns whether this node is the leader and has recently heard from a quorum.
     pub fn is_leader(&self) -> bool {
         self.leader_term().is_ok()
@@ -419,7 +425,7 @@ impl Store {
         tasks.spawn(housekeeping::run(
             raft.clone(),
             Arc::clone(&applied),
-            housekeeper,
+            Arc::clone(&housekeeper),
             proposals.downgrade(),
         ));
         let inner = Inner {
@@ -434,6 +440,7 @@ impl Store {
             applied,
             snapshots,
             hub,
+            housekeeper,
             tasks: Mutex::new(tasks),
         };
         Ok(Self(Arc::new(inner)))

@@ -185,24 +185,25 @@ pub struct OutputArg {
 /// A resource argument: `KIND/GROUP/NAME` or one of its other forms.
 #[derive(Debug, Clone, Args)]
 pub struct ResourceArg {
-    /// Resource: KIND/GROUP/NAME, KIND/NAME or PREFIX/VERSION/kind/KIND/GROUP/NAME
-    #[arg(value_name = "RESOURCE", add = ArgValueCompleter::new(complete::resources))]
+    /// Resource: KIND/GROUP/NAME or KIND/NAME; for `containers` also GROUP/NAME or a Docker name
+    #[arg(value_name = "RESOURCE", value_parser = resource, add = ArgValueCompleter::new(complete::resources))]
     pub resource: ObjectRef,
 }
 
 /// A replica argument: `containers/GROUP/GENERATED-NAME`, or an unambiguous shorter form.
 #[derive(Debug, Clone, Args)]
 pub struct ReplicaArg {
-    /// Replica: containers/GROUP/NAME-INDEX as shown by `ps`, or just the last part
-    #[arg(value_name = "REPLICA", value_parser = replica,
+    /// Replica: containers/GROUP/NAME-INDEX as shown by `ps`, just the last part, GROUP/NAME or a Docker name
+    #[arg(value_name = "REPLICA", value_parser = resource,
           add = ArgValueCompleter::new(complete::replicas))]
     pub replica: ObjectRef,
 }
 
-/// Parses a resource reference. `NAME` and `GROUP/NAME` default to the kind `containers`.
-fn replica(text: &str) -> Result<ObjectRef, KeyError> {
+/// Parses a resource reference. `NAME` and `GROUP/NAME` mean the kind `containers`, unless they begin
+/// with a kind.
+pub fn resource(text: &str) -> Result<ObjectRef, KeyError> {
     let unknown = match text.parse() {
-        Err(KeyError::Kind(unknown)) if unknown.suggestion.is_none() => unknown,
+        Err(KeyError::Kind(unknown)) => unknown,
         parsed => return parsed,
     };
     let (group, name) = match *text.split('/').collect::<Vec<_>>() {
@@ -216,6 +217,7 @@ fn replica(text: &str) -> Result<ObjectRef, KeyError> {
         group,
         name: Some(name.to_owned()),
         field: None,
+        is_kind_implied: true,
     })
 }
 
@@ -225,7 +227,7 @@ mod tests {
 
     #[test]
     fn replicas_are_named_without_a_kind_too() {
-        let named = |text| replica(text).map(|r| (r.group, r.name.unwrap_or_default()));
+        let named = |text| resource(text).map(|r| (r.group, r.name.unwrap_or_default()));
         let shop = Some("shop".to_owned());
         assert_eq!(named("shop-web-1"), Ok((None, "shop-web-1".to_owned())));
         assert_eq!(named("shop/web"), Ok((shop.clone(), "web".to_owned())));
@@ -234,9 +236,11 @@ mod tests {
             named("container5/shop/web").unwrap_err().to_string(),
             "unknown kind `container5`, did you mean `containers`?"
         );
+        assert_eq!(named("store/web"), Ok((Some("store".to_owned()), "web".to_owned())));
+        assert_eq!(resource("secret/web").unwrap().kind, Kind::Secret);
         assert!(named("a/b/c").is_err());
-        let old = replica("simplecontainers.io/v1/kind/containers/shop/web").unwrap();
-        assert_eq!(old, replica("containers/shop/web").unwrap(), "the prefix of older documents");
+        let old = resource("simplecontainers.io/v1/kind/containers/shop/web").unwrap();
+        assert_eq!(old, resource("containers/shop/web").unwrap(), "the prefix of older documents");
         assert!(named("a/").is_err());
     }
 }

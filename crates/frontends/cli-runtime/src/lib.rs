@@ -14,5 +14,6 @@ pub mod error;
 pub mod failover;
 pub mod outcome;
 pub mod output;
+pub mod prepare;
 pub mod prompt;
 pub mod settings;

@@ -51,6 +51,8 @@ impl Persona {
 pub struct Settings {
     /// The name the binary was invoked as.
     pub persona: Persona,
+    /// Whether this binary can also run a node, unlike the client of its own.
+    pub includes_node: bool,
     /// Home directory.
     pub home: PathBuf,
     /// The context store.
@@ -73,6 +75,7 @@ impl Settings {
         let home = global.home.clone().unwrap_or_else(home);
         Self {
             persona,
+            includes_node: false,
             contexts: ContextStore::open(home.join(".smrctl").join("contexts")),
             home,
             context: global.context.clone(),
@@ -119,6 +122,7 @@ impl Settings {
     pub fn with_contexts(&self, dir: &Path) -> Self {
         Self {
             persona: self.persona,
+            includes_node: self.includes_node,
             contexts: ContextStore::open(dir),
             home: self.home.clone(),
             context: self.context.clone(),

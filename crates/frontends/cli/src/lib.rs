@@ -21,24 +21,18 @@ mod relaunch;
 mod upgrade;
 mod user;
 
-use std::{
-    ffi::OsStr, ffi::OsString, io::Write as _, panic::AssertUnwindSafe, process::ExitCode,
-    time::Duration,
-};
+use std::{ffi::OsString, process::ExitCode, time::Duration};
 
-use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
-use clap_complete::CompleteEnv;
+use clap::{ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
 use smr_cli_runtime::{
     args::{
-        NodeCommand, NodeStopArgs, ReplicaArg, ReplicaStartArgs, ReplicaStopArgs, Smr, SmrCommand,
-        Smrctl, SmrctlCommand, Smrmgr, StartArgs, WaitArgs,
+        Global, NodeCommand, NodeStopArgs, ReplicaArg, ReplicaStartArgs, ReplicaStopArgs, Smr,
+        SmrCommand, Smrmgr, StartArgs, WaitArgs,
     },
-    complete,
-    error::{Error, exit},
     outcome::{DONE, Outcome, block_on},
-    output::write_stderr,
     settings::{Persona, Seconds, Settings},
 };
+use smrctl::help::{Group, grouped};
 
 pub use self::{
     generate::pages,
@@ -48,96 +42,44 @@ pub use self::{
     },
 };
 
+/// The commands that only `smr` has, or that mean something else there.
+const NODE_COMMANDS: Group =
+    ("This node", "start stop status agent upgrade config user backup recover");
+
 /// Runs the command given by the arguments. The first argument is the binary's name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>, hooks: Hooks) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let run = AssertUnwindSafe(|| dispatch(&arguments, hooks));
-    let code = std::panic::catch_unwind(run).unwrap_or_else(|_| {
-        write_stderr("hint: this is a bug in smr; please report it with the output above\n");
-        exit::BUG
-    });
-    ExitCode::from(code)
-}
-
-fn dispatch(arguments: &[OsString], hooks: Hooks) -> u8 {
+    // The persona comes from the name the user typed, not from a symlink's target.
     let persona = arguments.first().map_or(Persona::Smr, |name| Persona::from_argv0(name));
-    if std::env::var_os(complete::VARIABLE).is_some() {
-        let current_dir = std::env::current_dir().ok();
-        let completed = CompleteEnv::with_factory(move || command(persona))
-            .var(complete::VARIABLE)
-            .try_complete(arguments.to_vec(), current_dir.as_deref());
-        match completed {
-            Ok(true) => return exit::DONE,
-            Ok(false) => {}
-            Err(err) => {
-                write_stderr(&err.render().to_string());
-                return exit::USAGE;
-            }
-        }
-    }
-    match parse_and_run(persona, arguments, hooks) {
-        Ok(Ok(code)) => code,
-        Ok(Err(err)) => {
-            if !matches!(err, Error::BrokenPipe) {
-                write_stderr(&err.report());
-            }
-            err.exit_code()
-        }
-        Err(err) => usage(&err),
-    }
+    smrctl::main(&arguments, || command(persona), |matches| run(persona, matches, hooks))
 }
 
 /// Builds the clap command for a persona.
 fn command(persona: Persona) -> Command {
-    let command = match persona {
-        Persona::Smr => Smr::command(),
-        Persona::Smrctl => Smrctl::command(),
+    match persona {
+        Persona::Smr => grouped(Smr::command(), &[NODE_COMMANDS]),
+        Persona::Smrctl => smrctl::command(),
         Persona::Smrmgr => Smrmgr::command(),
-    };
-    without_empty_variables(command.version(smr_wire::program_version()))
+    }
 }
 
-/// Treats empty environment variables as unset.
-fn without_empty_variables(command: Command) -> Command {
-    let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
-    let unset = |arg: Arg| match arg.get_env().is_some_and(is_empty) {
-        true => arg.env(None),
-        false => arg,
-    };
-    command.mut_args(unset).mut_subcommands(without_empty_variables)
-}
-
-fn parse_and_run(
-    persona: Persona,
-    arguments: &[OsString],
-    hooks: Hooks,
-) -> Result<Outcome, clap::Error> {
-    // The persona comes from the name the user typed, not from a symlink's target.
-    let matches = command(persona).try_get_matches_from(arguments)?;
+fn run(persona: Persona, matches: &ArgMatches, hooks: Hooks) -> Result<Outcome, clap::Error> {
+    let settings =
+        |global: &Global| Settings { includes_node: true, ..Settings::new(persona, global) };
     Ok(match persona {
         Persona::Smr => {
-            let Smr { global, command } = Smr::from_arg_matches(&matches)?;
-            let settings = Settings::new(persona, &global);
+            let Smr { global, command } = Smr::from_arg_matches(matches)?;
+            let settings = settings(&global);
             match command {
                 SmrCommand::Node(command) => node_command(&settings, command, hooks),
                 SmrCommand::Client(command) => smr_ctl::client(&settings, command),
                 SmrCommand::Machine(command) => smr_machines::run(&settings, command),
             }
         }
-        Persona::Smrctl => {
-            let Smrctl { global, command } = Smrctl::from_arg_matches(&matches)?;
-            let settings = Settings::new(persona, &global);
-            match command {
-                SmrctlCommand::Client(command) => smr_ctl::client(&settings, command),
-                SmrctlCommand::Stop(args) => block_on(smr_ctl::lifecycle::stop(&settings, &args)),
-                SmrctlCommand::Start(args) => block_on(smr_ctl::lifecycle::start(&settings, &args)),
-                SmrctlCommand::Upgrade(args) => block_on(smr_ctl::upgrade::run(&settings, &args)),
-                SmrctlCommand::Machine(command) => smr_machines::run(&settings, command),
-            }
-        }
+        Persona::Smrctl => smrctl::run(matches, true)?,
         Persona::Smrmgr => {
-            let Smrmgr { global, command } = Smrmgr::from_arg_matches(&matches)?;
-            manager::run(&Settings::new(persona, &global), command, hooks)
+            let Smrmgr { global, command } = Smrmgr::from_arg_matches(matches)?;
+            manager::run(&settings(&global), command, hooks)
         }
     })
 }
@@ -167,18 +109,6 @@ fn node_command(settings: &Settings, command: NodeCommand, hooks: Hooks) -> Outc
     }
 }
 
-/// Prints help to standard output and usage errors to standard error.
-fn usage(err: &clap::Error) -> u8 {
-    let rendered = err.render();
-    if err.use_stderr() {
-        write_stderr(&rendered.to_string());
-        return exit::USAGE;
-    }
-    let mut out = std::io::stdout().lock();
-    let _ = write!(out, "{rendered}").and_then(|()| out.flush());
-    exit::DONE
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -187,6 +117,14 @@ mod tests {
     fn arguments_are_consistent() {
         for persona in [Persona::Smr, Persona::Smrctl, Persona::Smrmgr] {
             command(persona).debug_assert();
+        }
+    }
+
+    #[test]
+    fn every_command_has_a_group_in_the_help() {
+        for persona in [Persona::Smr, Persona::Smrctl] {
+            let help = command(persona).render_help().to_string();
+            assert!(!help.contains("\nOther:"), "add it to a group in `smrctl::help`:\n{help}");
         }
     }
 }

@@ -9,7 +9,7 @@ use smr_cli_runtime::{
 };
 use smr_wire::{Alert, AlertAnswer, NotificationState};
 
-use super::{DONE, Outcome};
+use super::{DONE, Outcome, names};
 
 /// Runs `alerts` or `alerts test`.
 pub(crate) async fn run(settings: &Settings, args: AlertsArgs) -> Outcome {
@@ -28,7 +28,12 @@ async fn list(settings: &Settings, output: Output) -> Outcome {
         Output::Yaml => printer.yaml(&list)?,
         Output::Name => printer.lines(list.items.iter().map(|alert| &alert.object))?,
         Output::Table | Output::Wide => {
-            printer.table(&table(&list.items, output == Output::Wide, Timestamp::now()))?;
+            let table = table(&list.items, output == Output::Wide, Timestamp::now());
+            let table = names::add_to(table, &client).await;
+            printer.table(&table)?;
+            for line in table.truncated("REASON") {
+                printer.note(line);
+            }
             for receiver in &list.receivers {
                 if let Some(error) = &receiver.error {
                     printer.note(format_args!("receiver `{}`: {error}; retrying", receiver.name));

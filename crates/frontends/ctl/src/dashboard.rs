@@ -14,7 +14,7 @@ use tokio::{
     net::TcpListener,
 };
 
-use super::{DONE, Outcome, object_key};
+use super::{DONE, Outcome, names::resolve_key};
 
 /// The default port.
 const DEFAULT_PORT: u16 = 1444;
@@ -30,7 +30,7 @@ pub(crate) async fn run(settings: &Settings, args: DashboardArgs) -> Outcome {
     let context = settings.context()?;
     let mut page = context.name().to_owned();
     if let Some(resource) = &args.resource {
-        let key = object_key(settings, resource)?;
+        let key = resolve_key(settings, resource).await?;
         page = format!("{page}/{}", key.short());
     }
     let listener = listen(args.port).await?;

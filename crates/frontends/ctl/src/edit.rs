@@ -13,11 +13,11 @@ use smr_model::{ObjectKey, ObjectRef};
 use smr_pack::read_text;
 use smr_wire::ApplyQuery;
 
-use super::{DONE, Outcome, inspect::fetch, object_key};
+use super::{DONE, Outcome, inspect::fetch, names::resolve_key};
 
 /// Opens the definition as YAML, applies the edited text and prints the new definition.
 pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
-    let key = object_key(settings, resource)?;
+    let key = resolve_key(settings, resource).await?;
     let client = settings.client()?;
     // Reveal confidential values, because masked ones cannot be edited.
     let object = fetch(&client, &key, key.kind.is_confidential()).await?;

@@ -18,7 +18,9 @@ use super::{DONE, Outcome, object_key};
 /// Runs `events`.
 pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
     let resource = match &args.resource {
-        Some(resource) => Some(Target::new(settings, resource)?),
+        Some(resource) => {
+            Some(Target::new(settings, &super::names::resolve(settings, resource).await?)?)
+        }
         None => None,
     };
     match &args.wait {

@@ -24,7 +24,7 @@ use super::{
 /// Prints the stored definition. A `gitops` object also gets a `state` block, which is ignored when
 /// the output is applied again.
 pub(crate) async fn get(settings: &Settings, resource: &ObjectRef, args: &GetArgs) -> Outcome {
-    let key = object_key(settings, resource)?;
+    let key = super::names::resolve_key(settings, resource).await?;
     let client = settings.client()?;
     let mut object = fetch(&client, &key, args.reveal).await?;
     if key.kind == Kind::Gitops

@@ -29,7 +29,8 @@ pub(super) fn is_engine_resource(kind: Kind) -> bool {
 
 /// Returns whether `ps` should show per-node states rather than a plain list.
 pub(super) fn shows_node_states(args: &PsArgs) -> bool {
-    is_engine_resource(args.kind) && matches!(args.view.output.output, Output::Table | Output::Wide)
+    is_engine_resource(args.resource.kind)
+        && matches!(args.view.output.output, Output::Table | Output::Wide)
 }
 
 /// The state of an object on one node.

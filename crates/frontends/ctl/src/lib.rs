@@ -29,6 +29,7 @@ mod inventory;
 pub mod lifecycle;
 mod list;
 mod logs;
+mod names;
 mod net;
 pub mod nodes;
 mod pack;
@@ -86,10 +87,13 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::Template(args) => block_on(template::run(settings, args)),
         ClientCommand::Convert(args) => block_on(convert::run(settings, args)),
         ClientCommand::Import(command) => block_on(import::run(settings, command)),
-        ClientCommand::Ps(args) if args.kind == Kind::Containers => {
-            block_on(ps::replicas(settings, &args.view))
+        ClientCommand::Ps(args)
+            if args.resource.kind == Kind::Containers || args.resource.name.is_some() =>
+        {
+            let only = Some(&args.resource).filter(|it| it.name.is_some());
+            block_on(ps::replicas(settings, only, &args.view))
         }
-        ClientCommand::Ps(args) if args.kind == Kind::Gitops => {
+        ClientCommand::Ps(args) if args.resource.kind == Kind::Gitops => {
             block_on(gitops::list(settings, args.view.output.output))
         }
         ClientCommand::Gitops(args) => block_on(match args.command {
@@ -104,13 +108,17 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         }
         ClientCommand::Commit(args) => block_on(gitops::commit(settings, args)),
         ClientCommand::Ps(args) if inventory::shows_node_states(&args) => {
-            block_on(inventory::list(settings, args.kind))
+            block_on(inventory::list(settings, args.resource.kind))
         }
-        ClientCommand::Ps(args) => {
-            block_on(list::run(settings, Some(args.kind), None, None, args.view.output.output))
-        }
+        ClientCommand::Ps(args) => block_on(list::run(
+            settings,
+            Some(args.resource.kind),
+            None,
+            None,
+            args.view.output.output,
+        )),
         ClientCommand::Containers(args) => match args.command {
-            None => block_on(ps::replicas(settings, &args.view)),
+            None => block_on(ps::replicas(settings, None, &args.view)),
             Some(ContainersCommand::Images(output)) => {
                 block_on(ps::images(settings, output.output))
             }

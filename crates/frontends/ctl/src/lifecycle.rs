@@ -126,7 +126,7 @@ pub(crate) async fn restart(settings: &Settings, args: &RestartArgs) -> Outcome 
 
 /// Changes the number of replicas in the stored definition.
 pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
-    let key = rollout::containers_key(settings, &args.object)?;
+    let key = rollout::containers_key(settings, &args.object).await?;
     let client = settings.client()?;
     let definition = client.object(&key, false).await?.definition;
     if definition.pointer("/spec/placement/strategy").is_some_and(|it| it == "global") {

@@ -4,7 +4,7 @@ use smr_cli_runtime::{args::Output, output::object_table, settings::Settings};
 use smr_model::{Kind, natural_cmp};
 use smr_wire::ObjectQuery;
 
-use super::{DONE, Outcome};
+use super::{DONE, Outcome, names};
 
 /// Lists objects.
 pub(crate) async fn run(
@@ -37,7 +37,8 @@ pub(crate) async fn run(
     let printer = settings.printer;
     match output {
         Output::Table | Output::Wide => {
-            printer.table(&object_table(list.iter().map(|object| &object.key)))?;
+            let table = object_table(list.iter().map(|object| &object.key));
+            printer.table(&names::add_to(table, &client).await)?;
         }
         Output::Json => printer.json(&list)?,
         Output::Yaml => printer.yaml(&list)?,

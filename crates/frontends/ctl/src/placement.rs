@@ -8,7 +8,7 @@ use smr_cli_runtime::{
     output::{CellColour, Table},
     settings::Settings,
 };
-use smr_model::{Kind, ObjectRef};
+use smr_model::Kind;
 use smr_wire::{
     ApplyQuery, NodeVerdict, PlacementExplanation, PlacementPlan, PlanAction, PlannedReplica,
 };
@@ -18,13 +18,13 @@ use crate::source::{self, ReadOptions};
 
 /// Explains the placement of one replica or of all replicas of an object.
 pub(crate) async fn explain(settings: &Settings, path: &str, output: Output) -> Outcome {
-    let resource: ObjectRef = path.parse().map_err(|err: smr_model::KeyError| {
+    let resource = smr_cli_runtime::args::resource(path).map_err(|err| {
         Error::usage(
             err.to_string(),
-            "write `containers/GROUP/NAME` for placement, `KIND.FIELD` for definitions",
+            "write `GROUP/NAME` for placement, `KIND.FIELD` for definitions",
         )
     })?;
-    let (group, name) = replica_name(settings, &resource)?;
+    let (group, name) = replica_name(settings, &super::names::resolve(settings, &resource).await?)?;
     let client = settings.client()?;
     let explanation = client.explain(&group, &name).await?;
     let printer = settings.printer;

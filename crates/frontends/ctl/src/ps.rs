@@ -15,10 +15,10 @@ use smr_cli_runtime::{
     settings::{Persona, Settings, stderr_is_terminal},
 };
 use smr_client::Client;
-use smr_model::{Kind, ReplicaStatus};
+use smr_model::{Kind, ObjectRef, ReplicaStatus};
 use smr_wire::{ReplicaList, ReplicaQuery, StreamItem, WatchKind, WatchQuery};
 
-use super::{DONE, Outcome};
+use super::{DONE, Outcome, inspect, names, replica};
 
 /// Maximum number of reasons shown below the table.
 const MAX_REASONS: usize = 10;
@@ -26,12 +26,21 @@ const MAX_REASONS: usize = 10;
 const DEBOUNCE: Duration = Duration::from_millis(100);
 const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
-/// Shows replicas, once or whenever something changes.
-pub(crate) async fn replicas(settings: &Settings, view: &ReplicaViewArgs) -> Outcome {
+/// Shows all replicas or `only` some, once or whenever something changes.
+pub(crate) async fn replicas(
+    settings: &Settings,
+    only: Option<&ObjectRef>,
+    view: &ReplicaViewArgs,
+) -> Outcome {
     let client = settings.client()?;
     let output = view.output.output;
     if !view.watch {
-        show(settings, &client, output).await?;
+        if show(settings, &client, only, output).await? == 0
+            && let Some(resource) = only
+        {
+            // Tell a mistake from an object without replicas.
+            inspect::fetch(&client, &names::resolve_key(settings, resource).await?, false).await?;
+        }
         return Ok(DONE);
     }
     let query = WatchQuery { what: Some("replicas".to_owned()), ..WatchQuery::default() };
@@ -43,7 +52,7 @@ pub(crate) async fn replicas(settings: &Settings, view: &ReplicaViewArgs) -> Out
         if redraw {
             settings.printer.text(CLEAR_SCREEN)?;
         }
-        show(settings, &client, output).await?;
+        show(settings, &client, only, output).await?;
         if !redraw {
             settings.printer.line("")?;
         }
@@ -82,13 +91,23 @@ async fn next_change(client: &Client, stream: &mut Stream) -> Result<WatchKind, 
     }
 }
 
-async fn show(settings: &Settings, client: &Client, output: Output) -> Result<(), Error> {
+/// Returns the number of replicas that it has shown.
+async fn show(
+    settings: &Settings,
+    client: &Client,
+    only: Option<&ObjectRef>,
+    output: Output,
+) -> Result<usize, Error> {
     let query = ReplicaQuery { group: settings.only_group.clone(), name: None };
     let mut list = client.replicas(&query).await?;
+    if let Some(resource) = only {
+        let selected = replica::select(settings, &list.items, resource)?;
+        list.items.retain(|it| selected.contains(&it.key));
+    }
     sort_replicas(&mut list.items);
     print(settings, &list, output)?;
     settings.note_stale(client, Some(list.revision));
-    Ok(())
+    Ok(list.items.len())
 }
 
 fn print(settings: &Settings, found: &ReplicaList, output: Output) -> Result<(), Error> {
@@ -97,10 +116,11 @@ fn print(settings: &Settings, found: &ReplicaList, output: Output) -> Result<(),
         Output::Table | Output::Wide => {
             let wide = output == Output::Wide;
             let now = Timestamp::now();
-            printer.table(&match settings.persona {
+            let table = match settings.persona {
                 Persona::Smr if !wide => legacy_replica_table(list, now),
                 _ => replica_table(list, &found.service_addresses, wide, now),
-            })?;
+            };
+            printer.table(&table.with_names(&names::by_resource(list)))?;
             for line in unavailable_node_notes(list) {
                 printer.note(line);
             }
@@ -150,7 +170,9 @@ pub(crate) async fn images(settings: &Settings, output: Output) -> Outcome {
     list.sort_by(|a, b| smr_model::natural_cmp(&a.container, &b.container));
     let printer = settings.printer;
     match output {
-        Output::Table | Output::Wide => printer.table(&image_table(&list))?,
+        Output::Table | Output::Wide => {
+            printer.table(&names::add_to(image_table(&list), &client).await)?
+        }
         Output::Json => printer.json(&list)?,
         Output::Yaml => printer.yaml(&list)?,
         Output::Name => {

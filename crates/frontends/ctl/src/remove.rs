@@ -29,18 +29,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         let name = group[0];
         match source::read(&group, &options).await? {
             Source::Loaded(more) => pieces.extend(more.sources),
-            Source::NotAPath => match name.parse::<ObjectRef>() {
-                Ok(resource) => keys.push(object_key(settings, &resource)?),
-                Err(_) if name.contains('.') && !name.contains("/kind/") => {
-                    return Err(Error::NoSuchSource { source_name: name.to_owned() });
-                }
-                Err(err) => {
-                    return Err(Error::usage(
-                        format!("`{name}` is neither a path nor a resource: {err}"),
-                        "specify a file, directory, URL, `-`, or a resource such as KIND/GROUP/NAME",
-                    ));
-                }
-            },
+            Source::NotAPath => keys.push(named_object(settings, name).await?),
         }
     }
     if !args.volumes {
@@ -122,6 +111,28 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         removed.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;
     }
     Ok(DONE)
+}
+
+/// Returns the object that a source names, if it is not a path.
+async fn named_object(settings: &Settings, name: &str) -> Result<ObjectKey, Error> {
+    let err = match name.parse::<ObjectRef>() {
+        Ok(resource) => return object_key(settings, &resource),
+        Err(_) if name.contains('.') && !name.contains("/kind/") => {
+            return Err(Error::NoSuchSource { source_name: name.to_owned() });
+        }
+        Err(err) => err,
+    };
+    if let Ok(resource) = smr_cli_runtime::args::resource(name) {
+        let resource = crate::names::resolve(settings, &resource).await?;
+        // A single word may be a missing directory, so it does not mean an object of the default group.
+        if resource.group.is_some() {
+            return object_key(settings, &resource);
+        }
+    }
+    Err(Error::usage(
+        format!("`{name}` is neither a path nor a resource: {err}"),
+        "specify a file, directory, URL, `-`, or a resource such as KIND/GROUP/NAME",
+    ))
 }
 
 /// Returns the keys of the objects defined in a piece.

@@ -2,10 +2,10 @@
 
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_client::Client;
-use smr_model::{ObjectRef, ReplicaKey};
+use smr_model::{ObjectRef, ReplicaKey, ReplicaStatus};
 use smr_wire::{Code, ReplicaQuery};
 
-use super::replica_name;
+use super::{names, replica_name};
 
 /// The result of resolving a replica argument.
 pub(crate) enum ResolvedReplicas<T> {
@@ -49,23 +49,42 @@ pub(crate) async fn with_replicas<T>(
         Err(err) if err.code() == Some(Code::NotFound) => err,
         response => return Ok(ResolvedReplicas::One(response?)),
     };
-    let has_group = resource.group.is_some() || settings.only_group.is_some();
-    let query = ReplicaQuery { group: has_group.then(|| group.clone()), name: None };
-    let replicas = client.replicas(&query).await?.items;
-    let keys: Vec<ReplicaKey> = replicas.into_iter().map(|replica| replica.key).collect();
-    match matching_replicas(&keys, &group, &name).as_slice() {
-        [] => Err(err.into()),
+    // A container of `docker compose` is not in the group of its project.
+    let group = resource.group.clone().filter(|_| !resource.is_kind_implied);
+    let group = group.or_else(|| settings.only_group.clone().filter(|_| resource.group.is_none()));
+    let replicas = client.replicas(&ReplicaQuery { group, name: None }).await?.items;
+    match select(settings, &replicas, resource)?.as_slice() {
+        [] => {
+            names::check_kind(&replicas, resource)?;
+            Err(err.into())
+        }
         [only] => {
             Ok(ResolvedReplicas::One(request(&client, &only.group, &only.generated_name()).await?))
         }
         several @ [first, ..] => {
-            let replicas: Vec<ReplicaKey> = several.iter().copied().cloned().collect();
+            let replicas: Vec<ReplicaKey> = several.to_vec();
             match replicas.iter().all(|key| key.object() == first.object()) {
                 true => Ok(ResolvedReplicas::Object(replicas)),
                 false => Err(ambiguous(settings, resource, &replicas)?),
             }
         }
     }
+}
+
+/// Returns the replicas that an argument names or abbreviates.
+pub(crate) fn select(
+    settings: &Settings,
+    replicas: &[ReplicaStatus],
+    resource: &ObjectRef,
+) -> Result<Vec<ReplicaKey>, Error> {
+    let (group, name) = replica_name(settings, resource)?;
+    let in_scope = replicas.iter().filter(|it| resource.group.is_none() || it.key.group == group);
+    let keys: Vec<ReplicaKey> = in_scope.map(|it| it.key.clone()).collect();
+    let mut found = matching_replicas(&keys, &group, &name);
+    if found.is_empty() {
+        found = names::matching(replicas, resource);
+    }
+    Ok(found.into_iter().cloned().collect())
 }
 
 fn ambiguous(

@@ -3,12 +3,11 @@
 use std::io::{self, IsTerminal as _};
 
 use smr_cli_runtime::{
-    args::{Output, RollbackArgs},
+    args::{Output, RollbackArgs, resource},
     error::Error,
     prompt,
     settings::Settings,
 };
-use smr_model::ObjectRef;
 use smr_wire::{RollbackRequest, RollbackResponse};
 
 use super::{
@@ -17,7 +16,7 @@ use super::{
 use crate::wait_state::ReadinessWait;
 
 pub(crate) async fn run(settings: &Settings, args: &RollbackArgs) -> Outcome {
-    let (mut request, printer) = (request(settings, args)?, settings.printer);
+    let (mut request, printer) = (request(settings, args).await?, settings.printer);
     let client = settings.client()?;
     let asks = !args.yes && !args.dry_run && io::stdin().is_terminal();
     if asks {
@@ -63,24 +62,20 @@ pub(crate) async fn run(settings: &Settings, args: &RollbackArgs) -> Outcome {
     Ok(DONE)
 }
 
-fn request(settings: &Settings, args: &RollbackArgs) -> Result<RollbackRequest, Error> {
+async fn request(settings: &Settings, args: &RollbackArgs) -> Result<RollbackRequest, Error> {
     let mut request =
         RollbackRequest { to: args.to, dry_run: args.dry_run, ..RollbackRequest::default() };
     for target in &args.targets {
-        let parsed = match target.matches('/').count() {
+        if !target.contains('/') {
             // The group of a Compose project has `-` in place of `_`.
-            0 => {
-                request.projects.push(target.replace('_', "-"));
-                continue;
-            }
-            1 => target.parse::<ObjectRef>().or_else(|_| format!("containers/{target}").parse()),
-            _ => target.parse(),
-        };
+            request.projects.push(target.replace('_', "-"));
+            continue;
+        }
         let invalid = |error| {
             let hint = "specify `containers/GROUP/NAME`, or the name of a project";
             Error::usage(format!("`{target}` is not an object: {error}"), hint)
         };
-        request.objects.push(containers_key(settings, &parsed.map_err(invalid)?)?);
+        request.objects.push(containers_key(settings, &resource(target).map_err(invalid)?).await?);
     }
     Ok(request)
 }

@@ -46,11 +46,11 @@ pub(crate) async fn run(settings: &Settings, command: RolloutCommand) -> Outcome
 }
 
 /// Resolves an argument to the key of a `containers` object.
-pub(crate) fn containers_key(
+pub(crate) async fn containers_key(
     settings: &Settings,
     resource: &ObjectRef,
 ) -> Result<ObjectKey, Error> {
-    let key = object_key(settings, resource)?;
+    let key = super::names::resolve_key(settings, resource).await?;
     match key.kind {
         Kind::Containers => Ok(key),
         _ => Err(Error::usage(
@@ -61,7 +61,7 @@ pub(crate) fn containers_key(
 }
 
 async fn status(settings: &Settings, args: &RolloutStatusArgs) -> Outcome {
-    let key = containers_key(settings, &args.resource.resource)?;
+    let key = containers_key(settings, &args.resource.resource).await?;
     let client = settings.client()?;
     let view = match args.wait {
         false => client.rollout(&key.group, &key.name).await?,
@@ -206,7 +206,7 @@ pub(super) fn is_canary(view: &RolloutView, generation: u64) -> bool {
 }
 
 async fn history(settings: &Settings, args: &RolloutViewArgs) -> Outcome {
-    let key = containers_key(settings, &args.resource.resource)?;
+    let key = containers_key(settings, &args.resource.resource).await?;
     let client = settings.client()?;
     let view = client.rollout(&key.group, &key.name).await?;
     let printer = settings.printer;
@@ -228,7 +228,7 @@ async fn change(
     action: RolloutAction,
     undo: Option<&RolloutUndoArgs>,
 ) -> Outcome {
-    let key = containers_key(settings, resource)?;
+    let key = containers_key(settings, resource).await?;
     let client = settings.client()?;
     let request = client.change_rollout(&key.group, &key.name, action, undo.and_then(|it| it.to));
     let response = with_progress_note(settings, "updating the rollout", request).await?;

@@ -13,7 +13,7 @@ use smr_client::Client;
 use smr_model::{Kind, ObjectKey};
 use smr_wire::{CertificateProblemCode, CertificateSource, Code, RouteCertificate, RouteView};
 
-use super::{DONE, Outcome, with_progress_note};
+use super::{DONE, Outcome, names, with_progress_note};
 
 /// Poll interval for certificates, which watches do not report.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,7 +31,14 @@ pub(crate) async fn list(settings: &Settings, format: Option<ObjectFormat>) -> O
         Some(ObjectFormat::Name) => {
             printer.lines(list.items.iter().map(|it| format!("{}{}", it.host, it.path)))?;
         }
-        None => printer.table(&table(&list.items, Timestamp::now(), &TimeZone::system()))?,
+        None => {
+            let table = table(&list.items, Timestamp::now(), &TimeZone::system());
+            let table = names::add_to(table, &client).await;
+            printer.table(&table)?;
+            for line in table.truncated("CERTIFICATE") {
+                printer.note(line);
+            }
+        }
     }
     settings.note_stale(&client, Some(list.revision));
     Ok(DONE)

@@ -9,7 +9,7 @@ use smr_cli_runtime::{
 };
 use smr_wire::{NodeUsage, ReplicaUsage, UsageQuery, UsageSample};
 
-use super::{DONE, Outcome, with_progress_note};
+use super::{DONE, Outcome, names, with_progress_note};
 
 /// Runs `top`.
 pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
@@ -34,7 +34,9 @@ pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
         Output::Name if is_nodes => printer.lines(report.nodes.iter().map(|it| &it.node))?,
         Output::Name => printer.lines(report.replicas.iter().map(|it| &it.replica))?,
         Output::Table | Output::Wide if is_nodes => printer.table(&nodes(&report.nodes))?,
-        Output::Table | Output::Wide => printer.table(&replicas(&report.replicas))?,
+        Output::Table | Output::Wide => {
+            printer.table(&names::add_to(replicas(&report.replicas), &client).await)?
+        }
     }
     for silent in &report.silent {
         printer.note(format_args!("no data from node `{}`: {}", silent.node, silent.message));

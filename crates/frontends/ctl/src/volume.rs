@@ -56,7 +56,8 @@ async fn place(settings: &Settings, args: VolumePlaceArgs) -> Outcome {
 }
 
 async fn forget(settings: &Settings, args: VolumeForgetArgs) -> Outcome {
-    let (group, name) = replica_name(settings, &args.replica.replica)?;
+    let (group, name) =
+        replica_name(settings, &super::names::resolve(settings, &args.replica.replica).await?)?;
     let client = settings.client()?;
     let done = client.forget_volumes(&group, &name, args.volume).await?;
     let printer = settings.printer;

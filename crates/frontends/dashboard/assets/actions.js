@@ -2,9 +2,10 @@
 
 import { question, now } from "./dialog.js";
 import { h } from "./dom.js";
-import { button, field, go, link, to } from "./parts.js";
+import { button, field, go, isSingle, link, nameOf, pill, to } from "./parts.js";
 import { api, exec, may } from "./session.js";
-import { brief } from "./model.js";
+import { brief, canScale } from "./model.js";
+import { lists } from "./store.js";
 
 /** @typedef {import("./model.js").Workload} Workload */
 
@@ -16,9 +17,15 @@ const several = (count, what) => `${count} ${what}${count === 1 ? "" : "s"}`;
 /** Describes how a rollout proceeds. @param {Workload} work */
 const rolling = (work) => `${several(work.replicas.length, "replica")}, ${work.object?.definition.spec.update?.parallelism ?? 1} at a time`;
 
+/** Returns the name that users know a replica by. @param {string} group @param {string} replica */
+export function replicaName(group, replica) {
+  const name = lists.replicas.get(`${group}/${replica}`)?.key.name ?? "";
+  return isSingle(group, name) ? nameOf("containers", group, name).name : replica;
+}
+
 /** @param {Workload} work */
 export const restart = (work) => question({
-  title: `Restart ${work.key}?`,
+  title: `Restart ${work.title}?`,
   effect: () => h("p", null, `Restarts ${rolling(work)}, with the same definition.`),
   action: "Restart",
   command: () => `smrctl restart containers/${work.key}`,
@@ -27,7 +34,7 @@ export const restart = (work) => question({
 
 /** @param {string} group @param {string} replica */
 export const restartReplica = (group, replica) => question({
-  title: `Restart ${replica}?`,
+  title: `Restart ${replicaName(group, replica)}?`,
   effect: () => h("p", null, "Restarts this replica immediately. Other replicas keep running."),
   action: "Restart",
   command: () => `smrctl restart containers/${group}/${replica}`,
@@ -39,7 +46,7 @@ export function scale(work) {
   let wanted = work.wanted;
   const patch = () => JSON.stringify({ spec: { replicas: wanted } });
   question({
-    title: `Scale ${work.key}`,
+    title: `Scale ${work.title}`,
     effect: () => [
       h("label", { class: "typed" }, "Replicas",
         h("input", { type: "number", min: "0", max: "1000", required: true, value: String(wanted), "data-first": true, oninput: (/** @type {any} */ event) => { wanted = event.target.valueAsNumber || 0; } })),
@@ -67,7 +74,7 @@ export const goToLastGood = (work) => now(async () => {
 /** Rolls back to a previous definition. @param {Workload} work @param {number} generation @param {string} [message] */
 export function goBack(work, generation, message) {
   question({
-    title: `Roll back ${work.key} to generation ${generation}?`,
+    title: `Roll back ${work.title} to generation ${generation}?`,
     effect: () => [
       message && h("p", null, "Changes: ", h("code", null, message)),
       h("p", null, `Restores the definition, images and secrets of generation ${generation} and updates ${rolling(work)}.`),
@@ -89,8 +96,9 @@ export function remove(kind, group, name, replicas = 0) {
     : kind === "containers" ? `Stops and removes ${several(replicas, "container")}. Volumes and their data are kept.`
     : kind === "gitops" ? "Also removes the objects applied from this repository, except volumes and objects with pruning disabled."
     : "Replicas that use this object are not affected until they restart.";
+  const shown = nameOf(kind, group, name);
   question({
-    title: `Delete ${kind}/${group}/${name}?`,
+    title: `Delete ${kind}/${shown.group}/${shown.name}?`,
     effect: () => h("p", null, effect),
     action: "Delete",
     danger: true,
@@ -149,13 +157,44 @@ export function nodeAvailability(node, availability) {
   });
 }
 
+/** Returns the button that renews a route's certificate, unless the user or the certificate rules that out. @param {Api.RouteView | undefined} route */
+export const renewButton = (route) => route?.certificate && route.certificate.source !== "certkey" && may("change") &&
+  button("Renew", () => renew(route), { label: `Renew the certificate of ${route.host}` });
+
+/** @param {Api.RouteView} route */
+const renew = ({ host, certificate }) => question({
+  title: `Renew the certificate of ${host}?`,
+  effect: () => h("p", null,
+    certificate?.source === "internal" ? "The cluster's web CA issues a new certificate." : "Orders a new certificate now. The CA's rate limits apply.",
+    certificate?.notAfter && " The current one is served until then."),
+  action: "Renew",
+  command: () => `smrctl cert renew ${/^[\w.-]+$/.test(host) ? host : `'${host}'`}`,
+  run: async () => {
+    await api(`routes/${part(host)}/renew`, { method: "POST" });
+    question({ title: "Renewal requested", effect: () => h("p", null, `The page shows the new certificate of ${host}, or why the order failed.`) });
+  },
+});
+
+export const testAlerts = () => question({
+  title: "Send a test message?",
+  effect: () => h("p", null, "The leader sends one message to every receiver."),
+  action: "Send",
+  command: () => "smrctl alerts test",
+  run: async () => {
+    /** @type {Api.AlertTest} */
+    const { answers, node } = await api("alerts/test", { method: "POST" });
+    const lines = answers.map((it) => h("li", null, pill(it.ok ? "good" : "bad", it.ok ? "sent" : "failed"), " ", h("strong", null, it.receiver), ` ${it.message}`));
+    question({ title: "Test message", effect: () => (lines.length > 0 ? h("ul", { class: "steps" }, lines) : h("p", null, `The leader ${node} has no receivers.`)) });
+  },
+});
+
 /** Runs a command in a container, without a terminal. @param {string} group @param {string} replica */
 export function runCommand(group, replica) {
   let line = "";
   /** @type {any} */
   let said = null;
   question({
-    title: `Run a command in ${replica}`,
+    title: `Run a command in ${replicaName(group, replica)}`,
     wide: true,
     stays: true,
     effect: () => [
@@ -176,6 +215,6 @@ export const workloadActions = (work) => !work.object ? null : [
   link(to("containers", work.group, work.name, "logs"), "Logs"),
   may("change") && [
     button("Restart", () => restart(work)),
-    !work.object.definition.spec.spread && button("Scale", () => scale(work)),
+    canScale(work) && button("Scale", () => scale(work)),
   ],
 ];

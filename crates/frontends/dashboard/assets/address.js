@@ -6,7 +6,7 @@
  */
 
 /** The named top-level pages. */
-export const PAGES = ["workloads", "objects", "gitops", "nodes", "network", "events", "settings"];
+export const PAGES = ["workloads", "objects", "gitops", "nodes", "network", "routes", "alerts", "events", "settings"];
 
 /** @param {string} path @param {string} [search] @returns {Address} */
 export function read(path, search = "") {

@@ -3,8 +3,10 @@
 import { read } from "./address.js";
 import { dialog } from "./dialog.js";
 import { h, render } from "./dom.js";
+import { uncertainty, withAlerts, withNeeds } from "./health.js";
 import { listen } from "./keys.js";
 import { needs, reuse, streamProblem, workloads } from "./model.js";
+import { alerts } from "./pages/alerts.js";
 import { events } from "./pages/events.js";
 import { gitops } from "./pages/gitops.js";
 import { network } from "./pages/network.js";
@@ -12,22 +14,31 @@ import { nodes } from "./pages/nodes.js";
 import { object } from "./pages/object.js";
 import { objects } from "./pages/objects.js";
 import { overview } from "./pages/overview.js";
+import { routes } from "./pages/routes.js";
 import { applyTheme, settings } from "./pages/settings.js";
 import { workload } from "./pages/workload.js";
 import { workloads as workloadPage } from "./pages/workloads.js";
 import { ago, command, go, problem, to } from "./parts.js";
-import { atNode, linkCommand, openSession, session, signIn, token } from "./session.js";
-import { changed, connect, derived, link, lists, onChange, prepare, stream } from "./store.js";
+import { atNode, linkCommand, openSession, session, signIn, token, userWith } from "./session.js";
+import { changed, connect, derived, link, lists, onChange, polled, prepare, stream } from "./store.js";
 
 /** @type {Record<string, (address: import("./address.js").Address, known: Known) => import("./dom.js").Child>} */
-const PAGES = { overview, workloads: workloadPage, workload, objects, object, gitops, nodes, network, events, settings };
+const PAGES = { overview, workloads: workloadPage, workload, objects, object, gitops, nodes, network, routes, alerts, events, settings };
 
-/** @typedef {{workloads: import("./model.js").Workload[], needs: import("./model.js").Need[], now: number}} Known */
+/**
+ * `uncertainty` is the reason why there may be problems that `needs` lacks, or "".
+ * @typedef {{workloads: import("./model.js").Workload[], needs: import("./model.js").Need[], uncertainty: string, now: number}} Known
+ */
 
 /** @type {[string, string][]} */
-const PLACES = [["", "Overview"], ["workloads", "Workloads"], ["nodes", "Nodes"], ["events", "Events"], ["objects", "Objects"], ["gitops", "GitOps"], ["network", "Network"]];
+const PLACES = [
+  ["", "Overview"], ["workloads", "Workloads"], ["nodes", "Nodes"], ["alerts", "Alerts"], ["routes", "Routes"], ["events", "Events"],
+  ["objects", "Objects"], ["gitops", "GitOps"], ["network", "Network"],
+];
 
-const narrow = matchMedia("(max-width: 700px)");
+/** The number of pages that fit into the header of a narrow window. The others are in a menu. */
+const FITTING = [{ query: matchMedia("(max-width: 950px)"), count: 4 }, { query: matchMedia("(max-width: 1250px)"), count: 6 }];
+
 const app = /** @type {HTMLElement} */ (document.getElementById("app"));
 
 /** @type {any} */
@@ -39,11 +50,13 @@ let said = 0;
 /** @type {import("./model.js").Workload[]} */
 let before = [];
 
-const known = derived(["objects", "replicas", "rollouts", "nodes", "gitops"], () => {
+const known = derived(["objects", "replicas", "rollouts", "nodes", "gitops", "alerts", "routes", "link"], () => {
   const now = Date.now();
-  const all = reuse(before, workloads(lists.objects, lists.replicas, lists.rollouts, now));
-  before = all;
-  return { workloads: all, needs: needs(all, lists.nodes, lists.gitops, now), now };
+  const all = workloads(lists.objects, lists.replicas, lists.rollouts, now);
+  const cluster = { alerts: lists.alerts, routes: lists.routes, replicas: lists.replicas, receivers: polled("alerts")?.receivers ?? [] };
+  const found = withAlerts(needs(all, lists.nodes, lists.gitops, now), cluster, now);
+  before = reuse(before, withNeeds(all, found));
+  return { workloads: before, needs: found, now };
 });
 
 /** Opens the context named in the URL. */
@@ -82,7 +95,7 @@ function draw() {
     return;
   }
   // Recompute periodically, because pending replicas become problems over time.
-  const all = known(String(Math.floor(Date.now() / 5000)));
+  const all = { ...known(String(Math.floor(Date.now() / 5000))), uncertainty: uncertainty(stream.live && !link().problem, polled("alerts")) };
   const page = PAGES[address.page];
   render(app, [
     h("a", { key: "skip", class: "skip", href: "#main" }, "Skip to content"),
@@ -104,14 +117,16 @@ function draw() {
     }
     shown = location.pathname;
   }
-  speak(all.needs);
+  speak(all);
 }
 
 /** @param {import("./address.js").Address} address */
 function header(address) {
   const current = { workload: "workloads", object: "objects", overview: "" }[address.page] ?? address.page;
-  const places = PLACES.map(([place, title]) => h("a", { key: place, href: to(place), "aria-current": place === current ? "page" : undefined }, title));
-  const more = h("details", { key: "more", class: "more" }, h("summary", null, "More"), h("div", null, places.slice(4), h("a", { href: to("settings") }, "Settings")));
+  const badge = lists.alerts.size > 0 && h("span", { class: "badge" }, lists.alerts.size);
+  const places = PLACES.map(([place, title]) => h("a", { key: place, href: to(place), "aria-current": place === current ? "page" : undefined }, title, place === "alerts" && badge));
+  const fitting = FITTING.find(({ query }) => query.matches)?.count;
+  const more = h("details", { key: "more", class: "more" }, h("summary", null, "More"), h("div", null, places.slice(fitting), h("a", { href: to("settings") }, "Settings")));
   return h("header", { key: "header" },
     h("div", { class: "where" },
       h("a", { class: "brand", href: to(), "aria-label": "smr, overview" }, "smr"),
@@ -119,8 +134,8 @@ function header(address) {
         ? h("select", { "aria-label": "Cluster", onchange: (/** @type {any} */ event) => go(`/${encodeURIComponent(event.target.value)}`) },
             session.contexts.map((name) => h("option", { key: name, value: name, selected: name === session.context }, name)))
         : h("strong", { class: "context" }, session.context)),
-    h("nav", { class: "places", "aria-label": "Pages" }, narrow.matches ? [places.slice(0, 4), more] : places),
-    h("div", { class: "me" }, light(), h("a", { href: to("settings"), class: "user" }, `${session.user}, ${session.readOnly ? "read-only" : session.role}`)));
+    h("nav", { class: "places", "aria-label": "Pages" }, fitting ? [places.slice(0, fitting), more] : places),
+    h("div", { class: "me" }, light(), h("a", { href: to("settings"), class: "user" }, userWith(session.readOnly ? "read-only" : session.role))));
 }
 
 function light() {
@@ -146,11 +161,10 @@ const gate = (refused) => [
 
 const unknown = () => [h("h1", null, "Page not found"), h("p", null, h("a", { href: to() }, "Go to the overview"))];
 
-/** Announces changes to screen readers, with rate limiting. @param {import("./model.js").Need[]} all */
+/** Announces changes to screen readers, with rate limiting. @param {Known} all */
 function speak(all) {
-  if (Date.now() - said < 10_000) return;
-  const bad = all.filter((need) => need.level === "bad").length;
-  const text = bad ? `Problems: ${bad}` : "No problems";
+  if (Date.now() - said < 10_000 || !polled("alerts")) return;
+  const text = all.needs.length > 0 ? `Problems: ${all.needs.length}` : all.uncertainty || "No problems";
   const place = /** @type {HTMLElement} */ (document.getElementById("said"));
   if (place.textContent === text) return;
   place.textContent = text;
@@ -170,7 +184,7 @@ addEventListener("popstate", changed);
 addEventListener("hashchange", () => location.hash.startsWith("#in=") && start());
 // Another tab has signed in.
 addEventListener("storage", (event) => event.key === "smr.token" && token() && start());
-narrow.addEventListener("change", changed);
+for (const { query } of FITTING) query.addEventListener("change", changed);
 setInterval(changed, 5000);
 onChange(draw);
 applyTheme();

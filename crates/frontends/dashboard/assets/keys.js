@@ -6,10 +6,10 @@ import { h } from "./dom.js";
 /** @type {[string, string][]} */
 const KEYS = [
   ["/", "search"], ["j, k or arrows", "next or previous row"], ["Enter", "open the row"], ["l", "logs of the selected row or current workload"],
-  ["g, then o w e n r i b", "Overview, Workloads, Events, Nodes, Network, GitOps, Objects"], ["Esc", "back"], ["?", "list all shortcuts"],
+  ["g, then o w n a p e b i r", "Overview, Workloads, Nodes, Alerts, Routes and ports, Events, Objects, GitOps, Network"], ["Esc", "back"], ["?", "list all shortcuts"],
 ];
 
-const PLACES = { o: "", w: "workloads", e: "events", n: "nodes", r: "network", i: "gitops", b: "objects" };
+const PLACES = { o: "", w: "workloads", a: "alerts", p: "routes", e: "events", n: "nodes", r: "network", i: "gitops", b: "objects" };
 
 const SETTING = "smr.keys";
 

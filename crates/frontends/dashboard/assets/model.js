@@ -3,9 +3,12 @@
 /**
  * @typedef {"bad" | "warn" | "busy" | "good"} Level
  * @typedef {{key: string, group: string, name: string, object: Api.Object | undefined, replicas: Api.ReplicaStatus[], wanted: number,
- *   ready: number, level: Level, image: string, generation: number, changed: number, rollout: Api.Rollout | null | undefined, nodes: string[]}} Workload
+ *   ready: number, level: Level, image: string, generation: number, changed: number, rollout: Api.Rollout | null | undefined, nodes: string[],
+ *   shown: Name, title: string, need?: Need}} Workload
+ * @typedef {{group: string, name: string}} Name
  * @typedef {{key: string, level: Level, state: string, kind: string, group: string, name: string, title: string,
- *   text: string, since: string, until?: string | null, count: number, replica?: string, canRollBack?: boolean}} Need
+ *   text: string, since: string, until?: string | null, count: number, replica?: string, canRollBack?: boolean,
+ *   workloads?: string[], note?: string}} Need
  * @typedef {{key: string, kind: string, name: string, depth: number, above: string[], view?: Api.GitopsView, object?: Api.GitopsObject}} Branch
  * @typedef {{generation: number, rollout?: Api.Rollout | null}} Change
  */
@@ -41,6 +44,31 @@ export const shortName = (status) => `${status.key.name}-${status.key.index}`;
 
 /** @param {Api.ReplicaStatus} status */
 export const fullName = (status) => `${status.key.group}-${status.key.name}-${status.key.index}`;
+
+/** Returns whether an object is a container of `docker run` or Compose. @param {Api.Object | undefined} object */
+export const isDockerContainer = (object) => Boolean(object?.definition.meta.annotations?.["io.smr.docker.id"]);
+
+/** Returns the Compose project that created a container, if any. @param {Api.Object | undefined} object @returns {string | undefined} */
+export const composeProject = (object) => (isDockerContainer(object) ? object?.definition.spec.labels?.["com.docker.compose.project"] : undefined);
+
+/**
+ * Returns the group and name that users know a workload by. The key of a Docker container is a random id, so
+ * it is shown with the container's name, in the group of its Compose project.
+ * @param {Name} key @param {Api.Object | undefined} object @returns {Name}
+ */
+export function shownName({ group, name }, object) {
+  /** @type {string} */
+  const own = (isDockerContainer(object) && object?.definition.spec.engineName) || name;
+  const project = composeProject(object);
+  if (!project) return { group, name: own };
+  return { group: project, name: (own.startsWith(`${project}-`) && own.slice(project.length + 1)) || own };
+}
+
+/** Returns whether the user can choose the number of replicas. A container's name allows only one. @param {Workload} work */
+export function canScale({ object }) {
+  const spec = object?.definition.spec;
+  return Boolean(spec) && !isDockerContainer(object) && !spec.engineName && !spec.spread && spec.placement?.strategy !== "global";
+}
 
 /** Returns the reason for a replica's state. @param {Api.ReplicaStatus} status */
 export function reasonOf(status) {
@@ -94,8 +122,10 @@ export function workloads(objects, replicas, rollouts, now) {
     const levels = list.map((status) => levelOf(status, now));
     if (ready < wanted) levels.push("busy");
     if (rollout?.state === "paused" && object && rollout.to === object.generation) levels.push("warn");
+    const shown = shownName({ group, name }, object);
     return {
-      key, group, name, object, replicas: list, wanted, ready, rollout,
+      key, group, name, object, replicas: list, wanted, ready, rollout, shown,
+      title: `${shown.group}/${shown.name}`,
       level: worst(levels),
       image: object ? imageOf(object.definition) : (list[0]?.image ?? ""),
       generation: object?.generation ?? 0,
@@ -104,7 +134,7 @@ export function workloads(objects, replicas, rollouts, now) {
       nodes: [...new Set(list.map((status) => status.node).filter(Boolean))].sort(natural),
     };
   });
-  return all.sort((one, other) => natural(one.group, other.group) || natural(one.name, other.name));
+  return all.sort((one, other) => natural(one.shown.group, other.shown.group) || natural(one.shown.name, other.shown.name));
 }
 
 /**
@@ -116,6 +146,7 @@ export function reuse(before, all) {
   return all.map((work) => {
     const was = old.get(work.key);
     const same = was && was.object === work.object && was.rollout === work.rollout && was.level === work.level &&
+      was.need?.state === work.need?.state && was.need?.text === work.need?.text &&
       was.replicas.length === work.replicas.length && was.replicas.every((status, at) => status === work.replicas[at]);
     return same ? was : work;
   });
@@ -183,7 +214,25 @@ export function needs(all, nodes, gitops, now) {
       since: view.status.since ?? "", count: 1,
     });
   }
-  return found.sort((one, other) => ORDER[one.level] - ORDER[other.level] || natural(one.key, other.key));
+  return found.sort(worstFirst);
+}
+
+/** @param {Need} one @param {Need} other */
+export const worstFirst = (one, other) => ORDER[one.level] - ORDER[other.level] || natural(one.key, other.key);
+
+/**
+ * Returns the state of a workload in one word, and its reason.
+ * @param {Workload} work @param {boolean} isCertain whether all alerts are known @param {number} now
+ */
+export function workloadState(work, isCertain, now) {
+  if (work.need) return { state: work.need.state, text: work.need.kind === "routes" ? `${work.need.name}: ${work.need.text}` : work.need.text };
+  if (work.level === "good") {
+    const ended = ["stopped", "completed"].find((state) => work.replicas.length > 0 && work.replicas.every((status) => status.state === state));
+    return { state: ended ?? (isCertain ? "healthy" : "ready"), text: "" };
+  }
+  const status = work.replicas.find((status) => levelOf(status, now) === "bad") ?? work.replicas.find((status) => levelOf(status, now) !== "good");
+  if (status) return { state: stateOf(status), text: reasonOf(status) };
+  return { state: work.level === "warn" ? "paused" : work.object ? "updating" : "removing", text: "" };
 }
 
 /** @param {Api.GitopsState | undefined} state @returns {Level} */
@@ -289,12 +338,4 @@ export function streamProblem({ live, hasOpened, at, retry }, atNode) {
   }
   return `Showing data from ${new Date(at).toLocaleTimeString()}: ` +
     (atNode ? "the node is not responding. Retrying." : "the dashboard is not responding. Retrying. If `smrctl dashboard` has exited, restart it and open the new link.");
-}
-
-/** Describes the certificate of a route. @param {Api.RouteCertificate} certificate @returns {{level: Level, state: string, text: string}} */
-export function certificateState({ source, notAfter, problem }) {
-  const valid = notAfter && `until ${notAfter.slice(0, 10)}${source === "internal" ? " (cluster CA)" : source === "certkey" ? " (certkey)" : ""}`;
-  const why = problem && `${problem.message}${problem.nextTry ? `; next try ${new Date(problem.nextTry).toLocaleString()}` : ""}`;
-  if (valid) return why ? { level: "warn", state: "valid", text: `${valid}; renewal failed: ${why}` } : { level: "good", state: "valid", text: valid };
-  return why ? { level: "bad", state: "missing", text: why } : { level: "busy", state: "pending", text: "" };
 }

@@ -2,9 +2,9 @@
 
 import { path, withQuery } from "./address.js";
 import { h } from "./dom.js";
-import { word } from "./model.js";
+import { isDockerContainer, shownName, word } from "./model.js";
 import { session } from "./session.js";
-import { changed } from "./store.js";
+import { changed, lists } from "./store.js";
 
 /** @typedef {import("./dom.js").Child} Child @typedef {import("./model.js").Level} Level */
 
@@ -20,9 +20,27 @@ export const to = (...parts) => path(session.context, ...parts);
 /** @param {string} href @param {...Child} children */
 export const link = (href, ...children) => h("a", { href }, children);
 
+/** Returns the group and name that users know an object by. @param {string} kind @param {string} group @param {string} name */
+export const nameOf = (kind, group, name) => shownName({ group, name }, kind === "containers" ? lists.objects.get(`${group}/${name}`) : undefined);
+
+/** Returns whether an object is a Docker container, whose only replica needs no name. @param {string} group @param {string} name */
+export const isSingle = (group, name) => isDockerContainer(lists.objects.get(`${group}/${name}`));
+
 /** Renders an object's name as a link. @param {string} kind @param {string} group @param {string} name */
-export const objectLink = (kind, group, name) =>
-  h("a", { href: to(kind, group, name), class: "name" }, h("span", { class: "dim" }, `${group}/`), name);
+export function objectLink(kind, group, name) {
+  const shown = nameOf(kind, group, name);
+  return h("a", { href: to(kind, group, name), class: "name" }, h("span", { class: "dim" }, `${shown.group}/`), shown.name);
+}
+
+/** Renders the subject of a problem or an alert as a link. @param {import("./health.js").Subject} subject */
+export function subjectLink({ kind, group, name, title }) {
+  const href = kind === "nodes" ? to(kind, name) : kind === "routes" ? withQuery(to(kind), { find: name }) : to(kind);
+  const isRedundant = title.startsWith("replica") && isSingle(group, name);
+  return [group ? objectLink(kind, group, name) : h("a", { class: "name", href }, name), title && !isRedundant && h("span", { class: "dim" }, ` ${title}`)];
+}
+
+/** Renders a list of links to nodes, or their number if there are many. @param {string[]} names */
+export const nodeLinks = (names) => (names.length > 3 ? `${names.length} nodes` : names.map((name, at) => [at > 0 && ", ", link(to("nodes", name), name)]));
 
 /** Renders a relative time. @param {string | null | undefined} time */
 export const ago = (time) => time && h("time", { time });

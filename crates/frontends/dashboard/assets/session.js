@@ -63,6 +63,9 @@ export const exec = (group, replica, command) =>
 export const may = (what) =>
   !session.readOnly && (session.role === "admin" || (what === "change" && session.role === "operator"));
 
+/** Returns the user's name and role, or one word if they are the same. @param {string} role */
+export const userWith = (role) => (session.user === role ? role : `${session.user}, ${role}`);
+
 /** @param {string} path @param {{method?: string, body?: string, type?: string, accept?: string}} options */
 async function send(path, { method = "GET", body, type = "application/json", accept }) {
   /** @type {Record<string, string>} */

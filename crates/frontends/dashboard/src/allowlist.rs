@@ -31,6 +31,8 @@ const RULES: &[(&Route, &[&str])] = &[
     (&endpoints::ROLL_BACK.route, &[]),
     (&endpoints::REQUEST_GITOPS.route, &[]),
     (&endpoints::PATCH_NODE.route, &[]),
+    (&endpoints::RENEW_ROUTE.route, &[]),
+    (&endpoints::TEST_ALERTS.route, &[]),
 ];
 
 /// Checks that a page may make this request. `path` is the raw path after `/api/v1/`. If
@@ -140,6 +142,8 @@ mod tests {
             (Method::POST, "replicas/shop/web/restart", ""),
             (Method::POST, "gitops/shop/main/sync", ""),
             (Method::PATCH, "nodes/n1", ""),
+            (Method::POST, "routes/*.example.com/renew", ""),
+            (Method::POST, "alerts/test", ""),
         ] {
             assert!(passes(method.clone(), path, query, false), "{method} {path}");
             assert!(!passes(method.clone(), path, query, true), "{method} {path}");

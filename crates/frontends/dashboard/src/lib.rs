@@ -26,6 +26,7 @@ mod log_feed;
 mod logs;
 mod names;
 mod peer_uid;
+mod polled;
 mod relay;
 mod rollouts;
 mod server;

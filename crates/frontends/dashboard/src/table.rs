@@ -14,6 +14,8 @@ const MAX_TOMBSTONES: usize = 5000;
 /// A list of entries that pages display.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum List {
+    /// The status of the sources: of all watches under the empty key, and of each polled list under
+    /// its name.
     Link,
     Objects,
     Replicas,
@@ -21,10 +23,13 @@ pub(crate) enum List {
     Gitops,
     Rollouts,
     Events,
+    Alerts,
+    Routes,
 }
 
 impl List {
-    fn name(self) -> &'static str {
+    /// Returns the name that pages know the list by.
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Link => "link",
             Self::Objects => "objects",
@@ -33,6 +38,8 @@ impl List {
             Self::Gitops => "gitops",
             Self::Rollouts => "rollouts",
             Self::Events => "events",
+            Self::Alerts => "alerts",
+            Self::Routes => "routes",
         }
     }
 }

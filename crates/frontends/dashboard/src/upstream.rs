@@ -10,6 +10,7 @@ use tokio::{sync::watch, time::MissedTickBehavior};
 use crate::{
     changes::{self, WatchRevisions},
     cluster::Request,
+    polled,
     relay::{Relay, Source},
     table::List,
 };
@@ -30,14 +31,16 @@ pub(crate) async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
         let Some(relay) = relay.upgrade() else { return };
         tokio::select! {
             () = wait_until_idle(&mut pages) => {}
-            ((), (), ()) = async {
+            ((), (), (), ()) = async {
                 tokio::join!(
+                    polled::follow(&relay),
                     changes::follow(&relay, &mut revisions),
                     events(&relay, &mut from),
                     repositories(&relay),
                 )
             } => {}
         }
+        relay.update(polled::expire);
     }
 }
 

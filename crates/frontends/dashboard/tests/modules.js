@@ -5,8 +5,10 @@ import { test } from "node:test";
 
 import { path, read, withQuery } from "./address.js";
 import { points, processors, together } from "./curve.js";
+import { certificateState, delivery, subjectOf, uncertainty, withAlerts, withNeeds } from "./health.js";
 import { pattern, plain } from "./log.js";
-import { certificateState, gitopsTree, levelOf, matches, natural, needs, ranges, reuse, size, stateOf, streamProblem, withAbove, workloads } from "./model.js";
+import { canScale, gitopsTree, levelOf, matches, natural, needs, ranges, reuse, size, stateOf, streamProblem, withAbove, workloadState, workloads } from "./model.js";
+import { portText, publishedPorts, routeUrl } from "./published.js";
 
 const NOW = Date.parse("2026-01-31T10:00:00Z");
 const before = (seconds) => new Date(NOW - seconds * 1000).toISOString();
@@ -147,10 +149,110 @@ test("a WebSocket that never opens is told apart from a node that is gone", () =
 });
 
 test("a certificate shows its expiry, or why there is none", () => {
-  const shown = (certificate) => Object.values(certificateState({ source: "acme", ...certificate }));
+  const shown = (certificate, alert) => Object.values(certificateState({ source: "acme", ...certificate }, alert, NOW));
   const [notAfter, problem] = ["2027-03-03T10:00:00Z", { code: "no_address", message: "a.org has no address" }];
   assert.deepEqual(shown({}), ["busy", "pending", ""]);
-  assert.deepEqual(shown({ problem }), ["bad", "missing", "a.org has no address"]);
+  assert.deepEqual(shown({ problem }), ["bad", "no certificate", "a.org has no address"]);
   assert.deepEqual(shown({ notAfter, source: "internal" }), ["good", "valid", "until 2027-03-03 (cluster CA)"]);
-  assert.deepEqual(shown({ notAfter, problem }), ["warn", "valid", "until 2027-03-03; renewal failed: a.org has no address"]);
+  assert.deepEqual(shown({ notAfter, problem }), ["warn", "not renewed", "valid until 2027-03-03; renewal failed: a.org has no address"]);
+  assert.deepEqual(shown({ notAfter, source: "certkey" }, { state: "ends" }), ["warn", "expiring", "valid until 2027-03-03 (certkey)"]);
+  assert.deepEqual(shown({ notAfter: before(1) }), ["bad", "expired", "was valid until 2026-01-31"]);
+});
+
+const alert = (object, state, more = {}) => ({ object, state, reason: "why", since: before(30), ...more });
+const route = (certificate) => ({ host: "a.org", object: { group: "shop", name: "web" }, certificate: { source: "acme", ...certificate } });
+const VALID = route({ notAfter: "2027-03-03T10:00:00Z" });
+
+/** Returns the problems and the only workload of a cluster. */
+function assess({ statuses = [1, 2, 3].map((index) => status(index)), nodes = [], alerts = [], routes = [VALID], receivers = [] }) {
+  const by = (items, key) => new Map(items.map((it) => [key(it), it]));
+  const works = all(statuses);
+  const found = withAlerts(needs(works, by(nodes, (it) => it.id), new Map(), NOW), {
+    alerts: by(alerts, (it) => it.object), routes: by(routes, (it) => it.host), replicas: by(statuses, (it) => `shop/shop-web-${it.key.index}`), receivers,
+  }, NOW);
+  return { found, states: found.map((need) => need.state), work: withNeeds(works, found)[0] };
+}
+
+test("every alert is a problem, also when all statuses look fine", () => {
+  assert.deepEqual(assess({}).found, []);
+  for (const [one, kind, name, isOfWorkload] of [
+    [alert("containers/shop/shop-web-2", "backoff"), "containers", "web", true],
+    [alert("containers/shop/shop-web-9", "pending"), "containers", "web", true],
+    [alert("rollout/shop/web", "rolled_back"), "containers", "web", true],
+    [alert("rollout/shop/web", "backoff"), "containers", "web", true],
+    [alert("route/a.org", "no certificate"), "routes", "a.org", true],
+    [alert("route/a.org", "ends"), "routes", "a.org", true],
+    [alert("route/removed.org", "not renewed"), "routes", "removed.org", false],
+    [alert("node/n1", "down", { node: "n1" }), "nodes", "n1", false],
+    [alert("disk/n1", "low", { node: "n1" }), "nodes", "n1", false],
+    [alert("certificate/n1", "ends", { node: "n1" }), "nodes", "n1", false],
+    [alert("certificate/authority", "ends"), "alerts", "Cluster CA", false],
+    [alert("gitops/shop/apps", "drifted"), "gitops", "apps", false],
+    [alert("backup/nightly", "of a newer version"), "alerts", "backup/nightly", false],
+  ]) {
+    const { found, work } = assess({ alerts: [one] });
+    assert.deepEqual(found.map((need) => [need.kind, need.name]), [[kind, name]], one.object);
+    assert.equal(workloadState(work, true, NOW).state === "healthy", !isOfWorkload, one.object);
+  }
+  assert.equal(subjectOf(alert("containers/my-shop/my-shop-web-2-10", "failed")).name, "web-2");
+});
+
+test("a problem that also has an alert is shown once, and hides no other alert", () => {
+  const statuses = [status(1), status(2), status(3, { state: "backoff", ready: false })];
+  const crash = alert("containers/shop/shop-web-3", "backoff");
+  assert.deepEqual(assess({ statuses, alerts: [crash, alert("rollout/shop/web", "backoff")] }).states, ["backoff"]);
+  assert.deepEqual(assess({ statuses, alerts: [crash, alert("rollout/shop/web", "rolled_back")] }).states, ["backoff", "rolled_back"]);
+  const nodes = [{ id: 1, name: "n1", version: "1", health: { state: "down" } }];
+  const ofNode = [["node/n1", "down"], ["certificate/n1", "ends"]].map(([object, state]) => alert(object, state, { node: "n1" }));
+  assert.deepEqual(assess({ nodes, alerts: ofNode }).states, ["down", "expiring"]);
+  const routes = [route({ problem: { message: "refused" } })];
+  for (const alerts of [[], [alert("route/a.org", "no certificate")]]) {
+    const { states, work } = assess({ routes, alerts });
+    assert.deepEqual([states, workloadState(work, true, NOW)], [["no certificate"], { state: "no certificate", text: "a.org: refused" }]);
+    assert.notEqual(reuse([assess({}).work], [work])[0].level, "good");
+  }
+  const recovered = assess({ alerts: [3, 1, 2].map((index) => alert(`containers/shop/shop-web-${index}`, "backoff")) }).found;
+  assert.deepEqual(recovered.map((need) => [need.level, need.title]), [["warn", "replicas 1 to 3"]]);
+});
+
+test("nothing is healthy until the alerts are known", () => {
+  assert.equal(uncertainty(true, { problem: null }), "");
+  assert.match(uncertainty(true, undefined), /Loading/);
+  assert.match(uncertainty(true, { problem: { message: "no leader" } }), /cannot be loaded: no leader/);
+  assert.match(uncertainty(false, { problem: null }), /out of date/);
+  assert.equal(workloadState(assess({}).work, false, NOW).state, "ready");
+});
+
+test("an alert counts as sent only to the receivers that accepted it", () => {
+  const told = { ops: { state: "begin" }, chat: { state: "sending" }, mail: { state: "end" } };
+  const states = (error) => ["ops", "chat", "mail", "new"].map((name) => delivery({ told }, { name, error }).state);
+  assert.deepEqual(states(), ["sent", "sending", "queued", "queued"]);
+  assert.deepEqual(states("refused"), ["sent", "failing", "failing", "failing"]);
+  assert.deepEqual(assess({ receivers: [{ name: "ops" }, { name: "chat", error: "refused" }] }).found.map((need) => need.name), ["chat"]);
+});
+
+test("a Docker container has its user's name and project, and cannot be scaled", () => {
+  const container = (engineName, project) => {
+    const labels = project && { "com.docker.compose.project": project };
+    const definition = { meta: { annotations: { "io.smr.docker.id": "1" } }, spec: { engineName, labels } };
+    return workloads(new Map([["docker/c1", { key: { group: "docker", name: "c1" }, definition }]]), new Map(), new Map(), NOW)[0];
+  };
+  const all = [container("mydb"), container("blog-web-1", "blog"), container("own_name", "blog"), container(undefined)];
+  assert.deepEqual(all.map((work) => work.title), ["docker/mydb", "blog/web-1", "blog/own_name", "docker/c1"]);
+  assert.ok(!all.some(canScale));
+  const scalable = [{}, { engineName: "db" }, { placement: { strategy: "global" } }].map((spec) => canScale({ object: object(spec) }));
+  assert.deepEqual(scalable, [true, false, false]);
+});
+
+test("each published port is listed once, with the number that Docker chose", () => {
+  const listed = (ports, ...bound) => publishedPorts({ replicas: bound.map((it, at) => status(at + 1, { ports, container: { ports: it } })), object: object({ ports }) })
+    .map((port) => [portText(port), ...port.nodes].join(" "));
+  const on = (host, container, protocol = "tcp", addresses = ["0.0.0.0", "::"]) => addresses.map((address) => ({ address, host, container, protocol }));
+  assert.deepEqual(listed([{ host: "8101", container: "80", mode: "ingress" }, { container: "81" }], [], []), ["*:8101->80/tcp"]);
+  assert.deepEqual(listed([{ host: "8080", container: "80" }], on(8080, 80), on(8080, 80)), [":8080->80/tcp n1 n2"]);
+  assert.deepEqual(listed([{ host: "0", container: "80" }], on(32769, 80), on(32768, 80)), [":32768->80/tcp n2", ":32769->80/tcp n1"]);
+  assert.deepEqual(listed([{ host: "[::1]:8000-8010", container: "80" }], on(8001, 80, "tcp", ["::1"])), ["[::1]:8001->80/tcp n1"]);
+  assert.deepEqual(listed([{ host: "53-54", container: "53-54/udp" }], [...on(53, 53, "udp"), ...on(54, 54, "udp"), ...on(53, 53)]), [":53-54->53-54/udp n1", ":53->53/tcp n1"]);
+  assert.deepEqual(listed([{ host: "127.0.0.1:80", container: "80" }, { host: "0", container: "81" }]), ["127.0.0.1:80->80/tcp"], "without replicas");
+  assert.equal(routeUrl({ host: "2001:db8::1", path: "/a" }, true), "https://[2001:db8::1]/a");
 });

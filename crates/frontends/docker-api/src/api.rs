@@ -34,6 +34,8 @@ pub struct DockerApi {
     pub(crate) image_configs: Arc<crate::inspect::ImageConfigs>,
     pub(crate) pulls: Arc<crate::images::RecentPulls>,
     pub(crate) host: Arc<SwarmHost>,
+    /// Whether this clone serves the sockets that containers mount.
+    pub(crate) is_mounted: bool,
 }
 
 impl DockerApi {
@@ -51,6 +53,7 @@ impl DockerApi {
             runtime,
             engines,
             host: Arc::new(host),
+            is_mounted: false,
             image_configs: Arc::default(),
             pulls: Arc::default(),
         }
@@ -124,6 +127,7 @@ impl DockerApi {
             let message = format!("role `{role}` of `{user}` is not allowed to {method} {path}");
             return Err(Failure::new(StatusCode::FORBIDDEN, message));
         }
+        self.check_manager(route.path)?;
         parts.headers.remove(TUNNEL);
         parts.headers.remove(TUNNEL_BODY_LENGTH);
         let call = Call {

@@ -1,10 +1,12 @@
 //! `docker events` for the whole cluster.
 //!
 //! Each request merges the event streams of all engines ([`engines`]) with the changes of objects
-//! ([`objects`]). An engine's events get the cluster's identities in [`translate`].
+//! ([`objects`], [`swarm`]). An engine's events get the cluster's identities in [`translate`].
 
 mod engines;
 mod objects;
+mod swarm;
+mod tasks;
 mod translate;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -84,6 +86,7 @@ async fn events(call: Call, _: RelayBody) -> Reply {
     if since.is_none() && until.is_none() {
         past.clear();
     }
+    past.retain(|event| subscription.translator.shows(event));
     subscription.connect(&mut past).await?;
     tokio::spawn(async move {
         let client = subscription.client.clone();
@@ -144,12 +147,12 @@ impl Subscription {
                 biased;
                 () = &mut end => break,
                 // End the stream if the client has lagged so far that events were dropped.
-                event = self.objects.recv() => self.send(&event.ok()?).await?,
+                event = self.objects.recv() => self.send_object_event(&event.ok()?).await?,
                 Some((node, event)) = engines.recv() => {
                     self.translator.await_object(node, &event).await;
                     // Send pending object events first, so that `create` precedes `start`.
                     while let Ok(event) = self.objects.try_recv() {
-                        self.send(&event).await?;
+                        self.send_object_event(&event).await?;
                     }
                     if let Some(event) = self.translator.translate(node, event).await {
                         self.send(&event).await?;
@@ -167,7 +170,8 @@ impl Subscription {
 
     fn members(&self) -> BTreeSet<u64> {
         let members = self.call.control().members().unwrap_or_default();
-        members.iter().map(|member| member.id).chain([self.call.control().node_id()]).collect()
+        let ids = members.iter().map(|member| member.id).chain([self.call.control().node_id()]);
+        ids.filter(|id| self.call.api.lists_node(*id)).collect()
     }
 
     fn engine(&self, node: u64) -> EngineEvents {
@@ -179,6 +183,10 @@ impl Subscription {
         if self.nodes.insert(engine.node) {
             self.tasks.spawn(engine.follow(self.from_engines.clone()));
         }
+    }
+
+    async fn send_object_event(&mut self, event: &Event) -> Option<()> {
+        if self.translator.shows(event) { self.send(event).await } else { Some(()) }
     }
 
     /// Sends an event if it matches the time range and the filters. Returns `None` if the client

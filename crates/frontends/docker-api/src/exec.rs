@@ -11,6 +11,7 @@ use smr_docker_spec::identity::is_full_id;
 use crate::{
     call::{Call, read_json},
     container::Container,
+    ignored::read_request,
     relay::Format,
     reply::{self, Failure, Reply, full},
     route::{Route, route},
@@ -59,7 +60,8 @@ async fn create(call: Call, body: RelayBody) -> Reply {
 }
 
 async fn start(mut call: Call, body: RelayBody) -> Reply {
-    let request = read_json(body).await?;
+    // The engine gets the other fields.
+    let (request, _) = read_request(body, "ExecStart").await?;
     let exec = find(&call).await?;
     let is_detached = request["Detach"] == true;
     let format = if is_detached { Format::Opaque } else { output_format(request["Tty"] == true) };

@@ -17,9 +17,11 @@ mod events;
 mod exec;
 mod hijack;
 mod ids;
+mod ignored;
 mod images;
 mod inspect;
 mod lifecycle;
+mod mounted_sockets;
 mod networks;
 mod nodes;
 mod projection;
@@ -43,6 +45,8 @@ mod unsupported;
 mod volumes;
 
 pub use api::DockerApi;
+pub use ignored::{report_ignored, swarm_settings};
+pub use mounted_sockets::{MountedListener, MountedSockets};
 pub use socket::{IDLE_TIMEOUT, SocketServer};
 pub use socket_file::SocketFile;
 pub use swarm::{

@@ -1,19 +1,21 @@
 //! `docker network`.
 
 mod connection;
+mod ingress;
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use http::StatusCode;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use smr_cluster_admin::ControlExt as _;
 use smr_control::{DecryptedObject, Error, NetworkState, RelayBody};
 use smr_docker_spec::{
     identity::docker_id,
-    network::{BRIDGE, CLUSTER, INGRESS, NetworkDetails, PREDEFINED, docker_name, to_definition},
+    network::{BRIDGE, CLUSTER, NetworkDetails, PREDEFINED, docker_name, to_definition},
     resource::{flag_filter, until_filter},
 };
-use smr_keyspace::SWARM;
+use smr_keyspace::MEMBERS;
 use smr_model::{
     EngineState, Kind, Spec,
     spec::{NetworkRef, OVERLAY},
@@ -22,8 +24,9 @@ use smr_swarm_spec::identity::is_from_swarm_client;
 
 use crate::{
     DockerApi,
-    call::{Call, read_json},
+    call::Call,
     ids::{derived_id, random_id},
+    ignored::read_request,
     reply::{Failure, Reply, empty, json},
     route::{Route, route},
     swarm_objects::SwarmObject,
@@ -126,24 +129,15 @@ impl DockerApi {
         Ok(predefined.chain(others).collect())
     }
 
-    /// Returns Swarm's `ingress` network once `docker swarm init` has run. It is only a placeholder
-    /// that nothing can join, because published ports need no network here.
-    fn ingress_network(&self, networks: &[Network]) -> Result<Option<Network>, Failure> {
-        let is_initialized = self.control.has_row(&SWARM)?;
-        if !is_initialized || networks.iter().any(|it| it.name == INGRESS) {
-            return Ok(None);
+    /// Adjusts the scopes of networks if this node is alone.
+    fn narrow_scopes(&self, networks: &mut [Network]) -> Result<(), Failure> {
+        if self.control.keys(&MEMBERS)?.len() == 1 {
+            let is_swarm_active = self.control.admin().is_swarm_active()?;
+            for network in networks {
+                network.details.narrow_scope(is_swarm_active);
+            }
         }
-        Ok(networks.first().map(|bridge| Network {
-            id: derived_id(&format!("{}/{INGRESS}", bridge.id)),
-            name: INGRESS.to_owned(),
-            reference: NetworkRef { name: INGRESS.to_owned(), ..NetworkRef::default() },
-            details: NetworkDetails {
-                driver: OVERLAY.to_owned(),
-                is_attachable: false,
-                ..bridge.details.clone()
-            },
-            object: None,
-        }))
+        Ok(())
     }
 
     /// Like [`find_network`](Self::find_network), and also finds `ingress`.
@@ -152,7 +146,7 @@ impl DockerApi {
             Err(missing) if missing.status == StatusCode::NOT_FOUND => {
                 let ingress = self.ingress_network(&self.networks().await?)?;
                 ingress
-                    .filter(|it| reference == INGRESS || it.id.starts_with(reference))
+                    .filter(|it| reference == it.name || it.id.starts_with(reference))
                     .ok_or(missing)
             }
             found => found,
@@ -210,6 +204,7 @@ async fn list(call: Call, _: RelayBody) -> Reply {
     call.api.catch_up().await;
     let mut networks = call.api.networks().await?;
     networks.extend(call.api.ingress_network(&networks)?);
+    call.api.narrow_scopes(&mut networks)?;
     networks.retain(|it| it.details.matches(&it.id, &it.name, &filters));
     if let Some(wanted) = flag_filter(&filters, "dangling")? {
         let used = call.api.used_networks().await?;
@@ -221,7 +216,12 @@ async fn list(call: Call, _: RelayBody) -> Reply {
 }
 
 async fn inspect(call: Call, _: RelayBody) -> Reply {
-    let network = call.api.find_listed_network(&call.name).await?;
+    let mut network = call.api.find_listed_network(&call.name).await?;
+    call.api.narrow_scopes(std::slice::from_mut(&mut network))?;
+    // `docker service` asks for the scope `swarm`, and services can join every network.
+    if !["", "swarm", network.details.scope()].contains(&call.query.text("scope")) {
+        return Err(Failure::not_found(format!("network {} not found", call.name)));
+    }
     let overlay = call.control().network().state()?;
     let mut shown = network.to_json(&overlay, call.control().node_id());
     let subnet_len =
@@ -245,7 +245,7 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
 }
 
 async fn create(call: Call, body: RelayBody) -> Reply {
-    let request = read_json(body).await?;
+    let (request, unread) = read_request(body, "NetworkCreate").await?;
     let name = request["Name"].as_str().unwrap_or_default();
     if PREDEFINED.iter().any(|(it, _)| *it == name) || name == "default" {
         let message = format!("operation is not permitted on predefined {name} network ");
@@ -253,16 +253,22 @@ async fn create(call: Call, body: RelayBody) -> Reply {
     }
     call.api.catch_up().await;
     let (id, overlay) = (random_id()?, call.control().network().state()?);
-    let (definition, warnings) = to_definition(&request, &id, overlay.config.is_some())?;
     let exists = || Failure::conflict(format!("network with name {name} already exists"));
     let networks = call.api.networks().await?;
     let ingress = call.api.ingress_network(&networks)?;
     if networks.iter().chain(&ingress).any(|it| it.name == name || it.reference.name == name) {
-        return Err(exists());
+        return Err(call.api.explain_conflict(&request, exists().message).await);
     }
+    if request["Ingress"] == true && call.control().admin().is_swarm_active()? {
+        return ingress::create(&call, &request, &networks).await;
+    }
+    let (definition, mut warnings) = to_definition(&request, &id, overlay.config.is_some())?;
+    warnings.extend(unread);
     check_capacity(&overlay, &networks)?;
+    let key = definition.key();
     match call.control().apply_definitions(vec![definition], None, false, &call.actor).await {
         Ok(_) => {
+            call.report_ignored(&key, &warnings).await;
             Ok(json(StatusCode::CREATED, &json!({ "Id": id, "Warning": warnings.join("; ") })))
         }
         Err(Error::NameTaken { .. }) => Err(exists()),
@@ -301,6 +307,9 @@ async fn delete(call: &Call, network: &Network) -> Result<(), Failure> {
     let name = &network.name;
     let forbidden = |message: String| Failure::new(StatusCode::FORBIDDEN, message);
     let Some(key) = network.object.as_ref().map(|object| object.key()) else {
+        if network.details.driver == OVERLAY {
+            return ingress::remove(call).await;
+        }
         return Err(forbidden(format!("{name} is a pre-defined network and cannot be removed")));
     };
     if !network.is_created_by_client() {

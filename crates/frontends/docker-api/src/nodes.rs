@@ -6,13 +6,14 @@ use serde_json::Value;
 use smr_cluster_admin::ControlExt as _;
 use smr_control::{ClusterError, Error, RelayBody};
 use smr_keyspace::{MEMBERS, NODE_SETTINGS, NODES};
-use smr_model::NodeRole;
+use smr_model::{Kind, NodeRole, ObjectKey};
 use smr_swarm_spec::node::{self, Node, NodeSpec, tls_info};
 use smr_wire::NodePatch;
 
 use crate::{
     DockerApi,
-    call::{Call, read_json},
+    call::Call,
+    ignored::read_request,
     reply::{Failure, Reply, empty, json},
     route::{Route, route},
 };
@@ -81,9 +82,14 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
 }
 
 async fn update(call: Call, body: RelayBody) -> Reply {
-    let (spec, version) = (read_json(body).await?, requested_version(&call, "node")?);
+    let (spec, mut warnings) = read_request(body, "Node").await?;
+    let version = requested_version(&call, "node")?;
     let node = call.api.find_swarm_node(&call.name).await?;
-    let NodeSpec { labels, role, availability } = NodeSpec::parse(&spec, &node.member.name)?;
+    let NodeSpec { labels, role, availability } = NodeSpec::parse(&spec)?;
+    if spec["Name"].as_str().is_some_and(|it| !it.is_empty() && it != node.member.name) {
+        let warning = "Name has no effect: a node keeps the name it joined with, which is `node.name` in smr.toml";
+        warnings.push(warning.to_owned());
+    }
     if version != node.version {
         return Err(Failure::out_of_sequence());
     }
@@ -107,6 +113,7 @@ async fn update(call: Call, body: RelayBody) -> Reply {
         }
         Err(error) => return Err(error.into()),
     }
+    call.report_ignored(&ObjectKey::new(Kind::Custom, "node", &node.member.name), &warnings).await;
     if role == NodeRole::Worker {
         // Scripts remove or stop the node next, which is safe only once it has lost its vote.
         admin.wait_until_not_voter(node.member.id).await;

@@ -10,8 +10,9 @@ use smr_swarm_spec::{
 };
 
 use crate::{
-    call::{Call, read_json},
+    call::Call,
     ids::random_swarm_id,
+    ignored::read_request,
     reply::{Failure, Reply, empty, json},
     route::{Access, Route},
     swarm_objects::SwarmObject,
@@ -84,7 +85,7 @@ async fn inspect(kind: Kind, call: Call, _: RelayBody) -> Reply {
 }
 
 async fn create(kind: Kind, call: Call, body: RelayBody) -> Reply {
-    let (spec, id) = (read_json(body).await?, random_swarm_id()?);
+    let ((spec, warnings), id) = (read_request(body, "Secret").await?, random_swarm_id()?);
     let definition = secret::to_definition(kind, &spec, &id)?;
     let name = identity::name(&definition);
     let exists = || {
@@ -97,15 +98,19 @@ async fn create(kind: Kind, call: Call, body: RelayBody) -> Reply {
     if call.api.swarm_objects(kind).await?.iter().any(|it| it.name.eq_ignore_ascii_case(&name)) {
         return Err(exists());
     }
+    let key = definition.key();
     match call.control().apply_at_revision(definition, 0, &call.actor).await {
-        Ok(_) => Ok(json(StatusCode::CREATED, &json!({ "ID": id }))),
+        Ok(_) => {
+            call.report_ignored(&key, &warnings).await;
+            Ok(json(StatusCode::CREATED, &json!({ "ID": id })))
+        }
         Err(Error::Contended { .. }) => Err(exists()),
         Err(error) => Err(error.into()),
     }
 }
 
 async fn update(kind: Kind, call: Call, body: RelayBody) -> Reply {
-    let spec = read_json(body).await?;
+    let (spec, warnings) = read_request(body, "Secret").await?;
     let version = call.query.text("version").parse::<u64>();
     let version =
         version.map_err(|_| Failure::invalid(format!("invalid {} version", noun(kind))))?;
@@ -114,6 +119,7 @@ async fn update(kind: Kind, call: Call, body: RelayBody) -> Reply {
     if version != object.revision {
         return Err(Failure::out_of_sequence());
     }
+    call.report_ignored(&object.key(), &warnings).await;
     // `stack deploy` updates each of its services next. It also sends unchanged content, which
     // services that were rolled back from it then get again.
     let stack = |it: &Definition| identity::labels(it).remove(identity::STACK_LABEL);

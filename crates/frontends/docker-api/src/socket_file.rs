@@ -18,6 +18,7 @@ use tokio::net::UnixListener;
 const BACKLOG: i32 = 1024;
 
 /// The file of a listening socket, which is removed on drop.
+#[derive(Debug)]
 pub struct SocketFile {
     path: PathBuf,
     inode: u64,
@@ -25,7 +26,7 @@ pub struct SocketFile {
 
 impl SocketFile {
     /// Creates the socket and its directory, for this user and the group with id `group`. Replaces
-    /// a socket that nothing listens on.
+    /// a socket that nothing listens on, and an empty directory.
     pub fn bind(path: &Path, group: Option<u32>) -> io::Result<(Self, UnixListener)> {
         let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
         let directory = directory.unwrap_or(Path::new("."));
@@ -43,6 +44,9 @@ impl SocketFile {
         let address = SockAddr::unix(path)?;
         if is_stale(path, &address)? {
             fs::remove_file(path)?;
+        } else if fs::symlink_metadata(path).is_ok_and(|it| it.is_dir()) {
+            // The engine creates one if it starts a container with this mount before the node is up.
+            fs::remove_dir(path)?;
         }
         let socket = unix_socket()?;
         socket.bind(&address)?;
@@ -135,6 +139,20 @@ mod tests {
         fs::write(&path, "data").unwrap();
         assert!(SocketFile::bind(&path, None).is_err());
         assert_eq!(fs::read(&path).unwrap(), b"data");
+    }
+
+    #[tokio::test]
+    async fn a_directory_is_replaced_only_if_it_is_empty() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("docker.sock");
+        fs::create_dir_all(path.join("data")).unwrap();
+        assert_eq!(
+            SocketFile::bind(&path, None).unwrap_err().kind(),
+            io::ErrorKind::DirectoryNotEmpty
+        );
+        fs::remove_dir(path.join("data")).unwrap();
+        let _bound = SocketFile::bind(&path, None).unwrap();
+        assert!(fs::metadata(&path).unwrap().file_type().is_socket());
     }
 
     #[test]

@@ -22,7 +22,8 @@ use tokio::sync::mpsc;
 use self::membership::MembershipRequest;
 use crate::{
     DockerApi,
-    call::{Call, read_json},
+    call::Call,
+    ignored::{read_request, swarm_settings},
     nodes::requested_version,
     reply::{Failure, Reply, empty, json},
     route::{Route, route},
@@ -97,7 +98,8 @@ impl DockerApi {
             return Ok(None);
         }
         let (record, version) = admin.swarm()?;
-        let SwarmRecord { labels, task_history, force_rotate, updated, .. } = record;
+        let SwarmRecord { labels, task_history, snapshot_interval, force_rotate, updated, .. } =
+            record;
         let trusted = admin.trusted_authorities()?;
         Ok(Some(Swarm {
             cluster: self.control.cluster_id()?.unwrap_or_default(),
@@ -105,7 +107,7 @@ impl DockerApi {
             version: version.max(1),
             created: self.control.members()?.iter().map(|it| it.joined).min().unwrap_or_default(),
             updated,
-            spec: SwarmSpec { labels, task_history, force_rotate },
+            spec: SwarmSpec { labels, task_history, snapshot_interval, force_rotate },
             tls: self.tls_info()?,
             is_rotating: trusted.is_some_and(|it| it.hashes().len() > 1),
         }))
@@ -137,7 +139,8 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
 }
 
 async fn update(call: Call, body: RelayBody) -> Reply {
-    let (spec, version) = (read_json(body).await?, requested_version(&call, "swarm")?);
+    let (spec, warnings) = read_request(body, "Swarm").await?;
+    let version = requested_version(&call, "swarm")?;
     call.api.active_swarm().await?;
     let spec = SwarmSpec::parse(&spec, &call.api.host.settings)?;
     if call.query.flag("rotateManagerUnlockKey") {
@@ -155,13 +158,20 @@ async fn update(call: Call, body: RelayBody) -> Reply {
     let record = SwarmRecord {
         labels: spec.labels,
         task_history: spec.task_history.or(old.task_history),
+        snapshot_interval: call
+            .api
+            .host
+            .settings
+            .snapshot_override(spec.snapshot_interval, old.snapshot_interval),
         force_rotate: spec.force_rotate.max(old.force_rotate),
         completes_rotation: rotates || old.completes_rotation,
         updated: None,
+        ..old
     };
     if !admin.put_swarm(record, seen, &call.actor, now).await? {
         return Err(Failure::out_of_sequence());
     }
+    call.report_ignored(&swarm_settings(), &warnings).await;
     for (role, ..) in TOKENS.iter().filter(|(.., parameter)| call.query.flag(parameter)) {
         admin.revoke_swarm_tokens(*role, &call.actor, now).await?;
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use smr_control::DecryptedObject;
 use smr_docker_spec::identity::docker_id;
-use smr_model::{DEFAULT_PREFIX, Definition, Kind};
+use smr_model::{DEFAULT_PREFIX, Definition, Deployment, Kind};
 use smr_swarm_spec::identity;
 
 use crate::{DockerApi, reply::Failure};
@@ -52,15 +52,62 @@ impl DockerApi {
         if spec["Labels"][STACK_IMAGE_LABEL].is_string()
             && let Some(stack) = spec["Labels"][identity::STACK_LABEL].as_str()
             && !stored.is_some_and(|it| identity::is_from_swarm_client(&it.definition))
-            && let Some(project) = self.control.project_in(stack).await?
-            && (project == stack || definition.meta.group == stack)
+            && let Some(project @ (Deployment::Applied(_) | Deployment::Synced(..))) =
+                self.control.deployment(stack).await?
+            && (project.name() == stack || definition.meta.group == stack)
         {
-            return Err(Failure::conflict(format!(
-                "the name {stack} is taken by the Compose project {project}; give the stack another name, or first \
-                 remove the project with `smrctl remove`, which keeps its volumes"
-            )));
+            return Err(Failure::conflict(format!("the name {stack} is taken: {project}")));
         }
-        self.deploy_warnings(definition, &[]).await
+        let mut warnings = self.deploy_warnings(definition, &[]).await?;
+        if let smr_model::Spec::Containers(spec, _) = &definition.spec
+            && smr_model::SocketAccess::from_labels(&spec.labels).is_some()
+            && let Some(node) = self.control.older_node(smr_model::Feature::MountedSocket)?
+        {
+            warnings.push(format!(
+                "node {node} runs an older version, so tasks there get its engine's socket, which knows no \
+                 services; after `smrctl upgrade`, replace them with `docker service update --force`"
+            ));
+        }
+        Ok(warnings)
+    }
+
+    /// Refuses to remove a service from a file, if `docker stack rm` could not remove all that
+    /// belongs to it. That command begins with the services, so it then removes nothing.
+    pub(crate) async fn check_service_removal(&self, service: &SwarmObject) -> Result<(), Failure> {
+        let key = service.object.key();
+        if identity::is_from_swarm_client(&service.object.definition) {
+            return Ok(());
+        }
+        let is_kept = |it: &Definition| {
+            matches!(it.kind(), Kind::Secret | Kind::Resource)
+                && it.meta.group == key.group
+                && !identity::is_from_swarm_client(it)
+        };
+        let objects = self.control.objects().await?.objects;
+        let cause = match self.control.deployment(&key.group).await? {
+            Some(project @ (Deployment::Applied(_) | Deployment::Synced(..))) => {
+                project.to_string()
+            }
+            _ if objects.iter().any(|it| is_kept(&it.definition)) => {
+                format!("the group `{}` has secrets or configs from definition files", key.group)
+            }
+            _ => return Ok(()),
+        };
+        Err(Failure::new(
+            http::StatusCode::FORBIDDEN,
+            format!("{cause}; `smrctl remove {key}` removes only the service {}", service.name),
+        ))
+    }
+
+    /// Adds to a name conflict how the project of a request was deployed, if that was another way.
+    pub(crate) async fn explain_conflict(&self, request: &Value, message: String) -> Failure {
+        let Some(wanted) = Deployment::from_request(request) else {
+            return Failure::conflict(message);
+        };
+        match self.control.deployment(wanted.name()).await {
+            Ok(Some(other)) if other != wanted => Failure::conflict(format!("{message}: {other}")),
+            _ => Failure::conflict(message),
+        }
     }
 
     /// Returns warnings about the ports of a container or service that is about to be stored, and

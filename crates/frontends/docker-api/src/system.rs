@@ -83,10 +83,11 @@ async fn info(call: Call, _: RelayBody) -> Reply {
     let asked = call.control().node_id();
     let (reported, ()) =
         tokio::join!(call.ask_engine(asked, "/info", ENGINE_TIMEOUT), call.api.catch_up());
-    let containers = call.api.containers().await?;
+    let containers = call.api.listed_containers().await?;
     let containers: Vec<_> = containers.iter().map(|it| (&it.status, it.spec())).collect();
     let id = call.control().cluster_id()?.unwrap_or_default();
-    let nodes = call.api.node_summaries()?;
+    let mut nodes = call.api.node_summaries()?;
+    nodes.retain(|id, _| call.api.lists_node(*id));
     let mut info = show::cluster_info(reported, &id, asked, &nodes, &containers);
     if let Some(swarm) = call.api.swarm_info()? {
         info["Swarm"] = swarm;
@@ -99,7 +100,10 @@ async fn disk_usage(call: Call, _: RelayBody) -> Reply {
     call.api.catch_up().await;
     let surroundings = Surroundings::read(&call).await?;
     let target = format!("/system/df?{}", call.query);
-    let ready = surroundings.nodes.values().filter(|node| node.is_ready());
+    let ready = surroundings
+        .nodes
+        .values()
+        .filter(|node| node.is_ready() && call.api.lists_node(node.status.id));
     let reports =
         join_all(ready.map(|node| call.ask_engine(node.status.id, &target, SIZE_TIMEOUT)));
     let mut reports = reports.await;
@@ -112,7 +116,7 @@ async fn disk_usage(call: Call, _: RelayBody) -> Reply {
             .collect()
     };
 
-    let containers = call.api.containers().await?;
+    let containers = call.api.listed_containers().await?;
     let views: Vec<_> = containers.iter().map(|it| surroundings.view(it)).collect();
     let now = Timestamp::now();
     let mut rows: Vec<Value> = views.iter().map(|it| show::list_row(it, now)).collect();

@@ -18,8 +18,9 @@ use smr_docker_spec::{
 
 use crate::{
     DockerApi,
-    call::{Call, read_json},
+    call::Call,
     ids::random_id,
+    ignored::read_request,
     reply::{Failure, Reply, json},
     route::{Route, route},
 };
@@ -124,7 +125,7 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
 }
 
 async fn create(call: Call, body: RelayBody) -> Reply {
-    let request = read_json(body).await?;
+    let (request, warnings) = read_request(body, "VolumeCreate").await?;
     if !request["ClusterVolumeSpec"].is_null() {
         let message =
             "cluster volumes are not supported; an ordinary volume can be used from every node";
@@ -133,6 +134,7 @@ async fn create(call: Call, body: RelayBody) -> Reply {
     let text = |field: &str| request[field].as_str().unwrap_or_default();
     let (options, labels) = (string_map(&request["DriverOpts"]), string_map(&request["Labels"]));
     let name = call.ensure_volume(text("Name"), text("Driver"), options, labels).await?;
+    call.report_ignored(&smr_model::docker_names::volume_key(&name), &warnings).await;
     let volume = call.api.find_volume(&name).await?;
     Ok(json(StatusCode::CREATED, &describe(&name, &volume, &call.api.member_names()?)))
 }

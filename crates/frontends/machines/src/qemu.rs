@@ -2,20 +2,18 @@
 //! like any host. A machine's directory holds its disk, SSH keys, cloud-init seed and console log.
 
 mod guest;
+#[cfg_attr(not(target_os = "linux"), path = "qemu/no_handle.rs")]
+mod handle;
 
 use std::{
     fs::{self, File},
     io::{self, Read as _},
-    os::fd::OwnedFd,
     path::Path,
     process::Command,
     time::Duration,
 };
 
-use rustix::{
-    event::{PollFd, PollFlags, Timespec},
-    process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
-};
+use rustix::process::{Pid, Signal};
 use smr_cli_runtime::{
     args::{MachineCreateArgs, QemuArgs},
     error::Error,
@@ -24,7 +22,10 @@ use smr_cli_runtime::{
 };
 use smr_pki::{ensure_private_dir, random_code, write_private};
 
-use self::guest::{Guest, Keys, Platform, USER, image_format};
+use self::{
+    guest::{Guest, Keys, Platform, USER, image_format},
+    handle::Handle,
+};
 use crate::{
     add,
     host::{explain, free_port, poll},
@@ -67,15 +68,13 @@ pub(crate) fn api_address(machine: &Machine) -> Option<String> {
     Some(format!("localhost:{}", guest(machine)?.api_port))
 }
 
-/// Returns a pidfd for the machine's QEMU process. The pidfd is opened before the command line is
+/// Returns a handle for the machine's QEMU process. It is opened before the command line is
 /// checked, so that a signal cannot reach an unrelated process that has reused the PID.
-fn find_process(settings: &Settings, machine: &Machine) -> Option<OwnedFd> {
+fn find_process(settings: &Settings, machine: &Machine) -> Option<Handle> {
     let file = Machines::open(settings).dir(&machine.name).ok()?.join("qemu.pid");
     let pid: i32 = fs::read_to_string(file).ok()?.trim().parse().ok().filter(|pid| *pid > 0)?;
-    let handle = pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
-    guest(machine)?
-        .is_command_line(&fs::read(format!("/proc/{pid}/cmdline")).ok()?)
-        .then_some(handle)
+    let handle = Handle::open(Pid::from_raw(pid)?)?;
+    guest(machine)?.is_command_line(&handle.command_line()?).then_some(handle)
 }
 
 pub(crate) fn is_running(settings: &Settings, machine: &Machine) -> bool {
@@ -97,6 +96,11 @@ pub(crate) fn stopped(name: &str) -> Error {
 
 /// Runs `machine create --driver qemu`. If the machine already exists, resumes its setup.
 pub(crate) fn create(settings: &Settings, args: &MachineCreateArgs) -> Outcome {
+    if !cfg!(target_os = "linux") {
+        let hint =
+            "start a virtual machine with another tool, and add it with `smrctl machine add`";
+        return Err(Error::usage("`--driver qemu` works only on Linux", hint));
+    }
     let Some(image) = &args.qemu.image else {
         let hint = "use `--image FILE` with a cloud image, such as Debian's `genericcloud` or Ubuntu's `cloudimg`";
         return Err(Error::usage("a virtual machine needs a disk image", hint));
@@ -308,12 +312,6 @@ pub(crate) fn wait_for_ssh(
     })
 }
 
-fn has_ended(process: &OwnedFd, timeout: Duration) -> bool {
-    let timeout = Timespec::try_from(timeout).ok();
-    let mut events = [PollFd::new(process, PollFlags::IN)];
-    rustix::io::retry_on_intr(|| rustix::event::poll(&mut events, timeout.as_ref())) == Ok(1)
-}
-
 /// Waits for a machine that is shutting down. With `force`, cuts its power after the timeout.
 pub(crate) fn wait_until_off(
     settings: &Settings,
@@ -321,7 +319,7 @@ pub(crate) fn wait_until_off(
     timeout: Duration,
     force: bool,
 ) -> Result<(), Error> {
-    if find_process(settings, machine).is_none_or(|process| has_ended(&process, timeout)) {
+    if find_process(settings, machine).is_none_or(|process| process.has_ended(timeout)) {
         return Ok(());
     }
     if force {
@@ -336,8 +334,8 @@ pub(crate) fn wait_until_off(
 pub(crate) fn cut_power(settings: &Settings, machine: &Machine) -> Result<(), Error> {
     let Some(process) = find_process(settings, machine) else { return Ok(()) };
     for signal in [Signal::TERM, Signal::KILL] {
-        let _ = pidfd_send_signal(&process, signal);
-        if has_ended(&process, SHORT_TIMEOUT / 2) {
+        process.signal(signal);
+        if process.has_ended(SHORT_TIMEOUT / 2) {
             return Ok(());
         }
     }

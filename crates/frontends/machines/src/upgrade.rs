@@ -7,11 +7,11 @@ use smr_cli_runtime::{
     args::{MachineNames, MachineRestartArgs, MachineUpgradeArgs},
     error::Error,
     outcome::{DONE, Outcome},
+    prepare::{Plan, Task},
     settings::Settings,
 };
 use smr_ctl::upgrade::gate::{Baseline, CurrentState, Verdict};
 use smr_model::Health;
-use smr_prepare::protocol::{Plan, Task};
 use smr_wire::ReplicaQuery;
 
 use crate::{

@@ -14,7 +14,6 @@ mod node;
 mod node_config;
 mod packages;
 mod plan;
-pub mod protocol;
 mod report;
 mod system;
 mod user;
@@ -27,6 +26,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub use smr_cli_runtime::prepare as protocol;
 use smr_cli_runtime::{error::Error, outcome::block_on};
 
 pub use self::{listen::answer_probes, node::has_node, plan::take_plan};

@@ -28,16 +28,16 @@ pub const FILTERS: &[&str] = &[
 /// The event attribute that holds the node's name.
 pub const NODE_NAME: &str = "node.name";
 
-/// Something that happened to a container, network or volume.
+/// Something that happened to a container, a network, a volume or one of Swarm's objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// `container`, `network` or `volume`.
+    /// `container`, `network`, `volume`, `service`, `secret`, `config` or `node`.
     pub kind: String,
     /// What happened. Some actions are followed by `: ` and a detail.
     pub action: String,
-    /// The id of the container or network, or the name of the volume.
+    /// The id of the subject, or the name of the volume.
     pub id: String,
-    /// The name and labels of the container, network or volume, and details of the action.
+    /// The name and labels of the subject, and details of the action.
     pub attributes: BTreeMap<String, String>,
     /// When the event occurred.
     pub time: Timestamp,
@@ -70,7 +70,7 @@ impl Event {
     }
 
     fn scope(&self) -> &'static str {
-        if self.kind == "network" { "swarm" } else { "local" }
+        if matches!(self.kind.as_str(), "container" | "volume") { "local" } else { "swarm" }
     }
 
     /// Returns whether the event matches the filters.
@@ -85,7 +85,9 @@ impl Event {
             && filters.matches("type", |kind| kind == self.kind)
             && filters.matches("scope", |scope| scope == self.scope())
             && filters.matches("event", |action| action == self.action || action == self.verb())
-            && filters.matches("node", |node| node == self.attribute(NODE_NAME))
+            && filters.matches("node", |node| {
+                node == self.attribute(NODE_NAME) || (self.kind == "node" && is_named(node))
+            })
             && filters.matches("image", |it| {
                 it == image || repository.is_some_and(|(name, _)| it == name)
             })

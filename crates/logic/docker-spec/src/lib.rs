@@ -11,6 +11,7 @@ pub mod images;
 pub mod lifecycle;
 pub mod network;
 mod query;
+pub mod request;
 pub mod resource;
 pub mod show;
 mod version;

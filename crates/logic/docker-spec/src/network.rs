@@ -12,6 +12,7 @@ use smr_model::{
 use crate::{
     Filters, InvalidRequest,
     identity::docker_request,
+    request::{MAX_WARNINGS, excerpt},
     resource::{self, string_map},
 };
 
@@ -41,6 +42,10 @@ pub struct NetworkDetails {
     pub is_internal: bool,
     /// Whether it connects containers on different nodes.
     pub spans_nodes: bool,
+    /// Whether the client asked for the scope `local`.
+    pub wants_local_scope: bool,
+    /// Whether it is reported with the scope `local`, although nodes that join would share it.
+    pub has_local_scope: bool,
     /// Whether it is reported as `Attachable`, meaning that standalone containers may join it.
     pub is_attachable: bool,
     /// Whether every engine has it.
@@ -76,29 +81,26 @@ pub fn to_definition(
     let has_source = request["ConfigFrom"]["Network"].as_str().is_some_and(|it| !it.is_empty());
     if is_set("Ingress") || is_set("ConfigOnly") || has_source {
         return Err(InvalidRequest(
-            "--ingress, --config-only and --config-from are not supported; create an ordinary network".to_owned(),
+            "--config-only and --config-from are not supported, and --ingress only in a swarm; create an ordinary network".to_owned(),
         ));
     }
     let mut warnings = Vec::new();
     if !matches!(driver, "" | BRIDGE | OVERLAY) {
         warnings.push(format!(
-            "driver `{driver}` has no effect: to use it, define a `network` object with `smrctl apply`"
+            "driver `{}` has no effect: to use it, define a `network` object with `smrctl apply`",
+            excerpt(driver)
         ));
     }
-    if request["IPAM"]["Config"].as_array().is_some_and(|pools| !pools.is_empty()) {
-        warnings
-            .push("subnets and gateways have no effect: the cluster assigns addresses".to_owned());
+    warnings.extend(address_warnings(request));
+    if has_overlay && request["Scope"] == "local" {
+        warnings.push("--scope local has no effect: the network spans all nodes".to_owned());
     }
-    if is_set("EnableIPv6") {
-        warnings.push("--ipv6 has no effect: the network has IPv4 addresses only".to_owned());
-    }
-    let mut options = string_map(&request["Options"]);
-    if options.contains_key("encrypted") {
-        warnings.push(
-            "`encrypted` has no effect on one network: the overlay backend `wireguard` encrypts them all".to_owned(),
-        );
-    }
-    options.retain(|option, _| option == MTU_OPTION);
+    let (options, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        string_map(&request["Options"]).into_iter().partition(|(option, _)| option == MTU_OPTION);
+    warnings.extend(ignored.keys().take(MAX_WARNINGS).map(|option| match option.as_str() {
+        "encrypted" => "`encrypted` has no effect on one network: the overlay backend `wireguard` encrypts them all".to_owned(),
+        option => format!("the option `{}` has no effect: the only option is `{MTU_OPTION}`", excerpt(option)),
+    }));
     let spec = NetworkSpec {
         driver: if has_overlay { OVERLAY } else { BRIDGE }.to_owned(),
         options,
@@ -109,14 +111,38 @@ pub fn to_definition(
     Ok((resource::definition(key, Spec::Network(spec), id, request)?, warnings))
 }
 
+/// Returns a warning for each setting of a new network's addresses, which the cluster assigns.
+fn address_warnings(request: &Value) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for pool in request["IPAM"]["Config"].as_array().into_iter().flatten().take(MAX_WARNINGS) {
+        let subnet = excerpt(pool["Subnet"].as_str().unwrap_or_default());
+        warnings.push(format!(
+            "the subnet `{subnet}` and its settings have no effect: the cluster assigns addresses"
+        ));
+    }
+    if request["IPAM"]["Driver"].as_str().is_some_and(|it| !matches!(it, "" | "default")) {
+        warnings.push("--ipam-driver has no effect: the cluster assigns addresses".to_owned());
+    }
+    for (is_set, flag) in [
+        (request["EnableIPv6"] == true, "--ipv6"),
+        (request["EnableIPv4"] == false, "--ipv4=false"),
+    ] {
+        warnings.extend(
+            is_set.then(|| format!("{flag} has no effect: the network has IPv4 addresses only")),
+        );
+    }
+    warnings
+}
+
 impl NetworkDetails {
     /// Describes a `network` object. Returns `None` for any other kind.
     pub fn new(definition: &Definition, created: Timestamp) -> Option<Self> {
         let Spec::Network(spec) = &definition.spec else { return None };
-        let mut is_attachable = spec.is_overlay();
+        let (mut is_attachable, mut wants_local_scope) = (spec.is_overlay(), false);
         let (driver, options) = match docker_request(definition) {
             Some(request) => {
                 let driver = request["Driver"].as_str().unwrap_or_default();
+                wants_local_scope = request["Scope"] == "local";
                 if driver == OVERLAY {
                     is_attachable = request["Attachable"] == true;
                 }
@@ -130,6 +156,8 @@ impl NetworkDetails {
             labels: resource::labels(definition),
             is_internal: spec.internal,
             spans_nodes: spec.is_overlay(),
+            wants_local_scope,
+            has_local_scope: false,
             is_attachable,
             is_predefined: false,
             created,
@@ -140,7 +168,17 @@ impl NetworkDetails {
     /// `swarm` scope, so a network with the `overlay` driver reports it even if the cluster has no
     /// overlay.
     pub fn scope(&self) -> &'static str {
-        if self.spans_nodes || self.driver == OVERLAY { "swarm" } else { "local" }
+        if (self.spans_nodes && !self.has_local_scope) || self.driver == OVERLAY {
+            "swarm"
+        } else {
+            "local"
+        }
+    }
+
+    /// Adjusts the scope for a cluster of one node, where no network reaches further than its host.
+    /// In a swarm that needs the client's request, because stacks accept no local network.
+    pub fn narrow_scope(&mut self, is_swarm_active: bool) {
+        self.has_local_scope = self.wants_local_scope || !is_swarm_active;
     }
 
     /// Returns whether the network passes the filters other than `dangling` and `until`.
@@ -164,9 +202,9 @@ impl NetworkDetails {
         let pools: Vec<Value> = subnets.iter().map(pool).collect();
         json!({
             "Name": name, "Id": id, "Created": self.created, "Scope": self.scope(), "Driver": self.driver,
-            "EnableIPv6": false, "IPAM": { "Driver": "default", "Options": {}, "Config": pools },
+            "EnableIPv4": true, "EnableIPv6": false, "IPAM": { "Driver": "default", "Options": {}, "Config": pools },
             "Internal": self.is_internal, "Attachable": self.is_attachable,
-            "Ingress": self.is_predefined && name == INGRESS,
+            "Ingress": self.is_predefined && self.driver == OVERLAY,
             "ConfigFrom": { "Network": "" }, "ConfigOnly": false, "Containers": {},
             "Options": self.options, "Labels": self.labels,
         })
@@ -184,7 +222,8 @@ mod tests {
         let (definition, warnings) = to_definition(&request, &"a".repeat(64), true).unwrap();
         let Spec::Network(spec) = &definition.spec else { panic!() };
         assert!(spec.is_overlay() && spec.internal && spec.options.len() == 1);
-        assert_eq!((docker_name(&definition).as_str(), warnings.len()), ("My.Net", 1));
+        assert_eq!((docker_name(&definition).as_str(), warnings.len()), ("My.Net", 2));
+        assert!(warnings[0].contains("10.5.0.0/24") && warnings[1].contains("option `a`"));
         let details = NetworkDetails::new(&definition, Timestamp::UNIX_EPOCH).unwrap();
         let shown = details.to_json("id", "My.Net", &[]);
         for field in ["Name", "Driver", "Internal", "Labels", "Options"] {
@@ -196,6 +235,22 @@ mod tests {
         assert!(
             matches(r#"{"name":["^My"],"type":["custom"]}"#) && !matches(r#"{"name":["^Net"]}"#)
         );
+    }
+
+    #[test]
+    fn the_scope_is_local_only_on_a_single_node_where_no_stack_needs_the_network() {
+        for (request, is_swarm_active, expected) in [
+            (json!({"Name": "a"}), false, "local"),
+            (json!({"Name": "a"}), true, "swarm"),
+            (json!({"Name": "a", "Scope": "local"}), true, "local"),
+            (json!({"Name": "a", "Driver": "overlay"}), false, "swarm"),
+        ] {
+            let (definition, _) = to_definition(&request, &"a".repeat(64), true).unwrap();
+            let mut details = NetworkDetails::new(&definition, Timestamp::UNIX_EPOCH).unwrap();
+            assert_eq!(details.scope(), "swarm");
+            details.narrow_scope(is_swarm_active);
+            assert_eq!(details.scope(), expected, "{request}");
+        }
     }
 
     #[test]

@@ -45,7 +45,8 @@ pub fn until_filter(filters: &Filters, now: Timestamp) -> Result<Timestamp, Inva
     })
 }
 
-pub(crate) fn check_name(kind: &str, name: &str) -> Result<(), InvalidRequest> {
+/// Checks the name of a network or volume. `kind` says which.
+pub fn check_name(kind: &str, name: &str) -> Result<(), InvalidRequest> {
     if name.len() > MAX_NAME_LEN {
         return Err(InvalidRequest(format!("a {kind} name has at most {MAX_NAME_LEN} characters")));
     }

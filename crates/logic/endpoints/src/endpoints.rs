@@ -35,6 +35,9 @@ pub struct Endpoint<'a> {
     pub address: IpAddr,
 }
 
+/// By group and name, the links of the objects that have any, each `CONTAINER:ALIAS`.
+pub type Links = BTreeMap<(String, String), BTreeSet<String>>;
+
 /// A cache of the cluster's endpoints, built from keyspace changes.
 #[derive(Debug, Default)]
 pub struct Endpoints {
@@ -51,6 +54,7 @@ pub struct Endpoints {
     aliases: BTreeMap<(String, String), BTreeSet<String>>,
     /// The network aliases of the objects that have any.
     network_aliases: BTreeMap<(String, String), NetworkAliases>,
+    links: Links,
     /// The virtual addresses of the objects that have any, by network.
     service_addresses: BTreeMap<(String, String), BTreeMap<String, Ipv4Addr>>,
     /// The objects whose containers have their own DNS servers.
@@ -120,6 +124,11 @@ impl Endpoints {
         self.revision
     }
 
+    /// Returns the links of all objects.
+    pub fn links(&self) -> &Links {
+        &self.links
+    }
+
     /// Returns the changes since the last call.
     pub fn take_changed(&mut self) -> EndpointChanges {
         std::mem::take(&mut self.changed)
@@ -173,6 +182,7 @@ impl Endpoints {
         self.aliases.remove(&key);
         self.network_aliases.remove(&key);
         self.with_dns.remove(&key);
+        self.links.remove(&key);
         let definition = match row {
             Row::Present(object) => object.definition,
             Row::Deleted => return,
@@ -186,6 +196,10 @@ impl Endpoints {
         let mut spec = definition.spec;
         if !spec.aliases.is_empty() {
             self.aliases.insert(key.clone(), std::mem::take(&mut spec.aliases));
+        }
+        let links = spec.links();
+        if !links.is_empty() {
+            self.links.insert(key.clone(), links);
         }
         if !spec.dns.is_empty() {
             self.with_dns.insert(key.clone());

@@ -63,6 +63,9 @@ pub(crate) struct Spec {
     pub(crate) hostname: String,
     network_mode: String,
     pub(crate) dns: Vec<String>,
+    links: Vec<String>,
+    #[serde(rename = "networkOptions")]
+    network_options: BTreeMap<String, NetworkOptions>,
     pub(crate) aliases: BTreeSet<String>,
     /// A string, so that a value from a later version does not make the whole record unreadable.
     pub(crate) endpoint: String,
@@ -77,7 +80,20 @@ pub(crate) struct NetworkRef {
     pub(crate) aliases: Vec<String>,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NetworkOptions {
+    #[serde(rename = "Links")]
+    links: Option<Vec<String>>,
+}
+
 impl Spec {
+    /// Returns the links on the listed networks, each `CONTAINER:ALIAS`.
+    pub(crate) fn links(&self) -> BTreeSet<String> {
+        let own = |network: &NetworkRef| self.network_options.get(&network.name)?.links.as_ref();
+        self.networks.iter().flat_map(|it| own(it).unwrap_or(&self.links)).cloned().collect()
+    }
+
     /// Returns whether the network mode is the engine's default, which any listed isolated network
     /// replaces.
     pub(crate) fn is_default_mode(&self) -> bool {

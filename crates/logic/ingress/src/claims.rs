@@ -61,7 +61,11 @@ pub fn find_conflict<'a>(
         }
         for (index, route) in spec.routes.iter().enumerate() {
             let same_host = by_host.get(route.host.as_str()).into_iter().flatten();
-            let others = same_host.filter(|(other, _)| *other != key).copied();
+            let is_sibling = |other| {
+                compose_service(all[key]).is_some_and(|it| compose_service(all[other]) == Some(it))
+            };
+            let others =
+                same_host.copied().filter(|&(other, _)| other != key && !is_sibling(other));
             if let Some((message, hint)) = conflict(route, others, &routes) {
                 return Some(Conflict {
                     key,
@@ -73,6 +77,15 @@ pub fn find_conflict<'a>(
         }
     }
     None
+}
+
+/// Returns the project and service of a container of `docker compose up`. Each container is an object,
+/// and Compose creates a successor before it removes the old one, so they share their routes.
+fn compose_service(definition: &Definition) -> Option<(&String, &String)> {
+    let Spec::Containers(spec, _) = &definition.spec else { return None };
+    let project = spec.labels.get("com.docker.compose.project");
+    let service = project.zip(spec.labels.get("com.docker.compose.service"));
+    service.filter(|_| definition.meta.annotations.contains_key(smr_model::annotations::DOCKER_ID))
 }
 
 /// Returns an error message and hint if the route conflicts with the routes of other objects.

@@ -68,6 +68,7 @@ impl Planner {
             .flat_map(|it| it.defined_routes().map(|route| ((&route.host, &route.path), it.name)))
             .collect();
         let mut plan = Plan::default();
+        let (mut routes, mut shared) = (Vec::new(), BTreeMap::new());
         for object in &objects {
             let name = object.name;
             for host in object.host_ports() {
@@ -81,12 +82,18 @@ impl Planner {
             }
             for (route, serving) in object.routes() {
                 // A route that was moved to another object leaves the earlier release at once.
-                if route_owners.get(&(&route.host, &route.path)).is_none_or(|it| *it == name) {
-                    let backends = backends(&prefer_usable(serving, local));
-                    plan.routes.push(RoutePlan { object: name.clone(), route, backends });
+                let owner = route_owners.get(&(&route.host, &route.path));
+                if is_docker_container(name) && owner.is_some_and(|it| is_docker_container(it)) {
+                    join_route(shared.entry(route.key()).or_default(), (name, route, serving));
+                } else if owner.is_none_or(|it| *it == name) {
+                    routes.push((name, route, serving));
                 }
             }
             plan.objects.insert(name.clone());
+        }
+        for (name, route, serving) in routes.into_iter().chain(shared.into_values().flatten()) {
+            let backends = backends(&prefer_usable(serving, local));
+            plan.routes.push(RoutePlan { object: name.clone(), route, backends });
         }
         plan.local_replicas = self.transit_addresses(&mut problems);
         plan.problems = problems.into_iter().collect();
@@ -309,6 +316,28 @@ fn prefer_usable<'a>(
         replicas.retain(|(replica, _)| !replica.is_unhealthy);
     }
     replicas
+}
+
+/// A route with its object and the replicas that serve it.
+type ServedRoute<'a> = (&'a ObjectName, smr_model::spec::Route, crate::releases::Targets<'a>);
+
+fn is_docker_container((group, name): &ObjectName) -> bool {
+    let key = smr_model::ObjectKey::new(smr_model::Kind::Containers, group, name);
+    smr_model::docker_names::is_container_key(&key)
+}
+
+/// Adds the route of a container to those that the other containers of its Compose service have for
+/// the same host and path. One that is not ready must not take clients away from them.
+fn join_route<'a>(known: &mut Vec<ServedRoute<'a>>, new: ServedRoute<'a>) {
+    if !new.2.is_empty() {
+        known.retain(|it| !it.2.is_empty());
+    } else if !known.is_empty() {
+        return;
+    }
+    match known.iter_mut().find(|it| it.1 == new.1) {
+        Some(same) => same.2.extend(new.2),
+        None => known.push(new),
+    }
 }
 
 fn backends(replicas: &[(&ReadyReplica, u16)]) -> Vec<Backend> {

@@ -66,6 +66,11 @@ tables! {
         writers: &[Leader, User], worker: Nothing, encrypted: &[],
         removed_with: Some(Kind::Containers), since: Feature::Base,
     }
+    /// The revision of a service that a Swarm client last updated without a change, and the time.
+    UNCHANGED_UPDATES[Service]: (u64, Timestamp) = "/smr/unchanged-update/" {
+        writers: &[User], worker: Nothing, encrypted: &[],
+        removed_with: Some(Kind::Containers), since: Feature::Base,
+    }
     /// The replicas that `smrctl stop` has stopped.
     STOPS[Service]: StoppedReplicas = "/smr/replica-stop/" {
         writers: &[User], worker: Own, encrypted: &[],

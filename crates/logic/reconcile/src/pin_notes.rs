@@ -2,15 +2,15 @@
 
 use jiff::Timestamp;
 use smr_model::{
-    DataMount, Definition, MOVABLE_LABEL, Mobility, ReplicaKey, ReplicaVolumes, Spec, VolumeFacts,
-    VolumeOrigin, VolumeScope,
+    DataMount, Definition, Exposure, MOVABLE_LABEL, Mobility, ReplicaKey, ReplicaVolumes, Spec,
+    VolumeFacts, VolumeOrigin, VolumeScope,
     annotations::DOCKER_ID,
     spec::{ContainersSpec, RestartPolicy, Volume, VolumeType},
 };
 
 use crate::{
     objects::Objects,
-    render::volume_object,
+    render::{docker_name, volume_object},
     sole_writer::{QUORUM_TIMEOUT, may_fail_over},
     variables::{Scope, replica_variables},
     volumes::{declared, facts_of, is_left_to_image, name},
@@ -45,6 +45,34 @@ struct Verdict {
 /// Returns the notes for an apply that replaces `stored` with `wanted`. A mount is named when it
 /// begins to pin, and at each change if it pins only under the rule of an older version.
 pub fn deploy_notes(
+    wanted: &Definition,
+    stored: Option<&Definition>,
+    facts: &DeployFacts<'_>,
+) -> Vec<String> {
+    let mut notes = mount_notes(wanted, stored, facts);
+    if stored.is_none_or(|it| one_node_note(it).is_none()) {
+        notes.extend(one_node_note(wanted));
+    }
+    notes
+}
+
+/// Returns a note if an object is published and has several replicas, but no rule that takes them
+/// to different nodes. That looks redundant, and is not.
+fn one_node_note(definition: &Definition) -> Option<String> {
+    let Spec::Containers(spec, _) = &definition.spec else { return None };
+    let is_published = Exposure::from_spec(spec).is_some();
+    let is_placed = spec.spread.is_some() || spec.placement.is_some();
+    let shares_volume = spec.volumes.iter().any(|it| it.shared);
+    (is_published && !is_placed && !shares_volume && spec.replica_count() > 1).then(|| {
+        format!(
+            "all replicas of `{}` run on one node, so it is down until they have moved if that node fails; \
+             `placement: {{strategy: spread}}` spreads them",
+            display_name(definition, spec)
+        )
+    })
+}
+
+fn mount_notes(
     wanted: &Definition,
     stored: Option<&Definition>,
     facts: &DeployFacts<'_>,
@@ -188,8 +216,6 @@ fn pin_note(definition: &Definition, spec: &ContainersSpec, pins: &[&Verdict]) -
 }
 
 fn display_name(definition: &Definition, spec: &ContainersSpec) -> String {
-    let meta = &definition.meta;
-    let name =
-        meta.annotations.get(smr_model::annotations::SWARM_NAME).unwrap_or(&spec.engine_name);
-    if name.is_empty() { format!("{}/{}", meta.group, meta.name) } else { name.clone() }
+    let (meta, name) = (&definition.meta, docker_name(definition, spec));
+    if name.is_empty() { format!("{}/{}", meta.group, meta.name) } else { name.to_owned() }
 }

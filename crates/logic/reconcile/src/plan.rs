@@ -118,6 +118,7 @@ impl Planner<'_> {
                     status.generation = desired.generation;
                 }
                 status.image.clone_from(&target.rendered.main.image);
+                status.docker_name.clone_from(&target.rendered.docker_name);
             }
             // Existing containers keep the generation they were created for.
             Err(_) if has_containers && status.generation != 0 => {}

@@ -75,6 +75,8 @@ pub struct Probe {
 pub struct Rendered {
     /// The main container.
     pub main: EngineSpec,
+    /// The name that a Docker client gave to the container or its service, for the status.
+    pub docker_name: String,
     /// The init container, which runs to completion before the main one.
     pub init: Option<EngineSpec>,
     /// Credentials for the main image.
@@ -167,6 +169,12 @@ pub fn container_name(key: &ReplicaKey, spec: &ContainersSpec) -> String {
     if spec.engine_name.is_empty() { key.generated_name() } else { spec.engine_name.clone() }
 }
 
+/// Returns the name of the object's Swarm service, or else its `engineName`, which may be empty.
+pub(crate) fn docker_name<'a>(definition: &'a Definition, spec: &'a ContainersSpec) -> &'a str {
+    let service = definition.meta.annotations.get(smr_model::annotations::SWARM_NAME);
+    service.unwrap_or(&spec.engine_name)
+}
+
 fn rendered(
     key: &ReplicaKey,
     definition: &Definition,
@@ -222,6 +230,7 @@ fn rendered(
     }
     Ok(Rendered {
         main,
+        docker_name: docker_name(definition, spec).to_owned(),
         init: init_spec,
         auth: registry_auth(scope, "spec", &spec.registry_auth)?,
         init_auth,
@@ -284,6 +293,7 @@ fn container(
         files: files(at, spec, scope)?,
         directories: directories::file_directories(key, at, spec, scope)?,
         secrets: secrets::files(at, spec, scope)?,
+        secret_paths: secrets::compose_secret_paths(spec, scope),
         seeds: directories::seeds(key, at, spec, scope)?,
         network_mode: spec.network_mode.clone(),
         networks: networks(key, spec, scope, needs),

@@ -108,6 +108,7 @@ mod tests {
         let main = EngineSpec { image: "r.io/app:1".to_owned(), ..EngineSpec::default() };
         Rendered {
             main,
+            docker_name: String::new(),
             init: None,
             auth: None,
             init_auth: None,

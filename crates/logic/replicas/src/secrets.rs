@@ -31,7 +31,7 @@ impl<R: Records> Controller<R> {
             }
             rendered.init.as_ref().filter(|_| has(&replica.init, init_hash))
         };
-        find().map(|spec| spec.secrets.clone()).unwrap_or_default()
+        find().map(|spec| spec.with_secrets_in_memory().secrets).unwrap_or_default()
     }
 
     /// Queues a rewrite of the running container's secrets, unless they match the current spec.

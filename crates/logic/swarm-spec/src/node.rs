@@ -163,14 +163,8 @@ impl Node {
 }
 
 impl NodeSpec {
-    /// Parses the body of a node update request. `name` is the node's current name.
-    pub fn parse(spec: &Value, name: &str) -> Result<Self, Refusal> {
-        if !["", name].contains(&text(&spec["Name"])) {
-            return Err(Refusal::Unsupported(
-                "a node keeps the name it joined with; set `node.name` in smr.toml before it joins"
-                    .to_owned(),
-            ));
-        }
+    /// Parses the body of a node update request.
+    pub fn parse(spec: &Value) -> Result<Self, Refusal> {
         Ok(Self {
             labels: parse_labels(&spec["Labels"])?,
             role: parse_role(text(&spec["Role"]))?,
@@ -301,9 +295,9 @@ mod tests {
         let mut spec = node.to_json(&Value::Null)["Spec"].take();
         let (labels, availability) = (node.settings.labels, Availability::Active);
         let expected = NodeSpec { labels, role: NodeRole::Worker, availability };
-        assert_eq!(NodeSpec::parse(&spec, "a"), Ok(expected));
+        assert_eq!(NodeSpec::parse(&spec), Ok(expected));
         spec["Role"] = "".into();
-        assert!(matches!(NodeSpec::parse(&spec, "a"), Err(Refusal::Invalid(_))));
+        assert!(matches!(NodeSpec::parse(&spec), Err(Refusal::Invalid(_))));
     }
 
     #[test]

@@ -13,6 +13,8 @@ use smr_model::{
 
 use crate::identity::{self, DATA_KEY, STACK_LABEL};
 
+/// Swarm's only template driver.
+const TEMPLATE_DRIVER: &str = "golang";
 const MAX_NAME_LEN: usize = 64;
 /// Swarm's size limits. The content must be strictly smaller.
 const SECRET_BYTES: usize = 500 << 10;
@@ -31,9 +33,9 @@ pub fn noun(kind: Kind) -> &'static str {
 pub fn to_definition(kind: Kind, spec: &Value, id: &str) -> Result<Definition, InvalidRequest> {
     let name = spec["Name"].as_str().unwrap_or_default();
     check_name(name)?;
-    check_supported(kind, spec)?;
-    let mut data = DataSpec::default();
-    set_content(kind, &mut data, decode(spec)?)?;
+    let (mut data, bytes) = (DataSpec::default(), decode(spec)?);
+    check_supported(kind, spec, &bytes)?;
+    set_content(kind, &mut data, bytes)?;
     let key = identity::object_key(kind, name, &string_map(&spec["Labels"]));
     let annotations = BTreeMap::from([
         (SWARM_ID.to_owned(), id.to_owned()),
@@ -55,14 +57,20 @@ pub fn updated(current: &Definition, spec: &Value) -> Result<Definition, Invalid
     if spec["Name"] != name.as_str() {
         return Err(invalid_argument("only updates to Labels and Data are allowed"));
     }
-    check_supported(kind, spec)?;
+    let bytes = match &current.spec {
+        Spec::Secret(data) | Spec::Resource(data) if spec["Data"].is_null() => {
+            content(data).unwrap_or_default()
+        }
+        _ => decode(spec)?,
+    };
+    check_supported(kind, spec, &bytes)?;
     let owner = identity::labels(current).remove(STACK_LABEL);
     if let Spec::Secret(data) | Spec::Resource(data) = &current.spec
         && let Some(stack) = spec["Labels"][STACK_LABEL].as_str()
         && owner.as_deref() != Some(stack)
         && !spec["Data"].is_null()
     {
-        if content(data) == Some(decode(spec)?) {
+        if content(data).as_ref() == Some(&bytes) {
             return Ok(current.clone());
         }
         let owner = owner.map_or("was created outside a stack".to_owned(), |it| {
@@ -79,7 +87,6 @@ pub fn updated(current: &Definition, spec: &Value) -> Result<Definition, Invalid
     if let Spec::Secret(data) | Spec::Resource(data) = &mut next.spec
         && !spec["Data"].is_null()
     {
-        let bytes = decode(spec)?;
         // Leave unchanged content alone: moving the same bytes between `data` and `binaryData`
         // would start a rollout.
         if content(data).as_ref() != Some(&bytes) {
@@ -94,6 +101,9 @@ pub fn updated(current: &Definition, spec: &Value) -> Result<Definition, Invalid
 pub fn current_spec(definition: &Definition) -> Value {
     let mut spec =
         json!({ "Name": identity::name(definition), "Labels": identity::labels(definition) });
+    if identity::request(definition).is_some_and(|it| it["Templating"].is_object()) {
+        spec["Templating"] = json!({ "Name": TEMPLATE_DRIVER });
+    }
     if let Spec::Resource(data) = &definition.spec
         && let Some(bytes) = content(data)
     {
@@ -142,11 +152,15 @@ fn check_name(name: &str) -> Result<(), InvalidRequest> {
     ))
 }
 
-fn check_supported(kind: Kind, spec: &Value) -> Result<(), InvalidRequest> {
+/// Refuses drivers. A template without actions is accepted, because it renders as itself.
+fn check_supported(kind: Kind, spec: &Value, content: &[u8]) -> Result<(), InvalidRequest> {
     let is_named = |field: &str| spec[field]["Name"].as_str().is_some_and(|it| !it.is_empty());
     let message = if is_named("Driver") {
         "secret drivers are not supported; create the secret from its value".to_owned()
-    } else if is_named("Templating") {
+    } else if is_named("Templating")
+        && (spec["Templating"]["Name"] != TEMPLATE_DRIVER
+            || content.windows(2).any(|it| it == b"{{"))
+    {
         format!(
             "template drivers are not supported; create the {} from its final content, or use `smrctl apply` with an \
              object of kind `resource`, which may contain templates",
@@ -161,7 +175,11 @@ fn check_supported(kind: Kind, spec: &Value) -> Result<(), InvalidRequest> {
 /// Returns the name and labels of a spec as JSON. They are stored unencrypted in an annotation, so
 /// the content is left out.
 fn request(name: &str, spec: &Value) -> Result<String, InvalidRequest> {
-    let text = json!({ "Name": name, "Labels": string_map(&spec["Labels"]) }).to_string();
+    let mut request = json!({ "Name": name, "Labels": string_map(&spec["Labels"]) });
+    if spec["Templating"]["Name"] == TEMPLATE_DRIVER {
+        request["Templating"] = json!({ "Name": TEMPLATE_DRIVER });
+    }
+    let text = request.to_string();
     if text.len() > MAX_REQUEST_BYTES {
         return Err(InvalidRequest(format!("labels exceed {MAX_REQUEST_BYTES} bytes")));
     }
@@ -269,11 +287,25 @@ mod tests {
             (spec(&"a".repeat(65), b"x"), "invalid name"),
             (json!({ "Name": "a", "Data": "hunter2!" }), "illegal base64"),
             (json!({ "Name": "a", "Driver": { "Name": "vault" } }), "secret drivers"),
-            (json!({ "Name": "a", "Templating": { "Name": "golang" } }), "template drivers"),
+            (
+                json!({ "Name": "a", "Data": "e3s=", "Templating": { "Name": "golang" } }),
+                "template drivers",
+            ),
             (json!([]), "name must be provided"),
         ] {
             assert!(error(Kind::Secret, spec).unwrap().contains(expected), "{expected}");
         }
+    }
+
+    #[test]
+    fn a_template_is_accepted_only_while_it_has_no_actions() {
+        let mut sent = spec("a", b"plain");
+        sent["Templating"] = json!({ "Name": "golang" });
+        let config = to_definition(Kind::Resource, &sent, "id").unwrap();
+        assert_eq!(current_spec(&config)["Templating"], sent["Templating"]);
+        let raw = to_definition(Kind::Resource, &spec("a", b"{{.Node.ID}}"), "id").unwrap();
+        sent["Data"] = Value::Null;
+        assert!(updated(&config, &sent).is_ok() && updated(&raw, &sent).is_err());
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub use self::{
     container::inherits_health_command,
     describe::current_spec,
     endpoint::{endpoint, fixed_ports},
-    shape::{insert_defaults, is_job, mode, normalize},
+    shape::{ignored_fields, insert_defaults, is_job, mode, normalize},
     status::{ReplicaCounts, running_generation, service_status, update_status},
     update::{check_rollback, forbidden_change, is_equivalent, job_iteration, retried, updated},
 };
@@ -139,6 +139,7 @@ impl<'a> Conversion<'a> {
         this.read_policies();
         this.read_networks();
         this.read_ports();
+        this.read_routes();
         Ok(this)
     }
 
@@ -152,6 +153,19 @@ impl<'a> Conversion<'a> {
 
     fn task(&self) -> &'a Value {
         &self.request["TaskTemplate"]
+    }
+
+    /// Reads the routes in the label of the service, or else in that of its containers.
+    fn read_routes(&mut self) {
+        let labels = [&self.request["Labels"], &self.task()["ContainerSpec"]["Labels"]];
+        let label = labels.iter().find_map(|it| it[smr_model::ROUTES_LABEL].as_str());
+        match smr_model::routes_in_label(label.unwrap_or_default()) {
+            Ok((routes, warnings)) => {
+                self.spec.routes = routes;
+                self.warnings.extend(warnings);
+            }
+            Err(message) => self.refuse(message),
+        }
     }
 
     fn check_name(&mut self) {

@@ -41,6 +41,8 @@ features! {
     DockerApi: Level(6), "the options of the Docker API";
     Releases: Level(7), "rollbacks of whole releases";
     Failover: Level(8), "failover rules and HTTPS backends";
+    MountedSocket: Level(9), "roles for a mounted Docker socket";
+    NetworkOptions: Level(10), "the options of a container on a network";
 }
 
 /// The feature level of this binary.

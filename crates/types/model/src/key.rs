@@ -91,6 +91,8 @@ pub struct ObjectRef {
     pub name: Option<String>,
     /// The seventh element of a canonical key, for example a replica name.
     pub field: Option<String>,
+    /// Whether it was written as `NAME` or `GROUP/NAME`. It may then be a name from a Docker client.
+    pub is_kind_implied: bool,
 }
 
 impl ObjectRef {
@@ -124,6 +126,7 @@ impl FromStr for ObjectRef {
                 group: group.map(str::to_owned),
                 name: name.map(str::to_owned),
                 field: None,
+                is_kind_implied: false,
             })
         };
         match elements.as_slice() {

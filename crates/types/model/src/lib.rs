@@ -10,6 +10,7 @@ pub mod annotations;
 mod cluster;
 mod container_facts;
 mod definition;
+mod deployment;
 mod diff;
 mod digest;
 mod disk;
@@ -29,12 +30,14 @@ mod parser;
 mod past_container;
 mod ports;
 mod redact;
+mod route_label;
 mod routes;
 mod run;
 mod run_state;
 mod schema;
 mod service_addresses;
 mod shape;
+mod socket_access;
 pub mod spec;
 mod spelling;
 mod status;
@@ -50,6 +53,7 @@ pub use cluster::{
 };
 pub use container_facts::{ContainerFacts, MountedPath, PublishedPort};
 pub use definition::{Definition, InitContainer, Meta, Owner, Spec};
+pub use deployment::Deployment;
 pub use diff::{Change, ChangeOp, diff, is_scale_only};
 pub use digest::canonical_json;
 pub use disk::{DiskSpace, DiskState};
@@ -80,6 +84,7 @@ pub use ports::{
 };
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use redact::{MASK, confidential, hide_login, redact};
+pub use route_label::{ROUTES_LABEL, routes_in_label};
 pub use routes::{Exposure, HTTP_PORTS, is_allowed_target, is_redirect_loop, route_ports};
 pub use run::{
     ContainerFile, Device, EngineSpec, FileDirectory, HealthCommand, HostOriginal, LogConfig,
@@ -90,6 +95,9 @@ pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
 pub use smr_values::{constraint, pattern};
 use smr_values::{mode, natural, quantity, suggest, text, visible};
+pub use socket_access::{
+    SOCKET_LABEL, SWARM_SOCKET_LABEL, SocketAccess, SocketLabel, is_docker_socket,
+};
 pub use status::{
     EngineState, Event, ImageState, NodeStatus, PortMapping, Reason, ReplicaState, ReplicaStatus,
 };

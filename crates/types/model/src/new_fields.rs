@@ -44,6 +44,14 @@ impl Definition {
         match (feature, &self.spec) {
             (Feature::NewFields, _) => self.new_fields(),
             (Feature::DockerApi, _) => self.docker_api_fields(),
+            (Feature::MountedSocket, _) => {
+                let labels = self.socket_labels();
+                labels
+                    .iter()
+                    .filter(|it| it.value != "engine")
+                    .map(crate::SocketLabel::path)
+                    .collect()
+            }
             (_, Spec::Containers(spec, init)) => {
                 let fields = match feature {
                     Feature::Ingress => spec.ingress_fields(),

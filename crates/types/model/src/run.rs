@@ -92,6 +92,10 @@ pub struct EngineSpec {
     /// Read-only files that must never reach a disk.
     #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
     pub secrets: Vec<SecretFile>,
+    /// Paths of the `files` that hold secrets, which are kept in memory where that is possible. Not
+    /// part of the spec hash, so a container that has them on disk is not replaced for that.
+    #[serde(skip)]
+    pub secret_paths: Vec<String>,
     /// Initial volume contents, copied into the volume mounted at the target if it is empty and
     /// used for the first time. Not part of the spec hash.
     #[serde(skip)]
@@ -250,6 +254,8 @@ pub struct SecretFile {
     pub is_rewritten: bool,
     /// The signal that follows a rewrite; none when empty. Not part of the spec hash.
     pub signal: String,
+    /// Whether it is one of [`EngineSpec::secret_paths`], which a container may have on disk instead.
+    pub may_be_copied: bool,
 }
 
 impl Serialize for SecretFile {
@@ -273,6 +279,16 @@ pub struct HostOriginal {
 }
 
 impl EngineSpec {
+    /// Returns this spec with the files at [`secret_paths`](Self::secret_paths) moved to `secrets`.
+    #[must_use]
+    pub fn with_secrets_in_memory(&self) -> Self {
+        let mut spec = self.clone();
+        let moved = spec.files.extract_if(.., |file| self.secret_paths.contains(&file.path));
+        let secret = |file| SecretFile { file, may_be_copied: true, ..SecretFile::default() };
+        spec.secrets.extend(moved.map(secret));
+        spec
+    }
+
     /// Returns this spec with the originals mounted in place of their copies. The mounts are marked
     /// as required: otherwise the engine would create an empty directory for a missing file, hiding
     /// the copy.

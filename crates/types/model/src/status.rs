@@ -287,6 +287,10 @@ impl std::fmt::Display for PortMapping {
 pub struct ReplicaStatus {
     /// Key of the replica.
     pub key: ReplicaKey,
+    /// The name that Docker clients know it by, if one was given: the `engineName` of its container,
+    /// or the name of its Swarm service. Nodes of older versions do not report it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub docker_name: String,
     /// Name of the node it is on.
     pub node: String,
     /// Id of the node it is on.
@@ -436,6 +440,7 @@ impl ReplicaStatus {
     pub fn new(key: ReplicaKey, node: impl Into<String>, node_id: u64, now: Timestamp) -> Self {
         Self {
             key,
+            docker_name: String::new(),
             node: node.into(),
             node_id,
             state: ReplicaState::Created,

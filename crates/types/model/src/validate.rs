@@ -36,6 +36,7 @@ pub fn validate_within(definition: &Definition, budget: &mut RequestBudget) -> V
         Spec::Containers(spec, init) => {
             budget.charge(spec, "spec", &mut problems);
             containers::spec(&definition.meta, spec, "spec", &mut problems);
+            mounts::socket_labels(definition, &mut problems);
             if let Some(init) = init {
                 budget.charge(init, "initContainer", &mut problems);
                 containers::init(&definition.meta, init, &mut problems);

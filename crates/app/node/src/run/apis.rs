@@ -9,7 +9,10 @@ use smr_network::Network;
 use smr_server::{DockerHandler, Relays, Server, ServerConfig, start_telemetry, start_webhook};
 use tokio::sync::mpsc;
 
-use super::docker::{OnControlPort, Socket, start_socket};
+use super::{
+    container_sockets::Listeners,
+    docker::{OnControlPort, Socket, start_socket},
+};
 use crate::{
     dashboard::DashboardServer, identity::Identity, listen::bind_addresses, repository, swarm,
     telemetry, web_certificate::CertificateFiles,
@@ -22,6 +25,8 @@ pub(super) struct Apis {
     /// The requests of `docker swarm init`, `join` and `leave`.
     pub(super) membership_requests: mpsc::Receiver<MembershipRequest>,
     docker_socket: Option<SocketServer>,
+    /// Docker's API on the sockets that containers mount.
+    mounted_sockets: Option<SocketServer>,
     drain_timeout: Duration,
     /// The listeners for metrics and for webhooks.
     telemetry: Vec<smr_server::Telemetry>,
@@ -36,7 +41,7 @@ impl Apis {
         runtime: Runtime,
         engines: Arc<dyn EngineRelay>,
         certificate: Option<Arc<CertificateFiles>>,
-        socket: &mut Socket,
+        (socket, mounted): (&mut Socket, Listeners),
     ) -> anyhow::Result<Self> {
         let (requests, membership_requests) = mpsc::channel(1);
         let host = swarm::host(config, requests);
@@ -95,6 +100,7 @@ impl Apis {
             server,
             pages: dashboard_server,
             membership_requests,
+            mounted_sockets: docker.clone().map(|api| SocketServer::start_mounted(mounted, api)),
             docker_socket: docker.and_then(|api| start_socket(config, api, socket)),
             drain_timeout: config.api.drain_timeout,
             telemetry,
@@ -108,7 +114,7 @@ impl Apis {
         if let Some(dashboard) = self.pages {
             dashboard.shutdown().await;
         }
-        if let Some(socket) = self.docker_socket {
+        for socket in self.mounted_sockets.into_iter().chain(self.docker_socket) {
             socket.shutdown(self.drain_timeout).await;
         }
         self.server.shutdown().await;

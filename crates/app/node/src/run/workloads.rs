@@ -10,6 +10,7 @@ use smr_engine::{ContainerEngine, DockerEngine, Owner};
 use smr_network::{Network, has_own_network};
 use smr_runtime::{EngineRegistries, OwnImages, PeerImages};
 
+use super::container_sockets::{self, Listeners};
 use crate::{cluster::PeerNetwork, node_status};
 
 /// How long an unresponsive engine can delay the node's readiness.
@@ -31,13 +32,16 @@ impl Workloads {
         control: &Control,
         peer_network: &PeerNetwork,
         owner: Owner,
-    ) -> anyhow::Result<Self> {
+    ) -> anyhow::Result<(Self, Listeners)> {
         let limit = config.docker.request_timeout;
-        let engine: Arc<dyn ContainerEngine> = Arc::new(
-            DockerEngine::new(&config.docker.host, owner)
-                .with_limits(limit, limit)
-                .with_secrets_beside(&config.docker_api.socket),
-        );
+        let mut engine = DockerEngine::new(&config.docker.host, owner)
+            .with_limits(limit, limit)
+            .with_secrets_beside(&config.docker_api.socket);
+        let (sockets, listeners) = container_sockets::provider(config, control);
+        if config.docker_api.enabled {
+            engine = engine.with_sockets(sockets);
+        }
+        let engine: Arc<dyn ContainerEngine> = Arc::new(engine);
         control.set_registries(Arc::new(EngineRegistries {
             node: control.node_id(),
             engine: Arc::clone(&engine),
@@ -81,7 +85,7 @@ impl Workloads {
         .await?;
         network.start(&agent);
         let _ = peer_network.engine.set(agent.engine_status());
-        Ok(Self { engine, network, agent, past_logs })
+        Ok((Self { engine, network, agent, past_logs }, listeners))
     }
 
     /// Waits for the first engine check and for the cluster to store its result. Until then, the

@@ -1,4 +1,5 @@
-//! Keeps a Compose project from changing the objects of another project or of a stack.
+//! Keeps a Compose project from changing the objects of another project, of a stack or of
+//! `docker compose`.
 //!
 //! `my_shop` and `my-shop` are two projects, but both have the group `my-shop`. The name of the one
 //! that came first is stored, and the other is refused while any of its objects exists.
@@ -7,7 +8,7 @@ use std::collections::BTreeSet;
 
 use smr_keyspace::{PROJECT_NAMES, PROJECTS, ProjectName};
 use smr_model::{
-    Definition, Kind, Spec,
+    Definition, Deployment, Kind, ObjectKey, Spec,
     annotations::{DOCKER_REQUEST, SWARM_ID},
     docker_names,
 };
@@ -22,10 +23,11 @@ fn is_from_stack(definition: &Definition) -> bool {
     definition.meta.annotations.contains_key(SWARM_ID)
 }
 
-fn is_service_of_stack(definition: &Definition, stack: &str) -> bool {
-    let request = definition.meta.annotations.get(DOCKER_REQUEST);
-    let request = request.and_then(|it| serde_json::from_str::<serde_json::Value>(it).ok());
-    request.is_some_and(|it| it["Labels"]["com.docker.stack.namespace"] == stack)
+/// Returns the stack or Compose project `name`, if a Docker client created the object for it.
+fn deployment_named(definition: &Definition, name: &str) -> Option<Deployment> {
+    // Most requests need not be parsed.
+    definition.meta.annotations.get(DOCKER_REQUEST).filter(|it| it.contains(name))?;
+    Deployment::from_definition(definition).filter(|it| it.name() == name)
 }
 
 /// Returns the project that a network or volume is named after. Older versions stored no name.
@@ -84,20 +86,21 @@ impl Control {
                 return Err(Error::invalid(&first, "meta.group", message, hint));
             }
             // A new project must not join a stack either: the stack lists and removes its whole
-            // group, and with the same name they would write to the same volumes.
+            // group. With the name of a stack or of `docker compose`, it would write to their volumes.
             let is_wanted = |it: &Definition| own.iter().any(|own| own.key() == it.key());
-            let is_new = group != docker_names::GROUP && !stored.iter().any(|it| is_wanted(it));
-            let is_neighbor = |it: &Definition| {
-                it.kind() == Kind::Containers
-                    && (it.meta.group == group || is_service_of_stack(it, name))
+            let is_new = group != docker_names::GROUP
+                && !stored.iter().any(|it| it.kind() == Kind::Containers && !is_from_stack(it));
+            let other_deployment = |it: &Definition| {
+                let is_neighbor = is_new && it.kind() == Kind::Containers && it.meta.group == group;
+                if is_from_stack(it) && (is_wanted(it) || is_neighbor) {
+                    let imported = || Deployment::Stack(group.clone());
+                    return Some(Deployment::from_definition(it).unwrap_or_else(imported));
+                }
+                is_new.then(|| deployment_named(it, name)).flatten()
             };
-            let mut of_stacks = all.filter(|it| is_from_stack(it));
-            if let Some(other) = of_stacks.find(|it| is_wanted(it) || (is_new && is_neighbor(it))) {
-                let message =
-                    format!("belongs to a Docker stack or service, not to the project `{name}`");
-                let hint = "give the project another name with `-p` or `name:`, or first run `docker stack rm`, \
-                    which keeps the volumes";
-                return Err(Error::invalid(&other.key(), "meta.group", message, hint));
+            if let Some(other) = all.clone().find_map(other_deployment) {
+                let hint = "for a second project, choose another name with `-p` or `name:`";
+                return Err(Error::invalid(&first, "meta.group", other.to_string(), hint));
             }
             objects.extend(own.iter().map(|it| it.key()));
             claims.push((group, ProjectName { name: name.to_owned(), objects }));
@@ -123,6 +126,21 @@ impl Control {
         }
         let definitions = Documents::read_encrypted(body, source)?.definitions;
         self.claim_projects(names, &definitions.iter().collect::<Vec<_>>(), true).await
+    }
+
+    /// Returns how the project or stack with this name was deployed, from the local copy.
+    pub async fn deployment(&self, name: &str) -> Result<Option<Deployment>, Error> {
+        let objects = self.objects().await?.objects;
+        let mut all = objects.iter().map(|it| &it.definition);
+        let Some(project) = self.project_in(name).await? else {
+            return Ok(all.find_map(|it| deployment_named(it, name)));
+        };
+        let group = group_of(name);
+        let owner = all.filter(|it| it.meta.group == group).find_map(|it| it.meta.owner.as_ref());
+        Ok(Some(match owner {
+            Some(it) => Deployment::Synced(project, ObjectKey::new(it.kind, &it.group, &it.name)),
+            None => Deployment::Applied(project),
+        }))
     }
 
     /// Returns the name of the Compose project that has services in the group that a project of this

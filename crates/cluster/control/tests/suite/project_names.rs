@@ -56,6 +56,30 @@ async fn a_project_does_not_join_or_replace_a_stack() {
     assert_eq!(apply(&it, "", service).await, None);
     for name in ["web", "db"] {
         let refused = apply(&it, "shop", &containers("shop", name)).await.unwrap();
-        assert!(refused.contains("belongs to a Docker stack"), "{refused}");
+        assert!(refused.contains("`docker stack rm shop` removes it"), "{refused}");
     }
+}
+
+#[tokio::test]
+async fn a_project_of_docker_compose_is_named_to_those_who_apply_or_remove_it() {
+    let container = |one_off: &str| {
+        let labels = format!(
+            r#""com.docker.compose.project": "shop", "com.docker.compose.oneoff": "{one_off}""#
+        );
+        format!(
+            "kind: containers\nmeta:\n  group: docker\n  name: c1\n  annotations:\n    \
+             io.smr.docker.request: '{{\"Labels\": {{{labels}}}}}'\nspec: {{image: web, tag: '1'}}\n"
+        )
+    };
+    let (it, web) = (control().await, containers("shop", "web"));
+    assert_eq!(apply(&it, "", &container("False")).await, None);
+    let refused = apply(&it, "shop", &web).await.unwrap();
+    assert!(refused.contains("`docker compose -p shop down` removes it"), "{refused}");
+    assert!(it.check_project_removal("shop", &web, "compose.yaml").await.is_err());
+
+    assert_eq!(apply(&it, "", &container("True")).await, None);
+    assert_eq!(apply(&it, "shop", &web).await, None);
+    // Projects that exist side by side can still be changed.
+    assert_eq!(apply(&it, "", &container("False")).await, None);
+    assert_eq!(apply(&it, "shop", &containers("shop", "db")).await, None);
 }

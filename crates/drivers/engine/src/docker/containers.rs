@@ -173,12 +173,35 @@ impl DockerEngine {
         }
         self.check_networks(&context, spec).await?;
         self.check_compose(&context, spec).await?;
-        let mut labels = ownership.labels(Timestamp::now());
+        let labels = ownership.labels(Timestamp::now());
+        if spec.secret_paths.is_empty() {
+            return self.create_with_secrets(&context, spec, labels).await;
+        }
+        let in_memory = spec.with_secrets_in_memory();
+        // An engine that may not read the node's directory refuses the mounts.
+        let cause = match self.create_with_secrets(&context, &in_memory, labels.clone()).await {
+            Err(cause @ (Error::Secrets { .. } | Error::Refused { .. })) => cause,
+            created => return created,
+        };
+        let id = self.create_with_secrets(&context, spec, labels).await?;
+        let mut all = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let warning = format!("the secrets of `{}` are on the node's disk: {cause}", spec.name);
+        all.entry(id.clone()).or_default().push(warning);
+        Ok(id)
+    }
+
+    /// Creates a container that mounts its secrets from memory.
+    async fn create_with_secrets(
+        &self,
+        context: &OperationContext,
+        spec: &EngineSpec,
+        mut labels: BTreeMap<String, String>,
+    ) -> Result<String, Error> {
         let Some(secrets) = self.reserve_secrets(spec)? else {
-            return self.create_with_originals(&context, spec, labels).await;
+            return self.create_with_originals(context, spec, labels).await;
         };
         labels.insert(SECRETS_LABEL.to_owned(), secrets.label());
-        let created = self.create_with_originals(&context, &secrets.mounted_in(spec), labels).await;
+        let created = self.create_with_originals(context, &secrets.mounted_in(spec), labels).await;
         secrets.keep_for(created)
     }
 

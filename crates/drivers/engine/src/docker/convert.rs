@@ -52,6 +52,10 @@ pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPla
     for (_, settings) in networks.iter_mut().filter(|(name, _)| name != "bridge") {
         settings.links = non_empty_list(&spec.options.links);
     }
+    let options = &spec.options.network_options;
+    for (name, settings) in &mut networks {
+        apply_network_options(settings, options.get(name).unwrap_or(&Value::Null));
+    }
     if version >= ApiVersion::GATEWAY_PRIORITY
         && let Some((_, settings)) = networks.iter_mut().find(|(name, _)| *name == spec.gateway)
     {
@@ -63,7 +67,7 @@ pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPla
         (networks[..1].to_vec(), networks[1..].to_vec())
     };
     // A container on only the default network needs no endpoint settings.
-    let plain = now.len() == 1 && first == "bridge";
+    let plain = now.len() == 1 && first == "bridge" && !options.contains_key(first);
     NetworkPlan {
         mode: (!mode.is_empty() || now.len() > 1).then(|| first.to_owned()),
         at_creation: if plain { HashMap::new() } else { now.into_iter().collect() },
@@ -85,6 +89,20 @@ fn endpoint(network: &str, aliases: &[String]) -> EndpointSettings {
     // The default network does not support aliases.
     let aliases = (network != "bridge" && !aliases.is_empty()).then(|| aliases.to_vec());
     EndpointSettings { aliases, ..Default::default() }
+}
+
+/// Applies an entry of `networkOptions`. Its `Links` replace those of the container.
+fn apply_network_options(settings: &mut EndpointSettings, options: &Value) {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let list = |key: &str| Some(options[key].as_array()?.iter().map(text).collect::<Vec<_>>());
+    settings.mac_address = options["MacAddress"].as_str().map(str::to_owned);
+    settings.links = list("Links").or(settings.links.take());
+    let driver = options["DriverOpts"].as_object();
+    settings.driver_opts =
+        driver.map(|it| it.iter().map(|(key, value)| (key.clone(), text(value))).collect());
+    if let Some(addresses) = list("LinkLocalIPs") {
+        settings.ipam_config.get_or_insert_default().link_local_ips = Some(addresses);
+    }
 }
 
 /// Builds the create request. It never sets a restart policy, because smr restarts containers

@@ -5,7 +5,9 @@ use std::collections::HashMap;
 use bollard::models::{self as api, MountBindOptions, MountPoint, MountType, MountVolumeOptions};
 use smr_model::{EngineSpec, Mount, MountKind};
 
-use super::{file_volume::is_in_file_volume, secrets::is_secret};
+use super::{
+    cluster_socket::is_cluster_socket, file_volume::is_in_file_volume, secrets::is_secret,
+};
 use crate::ownership::IMAGE_VOLUME;
 
 /// Returns the mounts that need the legacy `docker run -v` form: host directories to create if
@@ -93,7 +95,8 @@ pub(super) fn required_directories(spec: &EngineSpec) -> Option<Vec<api::Mount>>
     mounts(&EngineSpec { mounts: wanted, ..Default::default() }, &spec.name)
 }
 
-/// Returns a container's volume and bind mounts, except its secrets and those of its file volume.
+/// Returns a container's volume and bind mounts, except its secrets, its socket of the cluster and
+/// those of its file volume.
 pub(super) fn mounted(points: Option<&[MountPoint]>) -> Vec<Mount> {
     let mount = |point: &MountPoint| {
         let (kind, source) = match point.typ.as_deref()? {
@@ -105,6 +108,7 @@ pub(super) fn mounted(points: Option<&[MountPoint]>) -> Vec<Mount> {
         let read_only = point.rw == Some(false);
         Some(Mount { kind, source, target, read_only, ..Default::default() })
             .filter(|mount| !is_in_file_volume(&mount.source) && !is_secret(&mount.source))
+            .filter(|mount| !is_cluster_socket(&mount.source))
     };
     let mut mounts: Vec<Mount> = points.into_iter().flatten().filter_map(mount).collect();
     mounts.sort_by(|a, b| a.target.cmp(&b.target));

@@ -13,11 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rustix::{
-    fs::{FallocateFlags, XattrFlags},
-    io::Errno,
-    process::geteuid,
-};
+use rustix::{fs::XattrFlags, process::geteuid};
 use smr_model::{ContainerFile, SecretFile};
 
 /// The `statfs` types of tmpfs and ramfs.
@@ -137,8 +133,10 @@ fn mode(secret: &ContainerFile) -> u32 {
 fn fill(file: &File, secret: &ContainerFile) -> io::Result<()> {
     let bytes = secret.bytes();
     let len = bytes.len() as u64;
-    match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, len.max(1)) {
-        Ok(()) | Err(Errno::OPNOTSUPP) => {}
+    // The client links this crate on other systems too, but never writes secrets.
+    #[cfg(target_os = "linux")]
+    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, len.max(1)) {
+        Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
         Err(error) => return Err(error.into()),
     }
     file.write_all_at(&bytes, 0)?;
@@ -156,7 +154,7 @@ mod tests {
 
     fn secret(content: &str, signal: &str) -> SecretFile {
         let file = ContainerFile { content: content.into(), mode: 0o4440, ..Default::default() };
-        SecretFile { file, is_rewritten: true, signal: signal.into() }
+        SecretFile { file, is_rewritten: true, signal: signal.into(), may_be_copied: false }
     }
 
     #[test]

@@ -253,7 +253,11 @@ impl DockerEngine {
                     .to_owned(),
             )
         };
-        let dir = self.secrets.dir_of(container.labels.get(SECRETS_LABEL)).ok_or_else(lost)?;
+        let label = container.labels.get(SECRETS_LABEL);
+        if label.is_none() && secrets.iter().all(|it| it.may_be_copied) {
+            return Ok(());
+        }
+        let dir = self.secrets.dir_of(label).ok_or_else(lost)?;
         let failed = |error| write_error(&dir, error);
         if !container.is_running() {
             self.secrets.prepare()?;

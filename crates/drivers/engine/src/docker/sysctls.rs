@@ -34,7 +34,9 @@ pub(super) fn move_sysctls_to_endpoint(body: &mut ContainerCreateBody, version: 
     let networking = body.networking_config.get_or_insert_default();
     let endpoints = networking.endpoints_config.get_or_insert_default();
     let endpoint: &mut EndpointSettings = endpoints.entry(network).or_default();
-    endpoint.driver_opts.get_or_insert_default().insert(SYSCTLS_OPTION.to_owned(), moved.join(","));
+    let options = endpoint.driver_opts.get_or_insert_default();
+    moved.extend(options.remove(SYSCTLS_OPTION));
+    options.insert(SYSCTLS_OPTION.to_owned(), moved.join(","));
 }
 
 #[cfg(test)]

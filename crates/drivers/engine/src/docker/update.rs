@@ -56,10 +56,11 @@ impl DockerEngine {
         let implicit =
             [id.get(..12).unwrap_or(id), &config.hostname.unwrap_or_default()].map(str::to_owned);
         for (network, settings) in &joined {
-            if wanted
-                .get(network)
-                .is_some_and(|it| aliases(it, &implicit) == aliases(settings, &implicit))
-            {
+            let has_options = spec.options.network_options.contains_key(network);
+            if wanted.get(network).is_some_and(|it| {
+                aliases(it, &implicit) == aliases(settings, &implicit)
+                    && (!has_options || has_options_of(settings, it))
+            }) {
                 wanted.remove(network);
                 continue;
             }
@@ -92,6 +93,20 @@ impl DockerEngine {
 fn aliases<'a>(settings: &'a EndpointSettings, implicit: &[String]) -> BTreeSet<&'a String> {
     let all = settings.aliases.iter().flatten();
     all.filter(|alias| !implicit.contains(alias) && !alias.ends_with(".private")).collect()
+}
+
+/// Returns whether an endpoint has the wanted `networkOptions`. The engine reports a MAC address
+/// only while the container runs, and chooses one if none is wanted.
+fn has_options_of(current: &EndpointSettings, wanted: &EndpointSettings) -> bool {
+    let lists = |it: &EndpointSettings| {
+        let local = it.ipam_config.as_ref().and_then(|it| it.link_local_ips.clone());
+        [it.links.clone(), local].map(Option::unwrap_or_default)
+    };
+    let driver = current.driver_opts.clone().unwrap_or_default();
+    let address = current.mac_address.as_ref().filter(|it| !it.is_empty());
+    lists(current) == lists(wanted)
+        && wanted.driver_opts.iter().flatten().all(|(key, value)| driver.get(key) == Some(value))
+        && address.zip(wanted.mac_address.as_ref()).is_none_or(|(a, b)| a.eq_ignore_ascii_case(b))
 }
 
 /// Returns the request that changes the limits from `current` to `wanted`, if they differ. The

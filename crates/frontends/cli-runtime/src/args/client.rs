@@ -286,10 +286,10 @@ pub struct ConvertArgs {
 /// Arguments of `ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
-    /// Kind of object
-    #[arg(default_value = "containers", value_name = "KIND",
+    /// Kind of object, or the replicas to show: GROUP/NAME or a Docker name
+    #[arg(default_value = "containers", value_name = "KIND", value_parser = super::resource,
           add = ArgValueCompleter::new(complete::kinds))]
-    pub kind: Kind,
+    pub resource: ObjectRef,
     #[command(flatten)]
     pub view: ReplicaViewArgs,
 }
@@ -342,7 +342,7 @@ pub struct ListArgs {
 /// Arguments of `get`.
 #[derive(Debug, Args)]
 pub struct GetArgs {
-    /// Resource: KIND/GROUP/NAME, KIND/NAME or PREFIX/VERSION/kind/KIND/GROUP/NAME; or `routes`
+    /// Resource: KIND/GROUP/NAME or KIND/NAME; for `containers` also GROUP/NAME or a Docker name; or `routes`
     #[arg(value_name = "RESOURCE", value_parser = get_target,
           add = ArgValueCompleter::new(complete::resources))]
     pub resource: GetTarget,
@@ -364,7 +364,7 @@ pub enum GetTarget {
 fn get_target(text: &str) -> Result<GetTarget, smr_model::KeyError> {
     match text {
         "routes" | "route" => Ok(GetTarget::Routes),
-        _ => text.parse().map(GetTarget::Object),
+        _ => super::resource(text).map(GetTarget::Object),
     }
 }
 
@@ -372,7 +372,7 @@ fn get_target(text: &str) -> Result<GetTarget, smr_model::KeyError> {
 #[derive(Debug, Args)]
 pub struct InspectArgs {
     /// Replica as shown by `ps` or just its last part, or KIND/GROUP/NAME
-    #[arg(value_name = "RESOURCE", value_parser = super::replica,
+    #[arg(value_name = "RESOURCE", value_parser = super::resource,
           add = ArgValueCompleter::new(complete::resources))]
     pub resource: ObjectRef,
     /// Show confidential values (administrators only)
@@ -509,7 +509,8 @@ pub struct EventsArgs {
     #[arg(long, value_name = "TYPE")]
     pub wait: Option<String>,
     /// Show only events of this resource
-    #[arg(long, value_name = "RESOURCE", add = ArgValueCompleter::new(complete::replicas))]
+    #[arg(long, value_name = "RESOURCE", value_parser = super::resource,
+          add = ArgValueCompleter::new(complete::replicas))]
     pub resource: Option<ObjectRef>,
     /// Maximum time to wait; unlimited by default
     #[arg(long, value_name = "DURATION", requires = "wait")]

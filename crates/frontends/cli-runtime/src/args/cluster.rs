@@ -33,7 +33,7 @@ pub enum NodesCommand {
     Inspect(NodeInspectArgs),
     /// Allow a node to be a voter
     Promote(NodeArg),
-    /// Make a node a non-voter; it keeps its copy of the state and its containers
+    /// Make a node a learner, which does not vote; it keeps its copy of the state and its containers
     Demote(NodeArg),
     /// Move all replicas off a node and schedule no new ones on it
     Drain(NodeDrainArgs),

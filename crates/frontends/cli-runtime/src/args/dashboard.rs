@@ -18,7 +18,8 @@ use crate::{complete, settings::Seconds};
 )]
 pub struct DashboardArgs {
     /// Resource to open first: KIND/GROUP/NAME
-    #[arg(value_name = "RESOURCE", add = ArgValueCompleter::new(complete::resources))]
+    #[arg(value_name = "RESOURCE", value_parser = super::resource,
+          add = ArgValueCompleter::new(complete::resources))]
     pub resource: Option<ObjectRef>,
     /// Port on 127.0.0.1, or 0 for any; defaults to 1444 or the next free port
     #[arg(long, value_name = "PORT")]

@@ -65,7 +65,7 @@ pub struct GitopsCommitArgs {
     #[command(flatten)]
     pub resource: ResourceArg,
     /// Object whose definition to change: KIND/GROUP/NAME
-    #[arg(value_name = "OBJECT")]
+    #[arg(value_name = "OBJECT", value_parser = super::resource)]
     pub object: smr_model::ObjectRef,
     /// YAML patch: fields with their new values; `null` removes a field
     #[arg(value_name = "PATCH")]

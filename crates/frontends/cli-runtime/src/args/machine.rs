@@ -97,7 +97,8 @@ pub struct MachineSetupArgs {
     /// Label of the node; may be repeated
     #[arg(long = "label", value_name = "KEY=VALUE")]
     pub labels: Vec<String>,
-    /// Binary or release directory for a host with another architecture
+    /// Linux binary, release archive or release directory; needed if neither this binary nor a node
+    /// suits the host
     #[arg(long, value_name = "FILE|DIR")]
     pub program: Option<PathBuf>,
     /// Repository with `docker-ce`, for distributions that have no Docker package

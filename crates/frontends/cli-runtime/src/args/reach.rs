@@ -42,7 +42,7 @@ fn location(text: &str) -> Result<CopyLocation, String> {
             if path.is_empty() {
                 return Err("expected a path after the colon".to_owned());
             }
-            let replica = super::replica(replica).map_err(|error| error.to_string())?;
+            let replica = super::resource(replica).map_err(|error| error.to_string())?;
             Ok(CopyLocation::Replica(replica, path.to_owned()))
         }
         _ if text.is_empty() => Err("expected a path".to_owned()),

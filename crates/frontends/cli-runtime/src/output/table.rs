@@ -1,5 +1,7 @@
 //! Table rendering: a header, a rule and rows, with two spaces between columns.
 
+use std::collections::BTreeMap;
+
 use comfy_table::{Cell, Color, ContentArrangement, presets};
 
 /// Maximum cell length. Longer cells are truncated.
@@ -33,12 +35,47 @@ impl Table {
 
     /// Adds a row.
     pub fn row(&mut self, cells: impl IntoIterator<Item = (String, CellColour)>) {
-        self.rows.push(cells.into_iter().map(|(text, colour)| (fit_cell(text), colour)).collect());
+        self.rows.push(cells.into_iter().map(|(text, colour)| (printable(text), colour)).collect());
     }
 
     /// Adds a row without colours.
     pub fn plain_row(&mut self, cells: impl IntoIterator<Item = String>) {
         self.row(cells.into_iter().map(|text| (text, CellColour::Plain)));
+    }
+
+    /// Returns the text of all cells.
+    pub fn cells(&self) -> impl Iterator<Item = &str> {
+        self.rows.iter().flatten().map(|(text, _)| text.as_str())
+    }
+
+    /// Adds the column `NAME` if any row has a cell that is a key of `names`. It comes last, so that
+    /// the other columns keep their positions.
+    #[must_use]
+    pub fn with_names(mut self, names: &BTreeMap<String, String>) -> Self {
+        if self.cells().any(|cell| names.contains_key(cell)) {
+            self.header.push("NAME");
+            for row in &mut self.rows {
+                let name = row.iter().find_map(|(text, _)| names.get(text));
+                row.push((
+                    printable(name.map_or("-", String::as_str).to_owned()),
+                    CellColour::Plain,
+                ));
+            }
+        }
+        self
+    }
+
+    /// Returns the whole text of each cell in a column that is shown truncated, after its row's first
+    /// cell.
+    pub fn truncated(&self, column: &str) -> Vec<String> {
+        let index = self.header.iter().position(|it| *it == column);
+        let line = |row: &Vec<(String, CellColour)>| {
+            let (text, _) = row.get(index?)?;
+            (text.chars().count() > MAX_CELL).then(|| format!("{}: {text}", row[0].0))
+        };
+        let mut lines: Vec<String> = self.rows.iter().filter_map(line).collect();
+        lines.dedup();
+        lines
     }
 
     /// Renders the table, with a newline after each line.
@@ -53,10 +90,10 @@ impl Table {
         table.set_header(self.header.iter().map(Cell::new));
         for row in &self.rows {
             table.add_row(row.iter().map(|(text, colour)| match colour {
-                CellColour::Plain => Cell::new(text),
-                CellColour::Good => Cell::new(text).fg(Color::Green),
-                CellColour::Busy => Cell::new(text).fg(Color::Yellow),
-                CellColour::Bad => Cell::new(text).fg(Color::Red),
+                CellColour::Plain => Cell::new(fit_cell(text)),
+                CellColour::Good => Cell::new(fit_cell(text)).fg(Color::Green),
+                CellColour::Busy => Cell::new(fit_cell(text)).fg(Color::Yellow),
+                CellColour::Bad => Cell::new(fit_cell(text)).fg(Color::Red),
             }));
         }
         for column in table.column_iter_mut() {
@@ -77,16 +114,17 @@ impl Table {
     }
 }
 
-/// Replaces control characters with spaces and truncates to [`MAX_CELL`] characters.
-fn fit_cell(mut text: String) -> String {
-    if text.contains(|c: char| c.is_control()) {
-        text = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+/// Replaces control characters with spaces.
+fn printable(text: String) -> String {
+    if text.contains(char::is_control) { text.replace(char::is_control, " ") } else { text }
+}
+
+/// Truncates to [`MAX_CELL`] characters.
+fn fit_cell(text: &str) -> String {
+    if text.chars().count() <= MAX_CELL {
+        return text.to_owned();
     }
-    if text.chars().count() > MAX_CELL {
-        text = text.chars().take(MAX_CELL - 1).collect();
-        text.push('…');
-    }
-    text
+    text.chars().take(MAX_CELL - 1).chain(['…']).collect()
 }
 
 #[cfg(test)]
@@ -105,6 +143,14 @@ mod tests {
              n       containers/a/b-1\n\
              node-2  ü\n"
         );
+    }
+
+    #[test]
+    fn a_truncated_cell_is_available_in_full() {
+        let (mut table, long) = (Table::new(["HOST", "REASON"]), "x".repeat(61));
+        table.plain_row(["a.test".to_owned(), format!("{long}\n")]);
+        table.plain_row(["b.test".to_owned(), "x".repeat(60)]);
+        assert_eq!(table.truncated("REASON"), [format!("a.test: {long} ")]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod downloads;
 mod fake;
 mod input;
 mod manager;
+mod names;
 mod node;
 mod packs;
 mod projects;

@@ -4,12 +4,14 @@ use smr_cli_runtime::{args::DashboardArgs, output::qr_code, settings::Settings};
 use smr_pki::Role;
 use smr_wire::DashboardLinkCreate;
 
-use crate::{DONE, Outcome, object_key, with_progress_note};
+use crate::{DONE, Outcome, names::resolve_key, with_progress_note};
 
 /// Prints a single-use sign-in link and, on a terminal, its QR code.
 pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) -> Outcome {
-    let key = args.resource.as_ref().map(|resource| object_key(settings, resource)).transpose()?;
-    let page = key.map(|key| format!("/{}", key.short())).unwrap_or_default();
+    let page = match &args.resource {
+        Some(resource) => format!("/{}", resolve_key(settings, resource).await?.short()),
+        None => String::new(),
+    };
     let request = DashboardLinkCreate {
         at: at.to_owned(),
         role: Role::from(args.role).to_string(),

@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { matches, word } from "../model.js";
-import { ago, check, find, nothing, objectLink, pill, select, to } from "../parts.js";
+import { ago, check, find, isSingle, nameOf, nothing, objectLink, pill, select, to } from "../parts.js";
 import { lists } from "../store.js";
 
 const BAD = ["depends_failed", "init_failed", "readiness_failed", "backoff", "daemon_failure", "failed", "dead", "node_down", "port_taken", "certificate_failed", "rollout_paused"];
@@ -20,7 +20,13 @@ function subject({ object: { kind, group, name } }) {
   // For a deleted replica, derive the workload from its name.
   const [, base] = kind === "containers" && name.startsWith(`${group}-`) ? name.slice(group.length + 1).match(/^(.+)-\d+$/) ?? [] : [];
   const known = status ? status.key.name : base && lists.objects.has(`${group}/${base}`) ? base : name;
-  return { kind, group, name: known, replica: known === name ? "" : name.slice(group.length + 1) };
+  return { kind, group, name: known, replica: known === name || isSingle(group, known) ? "" : name.slice(group.length + 1) };
+}
+
+/** Returns the group and name that users know an event's subject by. @param {Api.Event} event */
+function shownSubject(event) {
+  const { kind, group, name } = subject(event);
+  return nameOf(kind, group, name);
 }
 
 /** @param {Api.Event} event @param {string} group @param {string} name */
@@ -43,15 +49,15 @@ export function eventLine(event) {
 export function events({ query }) {
   const { find: text = "", type = "", group = "", steps = "" } = query;
   const all = [...lists.events.values()].reverse();
-  const found = all.filter((event) => (type ? event.type === type : steps === "1" || !isStep(event)) && (!group || event.object.group === group) &&
-    matches(text, event.type, event.object.kind, event.object.group, event.object.name, event.node, event.message));
+  const found = all.filter((event) => (type ? event.type === type : steps === "1" || !isStep(event)) && (!group || shownSubject(event).group === group) &&
+    matches(text, event.type, event.object.kind, event.object.group, event.object.name, Object.values(shownSubject(event)).join("/"), event.node, event.message));
   /** @param {string[]} values @returns {[string, string][]} */
   const options = (values) => [["", "all"], ...[...new Set(values)].sort().map((value) => /** @type {[string, string]} */ ([value, word(value)]))];
   return [
     h("h1", null, "Events"),
     h("div", { class: "filters" }, find(text, "Search name, node, message"),
       select("Type", "type", type, options(all.map((event) => event.type))),
-      select("Group", "group", group, options(all.map((event) => event.object.group).filter(Boolean))),
+      select("Group", "group", group, options(all.map((event) => shownSubject(event).group).filter(Boolean))),
       check("Intermediate states", "steps", steps === "1")),
     found.length === 0 ? nothing(all.length, "events") : h("div", { class: "events" }, found.map(eventLine)),
   ];

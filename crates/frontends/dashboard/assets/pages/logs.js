@@ -41,7 +41,7 @@ export function logs({ query }, work) {
   const save = () => {
     const anchor = document.createElement("a");
     anchor.href = URL.createObjectURL(new Blob([now?.text ?? ""], { type: "text/plain" }));
-    anchor.download = `${work.group}-${work.name}.log`;
+    anchor.download = `${work.shown.group}-${work.shown.name}.log`;
     anchor.click();
     URL.revokeObjectURL(anchor.href);
   };

@@ -3,19 +3,19 @@
 import { nodeAvailability } from "../actions.js";
 import { h } from "../dom.js";
 import { diskSpace, fullName, levelOf, matches, nodeState, reasonOf, size, stateOf } from "../model.js";
-import { ago, button, find, link, nothing, objectLink, pill, select, table, to } from "../parts.js";
+import { ago, button, find, isSingle, link, nothing, objectLink, pill, select, table, to } from "../parts.js";
 import { may } from "../session.js";
 import { lists } from "../store.js";
 import { usedAt, usedOfNode } from "../usage.js";
-import { usage } from "./overview.js";
+import { needRow, usage } from "./overview.js";
 
 /** @param {any} node */
-const role = (node) => [node.leader && "leader", node.raft === "voter" ? "voter" : node.raft && "non-voter"].filter(Boolean).join(", ");
+const role = (node) => [node.leader && "leader", node.raft].filter(Boolean).join(", ");
 
-/** @param {import("../address.js").Address} address */
-export function nodes({ name, query }) {
+/** @param {import("../address.js").Address} address @param {import("../app.js").Known} known */
+export function nodes({ name, query }, known) {
   const all = [...lists.nodes.values()].sort((one, other) => one.id - other.id);
-  if (name) return one(name, all.find((node) => node.name === name));
+  if (name) return one(name, all.find((node) => node.name === name), known);
   const { find: text = "", state = "" } = query;
   const found = all.filter((node) => (!state || (nodeState(node).level === "good") === (state === "good")) &&
     matches(text, node.name, node.version, ...Object.entries(node.effectiveLabels ?? {}).map((pair) => pair.join("="))));
@@ -35,8 +35,8 @@ export function nodes({ name, query }) {
   ];
 }
 
-/** @param {string} name @param {any} node */
-function one(name, node) {
+/** @param {string} name @param {any} node @param {import("../app.js").Known} known */
+function one(name, node, known) {
   if (!node) return [h("h1", null, name), h("p", null, "Node not found. It may have been removed. ", link(to("nodes"), "All nodes"))];
   const { level, state, text, since } = nodeState(node);
   const here = [...lists.replicas.values()].filter((status) => status.node === name);
@@ -52,13 +52,14 @@ function one(name, node) {
       may("admin") && h("div", { class: "buttons" }, node.availability !== "active"
         ? button("Uncordon", () => nodeAvailability(node, "active"))
         : [button("Cordon", () => nodeAvailability(node, "pause")), button("Drain", () => nodeAvailability(node, "drain"))])),
+    known.needs.filter((need) => need.kind === "nodes" && need.name === name && need.state !== state).map((need) => needRow(need, known)),
     h("dl", { class: "facts" }, facts.flatMap(([title, value]) => [h("dt", null, title), h("dd", null, value)])),
     h("h2", null, "Replicas"),
     here.length === 0 ? nothing(0, "replicas on this node") : table("Replicas", [
       { title: "Replica", width: "minmax(0,1.5fr)" }, { title: "State", width: "minmax(0,1fr)" }, { title: "Duration", width: "5rem" }, { title: "Reason", width: "minmax(0,2fr)" },
     ], here, (status) => ({
       key: fullName(status), level: levelOf(status, Date.now()),
-      cells: [[objectLink("containers", status.key.group, status.key.name), h("span", { class: "dim" }, ` ${status.key.index}`)], pill(levelOf(status, Date.now()), stateOf(status)), ago(status.since), reasonOf(status)],
+      cells: [[objectLink("containers", status.key.group, status.key.name), !isSingle(status.key.group, status.key.name) && h("span", { class: "dim" }, ` ${status.key.index}`)], pill(levelOf(status, Date.now()), stateOf(status)), ago(status.since), reasonOf(status)],
     })),
   ];
 }

@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { matches } from "../model.js";
-import { answered, find, link, nothing, objectLink, select, table, to } from "../parts.js";
+import { answered, find, link, nameOf, nothing, objectLink, select, table, to } from "../parts.js";
 import { may } from "../session.js";
 import { ask, versions } from "../store.js";
 import { editor } from "./object.js";
@@ -18,14 +18,14 @@ export function objects({ query }) {
   return [
     h("div", { class: "title" }, h("h1", null, "Objects"), may("change") && link(`${to("objects")}?new=1`, "New")),
     answered(answer, (/** @type {Api.ObjectList} */ data) => {
-      const all = data.items;
-      const found = all.filter(({ key }) => (!kind || key.kind === kind) && (!group || key.group === group) && matches(text, key.kind, key.group, key.name));
+      const all = data.items.map((it) => ({ ...it, shown: nameOf(it.key.kind, it.key.group, it.key.name) }));
+      const found = all.filter(({ key, shown }) => (!kind || key.kind === kind) && (!group || shown.group === group) && matches(text, key.kind, key.group, key.name, `${shown.group}/${shown.name}`));
       /** @param {string[]} values @returns {[string, string][]} */
       const options = (values) => [["", "all"], ...[...new Set(values)].sort().map((value) => /** @type {[string, string]} */ ([value, value]))];
       return [
         h("div", { class: "filters" }, find(text, "Search kind, group, name"),
           select("Kind", "kind", kind, options(all.map((it) => it.key.kind))),
-          select("Group", "group", group, options(all.map((it) => it.key.group)))),
+          select("Group", "group", group, options(all.map((it) => it.shown.group)))),
         found.length === 0 ? nothing(all.length, "objects") : table("Objects", [
           { title: "Object", width: "minmax(0,2fr)" }, { title: "Kind", width: "minmax(0,1fr)" }, { title: "Generation", width: "6.5rem", class: "number" }, { title: "Changed", width: "minmax(0,1fr)" },
         ], found, ({ key, generation, updated }) => ({

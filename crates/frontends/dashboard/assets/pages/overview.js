@@ -1,11 +1,11 @@
 // The start page: current problems with their reasons, and recent changes.
 
-import { goToLastGood, rollout } from "../actions.js";
+import { goToLastGood, renewButton, rollout } from "../actions.js";
 import { h } from "../dom.js";
 import { gitopsLevel, nodeState, size } from "../model.js";
-import { ago, bar, button, choose, command, link, objectLink, pill, to } from "../parts.js";
+import { ago, bar, button, choose, command, link, pill, subjectLink, to } from "../parts.js";
 import { may } from "../session.js";
-import { lists } from "../store.js";
+import { lists, polled } from "../store.js";
 import { why } from "../why.js";
 import { eventLine, isStep } from "./events.js";
 
@@ -14,7 +14,7 @@ import { eventLine, isStep } from "./events.js";
 /** @param {import("../address.js").Address} address @param {Known} known */
 export function overview({ query }, known) {
   const all = [...lists.nodes.values()];
-  if (known.workloads.length === 0) return [h("h1", null, "Overview"), first(), cluster(all)];
+  if (known.workloads.length === 0) return [h("h1", null, "Overview"), (known.needs.length > 0 || polled("alerts")?.problem) && problems(known), first(), cluster(all)];
   const sum = (/** @type {"ready" | "wanted"} */ what) => known.workloads.reduce((total, work) => total + work[what], 0);
   const trouble = known.needs.filter((need) => need.kind === "containers" && need.level === "bad").reduce((total, need) => total + need.count, 0);
   const up = all.filter((node) => nodeState(node).level === "good").length;
@@ -28,15 +28,26 @@ export function overview({ query }, known) {
       tile(trouble ? "bad" : "good", String(trouble), "replicas failing", `${to("workloads")}${trouble ? "?state=bad" : ""}`),
       tile(sum("ready") < sum("wanted") ? "busy" : "good", `${sum("ready")} of ${sum("wanted")}`, "replicas ready", to("workloads")),
       tile(up < all.length ? "warn" : "good", `${up} of ${all.length}`, "nodes ready", to("nodes")),
+      known.uncertainty && lists.alerts.size === 0 ? tile(polled("alerts") ? "warn" : "busy", "?", "active alerts", to("alerts"))
+        : tile(lists.alerts.size > 0 ? "bad" : "good", String(lists.alerts.size), "active alerts", to("alerts")),
       changing > 0 && tile("busy", String(changing), "rollouts in progress", to("workloads")),
       lists.gitops.size > 0 && tile(drifted ? "warn" : "good", drifted ? String(drifted) : String(lists.gitops.size), drifted ? "repositories out of sync" : "repositories in sync", to("gitops"))),
-    h("section", { class: "needs", "aria-labelledby": "needs" },
-      h("h2", { id: "needs" }, "Problems"),
-      known.needs.length === 0 && h("p", { class: "calm" }, pill("good", "healthy"), " Everything is running normally."),
-      known.needs.slice(0, 50).map((need) => needRow(need, known, query.why)),
-      known.needs.length > 50 && h("p", null, `${known.needs.length - 50} more: `, link(`${to("workloads")}?state=bad`, "all failing workloads"))),
+    problems(known, query.why),
     h("div", { class: "halves" }, cluster(all), latest()),
   ];
+}
+
+/** @param {Known} known @param {string} [open] */
+function problems(known, open) {
+  const { needs, uncertainty } = known;
+  const alerts = polled("alerts");
+  return h("section", { key: "needs", class: "needs", "aria-labelledby": "needs" },
+    h("h2", { id: "needs" }, "Problems"),
+    uncertainty ? (alerts || needs.length === 0) && h("p", { key: "uncertain", class: "uncertain" }, pill(alerts ? "warn" : "busy", "unknown"), ` ${uncertainty}`)
+      : needs.length === 0 && h("p", { key: "calm", class: "calm" }, pill("good", "healthy"), " Everything is running normally."),
+    needs.slice(0, 50).map((need) => needRow(need, known, open)),
+    needs.length > 50 && h("p", null, `${needs.length - 50} more: `, link(`${to("workloads")}?state=bad`, "all failing workloads"), ", ", link(to("alerts"), "all alerts")),
+    alerts?.receivers?.length === 0 && h("p", { key: "receivers", class: "dim" }, "Alerts are not sent anywhere. ", link(to("alerts"), "Add a receiver")));
 }
 
 /** @param {Need} need @param {Known} known @param {string} [open] */
@@ -49,17 +60,19 @@ export function needRow(need, known, open) {
   return h("article", { key: need.key, class: `need ${need.level}` },
     h("div", { class: "state" }, pill(need.level, need.state)),
     h("div", { class: "what" },
-      h("div", null, kind === "nodes" ? h("a", { class: "name", href: to("nodes", name) }, name) : objectLink(kind, group, name), need.title && h("span", { class: "dim" }, ` ${need.title}`)),
-      h("p", null, need.text, need.until && Date.parse(need.until) > Date.now() && h("span", { class: "dim" }, "; retrying in ", ago(need.until)))),
-    h("div", { class: "when" }, h("span", { class: "unseen" }, "for "), ago(need.since)),
+      h("div", null, subjectLink(need)),
+      h("p", null, need.text, need.until && Date.parse(need.until) > Date.now() && h("span", { class: "dim" }, "; retrying in ", ago(need.until))),
+      need.note && h("p", { class: "dim" }, need.note)),
+    h("div", { class: "when" }, need.since && [h("span", { class: "unseen" }, "for "), ago(need.since)]),
     h("div", { class: "buttons" },
       logs && link(`${to("containers", group, name, "logs")}?r=${encodeURIComponent(replica ?? "")}`, "Logs"),
       status && !status.node && h("button", { type: "button", "aria-expanded": String(isOpen), onclick: () => choose({ why: isOpen ? "" : need.key }) }, "Explain"),
       status?.node && !logs && link(to("containers", group, name), "Open"),
       kind === "nodes" && link(to("nodes", name), "Open"),
       kind === "gitops" && link(to("gitops", group, name), "View diff"),
+      kind === "routes" && renewButton([...lists.routes.values()].find((route) => route.host === name)),
       need.state === "paused" && work && may("change") && button("Resume", () => rollout(work, "resume")),
-      work && canRollBack && may("change") && button("Roll back", () => goToLastGood(work), { label: `Roll back ${work.key}` })),
+      work && canRollBack && may("change") && button("Roll back", () => goToLastGood(work), { label: `Roll back ${work.title}` })),
     isOpen && status && h("div", { class: "below" }, why(group, replica ?? name, status.since)));
 }
 
@@ -69,15 +82,15 @@ const cluster = (all) => h("section", { "aria-labelledby": "cluster" },
   h("div", { class: "nodes" }, all.slice(0, 12).map((node) => {
     const { level, state } = nodeState(node);
     return h("div", { key: String(node.id), class: "node" },
-      h("a", { href: to("nodes", node.name), class: "name" }, node.name), pill(level, state), usage(node),
+      h("a", { href: to("nodes", node.name), class: "name" }, node.name), pill(level, state), usage(node, " reserved"),
       h("span", { class: "dim" }, `${node.replicas} replicas${node.leader ? ", leader" : ""}`));
   })), all.length > 12 && link(to("nodes"), `${all.length - 12} more`));
 
-/** Renders the resources that replicas have reserved on a node. @param {Api.NodeView} node */
-export function usage({ cpus = 0, memory = 0, requestedCpuMillis = 0, requestedMemory = 0, reservedCpuMillis = 0, reservedMemory = 0 }) {
+/** Renders the resources that replicas have reserved on a node. @param {Api.NodeView} node @param {string} [suffix] for each bar's text */
+export function usage({ cpus = 0, memory = 0, requestedCpuMillis = 0, requestedMemory = 0, reservedCpuMillis = 0, reservedMemory = 0 }, suffix = "") {
   return [
-    bar(requestedCpuMillis / Math.max(1, cpus * 1000 - reservedCpuMillis), `${requestedCpuMillis / 1000} of ${cpus} CPUs`, true),
-    bar(requestedMemory / Math.max(1, memory - reservedMemory), `${size(requestedMemory)} of ${size(memory)}`, true),
+    bar(requestedCpuMillis / Math.max(1, cpus * 1000 - reservedCpuMillis), `${requestedCpuMillis / 1000} of ${cpus} CPUs${suffix}`, true),
+    bar(requestedMemory / Math.max(1, memory - reservedMemory), `${size(requestedMemory)} of ${size(memory)}${suffix}`, true),
   ];
 }
 

@@ -3,7 +3,7 @@
 import { h } from "../dom.js";
 import { areOn, switchKeys } from "../keys.js";
 import { ago, button } from "../parts.js";
-import { atNode, session, signOut } from "../session.js";
+import { atNode, session, signOut, userWith } from "../session.js";
 import { changed } from "../store.js";
 
 const THEME = "smr.theme";
@@ -25,7 +25,7 @@ export function settings() {
   };
   /** @type {[string, import("../dom.js").Child][]} */
   const facts = [
-    ["User", `${session.user}, ${session.role}${session.readOnly ? ", read-only" : ""}`],
+    ["User", `${userWith(session.role)}${session.readOnly ? ", read-only" : ""}`],
     [atNode ? "Session expires in" : "Certificate expires in", ago(session.expires)], ["Cluster", `${session.context}, ${session.api}`], ["Version", `smr ${session.version}`],
   ];
   return [

@@ -1,9 +1,10 @@
 // One workload: its replicas with their reasons, its history and rollback.
 
-import { goBack, remove, restart, restartReplica, rollout, runCommand, scale } from "../actions.js";
+import { goBack, remove, replicaName, restart, restartReplica, rollout, runCommand, scale } from "../actions.js";
 import { h } from "../dom.js";
-import { certificateState, fullName, levelOf, reasonOf, shortName, stateOf } from "../model.js";
+import { canScale, composeProject, fullName, isDockerContainer, levelOf, reasonOf, shortName, stateOf, workloadState } from "../model.js";
 import { ago, answered, bar, button, choose, link, nothing, pill, table, tabs, to } from "../parts.js";
+import { portText, publishedPorts } from "../published.js";
 import { may } from "../session.js";
 import { ask, lists } from "../store.js";
 import { usedByWorkload } from "../usage.js";
@@ -12,6 +13,7 @@ import { eventLine, isOf } from "./events.js";
 import { logs } from "./logs.js";
 import { definition } from "./object.js";
 import { needRow } from "./overview.js";
+import { certificateOf, publishedOn, routeLink } from "./routes.js";
 
 /** @typedef {import("../model.js").Workload} Workload */
 
@@ -20,11 +22,14 @@ const VIEWS = [["", "Replicas"], ["logs", "Logs"], ["changes", "History"], ["def
 
 /** @param {import("../address.js").Address} address @param {import("../app.js").Known} known */
 export function workload(address, known) {
-  const { group = "", name = "", view, query } = address;
-  const work = known.workloads.find((work) => work.key === `${group}/${name}`);
-  if (!work) return [h("h1", null, `${group}/${name}`), h("p", null, "Workload not found. It may have been deleted. ", link(to("workloads"), "All workloads"))];
-  const worst = work.replicas.find((status) => levelOf(status, Date.now()) === work.level);
-  const state = work.level === "good" ? (worst?.state === "stopped" && !work.wanted ? "stopped" : "healthy") : worst ? stateOf(worst) : "updating";
+  const { view, query } = address;
+  const wanted = `${address.group}/${address.name}`;
+  const work = known.workloads.find((work) => work.key === wanted) ??
+    known.workloads.find((work) => work.title === wanted || `${work.group}/${work.object?.definition.spec.engineName}` === wanted);
+  if (!work) return [h("h1", null, wanted), h("p", null, "Workload not found. It may have been deleted. ", link(to("workloads"), "All workloads"))];
+  const { group, name, shown } = work;
+  const { state } = workloadState(work, !known.uncertainty, Date.now());
+  const needs = known.needs.filter((need) => need.workloads?.includes(work.key) || (need.kind === "containers" && need.group === group && need.name === name && need.state !== "paused")).slice(0, view === "" ? 5 : 0);
   const owner = work.object?.definition.meta.owner;
   const views = {
     "": () => replicas(work, query.why),
@@ -35,25 +40,34 @@ export function workload(address, known) {
   };
   return [
     h("div", { class: "title" },
-      h("h1", null, h("a", { class: "dim", href: `${to("workloads")}?find=${encodeURIComponent(group)}` }, group), " / ", name),
+      h("h1", null, h("a", { class: "dim", href: `${to("workloads")}?find=${encodeURIComponent(shown.group)}` }, shown.group), " / ", shown.name),
       pill(work.level, state),
       h("span", null, `${work.ready} of ${work.wanted} ready`),
       may("change") && work.object && h("div", { class: "buttons" },
         button("Restart", () => restart(work)),
-        !work.object.definition.spec.spread && button("Scale", () => scale(work)),
+        canScale(work) && button("Scale", () => scale(work)),
         h("details", { class: "more" }, h("summary", null, "More"), h("div", null, button("Delete", () => remove("containers", group, name, work.replicas.length), { class: "danger" }))))),
     h("p", { class: "dim facts-line" }, h("span", { class: "image" }, work.image), work.object && [`, generation ${work.generation}, changed `, ago(work.object.updated), " ago"],
       owner && [", from ", link(to("gitops", owner.group, owner.name), `gitops/${owner.group}/${owner.name}`)]),
+    origin(work),
     serviceAddresses(work),
     ports(work),
     routes(work),
-    certificates(work),
+    certificates(work, needs, known.now),
     usedByWorkload(work),
     tabs(view, VIEWS, ["containers", group, name]),
-    view === "" && known.needs.filter((need) => need.kind === "containers" && need.group === group && need.name === name && need.state !== "paused").slice(0, 5).map((need) => needRow(need, known)),
+    needs.map((need) => needRow(need, known)),
     progress(work),
     (views[/** @type {""} */ (view)] ?? views[""])(),
   ];
+}
+
+/** Renders the name that the `docker` command uses for a container. @param {Workload} work */
+function origin({ object }) {
+  const { engineName, labels } = object?.definition.spec ?? {};
+  const [project, service] = [composeProject(object), labels?.["com.docker.compose.service"]];
+  return engineName && h("p", { class: "dim facts-line" }, "Docker container ", h("span", { class: "address" }, engineName),
+    project && `, ${service ? `service ${service} of` : "in"} the Compose project ${project}`);
 }
 
 /** Renders the virtual IPs, one per network. @param {Workload} work */
@@ -66,14 +80,10 @@ function serviceAddresses(work) {
   return addresses.length > 0 && h("p", { class: "dim facts-line" }, "Virtual IP ", addresses.map(([network, address], at) => [at > 0 && ", ", h("span", { class: "address" }, address), ` on ${network}`]));
 }
 
-/** Renders the published ports, as `smrctl ps` writes them. @param {Workload} work */
+/** Renders the published ports. @param {Workload} work */
 function ports(work) {
-  /** @type {{container: string, host?: string, mode?: string}[]} */
-  const all = work.object?.definition.spec.ports ?? [];
-  const published = all.filter((port) => port.host).map(({ container, host, mode }) => mode === "ingress"
-    ? [h("span", { class: "address" }, `*:${host}->${container}${container.includes("/") ? "" : "/tcp"}`), " on every node"]
-    : [h("span", { class: "address" }, `${host}:${container}`), " on the node of each replica"]);
-  return published.length > 0 && h("p", { class: "dim facts-line" }, "Ports ", published.map((port, at) => [at > 0 && ", ", port]));
+  const all = publishedPorts(work);
+  return all.length > 0 && h("p", { class: "dim facts-line" }, "Ports ", all.map((port, at) => [at > 0 && "; ", h("span", { class: "address" }, portText(port)), " on ", publishedOn(port)]));
 }
 
 /** Renders the routes, each with its destination unless that is the replicas. @param {Workload} work */
@@ -82,22 +92,17 @@ function routes(work) {
   const all = work.object?.definition.spec.routes ?? [];
   return all.length > 0 && h("p", { class: "dim facts-line" }, "Routes ", all.map(({ host, path, tls, redirect, target }, at) => [
     at > 0 && ", ",
-    h("span", { class: "address" }, `${tls === "off" ? "http" : "https"}://${host}${path ?? ""}`),
+    routeLink({ host, path }, tls !== "off"),
     redirect ? ` redirects to ${redirect}` : target ? ` forwards to ${target}` : null,
   ]));
 }
 
-/** Renders the certificate of each host, or why it has none. @param {Workload} work */
-function certificates(work) {
-  if (!work.object?.definition.spec.routes?.length) return null;
-  // Poll, because certificates are not part of the stream.
-  const { data } = ask("routes", `${work.object.revision} ${Math.floor(Date.now() / 5000)}`);
-  const own = (/** @type {Api.RouteList | undefined} */ (data)?.items ?? []).filter(({ object }) => object.group === work.group && object.name === work.name);
-  return [...new Map(own.map((route) => [route.host, route.certificate]))].map(([host, certificate]) => {
-    if (!certificate) return null;
-    const { level, state, text } = certificateState(certificate);
-    return h("p", { class: "dim facts-line", key: host }, "Certificate for ", h("span", { class: "address" }, host), " ", pill(level, state), " ", text);
-  });
+/** Renders the certificate of each host that is not among the problems shown. @param {Workload} work @param {import("../model.js").Need[]} shown @param {number} now */
+function certificates(work, shown, now) {
+  const own = [...lists.routes.values()].filter(({ host, object }) =>
+    object.group === work.group && object.name === work.name && !shown.some((need) => need.kind === "routes" && need.name === host));
+  return [...new Map(own.map((route) => [route.host, route.certificate]))].map(([host, certificate]) =>
+    certificate && h("p", { class: "dim facts-line", key: host }, "Certificate for ", h("span", { class: "address" }, host), " ", certificateOf(host, certificate, now)));
 }
 
 /** Renders the progress of a rollout. @param {Workload} work */
@@ -127,6 +132,7 @@ function replicas(work, open) {
   placement.props.open = open === "placement";
   return [table("Replicas", COLUMNS, work.replicas, (status) => {
     const name = fullName(status);
+    const title = replicaName(work.group, name);
     const isOpen = open === name;
     const logs = `${to("containers", work.group, work.name, "logs")}?r=${encodeURIComponent(name)}`;
     const old = status.generation > 0 && status.generation < work.generation;
@@ -134,7 +140,7 @@ function replicas(work, open) {
       key: name,
       level: levelOf(status, Date.now()),
       cells: [
-        h("a", { href: logs, class: "name" }, shortName(status)),
+        h("a", { href: logs, class: "name" }, isDockerContainer(work.object) ? title : shortName(status)),
         pill(levelOf(status, Date.now()), stateOf(status)),
         ago(status.since),
         status.node && link(to("nodes", status.node), status.node),
@@ -142,10 +148,10 @@ function replicas(work, open) {
         h("span", { class: "address" }, Object.values(status.serving ?? status.addresses ?? {})[0] ?? ""),
         [reasonOf(status), status.retryAt && Date.parse(status.retryAt) > Date.now() && [" retrying in ", ago(status.retryAt)], old && h("span", { class: "dim" }, ` still on generation ${status.generation}`)],
         [
-          status.startedAt && h("a", { href: logs, "aria-label": `Logs of ${name}` }, "Logs"),
-          !status.node && h("button", { type: "button", "aria-expanded": String(isOpen), "aria-label": `Explain why ${name} is not scheduled`, onclick: () => choose({ why: isOpen ? "" : name }) }, "Explain"),
-          may("change") && status.engineState === "running" && button("Run...", () => runCommand(work.group, name), { label: `Run a command in ${name}` }),
-          may("change") && status.node && button("Restart", () => restartReplica(work.group, name), { label: `Restart ${name}` }),
+          status.startedAt && h("a", { href: logs, "aria-label": `Logs of ${title}` }, "Logs"),
+          !status.node && h("button", { type: "button", "aria-expanded": String(isOpen), "aria-label": `Explain why ${title} is not scheduled`, onclick: () => choose({ why: isOpen ? "" : name }) }, "Explain"),
+          may("change") && status.engineState === "running" && button("Run...", () => runCommand(work.group, name), { label: `Run a command in ${title}` }),
+          may("change") && status.node && button("Restart", () => restartReplica(work.group, name), { label: `Restart ${title}` }),
         ],
       ],
       below: isOpen && why(work.group, name, status.since),

@@ -2,17 +2,19 @@
 
 import { workloadActions } from "../actions.js";
 import { h } from "../dom.js";
-import { levelOf, matches, reasonOf, stateOf, word } from "../model.js";
-import { choose, find, link, nothing, objectLink, pill, select, squares, table, to } from "../parts.js";
+import { levelOf, matches, workloadState } from "../model.js";
+import { choose, find, nodeLinks, nothing, objectLink, pill, select, squares, table } from "../parts.js";
+import { hostsOf, listensAt, publishedPorts } from "../published.js";
 
 /** @typedef {import("../model.js").Workload} Workload */
 
 const COLUMNS = [
-  { title: "Workload", width: "minmax(0,1.2fr)" },
-  { title: "Ready", width: "minmax(0,1fr)" },
+  { title: "Workload", width: "minmax(0,1.3fr)" },
+  { title: "Ready", width: "minmax(0,.9fr)" },
   { title: "Image", width: "minmax(0,1.2fr)" },
-  { title: "Nodes", width: "minmax(0,.9fr)" },
-  { title: "State", width: "minmax(0,2.6fr)" },
+  { title: "Nodes", width: "minmax(0,1fr)" },
+  { title: "Published", width: "minmax(0,1.4fr)" },
+  { title: "State", width: "minmax(0,2.4fr)" },
   { title: "", width: "14.5rem", class: "buttons" },
 ];
 
@@ -20,19 +22,19 @@ const COLUMNS = [
 export function workloads({ query }, known) {
   const { find: text = "", state = "", by = "group" } = query;
   const found = known.workloads.filter((work) =>
-    (!state || (state === "bad" ? work.level === "bad" : state === "changing" ? work.level === "busy" : work.level === "good")) &&
-    matches(text, work.group, work.name, work.image, ...work.nodes, ...Object.entries(work.object?.definition.meta.labels ?? {}).map((pair) => pair.join("="))));
+    (!state || (state === "bad" ? ["bad", "warn"].includes(work.level) : state === "changing" ? work.level === "busy" : work.level === "good")) &&
+    (!text || matches(text, ...searchable(work))));
   /** @type {Map<string, Workload[]>} */
   const groups = new Map();
   for (const work of found) {
-    const keys = by === "node" ? (work.nodes.length ? work.nodes : ["no node"]) : by === "image" ? [work.image] : by === "none" ? [""] : [work.group];
+    const keys = by === "node" ? (work.nodes.length ? work.nodes : ["no node"]) : by === "image" ? [work.image] : by === "none" ? [""] : [work.shown.group];
     for (const key of keys) groups.set(key, [...(groups.get(key) ?? []), work]);
   }
   // With many workloads, groups start collapsed.
   const many = known.workloads.length > 500;
   return [
     h("h1", null, "Workloads"),
-    h("div", { class: "filters" }, find(text, "Search name, image, node, label"),
+    h("div", { class: "filters" }, find(text, "Search name, image, node, host, port, label"),
       select("State", "state", state, [["", "all"], ["bad", "failing"], ["changing", "updating"], ["good", "healthy"]]),
       select("Group by", "by", by, [["group", "group"], ["node", "node"], ["image", "image"], ["none", "none"]])),
     found.length === 0 && nothing(known.workloads.length, "workloads"),
@@ -47,17 +49,27 @@ export function workloads({ query }, known) {
       };
       return h("section", { key: name, class: "group" },
         name && h("h2", null, h("button", { type: "button", "aria-expanded": String(!isClosed), onclick: toggle }, name), h("span", { class: "dim" }, `${ready} of ${wanted} ready`)),
-        !isClosed && table(name || "Workloads", COLUMNS, works, row, by === "group" ? () => "" : undefined));
+        !isClosed && table(name || "Workloads", COLUMNS, works, (work) => row(work, !known.uncertainty), by === "group" ? () => known.uncertainty : undefined));
     }),
   ];
 }
 
+/** Returns the hosts and ports at which clients reach a workload. @param {Workload} work */
+const addresses = (work) => [...new Set([...hostsOf(work), ...publishedPorts(work).map(listensAt)])];
+
 /** @param {Workload} work */
-function row(work) {
+function searchable(work) {
+  const { meta, spec } = work.object?.definition ?? {};
+  return [work.key, work.title, spec?.engineName, spec?.labels?.["com.docker.compose.service"], work.image, ...work.nodes, ...addresses(work),
+    ...Object.entries(meta?.labels ?? {}).map((pair) => pair.join("="))];
+}
+
+/** @param {Workload} work @param {boolean} isCertain whether all alerts are known */
+function row(work, isCertain) {
   const now = Date.now();
-  const troubled = work.replicas.find((status) => levelOf(status, now) === "bad") ?? work.replicas.find((status) => levelOf(status, now) !== "good");
-  const changing = work.changed < work.replicas.length ? `updated: ${work.changed} of ${work.replicas.length}` : "";
-  const ports = (work.object?.definition.spec.ports ?? []).filter((/** @type {any} */ port) => port.host);
+  const { state, text } = workloadState(work, isCertain, now);
+  const changing = work.level !== "good" && work.changed < work.replicas.length ? `updated: ${work.changed} of ${work.replicas.length}` : "";
+  const published = addresses(work);
   return {
     key: work.key,
     level: work.level,
@@ -65,10 +77,9 @@ function row(work) {
       objectLink("containers", work.group, work.name),
       [h("span", { class: "count" }, `${work.ready} of ${work.wanted}`), squares(work.replicas, (status) => levelOf(status, now))],
       h("span", { class: "image" }, work.image),
-      [work.nodes.length > 3 ? `${work.nodes.length} nodes` : work.nodes.map((node, at) => [at > 0 && ", ", link(to("nodes", node), node)]),
-        ports.length > 0 && h("span", { class: "dim" }, ` :${ports.map((/** @type {any} */ port) => port.host).join(", :")}`)],
-      work.level === "good" ? pill("good", "healthy")
-        : [pill(work.level, troubled ? stateOf(troubled) : work.object ? "updating" : "removing"), " ", troubled && reasonOf(troubled), changing && h("span", { class: "dim" }, ` ${word(changing)}`)],
+      nodeLinks(work.nodes),
+      [published.slice(0, 3).map((address) => h("div", { class: "address" }, address)), published.length > 3 && h("span", { class: "dim" }, `${published.length - 3} more`)],
+      [pill(work.level, state), text && ` ${text}`, changing && h("span", { class: "dim" }, ` ${changing}`)],
       workloadActions(work),
     ],
   };

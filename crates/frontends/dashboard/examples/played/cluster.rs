@@ -220,6 +220,14 @@ impl Played {
                 "availability": "active", "effectiveLabels": {"zone": format!("z{}", id % 3)},
                 "health": {"state": if id > 2 && id == self.0.nodes { "down" } else { "ready" }, "since": ago(31), "message": "silent for 31 s"},
             })).collect::<Vec<_>>()}),
+            ["alerts", ..] => json!({
+                "items": [{"object": "route/shop.example.com", "state": "no certificate", "reason": HOSTILE, "help": "smrctl get routes", "since": ago(600), "noted": ago(590), "times": 1}],
+                "receivers": [{"name": "ops", "type": "slack", "error": HOSTILE}],
+            }),
+            ["routes", ..] => json!({"items": [{
+                "host": "shop.example.com", "object": ObjectKey::new(Kind::Containers, "shop", "web"), "ready": 7, "replicas": 8,
+                "certificate": {"source": "acme", "problem": {"code": "refused", "message": HOSTILE}},
+            }]}),
             ["usage", ..] => self.usage(path),
             ["gitops"] | ["gitops", "stale=true"] => {
                 json!({"items": [repository(), repositories()]})

@@ -280,8 +280,10 @@ async fn told(cluster: Played) {
     let mut items = Vec::new();
     let mut place = json!({});
     let replicas = |items: &[Value]| items.iter().filter(|item| item[0] == "replicas").count();
-    // The full state: 16 replicas, 2 workloads, 3 nodes, 2 repositories.
+    // The full state: 16 replicas, 2 workloads, 3 nodes, 2 repositories, 1 alert, 1 route.
+    let links = |items: &[Value]| items.iter().filter(|it| it[0] == "link" && it[1] != "").count();
     while replicas(&items) < 16
+        || links(&items) < 2
         || !items.iter().any(|item| item[0] == "link" && item[2]["synced"] == true)
     {
         let Message::Text(text) = socket.next().await.unwrap().unwrap() else { continue };
@@ -292,7 +294,8 @@ async fn told(cluster: Played) {
         }
     }
     assert_eq!(replicas(&items), 16, "each once");
-    for (list, count) in [("objects", 2), ("nodes", 3), ("gitops", 2)] {
+    for (list, count) in [("objects", 2), ("nodes", 3), ("gitops", 2), ("alerts", 1), ("routes", 1)]
+    {
         assert_eq!(items.iter().filter(|item| item[0] == list).count(), count, "{list}");
     }
     drop(socket);

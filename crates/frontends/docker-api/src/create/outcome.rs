@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::StatusCode;
 use smr_control::ReplicaView;
 use smr_docker_spec::identity::container_key;
-use smr_keyspace::{ASSIGNMENTS, OBJECTS, STATUSES};
+use smr_keyspace::{ASSIGNMENTS, MEMBERS, OBJECTS, STATUSES};
 use smr_model::{ImageState, ReplicaKey, ReplicaState};
 use smr_placement::VOLUME_SEARCH;
 use tokio::time::{Instant, timeout_at};
@@ -20,7 +20,8 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(90);
 const PULL_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Returns the engine's warnings or the reason for a refusal, or `None` while there is no result.
-fn outcome(view: &ReplicaView) -> Option<Result<Vec<String>, Failure>> {
+/// A refusal names the node if there are others.
+fn outcome(view: &ReplicaView, has_peers: bool) -> Option<Result<Vec<String>, Failure>> {
     let (status, assignment) = (&view.status, view.assignment.as_ref()?);
     if assignment.node.is_none() {
         let reason = status.reason.as_ref().filter(|reason| reason.code != VOLUME_SEARCH)?;
@@ -40,9 +41,12 @@ fn outcome(view: &ReplicaView) -> Option<Result<Vec<String>, Failure>> {
         "Conflict" => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    // Remove the hint, which only applies to YAML definitions.
-    let message = reason.message.replace("; change the definition", "");
-    Some(Err(Failure::new(code, format!("{message} (on {})", status.node))))
+    // Clients compare the engine's own words, and the hint only applies to YAML definitions.
+    let full = reason.message.replace("; change the definition", "");
+    let own = full.strip_prefix("the container engine refused to create container `");
+    let own = own.and_then(|it| it.split_once("`: ")).map_or(full.as_str(), |it| it.1);
+    let message = if has_peers { format!("{own} (on {})", status.node) } else { own.to_owned() };
+    Some(Err(Failure::new(code, message)))
 }
 
 impl DockerApi {
@@ -61,7 +65,7 @@ impl DockerApi {
         if is_absent() {
             self.control.strict_barrier().await?;
         }
-        let start = Instant::now();
+        let (start, has_peers) = (Instant::now(), self.control.keys(&MEMBERS)?.len() > 1);
         let (mut deadline, mut is_pulling, mut last) =
             (start + CREATE_TIMEOUT, false, String::new());
         while timeout_at(deadline, changes.changed()).await.is_ok() {
@@ -72,7 +76,7 @@ impl DockerApi {
             }
             let (_, views) = self.control.replica_views(Some(&key.group), Some(&key.name))?;
             let Some(view) = views.first() else { continue };
-            if let Some(outcome) = outcome(view) {
+            if let Some(outcome) = outcome(view, has_peers) {
                 return outcome;
             }
             let was_pulling = is_pulling;
@@ -115,7 +119,7 @@ mod tests {
             };
             let status = ReplicaStatus { state, reason, retry_at, ..status };
             let view = ReplicaView { status, assignment: Some(assignment), is_reported: true };
-            outcome(&view).map(|outcome| outcome.unwrap_err().status.as_u16())
+            outcome(&view, true).map(|outcome| outcome.unwrap_err().status.as_u16())
         };
         let (pending, failed) = (ReplicaState::Pending, ReplicaState::DaemonFailure);
         assert_eq!(code(None, pending, VOLUME_SEARCH, None), None);

@@ -15,9 +15,10 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use jiff::Timestamp;
 use smr_control::{Change, Control, DecryptedObject};
 use smr_docker_spec::{event::Event, identity::docker_id, network::CLUSTER, show::RequestSummary};
-use smr_keyspace::{OBJECTS, STATUSES, service_of};
+use smr_keyspace::{HEALTH, MEMBERS, NODE_SETTINGS, OBJECTS, ROLLOUTS, STATUSES, service_of};
 use smr_model::{Health, Kind, ObjectKey, ReplicaKey, Spec};
 use smr_state::{EventKind, KeyValue};
+use smr_swarm_spec::identity::is_from_swarm_client;
 use tokio::sync::{Notify, broadcast};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -39,6 +40,8 @@ pub(super) struct Subject {
     pub(super) attributes: BTreeMap<String, String>,
     /// The commands of its probes.
     pub(super) probes: Vec<Vec<String>>,
+    /// The object, if a Swarm client created it.
+    pub(super) service: Option<Arc<DecryptedObject>>,
 }
 
 impl Subject {
@@ -54,6 +57,7 @@ impl Subject {
             id: docker_id(definition).map(str::to_owned),
             name: spec.engine_name.clone(),
             attributes,
+            service: is_from_swarm_client(definition).then(|| Arc::new(object.clone())),
             probes: spec
                 .readiness
                 .iter()
@@ -71,7 +75,12 @@ impl Subject {
     }
 }
 
-fn event(kind: &str, action: &str, id: String, attributes: BTreeMap<String, String>) -> Event {
+pub(super) fn event(
+    kind: &str,
+    action: &str,
+    id: String,
+    attributes: BTreeMap<String, String>,
+) -> Event {
     Event {
         kind: kind.to_owned(),
         action: action.to_owned(),
@@ -138,14 +147,25 @@ impl Record {
     }
 
     async fn run(self: Arc<Self>, control: Control) {
-        let mut changes = control.reflector([OBJECTS.range()]);
+        let mut changes = control.reflector([
+            OBJECTS.range(),
+            ROLLOUTS.range(),
+            MEMBERS.range(),
+            NODE_SETTINGS.range(),
+            HEALTH.range(),
+        ]);
         let mut removals = FuturesUnordered::<BoxFuture<'static, Event>>::new();
         loop {
             tokio::select! {
                 Some(event) = removals.next() => self.publish(Event { time: Timestamp::now(), ..event }),
                 change = changes.next() => match change {
                     Change::One(batch) => {
-                        removals.extend(batch.events.iter().filter_map(|it| self.apply(&control, it)));
+                        for change in batch.events.iter() {
+                            if let Some(event) = super::swarm::event_for(&control, change).await {
+                                self.publish(event);
+                            }
+                            removals.extend(self.apply(&control, change));
+                        }
                     }
                     Change::Everything => {
                         for object in control.objects().await.map(|it| it.objects).unwrap_or_default() {

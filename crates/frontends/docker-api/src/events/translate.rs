@@ -9,7 +9,7 @@ use std::{
 use smr_docker_spec::event::{Event, NODE_NAME, is_probe};
 use smr_model::ReplicaKey;
 
-use super::objects::Subject;
+use super::{objects::Subject, tasks::TaskContainer};
 use crate::{DockerApi, call::Call, exec::exec_id, reply::Failure};
 
 /// The attributes of an engine's container event that are not labels.
@@ -26,6 +26,8 @@ pub(super) struct Translator {
     /// Maps engine container ids to cluster ids. Network and volume events have no labels that
     /// identify the container.
     ids: HashMap<String, String>,
+    /// The name and labels of tasks, by engine container id, for events after their status is gone.
+    tasks: HashMap<String, BTreeMap<String, String>>,
     execs: Execs,
 }
 
@@ -42,6 +44,7 @@ impl Translator {
             api: call.api.clone(),
             cluster: call.control().cluster_id()?.unwrap_or_default(),
             ids: HashMap::new(),
+            tasks: HashMap::new(),
             execs: Execs {
                 may_see_commands: call.projection().shows_values(),
                 probes: VecDeque::new(),
@@ -49,13 +52,33 @@ impl Translator {
         })
     }
 
-    /// Waits until this node knows the object that the event is about.
+    /// Waits until this node knows the object that the event is about, and the task of a new
+    /// container.
     pub(super) async fn await_object(&self, node: u64, event: &Event) {
         if let Some(replica) = replica(event, &self.cluster, node) {
             let key = replica.object();
             let _ =
                 tokio::time::timeout(OBJECT_TIMEOUT, self.api.object_events.await_subject(&key))
                     .await;
+            if matches!(event.verb(), "create" | "start")
+                && let Some(subject) = self.api.object_events.subject(&key)
+                && let Some(service) = &subject.service
+            {
+                let task = TaskContainer { service, replica: &replica, node, id: &event.id };
+                task.await_status(&self.api.control).await;
+            }
+        }
+    }
+
+    /// Returns whether the client sees an event that comes from the keyspace.
+    pub(super) fn shows(&self, event: &Event) -> bool {
+        match event.kind.as_str() {
+            // A mounted socket gets `create` and `destroy` from its node's engine.
+            "container" if self.api.is_mounted => {
+                event.action == "rename" && self.ids.values().any(|id| *id == event.id)
+            }
+            "container" | "network" | "volume" => true,
+            _ => !self.api.acts_as_worker(),
         }
     }
 
@@ -95,7 +118,9 @@ impl Translator {
         };
         // A node renames and recreates containers for its own purposes.
         let is_internal = event.verb() == "rename"
-            || (own_id.is_some() && matches!(event.verb(), "create" | "destroy"));
+            || (own_id.is_some()
+                && !self.api.is_mounted
+                && matches!(event.verb(), "create" | "destroy"));
         if is_internal || !self.execs.admit(&mut event, &subject) {
             return None;
         }
@@ -108,7 +133,30 @@ impl Translator {
         let name =
             if subject.name.is_empty() { replica.generated_name() } else { subject.name.clone() };
         attributes.insert("name".to_owned(), name);
+        if let Some(service) = &subject.service {
+            // In the definition, these are templates.
+            attributes.retain(|key, value| {
+                !(key.starts_with("com.docker.swarm.") && value.contains("(("))
+            });
+            let task = TaskContainer { service, replica: &replica, node, id: &event.id };
+            attributes.extend(self.task_attributes(&task));
+            if event.verb() == "destroy" {
+                self.tasks.remove(&event.id);
+            }
+        }
         Some(Event { id, attributes, ..event })
+    }
+
+    /// Returns the name and the labels that `docker ps` shows for a task's container.
+    fn task_attributes(&mut self, task: &TaskContainer<'_>) -> BTreeMap<String, String> {
+        let is_known = self.tasks.contains_key(task.id);
+        if let Some(container) = task.find(&self.api.control, is_known) {
+            let mut attributes = container.labels();
+            attributes.retain(|key, _| key.starts_with("com.docker.swarm."));
+            attributes.insert("name".to_owned(), container.name);
+            self.tasks.insert(task.id.to_owned(), attributes);
+        }
+        self.tasks.get(task.id).cloned().unwrap_or_default()
     }
 
     /// Translates a network `connect` or `disconnect`, or a volume `mount` or `unmount`.

@@ -8,8 +8,9 @@ use smr_model::{ReplicaStatus, Spec, spec::ContainersSpec};
 
 use super::{ACTION_TIMEOUT, check_standalone, follower::Interruption};
 use crate::{
-    call::{Call, read_json},
+    call::Call,
     container::Container,
+    ignored::read_request,
     reply::{Failure, Reply, empty, json},
 };
 
@@ -42,10 +43,11 @@ pub(super) async fn rename(call: Call, _: RelayBody) -> Reply {
 }
 
 pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
-    let request = read_json(body).await?;
+    let (request, warnings) = read_request(body, "ContainerUpdate").await?;
     let container = call.api.find_container(&call.name).await?;
     call.change_definition(&container, |spec| Ok(apply_update(&request, spec)?)).await?;
-    Ok(json(StatusCode::OK, &json!({ "Warnings": null })))
+    call.report_ignored(&container.object.key(), &warnings).await;
+    Ok(json(StatusCode::OK, &json!({ "Warnings": Some(warnings).filter(|it| !it.is_empty()) })))
 }
 
 impl Call {

@@ -7,13 +7,14 @@ use http::StatusCode;
 use jiff::Timestamp;
 use serde_json::json;
 use smr_control::RelayBody;
-use smr_docker_spec::{lifecycle::SIGKILL, resource::until_filter};
+use smr_docker_spec::{create, lifecycle::SIGKILL, resource::until_filter};
 use smr_model::{EngineState, StopOptions};
 
 use super::{ACTION_TIMEOUT, check_standalone, follower::Interruption};
 use crate::{
     call::Call,
     container::Container,
+    inspect::SIZE_TIMEOUT,
     reply::{Failure, Reply, empty, json},
 };
 
@@ -22,7 +23,7 @@ const PRUNE_PARALLELISM: usize = 8;
 
 pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
     if call.query.flag("link") {
-        return Err(Failure::invalid("links cannot be removed; use `docker network disconnect`"));
+        return remove_link(&call).await;
     }
     let container = call.find_for_change().await?;
     check_standalone(&container, "remove", "remove")?;
@@ -47,11 +48,20 @@ pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
+async fn remove_link(call: &Call) -> Reply {
+    let Some((name, alias)) = call.name.trim_start_matches('/').split_once('/') else {
+        return Err(Failure::invalid("the name of a link is CONTAINER/ALIAS"));
+    };
+    let container = call.api.find_container(name).await?;
+    call.change_definition(&container, |spec| Ok(create::remove_link(spec, alias)?)).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
 pub(super) async fn prune(call: Call, _: RelayBody) -> Reply {
     let filters = call.query.filters(&["label", "label!", "until"])?;
     let until = until_filter(&filters, Timestamp::now())?;
     call.control().strict_barrier().await?;
-    let mut containers = call.api.containers().await?;
+    let mut containers = call.api.listed_containers().await?;
     containers.retain(|it| {
         it.is_standalone()
             && it.status.is_at_rest()
@@ -60,15 +70,27 @@ pub(super) async fn prune(call: Call, _: RelayBody) -> Reply {
     });
     let call = &call;
     let removals = stream::iter(containers).map(|container| async move {
-        Ok(call.remove_container(&container, false, false).await?.then_some(container.id))
+        let bytes = call.written_bytes(&container).await;
+        Ok(call.remove_container(&container, false, false).await?.then_some((container.id, bytes)))
     });
     let results: Vec<Result<_, Failure>> = removals.buffered(PRUNE_PARALLELISM).collect().await;
-    let deleted =
-        results.into_iter().filter_map(Result::transpose).collect::<Result<Vec<String>, _>>()?;
-    Ok(json(StatusCode::OK, &json!({ "ContainersDeleted": deleted, "SpaceReclaimed": 0 })))
+    let (deleted, sizes): (Vec<String>, Vec<u64>) =
+        results.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?;
+    let bytes: u64 = sizes.iter().sum();
+    Ok(json(StatusCode::OK, &json!({ "ContainersDeleted": deleted, "SpaceReclaimed": bytes })))
 }
 
 impl Call {
+    /// Returns the size of a container's writable layer, or 0 if its engine does not tell.
+    async fn written_bytes(&self, container: &Container) -> u64 {
+        let (Ok((node, id)), false) = (container.location(), container.status.node_down) else {
+            return 0;
+        };
+        let found =
+            self.ask_engine(node, &format!("/containers/{id}/json?size=1"), SIZE_TIMEOUT).await;
+        found["SizeRw"].as_u64().unwrap_or(0)
+    }
+
     /// Deletes the container's object and waits until the engines have released its name. Returns
     /// `false` if it is running and not `is_forced`.
     async fn remove_container(

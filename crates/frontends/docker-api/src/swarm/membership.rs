@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::unavailable;
 use crate::{
     call::{Call, read_json},
+    ignored::read_request,
     reply::{Failure, Reply},
 };
 
@@ -84,18 +85,29 @@ impl Connection {
 }
 
 pub(super) async fn init(call: Call, body: RelayBody) -> Reply {
-    let request = read_json(body).await?;
-    let SwarmSpec { labels, task_history, .. } = parse_init(&request, &call.api.host.settings)?;
-    let options = NodeOptions::parse(&request)?;
+    let (request, warnings) = read_request(body, "SwarmInit").await?;
+    let settings = &call.api.host.settings;
+    let SwarmSpec { labels, task_history, snapshot_interval, force_rotate } =
+        parse_init(&request, settings)?;
+    let mut options = NodeOptions::parse(&request)?;
+    options.warnings.extend(warnings);
     check_inactive(&call)?;
-    let record = SwarmRecord { labels, task_history, ..SwarmRecord::default() };
+    let snapshot_interval = settings.snapshot_override(snapshot_interval, None);
+    let record = SwarmRecord {
+        labels,
+        task_history,
+        snapshot_interval,
+        force_rotate,
+        ..SwarmRecord::default()
+    };
     pass_on(call, MembershipChange::Init(options, record)).await
 }
 
 pub(super) async fn join(call: Call, body: RelayBody) -> Reply {
-    let request = read_json(body).await?;
+    let (request, warnings) = read_request(body, "SwarmJoin").await?;
     check_inactive(&call)?;
-    let options = NodeOptions::parse(&request)?;
+    let mut options = NodeOptions::parse(&request)?;
+    options.warnings.extend(warnings);
     let text = token::from_swarm(request["JoinToken"].as_str().unwrap_or_default().trim());
     let text = text.ok_or_else(|| Failure::invalid("invalid join token"))?;
     let token = JoinToken::parse(&text, Timestamp::now())

@@ -121,11 +121,20 @@ impl Cluster {
 
     /// Downloads a node's binary. The result is empty if the node is too old to offer it.
     pub(super) fn download_program(&self, name: &str) -> Result<Vec<Program>, Error> {
+        use smr_client::Error::{Timeout, Unreachable};
         let node = self.node(name)?;
         let api = node.and_then(|node| node.member).map(|it| it.api).filter(|api| !api.is_empty());
-        let context =
-            self.context.clone().with_api(api.as_deref().unwrap_or(self.context.api_url()))?;
-        let client = Client::new(&context, Options::default())?;
+        match api.map(|api| self.download_from(&self.context.clone().with_api(&api)?)) {
+            // Behind NAT, a node advertises an address that only other nodes reach.
+            None | Some(Err(Error::Client(Unreachable { .. } | Timeout { .. }))) => {
+                self.download_from(&self.context)
+            }
+            Some(result) => result,
+        }
+    }
+
+    fn download_from(&self, context: &Context) -> Result<Vec<Program>, Error> {
+        let client = Client::new(context, Options::default())?;
         let file = self.download_dir.join(format!(".program-{}", smr_pki::random_code()));
         let programs = match block_on(async { Ok(client.download_program(&file).await?) }) {
             Err(err) if err.is_not_found() => Ok(Vec::new()),

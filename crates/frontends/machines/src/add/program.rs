@@ -34,12 +34,13 @@ pub(super) enum Source {
 pub(super) struct Programs(Mutex<Vec<(Source, Vec<Program>)>>);
 
 impl Programs {
-    /// Chooses the source of a binary for `arch`: `--program`, then the running binary, then a
-    /// node.
+    /// Chooses the source of a binary for `arch`: `--program`, then the running binary if it
+    /// `includes_node`, then a node.
     pub(super) fn source(
         &self,
         arch: &str,
         given: Option<&Path>,
+        includes_node: bool,
         cluster: Option<&Cluster>,
     ) -> Result<Source, Error> {
         if let Some(source) = given.map(|path| Source::Path(path.to_owned()))
@@ -47,7 +48,7 @@ impl Programs {
         {
             return Ok(source);
         }
-        if arch == std::env::consts::ARCH {
+        if includes_node && arch == std::env::consts::ARCH {
             return Ok(Source::Path("/proc/self/exe".into()));
         }
         let node = cluster.map(|cluster| cluster.node_with_arch(arch)).transpose()?;
@@ -75,9 +76,14 @@ impl Programs {
 }
 
 pub(super) fn no_program(arch: &str) -> Error {
+    let release = if arch == "aarch64" { "arm64" } else { "amd64" };
     Error::machine(
-        format!("no smr binary for the host's architecture, {arch}"),
-        "specify a binary for it, or the release directory, with `--program FILE|DIR`",
+        format!("no Linux binary of smr for the host's architecture, {arch}"),
+        format!(
+            "add `--program smr-{}-linux-{release}.tar.gz`, or the directory of a release; further hosts get the \
+             binary from a node",
+            smr_wire::program_version()
+        ),
     )
 }
 
@@ -206,9 +212,15 @@ mod tests {
     }
 
     #[test]
-    fn another_architecture_needs_a_program() {
-        let source = |arch| Programs::default().source(arch, None, None);
-        assert!(source(std::env::consts::ARCH).is_ok());
-        assert!(source("other").err().unwrap().report().contains("--program FILE|DIR"));
+    fn only_a_binary_with_a_node_of_the_same_architecture_sends_itself() {
+        let source =
+            |arch, includes_node| Programs::default().source(arch, None, includes_node, None);
+        assert!(source(std::env::consts::ARCH, true).is_ok());
+        assert!(source("other", true).is_err());
+        for (arch, file) in [("x86_64", "-linux-amd64.tar.gz"), ("aarch64", "-linux-arm64.tar.gz")]
+        {
+            let report = source(arch, false).err().unwrap().report();
+            assert!(report.contains("`--program smr-") && report.contains(file), "{report}");
+        }
     }
 }

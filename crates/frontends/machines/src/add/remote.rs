@@ -2,12 +2,15 @@
 
 use std::{
     net::SocketAddr,
+    process::Command,
     time::{Duration, SystemTime},
 };
 
-use smr_cli_runtime::error::Error;
+use smr_cli_runtime::{
+    error::Error,
+    prepare::{Facts, Failure, Line, Plan},
+};
 use smr_pki::{Context, ExportedContext};
-use smr_prepare::protocol::{Facts, Failure, Line, Plan};
 
 use crate::ssh::{Connection, SHORT_TIMEOUT, printable, quote, with_output};
 
@@ -100,7 +103,8 @@ fn host_failure(destination: &str, failure: &Failure) -> Error {
 /// Asks the machine's node to issue an administrator certificate for this client. Returns it as a
 /// context that is named after the machine and points at `api`.
 pub fn issue_context(connection: &Connection, api: SocketAddr) -> Result<Context, Error> {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = Command::new("uname").arg("-n").output().map(|it| it.stdout).unwrap_or_default();
+    let host = String::from_utf8_lossy(&host);
     let user = user_name(&std::env::var("USER").unwrap_or_default(), &host);
     let script = format!("smr user create {user} --role admin --api {}", quote(&api.to_string()));
     let output = connection.run_as_root(&script, SHORT_TIMEOUT)?;
@@ -122,7 +126,7 @@ fn user_name(user: &str, host: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use smr_prepare::protocol::Code;
+    use smr_cli_runtime::prepare::Code;
 
     use super::*;
 

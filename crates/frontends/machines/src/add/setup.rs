@@ -6,10 +6,13 @@ use std::{
     sync::PoisonError,
 };
 
-use smr_cli_runtime::{error::Error, settings::Settings};
+use smr_cli_runtime::{
+    error::Error,
+    prepare::{Facts, Plan, Task},
+    settings::Settings,
+};
 use smr_model::NodeRole;
 use smr_pki::Context;
-use smr_prepare::protocol::{Facts, Plan, Task};
 use smr_wire::NodeView;
 
 use super::{
@@ -84,8 +87,9 @@ impl<'a> Setup<'a> {
         if node.is_some() && !host.has_node_data {
             return Err(request::name_taken(name));
         }
+        let given = request.setup.program.as_deref();
         let source =
-            programs.source(&host.arch, request.setup.program.as_deref(), target.cluster())?;
+            programs.source(&host.arch, given, settings.includes_node, target.cluster())?;
         let has_moved = local.is_some_and(|local| local.destination != machine.destination);
         Ok(Self { settings, request, target, programs, connection, host, source, node, has_moved })
     }

@@ -1,13 +1,15 @@
-//! The routes of a service: `x-routes`, uncloud's `x-ports`, and the settings of other proxies.
+//! The routes of a service: `x-routes`, the label `io.smr.routes`, uncloud's `x-ports`, and the
+//! settings of other proxies.
 
 use serde_json::{Value, json};
 use smr_model::{
-    SourceName, parse_value,
+    ROUTES_LABEL, SourceName, parse_value, routes_in_label,
     spec::{Port as ListedPort, Route, RouteTls},
 };
 
 use super::{Converter, proxies};
 use crate::{
+    collection::Item as _,
     document::{Map, Yaml},
     location::{Located, SourceLocation},
     port::{Port, parse_range},
@@ -93,10 +95,12 @@ impl Converter<'_> {
         let written = service.x_routes.iter().flat_map(|it| &it.0);
         let mut items: Vec<_> = written.map(|it| item(&it.0, &it.location)).collect();
         items.extend(more.iter().map(|it| item(&shortest_form(it), &it.location)));
+        let labelled = self.routes_of_label(name, service);
+        items.extend(labelled.iter().map(|it| item(&shortest_form(it), &it.location)));
         if service.x_smr.is_some() {
             let requested = self.routes_of_traefik(name, service);
             items.extend(requested.iter().map(|it| item(&shortest_form(it), &it.location)));
-        } else if service.x_routes.is_none() && more.is_empty() {
+        } else if service.x_routes.is_none() && more.is_empty() && labelled.is_empty() {
             let adopted = self.routes_of_other_proxies(name, service);
             items.extend(adopted.iter().map(|it| item(&shortest_form(it), &it.location)));
         }
@@ -105,6 +109,29 @@ impl Converter<'_> {
             let location = service.x_routes.as_ref().map_or(&first, |it| &it.location);
             spec.put("routes", items, location);
         }
+    }
+
+    /// Returns the routes in the service's label, except those that `x-routes` has too. As in a
+    /// stack, `deploy.labels` takes precedence over `labels`.
+    fn routes_of_label(&mut self, name: &str, service: &Service) -> Vec<Located<Route>> {
+        let deployed = service.deploy.as_ref().and_then(|it| it.labels.as_ref());
+        let mut labels =
+            deployed.into_iter().chain(&service.labels).flat_map(|it| it.0.with_values());
+        let Some((_, label)) = labels.find(|(name, _)| *name == ROUTES_LABEL) else {
+            return Vec::new();
+        };
+        let (routes, warnings) = routes_in_label(label.value).unwrap_or_else(|message| {
+            self.error(name, "labels", &label.location, &message, "");
+            Default::default()
+        });
+        for message in &warnings {
+            self.warning(name, "labels", &label.location, message, "");
+        }
+        let is_written = |route: &Route| {
+            service.x_routes.iter().flat_map(|it| &it.0).any(|it| it.key() == route.key())
+        };
+        let located = |value| Located { location: label.location.clone(), value };
+        routes.into_iter().filter(|it| !is_written(it)).map(located).collect()
     }
 
     /// Returns the routes in Traefik's labels, as requested by `x-smr: {labels: traefik}`.

@@ -196,3 +196,26 @@ fn apply_follows_traefiks_labels_on_request_unless_a_setting_would_be_lost() {
         assert!(errors.contains(message), "{errors}");
     }
 }
+
+#[test]
+fn the_label_has_the_syntax_of_x_routes_and_yields_to_it() {
+    let label = |value: &str| format!("labels: {{io.smr.routes: '{value}'}}");
+    let list = "A.test/api/, {host: b.test, port: 81, auth: {group: g, name: n}}";
+    let written = applied(&format!("x-routes: [{list}, '*.c.test']")).0["routes"].take();
+    for fields in [
+        label(&format!("{list}, *.c.test")),
+        label(&format!("[{list}, \"*.c.test\"]")),
+        format!("deploy: {{{}}}\n{}", label(&format!("{list},*.c.test,")), label("other.test")),
+    ] {
+        assert_eq!(applied(&fields).0["routes"], written, "{fields}");
+    }
+    let both = applied(&format!("x-routes: [{{host: a.test, sticky: true}}]\n{}", label("a.test")));
+    assert_eq!(both.0["routes"], json!([{"host": "a.test", "sticky": true}]));
+    assert!(applied(&label("")).0["routes"].is_null());
+    assert!(applied(&label("{host: a.test, colour: red}")).1.contains("`colour`"));
+    for wrong in ["https://a.test", "a.test:80", "{host: a.test", "{port: 80}", &"a,".repeat(9000)]
+    {
+        let message = try_convert(&[&service(&label(wrong))], false).unwrap_err();
+        assert!(message.contains("the label `io.smr.routes`"), "{message}");
+    }
+}

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::{Result, invalid};
-
-/// The maximum number of warnings about the unused fields of one object.
-const MAX_WARNINGS: usize = 16;
+use crate::request::{MAX_WARNINGS, no_effect};
 
 /// The fields of an object that have not been read yet.
 pub(super) struct Fields<'a> {
@@ -145,9 +143,6 @@ impl<'a> Fields<'a> {
     /// Returns a warning for each field that is set but was not read.
     pub(super) fn unused(&self) -> impl Iterator<Item = String> {
         let set = self.fields.iter().filter(|(_, value)| !is_unset(value)).take(MAX_WARNINGS);
-        set.map(|(key, _)| {
-            let key: String = key.escape_debug().take(64).collect();
-            format!("{}{key} has no effect in a cluster", self.prefix)
-        })
+        set.map(|(key, _)| no_effect(&self.prefix, key))
     }
 }

@@ -1,12 +1,15 @@
 //! The networks, ports and DNS settings of a container.
 
+use serde_json::{Map, Value};
 use smr_compose::escape_template;
 use smr_model::{
-    is_container_name, is_host_name,
+    is_container_name,
     spec::{ContainersSpec, NetworkRef, Port},
 };
 
-use super::{ContainerRequest, Fields, Purpose, Reference, Result, invalid};
+use super::{
+    ContainerRequest, Endpoint, Fields, Purpose, Reference, Result, endpoint::split_link, invalid,
+};
 use crate::{identity::short_id, network::BRIDGE};
 
 /// The maximum number of networks, and of other containers, that a request may refer to. Each needs
@@ -19,6 +22,13 @@ pub struct RequestedNetwork {
     /// Its name or id.
     pub name: String,
     aliases: Vec<String>,
+    /// Its entry in `networkOptions`.
+    options: Map<String, Value>,
+}
+
+/// Returns a warning for each of a network's options, for a container without addresses of its own.
+fn unusable(options: &Map<String, Value>) -> impl Iterator<Item = String> {
+    options.keys().map(|key| format!("{key} has no effect in this network mode"))
 }
 
 fn is_default(network: &str) -> bool {
@@ -45,33 +55,19 @@ impl ContainerRequest {
         }
         self.read_names(config, host)?;
         self.read_ports(config, host)?;
-        let mut links = host.list("Links")?;
+        let mut links: Vec<_> = host.list("Links")?.iter().map(|link| split_link(link)).collect();
         let shared = mode.strip_prefix("container:");
         for (name, settings) in config.object("NetworkingConfig")?.entries("EndpointsConfig")? {
-            let mut endpoint = Fields::new("EndpointsConfig", settings)?;
-            links.extend(endpoint.list("Links")?);
-            let (aliases, refused): (Vec<_>, Vec<_>) =
-                endpoint.list("Aliases")?.into_iter().partition(|alias| is_host_name(alias));
-            let warning =
-                |alias| format!("the alias {alias:?} has no effect: it is not a DNS name");
-            self.warnings.extend(refused.iter().take(3).map(warning));
-            if endpoint.object("IPAMConfig")?.unused().next().is_some() {
-                self.warnings.push(format!(
-                    "the fixed address on network {name} has no effect: each node has its own subnet, so use the \
-                     container's name"
-                ));
+            let Endpoint { aliases, links: own, options, warnings } =
+                Endpoint::parse(name, settings)?;
+            links.extend(own);
+            self.warnings.extend(warnings);
+            if shared.is_some() {
+                self.warnings.extend(unusable(&options));
             }
-            // A client that copies another container's settings also sends these engine-assigned
-            // fields. Ignore them without a warning.
-            for key in
-                ["NetworkID", "EndpointID", "Gateway", "IPAddress", "IPPrefixLen", "DNSNames"]
-            {
-                endpoint.value(key);
-            }
-            self.warnings.extend(endpoint.unused());
             if name != mode || shared.is_none() {
                 let name = if is_default(name) { BRIDGE } else { name }.to_owned();
-                self.networks.push(RequestedNetwork { name, aliases });
+                self.networks.push(RequestedNetwork { name, aliases, options });
             }
         }
         if let Some(target) = shared {
@@ -84,15 +80,18 @@ impl ContainerRequest {
             self.spec.network_mode.clone_from(&mode);
         } else if !is_default(&mode) || self.networks.is_empty() {
             let name = if is_default(&mode) { BRIDGE.to_owned() } else { mode };
-            self.networks.insert(0, RequestedNetwork { name, aliases: Vec::new() });
+            self.networks
+                .insert(0, RequestedNetwork { name, aliases: Vec::new(), options: Map::new() });
         }
-        for link in links {
-            // A link is `db`, `db:alias` or, as the engine reports it, `/db:/web/alias`.
-            let (target, alias) = link.split_once(':').unwrap_or((&link, &link));
-            let purpose =
-                Purpose::Link { alias: alias.rsplit('/').next().unwrap_or(alias).to_owned() };
-            let reference =
-                Reference { target: target.trim_start_matches('/').to_owned(), purpose };
+        // Before API 1.44, the MAC address on the primary network was a field of the container.
+        if let Some(primary) = self.networks.first_mut() {
+            let address = config.text("MacAddress")?;
+            if !address.is_empty() {
+                primary.options.entry("MacAddress").or_insert(address.into());
+            }
+        }
+        for (target, alias) in links {
+            let reference = Reference { target, purpose: Purpose::Link { alias } };
             if self.references.len() <= MAX_LOOKUPS && !self.references.contains(&reference) {
                 self.references.push(reference);
             }
@@ -163,6 +162,7 @@ impl ContainerRequest {
             spec.network_mode.clone_from(&network.name);
         }
         if is_mode && spec.network_mode == network.name {
+            self.warnings.extend(unusable(&requested.options));
             // Docker ignores ports in host mode. Drop them, or the scheduler would reserve them on
             // the host.
             if spec.network_mode == "host" && spec.ports.drain(..).any(|it| !it.host.is_empty()) {
@@ -179,6 +179,10 @@ impl ContainerRequest {
         }
         if requested.name == BRIDGE && !requested.aliases.is_empty() {
             return invalid("network-scoped aliases are only supported for user-defined networks");
+        }
+        for (key, value) in &requested.options {
+            spec.engine.network_options.entry(network.name.clone()).or_default()[key] =
+                value.clone();
         }
         let position = spec.networks.iter().position(|known| known.name == network.name);
         let position = position.unwrap_or_else(|| {

@@ -37,7 +37,21 @@ impl ContainerRequest {
                 self.spec.labels.insert(key, escape_template(&value));
             }
         }
+        self.read_routes()?;
         self.read_rules(&rules)
+    }
+
+    fn read_routes(&mut self) -> Result {
+        let label = |name: &str| self.spec.labels.get(name).map_or("", String::as_str);
+        // A container of `docker compose run` has its service's labels, but must not get its clients.
+        if label("com.docker.compose.oneoff") == "True" {
+            return Ok(());
+        }
+        let (routes, warnings) =
+            smr_model::routes_in_label(label(smr_model::ROUTES_LABEL)).or_else(invalid)?;
+        self.spec.routes = routes;
+        self.warnings.extend(warnings);
+        Ok(())
     }
 
     pub(super) fn read_process(

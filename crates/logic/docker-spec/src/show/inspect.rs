@@ -11,7 +11,10 @@ use super::{
     ContainerState, ContainerView, arguments, list, list_or_null, object, set, set_defaults,
     state::is_lost, text_map, texts, unescape,
 };
-use crate::identity::{docker_id, docker_request, short_id};
+use crate::{
+    create::endpoint::{links_on, split_link},
+    identity::{docker_id, docker_request, short_id},
+};
 
 /// Go's zero time, which Docker uses for "never".
 const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -35,6 +38,7 @@ const HOST_CONFIG_AS_SENT: &[&str] = &[
     "DnsOptions",
     "DnsSearch",
     "ExtraHosts",
+    "Isolation",
     "Links",
     "Mounts",
     "PortBindings",
@@ -299,6 +303,14 @@ fn adjust_host_config(view: &ContainerView<'_>, config: &mut Value, sent: &Value
         );
     }
     set(config, fields);
+    // `docker rm --link` may have removed some of the links that were sent.
+    if let Some(Value::Array(links)) = config.get_mut("Links")
+        && let Some(primary) = spec.networks.first()
+    {
+        let alias = |link: &str| split_link(link).1;
+        let kept: Vec<String> = links_on(spec, &primary.name).into_iter().map(alias).collect();
+        links.retain(|link| kept.contains(&alias(link.as_str().unwrap_or_default())));
+    }
 }
 
 fn adjust_network_settings(view: &ContainerView<'_>, settings: &mut Value, is_reported: bool) {

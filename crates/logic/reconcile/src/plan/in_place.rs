@@ -25,7 +25,8 @@ pub(super) fn settings_digest(spec: &EngineSpec) -> String {
     let EngineSpec { name, networks, cpus, memory, memory_reservation, options, .. } = spec;
     let swap = (options.memory_swap, options.host_config.get("MemorySwap"));
     let limits = (options.pids_limit, swap, options.cpu_shares, &options.cpuset);
-    let text = format!("{:?}", (name, networks, cpus, memory, memory_reservation, limits));
+    let mut text = format!("{:?}", (name, networks, cpus, memory, memory_reservation, limits));
+    text.extend(options.network_options.iter().map(|it| format!("{it:?}")));
     format!("{:016x}", fnv1a(text.bytes()))
 }
 

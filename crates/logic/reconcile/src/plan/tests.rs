@@ -34,6 +34,7 @@ struct Story {
 fn rendered(image: &str) -> Rendered {
     Rendered {
         main: EngineSpec { image: image.to_owned(), ..EngineSpec::default() },
+        docker_name: String::new(),
         init: None,
         auth: None,
         init_auth: None,

@@ -489,3 +489,47 @@ mod properties {
         }
     }
 }
+
+#[test]
+fn only_the_secrets_of_a_compose_file_move_into_memory_and_the_digest_ignores_that() {
+    let spec = |name: &str, text: &str, mount: &str| {
+        let resource = format!(
+            "kind: resource\nmeta: {{group: shop, name: {name}}}\nspec: {{data: {{password: '{text}'}}}}\n"
+        );
+        let mount = format!("resources: [{{group: shop, name: {name}, key: password, {mount}}}]");
+        world(&(containers(&mount) + &secret() + &resource)).render().main
+    };
+    let (lookup, target) =
+        (r#"(( lookup "secret/shop/db:password" ))"#, "mountPoint: /run/secrets/password");
+    let on_disk = spec("password", lookup, target);
+    let moved = on_disk.with_secrets_in_memory();
+    assert!(moved.files.is_empty() && moved.secrets[0].file == on_disk.files[0]);
+    let older = EngineSpec { secret_paths: Vec::new(), ..on_disk.clone() };
+    assert_eq!(canonical_json(&on_disk), canonical_json(&older));
+    let private = "mountPoint: /password, permissions: {owner: 1, group: 1, permissions: 0600}";
+    for other in [
+        spec("settings", lookup, target),
+        spec("password", &format!("{lookup}:{lookup}"), target),
+        spec("password", lookup, private),
+    ] {
+        assert_eq!(other.secret_paths, [""; 0]);
+    }
+}
+
+#[test]
+fn published_replicas_without_a_placement_get_one_note() {
+    let notes = |wanted: &str, stored: Option<&str>| {
+        let definition = |spec: &str| world(&containers(spec)).0.into_values().next().unwrap();
+        let facts = crate::DeployFacts {
+            objects: &BTreeMap::new(),
+            is_shared: &|_| false,
+            recorded: &smr_model::ReplicaVolumes::default(),
+            image_volumes: &[],
+        };
+        crate::deploy_notes(&definition(wanted), stored.map(definition).as_ref(), &facts).len()
+    };
+    let two = "replicas: 2\nroutes: [a.test]";
+    assert_eq!([notes(two, None), notes(two, Some("routes: [a.test]"))], [1, 1]);
+    let spread = format!("{two}\nplacement: {{strategy: spread}}");
+    assert_eq!([notes(two, Some(two)), notes("replicas: 2", None), notes(&spread, None)], [0; 3]);
+}

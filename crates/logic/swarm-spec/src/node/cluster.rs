@@ -14,6 +14,9 @@ use super::{Refusal, header, host_of, manager_address, object, parse_labels, tex
 /// Maximum size of the swarm's labels, which every `docker info` returns.
 const MAX_LABEL_BYTES: usize = 16 << 10;
 
+/// The values that `store.snapshot_every` allows.
+const SNAPSHOT_INTERVALS: std::ops::RangeInclusive<u64> = 100..=10_000_000;
+
 /// The settings in the local node's `smr.toml` that correspond to fields of Swarm's spec.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
@@ -38,6 +41,8 @@ pub struct SwarmSpec {
     pub labels: BTreeMap<String, String>,
     /// The maximum number of tasks to list per slot; `None` for Swarm's default.
     pub task_history: Option<i64>,
+    /// The number of log entries between snapshots; `None` for `store.snapshot_every`.
+    pub snapshot_interval: Option<u64>,
     /// A counter that clients increment to rotate the CA.
     pub force_rotate: u64,
 }
@@ -62,13 +67,18 @@ pub struct Swarm {
 }
 
 impl Settings {
+    /// Returns the snapshot interval to store after a request has `sent` one. Clients send back what
+    /// they were shown, so the configured value is no override.
+    pub fn snapshot_override(&self, sent: Option<u64>, stored: Option<u64>) -> Option<u64> {
+        sent.or(stored).filter(|it| *it != self.snapshot_every)
+    }
+
     /// Returns, for each setting, its section and field in the spec, its value, and its key in
     /// `smr.toml`.
-    fn fields(&self) -> [(&'static str, &'static str, u64, &'static str); 5] {
+    fn fields(&self) -> [(&'static str, &'static str, u64, &'static str); 4] {
         let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX) as u64;
         let ticks = nanos(self.election_timeout) / nanos(self.heartbeat).max(1);
         [
-            ("Raft", "SnapshotInterval", self.snapshot_every, "store.snapshot_every"),
             ("Raft", "ElectionTick", ticks, "cluster.election_timeout"),
             ("Raft", "HeartbeatTick", 1, "cluster.heartbeat"),
             ("Dispatcher", "HeartbeatPeriod", nanos(self.heartbeat), "cluster.heartbeat"),
@@ -111,6 +121,11 @@ impl SwarmSpec {
         if !["", "default"].contains(&text(&spec["Name"])) {
             return Err(Refusal::Invalid(r#"swarm spec must be named "default""#.to_owned()));
         }
+        let snapshot_interval = raft["SnapshotInterval"].as_u64().filter(|it| *it > 0);
+        if snapshot_interval.is_some_and(|it| !SNAPSHOT_INTERVALS.contains(&it)) {
+            let (min, max) = SNAPSHOT_INTERVALS.into_inner();
+            return Err(Refusal::Invalid(format!("the snapshot interval must be {min} to {max}")));
+        }
         let labels = parse_labels(&spec["Labels"])?;
         let size: usize = labels.iter().map(|(key, value)| key.len() + value.len()).sum();
         if size > MAX_LABEL_BYTES {
@@ -120,6 +135,7 @@ impl SwarmSpec {
         Ok(Self {
             labels,
             task_history: spec["Orchestration"]["TaskHistoryRetentionLimit"].as_i64(),
+            snapshot_interval,
             force_rotate: ca["ForceRotate"].as_u64().unwrap_or(0),
         })
     }
@@ -137,6 +153,8 @@ impl SwarmSpec {
         for (section, field, value, _) in settings.fields() {
             spec[section][field] = value.into();
         }
+        spec["Raft"]["SnapshotInterval"] =
+            self.snapshot_interval.unwrap_or(settings.snapshot_every).into();
         if self.force_rotate > 0 {
             spec["CAConfig"]["ForceRotate"] = self.force_rotate.into();
         }
@@ -204,9 +222,16 @@ mod tests {
     #[test]
     fn the_shown_spec_is_accepted_and_a_changed_setting_names_its_key() {
         let settings = Settings { heartbeat: Duration::from_millis(100), ..Settings::default() };
-        let spec = SwarmSpec { task_history: Some(2), force_rotate: 3, ..SwarmSpec::default() };
+        let spec = SwarmSpec {
+            task_history: Some(2),
+            snapshot_interval: Some(500),
+            force_rotate: 3,
+            ..SwarmSpec::default()
+        };
         let shown = spec.to_json(&settings);
         assert_eq!(SwarmSpec::parse(&shown, &settings), Ok(spec));
+        let too_low = serde_json::json!({ "Raft": { "SnapshotInterval": 1 } });
+        assert!(matches!(SwarmSpec::parse(&too_low, &settings), Err(Refusal::Invalid(_))));
         for (section, field, _, key) in settings.fields() {
             let mut changed = shown.clone();
             changed[section][field] = 77.into();

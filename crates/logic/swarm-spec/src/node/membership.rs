@@ -23,13 +23,16 @@ pub struct NodeOptions {
     pub listen: Option<String>,
     /// The availability that the node starts with.
     pub availability: Availability,
+    /// Warnings about settings that have no effect.
+    pub warnings: Vec<String>,
 }
 
 impl NodeOptions {
     /// Parses the options from an `init` or `join` request.
     pub fn parse(request: &Value) -> Result<Self, Refusal> {
-        let (advertise, listen) =
-            (own_host(request, "AdvertiseAddr")?, own_host(request, "ListenAddr")?);
+        let mut warnings = Vec::new();
+        let advertise = own_host(request, "AdvertiseAddr", &mut warnings)?;
+        let listen = own_host(request, "ListenAddr", &mut warnings)?;
         let is_wildcard = |it: &str| it.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
         if advertise.is_some_and(is_wildcard) {
             return Err(Refusal::Invalid(
@@ -47,6 +50,7 @@ impl NodeOptions {
                 "" => Availability::Active,
                 text => parse_availability(text)?,
             },
+            warnings,
         })
     }
 }
@@ -99,16 +103,25 @@ pub fn join_endpoints(request: &Value, known: &[String]) -> Result<Vec<String>, 
     Ok(endpoints)
 }
 
-/// Returns the host of the address in `field`, which refers to this node. A port, if given, must be
-/// Swarm's default, which stands for the ports configured in `smr.toml`.
-fn own_host<'a>(request: &'a Value, field: &str) -> Result<Option<&'a str>, Refusal> {
+/// Returns the host of the address in `field`, which refers to this node. Swarm's default port stands
+/// for the ports in `smr.toml`. Any other is reported: a node has two, and join tokens carry them.
+fn own_host<'a>(
+    request: &'a Value,
+    field: &str,
+    warnings: &mut Vec<String>,
+) -> Result<Option<&'a str>, Refusal> {
     let address = text(&request[field]);
     let host = host_of(address);
     if !host.is_empty() && !is_host(host) {
         return Err(Refusal::Invalid(format!("`{field}` must be an IP address or an interface")));
     }
     if address.trim_matches(['[', ']']) != host && address != with_port(host, SWARM_PORT) {
-        return Err(in_configuration("a port", "api.listen` and `cluster.listen"));
+        let port = address.rsplit(':').next().and_then(|it| it.parse::<u16>().ok());
+        let port =
+            port.ok_or_else(|| Refusal::Invalid(format!("`{field}` has an invalid port")))?;
+        warnings.push(format!(
+            "the port {port} in {field} has no effect: set `api.listen` and `cluster.listen` in smr.toml"
+        ));
     }
     Ok(Some(host).filter(|it| !it.is_empty()))
 }
@@ -137,7 +150,9 @@ mod tests {
             let options = parse(address).unwrap();
             assert_eq!((options.advertise.as_deref(), options.listen), (Some(host), None));
         }
-        assert!(matches!(parse("192.0.2.1:7777"), Err(Refusal::Unsupported(_))));
+        assert!(parse("192.0.2.1:2377").unwrap().warnings.is_empty());
+        assert!(parse("192.0.2.1:7777").unwrap().warnings[0].contains("port 7777"));
+        assert!(matches!(parse("192.0.2.1:x"), Err(Refusal::Invalid(_))));
         assert!(matches!(parse("0.0.0.0"), Err(Refusal::Invalid(_))));
         assert!(matches!(parse("a/b"), Err(Refusal::Invalid(_))));
     }

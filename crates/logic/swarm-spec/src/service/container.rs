@@ -8,7 +8,7 @@ use smr_docker_spec::{
     resource::string_map,
 };
 use smr_model::{
-    Bytes, Cpus, Kind, MASK,
+    Bytes, Cpus, Kind, MASK, SOCKET_LABEL, SWARM_SOCKET_LABEL, is_docker_socket,
     spec::{
         CONTAINER_OPTIONS, Permissions, Probe, ResourceMount, SecretChange, SecretMount, VolumeType,
     },
@@ -28,6 +28,8 @@ use super::{
 const ON_CHANGE_LABEL: &str = "io.smr.secrets.on-change";
 /// The maximum number of volumes with settings. Each needs a write to the store.
 const MAX_VOLUMES: usize = 256;
+/// The lowest CPU limit that an engine accepts.
+const MIN_CPUS: Cpus = Cpus(10);
 
 /// The fields of a `ContainerSpec`, with their names in Docker's `Config`.
 const CONFIG_FIELDS: [(&str, &str); 7] = [
@@ -64,6 +66,11 @@ pub fn inherits_health_command(spec: &Value) -> bool {
     has_timing && items(&check["Test"]).is_empty()
 }
 
+/// Returns whether a generic resource is a number of GPUs, which the engine provides.
+pub(super) fn is_gpu_count(resource: &Value) -> bool {
+    text(&resource["DiscreteResourceSpec"]["Kind"]).to_ascii_lowercase().contains("gpu")
+}
+
 impl Conversion<'_> {
     pub(super) fn read_container(&mut self) -> Result {
         let (task, container) = (self.task(), &self.task()["ContainerSpec"]);
@@ -97,6 +104,7 @@ impl Conversion<'_> {
         self.read_privileges(&container["Privileges"]);
         self.read_reservations(&task["Resources"]["Reservations"]);
         self.read_mounts(container, request.volumes);
+        self.read_socket_access();
         self.read_files(container);
         Ok(())
     }
@@ -222,19 +230,19 @@ impl Conversion<'_> {
     }
 
     fn read_reservations(&mut self, reserved: &Value) {
+        if self.spec.cpus.is_some_and(|limit| limit.0 < MIN_CPUS.0) {
+            self.spec.cpus = Some(MIN_CPUS);
+            self.warnings
+                .push("the CPU limit is raised to 0.01, the lowest that an engine sets".to_owned());
+        }
         self.spec.cpu_reservation =
             amount(&reserved["NanoCPUs"]).map(|it| Cpus(it.div_ceil(1_000_000)));
         self.spec.memory_reservation = amount(&reserved["MemoryBytes"]).map(Bytes);
         for resource in items(&reserved["GenericResources"]) {
             let discrete = &resource["DiscreteResourceSpec"];
-            if text(&discrete["Kind"]).to_ascii_lowercase().contains("gpu") {
+            if is_gpu_count(resource) {
                 self.spec.engine.gpus =
                     amount(&discrete["Value"]).map(|it| it.to_string()).unwrap_or_default();
-            } else {
-                self.refuse(
-                    "--generic-resource supports only a number of GPUs, as in `gpu=1`; for others, use a node \
-                     label with --constraint and --replicas-max-per-node",
-                );
             }
         }
     }
@@ -279,6 +287,26 @@ impl Conversion<'_> {
         }
         if self.volumes.len() > MAX_VOLUMES {
             self.refuse(format!("a service can have at most {MAX_VOLUMES} volumes with options"));
+        }
+    }
+
+    /// Gives a service that mounts the Docker socket the cluster's. An update applies only what
+    /// differs between two specs, so a service that was stored without the mark does not get it.
+    fn read_socket_access(&mut self) {
+        let mut binds = self.spec.volumes.iter().filter(|it| it.kind == VolumeType::Bind);
+        if binds.any(|it| is_docker_socket(&it.host_path)) {
+            self.spec.labels.insert(SWARM_SOCKET_LABEL.to_owned(), "cluster".to_owned());
+        }
+        if let Some(role) = self.request["Labels"][SOCKET_LABEL].as_str()
+            && self
+                .spec
+                .labels
+                .insert(SOCKET_LABEL.to_owned(), role.to_owned())
+                .is_some_and(|it| it != role)
+        {
+            self.refuse(format!(
+                "the service and its containers have different labels {SOCKET_LABEL}; remove one"
+            ));
         }
     }
 

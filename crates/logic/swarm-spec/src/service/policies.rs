@@ -3,18 +3,25 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use smr_docker_spec::request::excerpt;
 use smr_model::{
     GoDuration,
+    constraint::Attribute,
     spec::{
         FailureAction, Placement, Reschedule, RestartPolicy, Strategy, UpdateOrder, UpdatePolicy,
     },
 };
 
 use super::{
-    Conversion, amount, items, saturated,
+    Conversion, amount,
+    container::is_gpu_count,
+    items, saturated,
     shape::{FIVE_SECONDS, is_job, mode},
     text,
 };
+
+/// One more than the rules of a kind that a definition may have, so that too many are still refused.
+const MAX_RULES: usize = 65;
 
 pub(super) fn duration(nanos: u64) -> GoDuration {
     GoDuration(Duration::from_nanos(nanos))
@@ -110,9 +117,21 @@ impl Conversion<'_> {
         for constraint in items(&rules["Constraints"]) {
             placement.constraints.push(self.constraint(text(constraint)));
         }
-        let descriptors =
-            items(&rules["Preferences"]).iter().map(|it| &it["Spread"]["SpreadDescriptor"]);
-        placement.spread_over = descriptors.map(|it| text(it).to_owned()).collect();
+        let generic = items(&self.task()["Resources"]["Reservations"]["GenericResources"]);
+        for resource in generic.iter().filter(|it| !is_gpu_count(it)).take(MAX_RULES) {
+            placement.constraints.push(self.resource_constraint(resource));
+        }
+        for preference in items(&rules["Preferences"]).iter().take(MAX_RULES) {
+            let descriptor = text(&preference["Spread"]["SpreadDescriptor"]);
+            if Attribute::parse(descriptor).is_ok() {
+                placement.spread_over.push(descriptor.to_owned());
+            } else {
+                let descriptor = excerpt(descriptor);
+                self.warnings.push(format!(
+                    "spread={descriptor} has no effect, as in Swarm; write spread=node.labels.{descriptor}"
+                ));
+            }
+        }
         // Clients list every manifest of the image, including attestations, whose platform is
         // `unknown`.
         for platform in items(&rules["Platforms"]).iter().filter(|it| it["OS"] != "unknown") {
@@ -125,6 +144,25 @@ impl Conversion<'_> {
             placement.platforms.clear();
         }
         self.spec.placement = Some(placement);
+    }
+
+    /// Nodes advertise no generic resources, so a node label stands for each.
+    fn resource_constraint(&mut self, resource: &Value) -> String {
+        let named = &resource["NamedResourceSpec"];
+        let kind = text(if named.is_object() {
+            &named["Kind"]
+        } else {
+            &resource["DiscreteResourceSpec"]["Kind"]
+        });
+        self.warnings.push(format!(
+            "the generic resource {0} is not counted: tasks run on the nodes with the label {0}; limit them with \
+             --replicas-max-per-node",
+            excerpt(kind)
+        ));
+        match named["Value"].as_str() {
+            Some(value) => self.constraint(&format!("node.labels.{kind}=={value}")),
+            None => format!("node.labels.{kind}==*"),
+        }
     }
 
     fn constraint(&mut self, rule: &str) -> String {

@@ -4,14 +4,13 @@
 //! to decode the list of services. All known fields are therefore checked, even those without
 //! effect.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
+use smr_docker_spec::request::{Request, Types};
 
 use super::{Names, Result, invalid, items, object, text};
 
-/// The fields of each type, as `Name:type`. `s` is a string, `b` a boolean, `f` a float, `i` a
-/// signed integer, `n` a non-negative integer, `w` an unsigned 32-bit integer, and `m` a map of
-/// strings. The prefix `*` means a list.
-const TYPES: &[(&str, &str)] = &[
+/// The fields of a spec and of its parts.
+const TYPES: Types = Types(&[
     (
         "Service",
         "Name:s Labels:m TaskTemplate:Task Mode:Mode UpdateConfig:Update RollbackConfig:Update \
@@ -68,7 +67,7 @@ const TYPES: &[(&str, &str)] = &[
     ("Update", "Parallelism:n Delay:n FailureAction:s Monitor:n MaxFailureRatio:f Order:s"),
     ("Endpoint", "Mode:s Ports:*Port"),
     ("Port", "Name:s Protocol:s TargetPort:w PublishedPort:w PublishMode:s"),
-];
+]);
 
 /// The key of each mode in a spec, and its name in filters.
 const MODES: [(&str, &str); 4] = [
@@ -96,7 +95,10 @@ pub fn is_job(spec: &Value) -> bool {
 /// Checks the types in a spec and returns it as Swarm stores it: with keys in canonical case,
 /// network names replaced by ids, and the defaults that clients rely on.
 pub fn normalize(spec: &Value, names: &dyn Names) -> Result<Value> {
-    let mut spec = checked(spec, "Service", "the spec")?;
+    let Request { body: mut spec, mistyped, .. } = TYPES.read(spec, "Service", "the spec");
+    if let Some(problem) = mistyped.first() {
+        return invalid(format!("invalid JSON: {problem}"));
+    }
     if !spec["TaskTemplate"]["ContainerSpec"].is_object() {
         return invalid(
             "a service needs a `TaskTemplate.ContainerSpec`; plugins are not supported",
@@ -191,54 +193,12 @@ fn default(field: &mut Value, value: Value) {
     }
 }
 
-/// Returns the names and types of the fields of the type `kind`.
-fn fields_of(kind: &str) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
-    let known = TYPES.iter().find(|it| it.0 == kind).map_or("", |it| it.1);
-    known.split(' ').filter_map(|field| field.split_once(':'))
-}
-
 /// Returns the fields of an object of the type `kind`, in the order in which Swarm writes them.
 pub(super) fn in_order(value: &Value, kind: &str) -> Value {
-    fields_of(kind).filter_map(|(name, _)| Some((name, value.get(name)?.clone()))).collect()
+    TYPES.fields(kind).filter_map(|(name, _)| Some((name, value.get(name)?.clone()))).collect()
 }
 
-/// Checks a value against the type `kind` and returns a copy with keys in canonical case. As in Go,
-/// keys are case-insensitive and `null` is the zero value.
-fn checked(value: &Value, kind: &str, name: &str) -> Result<Value> {
-    let (is_valid, expected) = match (kind, value) {
-        (_, Value::Null) => (true, ""),
-        ("s", _) => (value.is_string(), "a string"),
-        ("b", _) => (value.is_boolean(), "true or false"),
-        ("f", _) => (value.as_f64().is_some_and(|it| it.abs() <= 1e38), "a number"),
-        ("i", _) => (value.is_i64(), "an integer"),
-        ("n", _) => (value.is_i64() && value.is_u64(), "an integer that is not negative"),
-        ("w", _) => (value.as_u64().is_some_and(|it| it >> 32 == 0), "an integer of 32 bits"),
-        ("m", _) => {
-            let is_text = |it: &Value| it.is_string() || it.is_null();
-            (value.as_object().is_some_and(|it| it.values().all(is_text)), "an object of strings")
-        }
-        (_, Value::Array(list)) if kind.starts_with('*') => {
-            if list.contains(&Value::Null) {
-                return invalid(format!("invalid JSON: {name} must not contain null"));
-            }
-            return list.iter().map(|item| checked(item, &kind[1..], name)).collect();
-        }
-        _ if kind.starts_with('*') => (false, "a list"),
-        (_, Value::Object(fields)) => {
-            let mut result = Map::new();
-            for (key, value) in fields {
-                match fields_of(kind).find(|(name, _)| name.eq_ignore_ascii_case(key)) {
-                    Some((key, kind)) => result.insert(key.to_owned(), checked(value, kind, key)?),
-                    None => result.insert(key.clone(), value.clone()),
-                };
-            }
-            return Ok(Value::Object(result));
-        }
-        _ => (false, "an object"),
-    };
-    if is_valid {
-        Ok(value.clone())
-    } else {
-        invalid(format!("invalid JSON: {name} must be {expected}"))
-    }
+/// Returns a warning for each field of a spec that is set but never read.
+pub fn ignored_fields(spec: &Value) -> Vec<String> {
+    TYPES.read(spec, "Service", "the spec").ignored
 }

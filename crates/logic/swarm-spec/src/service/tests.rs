@@ -68,6 +68,29 @@ fn parse(text: &str) -> Value {
 }
 
 #[test]
+fn what_swarm_accepts_is_accepted_and_what_differs_is_reported() {
+    let generic = json!([{"DiscreteResourceSpec": {"Kind": "ssd", "Value": 2}},
+        {"NamedResourceSpec": {"Kind": "mpi", "Value": "new"}}]);
+    let sent = spec(&[
+        (
+            "T.Resources",
+            json!({"Limits": {"NanoCPUs": 4_000_000}, "Reservations": {"GenericResources": generic}}),
+        ),
+        ("T.Placement.Preferences", json!([{"Spread": {"SpreadDescriptor": "com.example.zone"}}])),
+        ("T.Networks", json!([{"Target": "front", "priority": 1}])),
+    ]);
+    let (definition, warnings) = to_definition(&sent, "sid", &Cluster).unwrap();
+    let constraints = json!(["node.labels.ssd==*", "node.labels.mpi==new"]);
+    assert_eq!(field(&definition, "/placement/constraints"), constraints);
+    assert_eq!(warnings.len(), 4, "{warnings:?}");
+    assert_eq!(current_spec(&definition), normalize(&sent, &Cluster).unwrap());
+    assert_eq!(
+        ignored_fields(&sent),
+        ["TaskTemplate.Networks.priority has no effect in a cluster"]
+    );
+}
+
+#[test]
 fn each_field_reaches_the_definition_and_comes_back_as_sent() {
     let node = format!(r#"["NODE.ID != {}"]"#, swarm_node_id("n1"));
     for (path, sent, pointer, expected) in [

@@ -88,6 +88,9 @@ options! {
     /// Rarely used keys of Docker's `HostConfig`, passed unchanged, for example `BlkioWeight: 300`.
     host_config: Map { docker: ByHand, compose: Absent,
         swarm: ByHand, change: Recreate, since: DockerApi }
+    /// By network, the container's `MacAddress`, `LinkLocalIPs`, `Links` and `DriverOpts` there.
+    network_options: Map { docker: ByHand, compose: Absent,
+        swarm: Absent, change: InPlace, since: NetworkOptions }
 }
 
 /// The keys that `hostConfig` may have, each with an example of its value. None of them concerns

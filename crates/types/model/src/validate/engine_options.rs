@@ -1,4 +1,4 @@
-//! Validation of `hostConfig`, `links` and `stdinOnce`.
+//! Validation of `hostConfig`, `networkOptions`, `links` and `stdinOnce`.
 
 use serde_json::Value;
 
@@ -8,6 +8,9 @@ use crate::{
     spec::{EngineOptions, HOST_CONFIG_KEYS},
     suggest::nearest,
 };
+
+/// An entry of `networkOptions` with every key that it may have.
+const NETWORK_OPTIONS: &str = r#"{"MacAddress": "02:00:00:00:00:01", "LinkLocalIPs": ["169.254.0.1"], "Links": ["db:alias"], "DriverOpts": {}}"#;
 
 pub(super) fn all(options: &EngineOptions, root: &str, problems: &mut Problems) {
     for (key, value) in &options.host_config {
@@ -31,6 +34,15 @@ pub(super) fn all(options: &EngineOptions, root: &str, problems: &mut Problems) 
             problems.error(path, message, "remove one of the two");
         } else if !has_type_of(value, &serde_json::from_str(example).unwrap_or_default()) {
             problems.error(path, "has the wrong type", &format!("write a value like `{example}`"));
+        }
+    }
+    for (network, value) in &options.network_options {
+        let example: Value = serde_json::from_str(NETWORK_OPTIONS).unwrap_or_default();
+        let is_known = |(key, value)| example.get(key).is_some_and(|it| has_type_of(value, it));
+        if !value.as_object().is_some_and(|it| it.iter().all(is_known)) {
+            let path = field_path(&format!("{root}.networkOptions"), network);
+            let hint = format!("write a value like `{NETWORK_OPTIONS}`");
+            problems.error(path, "has an unknown key or a wrong type", &hint);
         }
     }
     for (index, link) in options.links.iter().enumerate() {

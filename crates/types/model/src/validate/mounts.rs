@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Problems, names};
 use crate::{
     parser::field_path,
+    socket_access::SOCKET_LABEL_VALUES,
     spec::{ContainersSpec, Strategy, Volume, VolumeType},
 };
 
@@ -69,6 +70,20 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         if device.permissions.chars().any(|c| !matches!(c, 'r' | 'w' | 'm')) {
             let message = format!("invalid device permissions `{}`", device.permissions);
             problems.error(format!("{path}.permissions"), message, "allowed: any of `r`, `w`, `m`");
+        }
+    }
+}
+
+/// A label that does not take effect would leave the container with the engine's socket, so every
+/// doubt is an error.
+pub(super) fn socket_labels(definition: &crate::Definition, problems: &mut Problems) {
+    for label in definition.socket_labels() {
+        if !SOCKET_LABEL_VALUES.contains(&label.value) {
+            let hint = "allowed: `viewer`, `operator`, `admin`, `engine`";
+            problems.error(label.path(), format!("`{}` is not a role", label.value), hint);
+        } else if !label.is_mounted && label.value != "engine" {
+            let hint = "mount the host path `/var/run/docker.sock`, or remove the label";
+            problems.error(label.path(), "the container does not mount the Docker socket", hint);
         }
     }
 }

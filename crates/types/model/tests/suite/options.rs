@@ -43,6 +43,6 @@ fn only_limits_with_code_to_update_them_change_in_place() {
         assert_eq!(options == EngineOptions::default(), option.change == OptionChange::InPlace);
         in_place.extend((option.change == OptionChange::InPlace).then(|| option.name()));
     }
-    let updated = ["pidsLimit", "memorySwap", "cpuShares", "cpuset"];
+    let updated = ["pidsLimit", "memorySwap", "cpuShares", "cpuset", "networkOptions"];
     assert_eq!(in_place, updated, "see `OptionChange::InPlace`");
 }
