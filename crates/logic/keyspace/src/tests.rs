@@ -80,11 +80,11 @@ fn an_object_takes_only_its_own_rows_with_it() {
         Op::delete("/smr/replica-stop/g/n"),
         prefix("/smr/run/g/n/"),
     ];
-    assert_eq!(Vec::from_iter(removals(&object)), expected);
+    assert_eq!(removals(&object).collect::<Vec<_>>(), expected);
 
     object.prefix = "other.io/v1".to_owned();
     let history = prefix("/smr/history/other.io/v1/containers/g/n/");
-    assert_eq!(Vec::from_iter(removals(&object)), [history]);
+    assert_eq!(removals(&object).collect::<Vec<_>>(), [history]);
     assert_eq!(removals(&ObjectKey::new(Kind::Secret, "g", "n")).count(), 0);
 }
 

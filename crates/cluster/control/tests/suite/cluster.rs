@@ -85,7 +85,7 @@ async fn resource_requests_on_a_node_are_summed() {
         let assignment = serde_json::json!({
             "node": 1, "uid": "u", "generation": 1, "since": "2026-01-01T00:00:00Z",
         });
-        let key = ASSIGNMENTS.path(&smr_model::ReplicaKey::new("g", "web", index));
+        let key = ASSIGNMENTS.path(smr_model::ReplicaKey::new("g", "web", index));
         it.store().put(key, assignment.to_string()).await.unwrap();
     }
     let view = it.node("1").await.unwrap();

@@ -50,7 +50,7 @@ async fn a_changed_secret_starts_a_generation_of_its_consumers() {
     let it = control().await;
     let first = apply(&it, &(secret("key", "one") + &web("web") + &containers("g", "other"))).await;
     assert!(first.followers.is_empty());
-    let text = it.store().get(&OBJECTS.path(&object(Kind::Containers, "web"))).unwrap().unwrap();
+    let text = it.store().get(&OBJECTS.path(object(Kind::Containers, "web"))).unwrap().unwrap();
     assert!(
         !String::from_utf8(text.value).unwrap().contains("mark"),
         "as versions before write it"

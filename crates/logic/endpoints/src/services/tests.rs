@@ -234,7 +234,8 @@ fn an_unreadable_record_is_left_alone_until_its_object_is_removed() {
     cluster.settle();
 
     // A new leader has never seen its addresses.
-    cluster.services.replace(cluster.revision, &Vec::from_iter(cluster.stored.values().cloned()));
+    let stored: Vec<_> = cluster.stored.values().cloned().collect();
+    cluster.services.replace(cluster.revision, &stored);
     assert_eq!(cluster.settle(), 0);
     cluster.remove("a");
     cluster.settle();
