@@ -182,9 +182,9 @@ mod long {
 
         laptop.rig.cut_pair(1, 2).unwrap();
         let (code, printed) = laptop.run(add);
-        let hint = "hint: open 1443 and 9212 (TCP) and 51820 (UDP) in the provider's firewall, or specify another address \
-            with `--address IP`; then run the same command again\n";
-        assert!(code == 1 && printed.ends_with(hint), "{printed}");
+        let error = "this host cannot reach the leader `a` at `10.77.0.1:9212` (timed out), so it has not joined\n\
+            hint: open TCP port 9212 of `a`;";
+        assert!(code == 1 && printed.contains(error), "{printed}");
         laptop.rig.heal().unwrap();
 
         // Like Oracle's images, the host rejects whatever no rule accepts.
