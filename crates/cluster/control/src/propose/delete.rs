@@ -84,7 +84,11 @@ impl Control {
                 let deleted: BTreeSet<&ObjectKey> = result.deleted.iter().collect();
                 let missing = |key: &ObjectKey| !deleted.contains(key);
                 result.missing = keys.into_iter().filter(missing).collect();
-                result.revision = result.revision.max(self.revision());
+                // `remove --wait` waits for inventories to reach this revision. They do not
+                // follow unrelated writes, so it must not be that of a later one.
+                if result.revision == 0 {
+                    result.revision = self.revision();
+                }
                 return Ok(result);
             }
         }

@@ -9,7 +9,7 @@ use smr_engine::{ContainerEngine as _, ErrorClass, NetworkRequest, Operation, Ow
 use smr_keyspace::INVENTORIES;
 use smr_model::{Inventory, Kind, MadeState, ObjectKey};
 
-use crate::support::{DEADLINE, Node, containers};
+use crate::support::{DEADLINE, Node, containers, kim};
 
 const NETWORK: &str =
     "kind: network\nmeta: {group: shop, name: front}\nspec: {ipv4AddressPool: 10.20.0.0/16}\n---\n";
@@ -41,11 +41,8 @@ async fn a_creation_failure_and_its_resolution_are_reported() {
     let node = Node::start().await;
     node.engine.fail(Operation::EnsureNetwork, 2, ErrorClass::Refused);
     node.apply(&(NETWORK.to_owned() + VOLUME)).await;
-    let revision = node.control.revision();
-    until(&node, "failed", |reported| reported.state_of(&front(), revision).0 == MadeState::Failed)
-        .await;
-    until(&node, "ready", |reported| reported.state_of(&front(), revision).0 == MadeState::Ready)
-        .await;
+    until(&node, "failed", |reported| reported.state_of(&front(), 0).0 == MadeState::Failed).await;
+    until(&node, "ready", |reported| reported.state_of(&front(), 0).0 == MadeState::Ready).await;
     let query = smr_wire::EventQuery { resource: Some(front().to_string()), ..Default::default() };
     let events = node.control.events(&query).await.unwrap().items.into_iter();
     let kinds: Vec<String> = events.map(|event| event.kind).collect();
@@ -76,8 +73,8 @@ async fn a_changed_volume_differs_and_a_removed_one_is_reported_until_it_is_gone
         "{reported:?}"
     );
     node.engine.fail(Operation::RemoveVolume, 2, ErrorClass::Conflict);
-    node.remove(Kind::Volume, "shop", "data").await;
-    let revision = node.control.revision();
+    let revision =
+        node.control.delete_all(vec![data.clone()], None, &kim()).await.unwrap().revision;
     until(&node, "gone", |reported| reported.leftover_reason(&data, revision).is_none()).await;
     assert_eq!(node.engine.list_volumes().await.unwrap(), []);
 }
