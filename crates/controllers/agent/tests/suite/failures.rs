@@ -167,8 +167,12 @@ async fn a_container_that_fails_its_liveness_check_is_replaced() {
     node.engine.set_program("check", Program::exits_after(Duration::ZERO, 1));
     node.until("it was killed", |all| all["shop-web-1"].restarts >= 1).await;
     node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
+    // The status may still be that of a container which the failing check is about to replace.
+    node.until_engine("it was replaced", |engine| {
+        engine.container("shop-web-1").is_some_and(|it| it.id != old)
+    })
+    .await;
     node.until_running(&["shop-web-1"]).await;
-    assert_ne!(node.id("shop-web-1"), old);
 }
 
 /// An engine that was killed during a start keeps partial state, so only a new container can start.
