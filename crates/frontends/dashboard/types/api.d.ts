@@ -73,6 +73,7 @@ declare namespace Api {
   }
   interface AuthoritiesInfo {
     authorities: Array<AuthorityInfo>;
+    exposedTo?: Array<string>;
     nodes: Array<TrustInfo>;
     oldUsers?: Array<string>;
     state: RotationState;
@@ -349,6 +350,7 @@ declare namespace Api {
   interface JoinRequest {
     api?: string;
     domains?: Array<string>;
+    featureLevel?: number;
     ips?: Array<string>;
     name?: string | null;
     peer?: string;
@@ -914,7 +916,7 @@ declare namespace Api {
     rollout?: Rollout | null;
     stale?: boolean;
   }
-  type RotateAction = "begin" | "switch" | "finish" | "cancel";
+  type RotateAction = "begin" | "switch" | "finish" | "cancel" | "routes";
   interface RotateRequest {
     action: RotateAction;
     force?: boolean;
