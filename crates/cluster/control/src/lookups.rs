@@ -14,6 +14,7 @@ mod retention;
 use std::{
     cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
 };
 
 use serde::Deserialize;
@@ -227,6 +228,15 @@ impl Control {
         kept.kvs.last().map(|kv| self.decode_history(kv)).transpose()
     }
 
+    /// Returns the readable `containers` objects that use a fixed version of a looked-up object.
+    fn objects_with_pins(&self) -> Result<Vec<Arc<DecryptedObject>>, Error> {
+        let rows = self.scan(OBJECTS.of_kind(Kind::Containers).query())?.kvs;
+        let pinned = rows
+            .iter()
+            .filter(|kv| decode::<RecordInputs>(kv).is_ok_and(|it| !it.inputs.pins.is_empty()));
+        Ok(pinned.filter_map(|kv| self.decode(kv).ok().map(Arc::new)).collect())
+    }
+
     /// Returns the `containers` objects whose replicas are affected by `changed`.
     pub(crate) async fn affected_by(
         &self,
@@ -236,9 +246,13 @@ impl Control {
         if changed.is_empty() {
             return Ok(affected);
         }
-        let objects = self.objects().await?.objects;
-        let stored = ObjectSet(objects.iter().map(|it| (it.key(), &it.definition)).collect());
         let differing = || changed.iter().filter(|(_, it)| it.differs());
+        // An apply without a change can only end pins, so it need not read every object.
+        let objects = match differing().next() {
+            Some(_) => self.objects().await?.objects,
+            None => self.objects_with_pins()?,
+        };
+        let stored = ObjectSet(objects.iter().map(|it| (it.key(), &it.definition)).collect());
         let before: Overrides =
             differing().map(|(key, it)| (key.clone(), Some(it.before.clone()))).collect();
         let after: Overrides =
