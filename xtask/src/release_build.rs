@@ -17,6 +17,10 @@ const LIMIT_MB: f64 = 48.0;
 /// The flag that links the C library statically.
 pub(crate) const STATIC: &str = "-C target-feature=+crt-static";
 
+/// Code that is optimized for size moves the stack pointer often, and without a frame pointer each
+/// move needs an entry in the unwind tables. ARM64 has frame pointers by default.
+const FRAME_POINTERS: &str = "-C force-frame-pointers=yes";
+
 /// Returns the linker arguments that reduce the binary's size, followed by `more`.
 fn link_arguments(more: Vec<String>) -> Vec<String> {
     let order = paths::root().join("packaging/sections.ld");
@@ -54,7 +58,8 @@ pub(crate) fn build(machine: &TargetArchitecture) -> Result<Binary> {
         (cross::cargo("rustc")?, cross::lld_arguments()?)
     } else if machine.is_native() {
         let mut build = cargo();
-        build.args(["rustc", "--target", machine.triple]).env("RUSTFLAGS", STATIC);
+        build.args(["rustc", "--target", machine.triple]);
+        build.env("RUSTFLAGS", format!("{STATIC} {FRAME_POINTERS}"));
         (build, Vec::new())
     } else {
         bail!("this machine cannot build for {}; give a binary with `--program`", machine.oci);

@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use smr_model::{
     DEFAULT_PREFIX, Definition, Kind, ObjectKey, Owner, RegistryAuth, ReplicaKey, Spec,
     is_scale_only, spec::PullPolicy,
@@ -54,6 +54,9 @@ pub(crate) enum ResolvePolicy {
     Forced,
 }
 
+/// The resolved images by object, and warnings about those that could not be resolved.
+type Resolution = (BTreeMap<ObjectKey, Resolved>, Vec<Warning>);
+
 /// A question to a registry about one image of an object.
 struct Query {
     key: ObjectKey,
@@ -86,16 +89,21 @@ impl Control {
 
     /// Resolves the image digests and platforms of `definitions`. Failed lookups of digests become
     /// warnings.
-    pub(crate) async fn resolve_digests(
-        &self,
-        definitions: &[Definition],
-        owner: Option<&Owner>,
+    ///
+    /// The future is boxed, because an `async fn` is compiled again in each crate that awaits it.
+    pub(crate) fn resolve_digests<'a>(
+        &'a self,
+        definitions: &'a [Definition],
+        owner: Option<&'a Owner>,
         ask: ResolvePolicy,
-    ) -> Result<(BTreeMap<ObjectKey, Resolved>, Vec<Warning>), Error> {
-        let (mut found, mut warnings) = self.resolve_pins(definitions, owner, ask).await?;
-        let skips_unchanged = ask != ResolvePolicy::OnApply;
-        warnings.extend(self.check_rebuilt_tags(definitions, skips_unchanged, &mut found).await?);
-        Ok((found, warnings))
+    ) -> BoxFuture<'a, Result<Resolution, Error>> {
+        Box::pin(async move {
+            let (mut found, mut warnings) = self.resolve_pins(definitions, owner, ask).await?;
+            let skips_unchanged = ask != ResolvePolicy::OnApply;
+            warnings
+                .extend(self.check_rebuilt_tags(definitions, skips_unchanged, &mut found).await?);
+            Ok((found, warnings))
+        })
     }
 
     async fn resolve_pins(
@@ -103,7 +111,7 @@ impl Control {
         definitions: &[Definition],
         owner: Option<&Owner>,
         ask: ResolvePolicy,
-    ) -> Result<(BTreeMap<ObjectKey, Resolved>, Vec<Warning>), Error> {
+    ) -> Result<Resolution, Error> {
         let registries = self.inner.registries.get();
         let pushed = self.pushed_images()?;
         let should_query = |policy: PullPolicy| match ask {

@@ -10,6 +10,7 @@ use std::{
     sync::OnceLock,
 };
 
+use futures_util::future::BoxFuture;
 use smr_keyspace::OBJECTS;
 use smr_model::{Definition, Event, Kind, ObjectKey, Owner};
 use smr_state::{KeyValue, Revision};
@@ -119,16 +120,29 @@ pub(crate) struct Proposed {
 impl Control {
     /// Stores the definitions, which must be valid and for distinct objects. Objects that look up a
     /// changed secret, configuration or resource get their next generation in the same transaction.
-    pub(crate) async fn propose(
-        &self,
+    ///
+    /// The future is boxed, because an `async fn` is compiled again in each crate that awaits it.
+    pub(crate) fn propose<'a>(
+        &'a self,
         definitions: Vec<Definition>,
+        owner: Option<&'a Owner>,
+        dry_run: bool,
+        home: HomePolicy<'a>,
+        actor: &'a Actor,
+        digests: BTreeMap<ObjectKey, Resolved>,
+    ) -> BoxFuture<'a, Result<Proposed, Error>> {
+        Box::pin(self.plan_and_commit(definitions, owner, dry_run, home, actor, digests))
+    }
+
+    async fn plan_and_commit(
+        &self,
+        mut definitions: Vec<Definition>,
         owner: Option<&Owner>,
         dry_run: bool,
         home: HomePolicy<'_>,
         actor: &Actor,
         digests: BTreeMap<ObjectKey, Resolved>,
     ) -> Result<Proposed, Error> {
-        let mut definitions = definitions;
         for definition in &mut definitions {
             definition.meta.owner = owner.cloned();
         }
