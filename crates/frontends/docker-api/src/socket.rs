@@ -109,7 +109,8 @@ impl Acceptor {
                 Ok((uid, connection, stream)) => {
                     let abandon = connection.abandon.clone();
                     // A user who may use Docker is root on the node anyway.
-                    let user = || Actor { name: format!("uid-{uid}"), role: Role::Admin };
+                    let name = || if uid == 0 { "root".to_owned() } else { format!("uid-{uid}") };
+                    let user = || Actor { name: name(), role: Role::Admin };
                     let actor = owner.clone().unwrap_or_else(user);
                     let client = ClientId::Named(actor.name.clone());
                     let Some(pass) = admission.admit(client, Priority::High) else { continue };

@@ -16,9 +16,16 @@ pub const SWARM_SOCKET_LABEL: &str = "io.smr.swarm.socket";
 
 /// Returns whether a host path is a usual place of the engine's or the cluster's socket.
 pub fn is_docker_socket(host_path: &str) -> bool {
+    is_in_run(host_path, "/run/docker.sock") || is_node_socket(host_path)
+}
+
+fn is_node_socket(host_path: &str) -> bool {
+    is_in_run(host_path, "/run/smr/docker.sock")
+}
+
+fn is_in_run(host_path: &str, wanted: &str) -> bool {
     let path = host_path.strip_prefix("/var").unwrap_or(host_path);
-    path.starts_with('/')
-        && ["/run/docker.sock", "/run/smr/docker.sock"].iter().any(|it| is_same_path(it, path))
+    path.starts_with('/') && is_same_path(wanted, path)
 }
 
 /// A container's access to the cluster through its mounted socket.
@@ -40,6 +47,17 @@ impl SocketAccess {
         };
         let role = SOCKET_LABEL_VALUES.into_iter().find(|it| it == value).unwrap_or("viewer");
         (role != "engine").then_some(Self { role, is_requested: true })
+    }
+
+    /// Returns the access through a mount of `host_path`. Every client of the node's own socket is
+    /// an administrator, and stacks that mount it may rely on that, so only a label lowers the role.
+    #[must_use]
+    pub fn through(self, host_path: &str) -> Self {
+        if self.is_requested || !is_node_socket(host_path) {
+            self
+        } else {
+            Self { role: "admin", ..self }
+        }
     }
 }
 
@@ -76,5 +94,27 @@ impl Definition {
             Some(SocketLabel { field, value: labels.get(SOCKET_LABEL)?, is_mounted })
         });
         found.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_label_decides_the_role_and_otherwise_the_mounted_path() {
+        for (label, path, expected) in [
+            (None, "/var/run/docker.sock", Some("operator")),
+            (None, "/run/smr/docker.sock", Some("admin")),
+            (Some("viewer"), "/run/smr/docker.sock", Some("viewer")),
+            (Some("Admin"), "/run/docker.sock", Some("viewer")),
+            (Some("engine"), "/run/docker.sock", None),
+        ] {
+            let mut labels = BTreeMap::from([(SWARM_SOCKET_LABEL.to_owned(), String::new())]);
+            labels.extend(label.map(|it| (SOCKET_LABEL.to_owned(), it.to_owned())));
+            let access = SocketAccess::from_labels(&labels);
+            assert_eq!(access.map(|it| it.through(path).role), expected, "{label:?} {path}");
+        }
+        assert_eq!(SocketAccess::from_labels(&BTreeMap::new()), None);
     }
 }

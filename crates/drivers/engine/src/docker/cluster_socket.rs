@@ -190,9 +190,10 @@ impl DockerEngine {
         spec: &EngineSpec,
         ownership: &Ownership,
     ) -> Result<String, Error> {
-        let access = SocketAccess::from_labels(&spec.labels);
+        let mount = spec.mounts.iter().find(|it| is_replaced(it));
+        let access = SocketAccess::from_labels(&spec.labels).zip(mount);
         let mut warning = None;
-        if let Some(access) = access.filter(|_| spec.mounts.iter().any(is_replaced)) {
+        if let Some(access) = access.map(|(access, mount)| access.through(&mount.source)) {
             let context = OperationContext::container("create", &spec.name);
             let _creation = self.sockets.creations.read().await;
             let reason = match self
