@@ -5,5 +5,6 @@ mod neighbors;
 mod nodes;
 mod secrets;
 mod services;
+mod socket;
 mod story;
 mod tasks;

@@ -209,7 +209,12 @@ configs: {page: {file: ./page}}
                 return if is_deployment { "works" } else { "finds nothing" };
             };
             let names_way = message.contains(&format!("`shop` was deployed with `{}`", self.way));
-            assert!(names_way && message.contains("removes it"), "`{command}`: {message}");
+            // Compose 2 stops by itself, before it sends a request that could be refused.
+            let is_from_compose = message.contains("incorrect label com.docker.compose.network");
+            assert!(
+                is_from_compose || (names_way && message.contains("removes it")),
+                "`{command}`: {message}"
+            );
             "refused"
         }
 

@@ -9,8 +9,8 @@ import { natural } from "./model.js";
 
 /** Returns the first and last number of `8080`, `[::1]:8080` or `8000-8010/udp`. @param {string} port */
 function bounds(port) {
-  const [first, last = first] = port.slice(port.lastIndexOf(":") + 1).split("/")[0].split("-").map(Number);
-  return [first, last];
+  const [first, last] = port.slice(port.lastIndexOf(":") + 1).split("/")[0].split("-").map(Number);
+  return [first, last ?? first];
 }
 
 /** @param {string} container */
@@ -55,7 +55,10 @@ export function publishedPorts(work) {
 /** @param {Published} one @param {Published} other */
 export const byNumber = (one, other) => bounds(one.host)[0] - bounds(other.host)[0];
 
-/** Formats where a port listens: `*:8080` on every node, `:8080` on a replica's node, or with its address. @param {Published} port */
+/**
+ * Formats where a port listens: `*:8080` on every node, `:8080` on a replica's node, or with its address.
+ * @param {Published} port
+ */
 export const listensAt = ({ host, isIngress }) => (host.includes(":") ? host : `${isIngress ? "*" : ""}:${host}`);
 
 /** Formats a port with its destination. @param {Published} port */

@@ -91,7 +91,7 @@ tables! {
         writers: &[User], worker: Nothing, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
-    /// Empty. Its revision serializes the changes that claim a route, or port 80 or 443.
+    /// Empty. Its revision serializes the claims of a route, of port 80 or 443, and of assigned ports.
     ROUTE_CLAIM: Raw = "/smr/route-claim" {
         writers: &[User, Leader], worker: Nothing, encrypted: &[],
         removed_with: None, since: Feature::Ingress,

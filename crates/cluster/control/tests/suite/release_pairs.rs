@@ -67,6 +67,7 @@ fn written(field: &str) -> Vec<Value> {
             let keys = smr_model::spec::HOST_CONFIG_KEYS.iter();
             keys.map(|(key, example)| json!({*key: example})).collect()
         }
+        "networkOptions" => each(&|it| json!({it: {"LinkLocalIPs": ["169.254.7.7"]}})),
         "routes" => vec![
             json!([{"host": "a.test", "port": 80, "auth": {"group": "g", "name": "staff"}}]),
             json!([{"host": "b.test", "port": 80}]),

@@ -123,9 +123,15 @@ impl ControlLoop {
             if let Some(drain) = drain {
                 drain.wait().await;
             }
+            // The engine refuses to join a network whose subnet is covered by a route. Changed
+            // options make the container leave a network and join it again.
             if let Action::Update { id, spec: Some(spec), .. } = &action
                 && let Some(container) = executor.inspect(id).await
-                && spec.networks.iter().any(|it| !container.addresses.contains_key(&it.network))
+                && (!spec.options.network_options.is_empty()
+                    || spec
+                        .networks
+                        .iter()
+                        .any(|it| !container.addresses.contains_key(&it.network)))
             {
                 routes.suspend(&container).await;
             }
