@@ -151,49 +151,6 @@ fn ends(cluster: &Cluster<'_>) -> Vec<Timestamp> {
 }
 
 #[test]
-fn certificates_of_nodes_are_renewed_while_they_run() {
-    let Some(rig) = Rig::require(3) else { return };
-    let short = "[certificates]\nnode = \"1h\"\n";
-    let mut cluster = Cluster::prepare(&rig, short).unwrap();
-    let minutes = |minutes: i64| minutes * 60;
-    for number in 1..=3 {
-        cluster.node(number).set_clock(minutes(-50)).unwrap();
-    }
-    cluster.bootstrap().unwrap();
-    for number in 2..=3 {
-        cluster.node(number).restart().unwrap();
-    }
-    cluster.wait_ready().unwrap();
-    let before = with_three(&cluster);
-    let soon = Timestamp::now() + SignedDuration::from_mins(15);
-    assert!(ends(&cluster).iter().all(|end| *end < soon), "{:?}", ends(&cluster));
-    let pids: Vec<u32> = cluster.nodes().iter().map(Node::pid).collect();
-
-    // Ten minutes of the one-hour lifetime remain.
-    for node in cluster.nodes() {
-        node.move_clock(0).unwrap();
-    }
-    wait("new certificates", LIMIT, || {
-        let ends = ends(&cluster);
-        if ends.iter().all(|end| *end > soon) { Ok(()) } else { Err(format!("{ends:?}")) }
-    })
-    .unwrap();
-    // The previous certificates have expired; new connections see the renewed ones.
-    for node in cluster.nodes() {
-        node.move_clock(minutes(20)).unwrap();
-    }
-    assert_eq!(cluster.nodes().iter().map(Node::pid).collect::<Vec<_>>(), pids, "no restart");
-    cluster.node(3).restart().unwrap();
-    if let Err(error) = cluster.wait_ready() {
-        let logs: Vec<String> = cluster.nodes().iter().map(|node| node.log()).collect();
-        panic!("{error:#}\n{}", logs.join("\n---\n"));
-    }
-    cluster[3].apply(&THREE.replace("sleepers", "others")).unwrap();
-    let kept = ids(&cluster);
-    assert!(before.iter().all(|it| kept.contains(it)), "{kept:?}");
-}
-
-#[test]
 fn an_imported_context_works_while_its_node_is_down() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
@@ -218,6 +175,49 @@ fn an_imported_context_works_while_its_node_is_down() {
 
 mod long {
     use super::*;
+
+    #[test]
+    fn certificates_of_nodes_are_renewed_while_they_run() {
+        let Some(rig) = Rig::require(3) else { return };
+        let short = "[certificates]\nnode = \"1h\"\n";
+        let mut cluster = Cluster::prepare(&rig, short).unwrap();
+        let minutes = |minutes: i64| minutes * 60;
+        for number in 1..=3 {
+            cluster.node(number).set_clock(minutes(-50)).unwrap();
+        }
+        cluster.bootstrap().unwrap();
+        for number in 2..=3 {
+            cluster.node(number).restart().unwrap();
+        }
+        cluster.wait_ready().unwrap();
+        let before = with_three(&cluster);
+        let soon = Timestamp::now() + SignedDuration::from_mins(15);
+        assert!(ends(&cluster).iter().all(|end| *end < soon), "{:?}", ends(&cluster));
+        let pids: Vec<u32> = cluster.nodes().iter().map(Node::pid).collect();
+
+        // Ten minutes of the one-hour lifetime remain.
+        for node in cluster.nodes() {
+            node.move_clock(0).unwrap();
+        }
+        wait("new certificates", LIMIT, || {
+            let ends = ends(&cluster);
+            if ends.iter().all(|end| *end > soon) { Ok(()) } else { Err(format!("{ends:?}")) }
+        })
+        .unwrap();
+        // The previous certificates have expired; new connections see the renewed ones.
+        for node in cluster.nodes() {
+            node.move_clock(minutes(20)).unwrap();
+        }
+        assert_eq!(cluster.nodes().iter().map(Node::pid).collect::<Vec<_>>(), pids, "no restart");
+        cluster.node(3).restart().unwrap();
+        if let Err(error) = cluster.wait_ready() {
+            let logs: Vec<String> = cluster.nodes().iter().map(|node| node.log()).collect();
+            panic!("{error:#}\n{}", logs.join("\n---\n"));
+        }
+        cluster[3].apply(&THREE.replace("sleepers", "others")).unwrap();
+        let kept = ids(&cluster);
+        assert!(before.iter().all(|it| kept.contains(it)), "{kept:?}");
+    }
 
     #[test]
     fn the_ca_is_rotated_while_everything_runs() {

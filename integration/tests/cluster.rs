@@ -24,28 +24,6 @@ fn placed(expected: &[(u32, u32)]) -> Vec<(String, u32)> {
 }
 
 #[test]
-fn five_nodes_join_at_once_and_agree() {
-    let Some(rig) = Rig::require(5) else { return };
-    let cluster = Cluster::form_at_once(&rig, "").unwrap();
-    let mut tables: Vec<String> = Vec::new();
-    for node in cluster.nodes() {
-        tables.push(node.ok(&["cluster", "status", "--output", "json"]).unwrap());
-    }
-    for table in tables {
-        let status: serde_json::Value = serde_json::from_str(&table).unwrap();
-        assert_eq!(status["members"].as_array().unwrap().len(), 5, "{table}");
-    }
-    wait("five voters", LIMIT, || {
-        let text = cluster[2].ok(&["cluster", "status", "--output", "json"]);
-        let text = text.map_err(|error| format!("{error:#}"))?;
-        let status: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-        let voters = status["voters"].as_array().map_or(0, Vec::len);
-        if voters == 5 { Ok(()) } else { Err(text) }
-    })
-    .unwrap();
-}
-
-#[test]
 fn replicas_go_where_the_published_examples_put_them() {
     let Some(rig) = Rig::require(2) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
@@ -174,22 +152,49 @@ fn a_node_that_was_removed_while_it_was_off_drops_its_state() {
     cluster.wait_running("six, each once", "example-", LIMIT, |found| found.len() == 6).unwrap();
 }
 
-#[test]
-fn replicas_are_rebalanced_continuously_if_enabled() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = Cluster::form(&rig, "").unwrap();
-    let settings = ["cluster", "settings", "rebalance=continuous", "moves_per_minute=600"];
-    cluster[1].ok(&settings).unwrap();
-    cluster[1].ok(&["node", "pause", "n3"]).unwrap();
-    cluster[1].apply(&busybox(6, "placement: {strategy: spread}")).unwrap();
-    let six = |found: &[(String, u32)]| found.len() == 6 && found.iter().all(|(_, at)| *at != 3);
-    let before = cluster.wait_running("six on hosts 1 and 2", "example-", LIMIT, six).unwrap();
-    cluster[1].ok(&["node", "activate", "n3"]).unwrap();
-    let even = |found: &[(String, u32)]| {
-        let on = |host: u32| found.iter().filter(|(_, at)| *at == host).count();
-        found.len() == 6 && (1..=3).all(|host| on(host) == 2)
-    };
-    let after = cluster.wait_running("two on each host", "example-", LIMIT, even).unwrap();
-    let moved = before.iter().filter(|it| !after.contains(it)).count();
-    assert_eq!(moved, 2, "no more than had to: {before:?}, {after:?}");
+mod long {
+    use super::*;
+
+    #[test]
+    fn five_nodes_join_at_once_and_agree() {
+        let Some(rig) = Rig::require(5) else { return };
+        let cluster = Cluster::form_at_once(&rig, "").unwrap();
+        let mut tables: Vec<String> = Vec::new();
+        for node in cluster.nodes() {
+            tables.push(node.ok(&["cluster", "status", "--output", "json"]).unwrap());
+        }
+        for table in tables {
+            let status: serde_json::Value = serde_json::from_str(&table).unwrap();
+            assert_eq!(status["members"].as_array().unwrap().len(), 5, "{table}");
+        }
+        wait("five voters", LIMIT, || {
+            let text = cluster[2].ok(&["cluster", "status", "--output", "json"]);
+            let text = text.map_err(|error| format!("{error:#}"))?;
+            let status: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+            let voters = status["voters"].as_array().map_or(0, Vec::len);
+            if voters == 5 { Ok(()) } else { Err(text) }
+        })
+        .unwrap();
+    }
+
+    #[test]
+    fn replicas_are_rebalanced_continuously_if_enabled() {
+        let Some(rig) = Rig::require(3) else { return };
+        let cluster = Cluster::form(&rig, "").unwrap();
+        let settings = ["cluster", "settings", "rebalance=continuous", "moves_per_minute=600"];
+        cluster[1].ok(&settings).unwrap();
+        cluster[1].ok(&["node", "pause", "n3"]).unwrap();
+        cluster[1].apply(&busybox(6, "placement: {strategy: spread}")).unwrap();
+        let six =
+            |found: &[(String, u32)]| found.len() == 6 && found.iter().all(|(_, at)| *at != 3);
+        let before = cluster.wait_running("six on hosts 1 and 2", "example-", LIMIT, six).unwrap();
+        cluster[1].ok(&["node", "activate", "n3"]).unwrap();
+        let even = |found: &[(String, u32)]| {
+            let on = |host: u32| found.iter().filter(|(_, at)| *at == host).count();
+            found.len() == 6 && (1..=3).all(|host| on(host) == 2)
+        };
+        let after = cluster.wait_running("two on each host", "example-", LIMIT, even).unwrap();
+        let moved = before.iter().filter(|it| !after.contains(it)).count();
+        assert_eq!(moved, 2, "no more than had to: {before:?}, {after:?}");
+    }
 }

@@ -126,30 +126,34 @@ const LOST: &str = "import(document.querySelector('link[href*=\"session.js\"]').
   return api('nodes/1', { method: 'PATCH', body: '{\"labels\":{\"disk\":\"quick\"}}' }).then((node) => node.effectiveLabels.disk, (error) => error);
 })";
 
-/// Browsers abort loading when a network interface appears or disappears, and each container has
-/// one.
-#[test]
-fn a_page_opens_while_network_interfaces_change() {
-    if !Lab::is_supported(browser::PROGRAMS) {
-        return;
-    }
-    let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
-    let dashboard = Dashboard::start(&node, &[]).unwrap();
-    let browser = Browser::start(&node).unwrap();
-    browser.open(dashboard.link()).unwrap();
-    browser.wait_text(".live.on", "live").unwrap();
-    let page = browser.eval("location.href").unwrap().as_str().unwrap().to_owned();
+mod long {
+    use super::*;
 
-    let change = "for i in $(seq 600); do ip link add card type veth peer name drac; ip link set drac up; ip address add 10.99.0.1/32 dev card; \
+    /// Browsers abort loading when a network interface appears or disappears, and each container has
+    /// one.
+    #[test]
+    fn a_page_opens_while_network_interfaces_change() {
+        if !Lab::is_supported(browser::PROGRAMS) {
+            return;
+        }
+        let Some(lab) = Lab::require() else { return };
+        let node = Node::start(&lab, "").unwrap();
+        let dashboard = Dashboard::start(&node, &[]).unwrap();
+        let browser = Browser::start(&node).unwrap();
+        browser.open(dashboard.link()).unwrap();
+        browser.wait_text(".live.on", "live").unwrap();
+        let page = browser.eval("location.href").unwrap().as_str().unwrap().to_owned();
+
+        let change = "for i in $(seq 600); do ip link add card type veth peer name drac; ip link set drac up; ip address add 10.99.0.1/32 dev card; \
                   ip link set card up; sleep 0.$((i % 9)); ip link delete card; done";
-    let mut changes = lab.command("sh").args(["-c", change]).spawn().unwrap();
-    for _ in 0..15 {
-        browser.open(&page).unwrap();
-        browser.wait_text("h1", "Overview").unwrap();
+        let mut changes = lab.command("sh").args(["-c", change]).spawn().unwrap();
+        for _ in 0..15 {
+            browser.open(&page).unwrap();
+            browser.wait_text("h1", "Overview").unwrap();
+        }
+        assert!(changes.try_wait().unwrap().is_none(), "they went on all the time");
+        changes.kill().unwrap();
+        changes.wait().unwrap();
+        assert_eq!(browser.eval(LOST).unwrap(), "quick", "the page asks again for a change");
     }
-    assert!(changes.try_wait().unwrap().is_none(), "they went on all the time");
-    changes.kill().unwrap();
-    changes.wait().unwrap();
-    assert_eq!(browser.eval(LOST).unwrap(), "quick", "the page asks again for a change");
 }

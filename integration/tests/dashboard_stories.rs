@@ -114,34 +114,6 @@ fn lost_nodes_and_a_lost_quorum_are_told(rig: &Rig, dashboard: &Dashboard, brows
 }
 
 #[test]
-fn open_tabs_keep_working_after_a_dashboard_restart() {
-    if !Lab::is_supported(browser::PROGRAMS) {
-        return;
-    }
-    let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
-    node.apply(&busybox("web", 1, "exec sleep 3600", "")).unwrap();
-    let (dashboard, browser) = open(&node, &["containers/shop/web"]);
-    browser.wait_text("main", "1 of 1 ready").unwrap();
-
-    let port = dashboard.port().to_owned();
-    drop(dashboard);
-    browser.wait_text(".notice", "the dashboard is not responding").unwrap();
-    browser.wait_text("main", "1 of 1 ready").unwrap();
-    // Meanwhile the cluster changes.
-    node.apply(&busybox("web", 2, "exec sleep 3600", "")).unwrap();
-
-    let dashboard = Dashboard::start(&node, &["--port", &port]).unwrap();
-    browser.wait_text("h1", "Sign in").unwrap();
-    let first = browser.new_tab().unwrap();
-    browser.open(dashboard.link()).unwrap();
-    browser.wait_text("h1", "Overview").unwrap();
-    browser.to_tab(&first).unwrap();
-    browser.wait_text("h1", "shop / web").unwrap();
-    browser.wait_text("main", "2 of 2 ready").unwrap();
-}
-
-#[test]
 fn a_viewer_sees_no_buttons_and_direct_requests_are_refused() {
     if !Lab::is_supported(browser::PROGRAMS) {
         return;
@@ -240,88 +212,116 @@ fn a_commit_that_changes_a_tag_is_seen_compared_and_synced() {
     .unwrap();
 }
 
-#[test]
-fn everything_is_done_by_keyboard_alone() {
-    if !Lab::is_supported(browser::PROGRAMS) {
-        return;
-    }
-    let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
-    node.apply(&busybox("web", 1, "echo it runs; exec sleep 3600", "")).unwrap();
-    node.apply(&busybox("other", 1, "exec sleep 3600", "")).unwrap();
-    let (_dashboard, browser) = open(&node, &[]);
-    let heading = |text: &str| browser.wait_text("h1", text).unwrap();
-
-    // Navigate to every page.
-    for (key, title) in [
-        ("n", "Nodes"),
-        ("a", "Alerts"),
-        ("p", "Routes and ports"),
-        ("e", "Events"),
-        ("b", "Objects"),
-        ("i", "GitOps"),
-        ("r", "Network"),
-        ("o", "Overview"),
-        ("w", "Workloads"),
-    ] {
-        browser.press(&["g", key]).unwrap();
-        heading(title);
-    }
-    // Search, select, open, read and go back.
-    browser.press(&["/", "w", "e", "b"]).unwrap();
-    let found = "document.querySelectorAll('.table .row:not(.head)').length === 1";
-    browser.wait("one workload", found).unwrap();
-    browser.press(&[ESCAPE, "j", ENTER]).unwrap();
-    heading("shop / web");
-    browser.press(&["l"]).unwrap();
-    browser.wait_text(".line", "it runs").unwrap();
-    browser.press(&[ESCAPE]).unwrap();
-    browser.wait_text("main", "1 of 1 ready").unwrap();
-    browser.press(&["?"]).unwrap();
-    browser.wait_text("dialog", "next or previous row").unwrap();
-    browser.press(&[ESCAPE]).unwrap();
-    let closed = "document.querySelector('dialog') === null";
-    browser.wait("an end of the question", closed).unwrap();
-
-    // Restart.
-    let before = node.containers("shop-web").unwrap().remove(0).id;
-    browser.tab_to(".title button", "Restart").unwrap();
-    browser.press(&[ENTER]).unwrap();
-    browser.tab_to("dialog button", "Restart").unwrap();
-    browser.press(&[ENTER]).unwrap();
-    wait("another container", LIMIT, || {
-        let all = node.containers("shop-web").map_err(|error| format!("{error:#}"))?;
-        let is_new = all.len() == 1 && all[0].id != before && all[0].state == "running";
-        if is_new { Ok(()) } else { Err(format!("{all:?}")) }
-    })
-    .unwrap();
-    browser.wait("an end of the question", closed).unwrap();
-
-    // Scale: the number field has the focus.
-    browser.tab_to(".title button", "Scale").unwrap();
-    browser.press(&[ENTER]).unwrap();
-    browser.wait("a number", "document.activeElement.type === 'number'").unwrap();
-    browser.press(&[UP, ENTER]).unwrap();
-    browser.wait_text("main", "2 of 2 ready").unwrap();
-
-    // Change the definition as text.
-    browser.tab_to(".tabs a", "Definition").unwrap();
-    browser.press(&[ENTER]).unwrap();
-    browser.tab_to("main button", "Edit").unwrap();
-    browser.press(&[ENTER]).unwrap();
-    browser.tab_to("textarea", "").unwrap();
-    // Move the cursor to the end of that line by script; it would take many arrow keys.
-    let place = "(() => { const it = document.activeElement, at = it.value.indexOf('replicas: 2') + 11; \
-                 it.setSelectionRange(at, at); return at > 11; })()";
-    browser.wait("the definition", place).unwrap();
-    browser.press(&[BACKSPACE, "1"]).unwrap();
-    browser.tab_to("main button:enabled", "Apply").unwrap();
-    browser.press(&[ENTER]).unwrap();
-    node.wait_running("shop-web", 1, LIMIT).unwrap();
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn open_tabs_keep_working_after_a_dashboard_restart() {
+        if !Lab::is_supported(browser::PROGRAMS) {
+            return;
+        }
+        let Some(lab) = Lab::require() else { return };
+        let node = Node::start(&lab, "").unwrap();
+        node.apply(&busybox("web", 1, "exec sleep 3600", "")).unwrap();
+        let (dashboard, browser) = open(&node, &["containers/shop/web"]);
+        browser.wait_text("main", "1 of 1 ready").unwrap();
+
+        let port = dashboard.port().to_owned();
+        drop(dashboard);
+        browser.wait_text(".notice", "the dashboard is not responding").unwrap();
+        browser.wait_text("main", "1 of 1 ready").unwrap();
+        // Meanwhile the cluster changes.
+        node.apply(&busybox("web", 2, "exec sleep 3600", "")).unwrap();
+
+        let dashboard = Dashboard::start(&node, &["--port", &port]).unwrap();
+        browser.wait_text("h1", "Sign in").unwrap();
+        let first = browser.new_tab().unwrap();
+        browser.open(dashboard.link()).unwrap();
+        browser.wait_text("h1", "Overview").unwrap();
+        browser.to_tab(&first).unwrap();
+        browser.wait_text("h1", "shop / web").unwrap();
+        browser.wait_text("main", "2 of 2 ready").unwrap();
+    }
+
+    #[test]
+    fn everything_is_done_by_keyboard_alone() {
+        if !Lab::is_supported(browser::PROGRAMS) {
+            return;
+        }
+        let Some(lab) = Lab::require() else { return };
+        let node = Node::start(&lab, "").unwrap();
+        node.apply(&busybox("web", 1, "echo it runs; exec sleep 3600", "")).unwrap();
+        node.apply(&busybox("other", 1, "exec sleep 3600", "")).unwrap();
+        let (_dashboard, browser) = open(&node, &[]);
+        let heading = |text: &str| browser.wait_text("h1", text).unwrap();
+
+        // Navigate to every page.
+        for (key, title) in [
+            ("n", "Nodes"),
+            ("a", "Alerts"),
+            ("p", "Routes and ports"),
+            ("e", "Events"),
+            ("b", "Objects"),
+            ("i", "GitOps"),
+            ("r", "Network"),
+            ("o", "Overview"),
+            ("w", "Workloads"),
+        ] {
+            browser.press(&["g", key]).unwrap();
+            heading(title);
+        }
+        // Search, select, open, read and go back.
+        browser.press(&["/", "w", "e", "b"]).unwrap();
+        let found = "document.querySelectorAll('.table .row:not(.head)').length === 1";
+        browser.wait("one workload", found).unwrap();
+        browser.press(&[ESCAPE, "j", ENTER]).unwrap();
+        heading("shop / web");
+        browser.press(&["l"]).unwrap();
+        browser.wait_text(".line", "it runs").unwrap();
+        browser.press(&[ESCAPE]).unwrap();
+        browser.wait_text("main", "1 of 1 ready").unwrap();
+        browser.press(&["?"]).unwrap();
+        browser.wait_text("dialog", "next or previous row").unwrap();
+        browser.press(&[ESCAPE]).unwrap();
+        let closed = "document.querySelector('dialog') === null";
+        browser.wait("an end of the question", closed).unwrap();
+
+        // Restart.
+        let before = node.containers("shop-web").unwrap().remove(0).id;
+        browser.tab_to(".title button", "Restart").unwrap();
+        browser.press(&[ENTER]).unwrap();
+        browser.tab_to("dialog button", "Restart").unwrap();
+        browser.press(&[ENTER]).unwrap();
+        wait("another container", LIMIT, || {
+            let all = node.containers("shop-web").map_err(|error| format!("{error:#}"))?;
+            let is_new = all.len() == 1 && all[0].id != before && all[0].state == "running";
+            if is_new { Ok(()) } else { Err(format!("{all:?}")) }
+        })
+        .unwrap();
+        browser.wait("an end of the question", closed).unwrap();
+
+        // Scale: the number field has the focus.
+        browser.tab_to(".title button", "Scale").unwrap();
+        browser.press(&[ENTER]).unwrap();
+        browser.wait("a number", "document.activeElement.type === 'number'").unwrap();
+        browser.press(&[UP, ENTER]).unwrap();
+        browser.wait_text("main", "2 of 2 ready").unwrap();
+
+        // Change the definition as text.
+        browser.tab_to(".tabs a", "Definition").unwrap();
+        browser.press(&[ENTER]).unwrap();
+        browser.tab_to("main button", "Edit").unwrap();
+        browser.press(&[ENTER]).unwrap();
+        browser.tab_to("textarea", "").unwrap();
+        // Move the cursor to the end of that line by script; it would take many arrow keys.
+        let place = "(() => { const it = document.activeElement, at = it.value.indexOf('replicas: 2') + 11; \
+                 it.setSelectionRange(at, at); return at > 11; })()";
+        browser.wait("the definition", place).unwrap();
+        browser.press(&[BACKSPACE, "1"]).unwrap();
+        browser.tab_to("main button:enabled", "Apply").unwrap();
+        browser.press(&[ENTER]).unwrap();
+        node.wait_running("shop-web", 1, LIMIT).unwrap();
+    }
 
     #[test]
     fn rollouts_logs_and_lost_nodes_are_shown_on_a_cluster_of_three() {

@@ -25,83 +25,86 @@ fn states(node: &Node<'_>, name: &str) -> Vec<String> {
     replicas(node, name).iter().map(|it| it["state"].as_str().unwrap().to_owned()).collect()
 }
 
-#[test]
-fn a_version_that_exits_or_is_unhealthy_fails_the_wait_with_its_reason() {
-    let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
-    let apply = |text: &str| {
-        node.smrctl(&[
-            "apply",
-            &node.file("app.yaml", text).unwrap(),
-            "--wait",
-            "--monitor",
-            "20s",
-            "--timeout",
-            "2m",
-        ])
-        .unwrap()
-    };
-    node.apply(&service("app", "exec sleep 3600", "")).unwrap();
-    let exits = apply(&service("app", "sleep 1; exit 3", ""));
-    assert!(exits.code == 1 && exits.stderr.contains("exit code 3"), "{exits:?}");
-    node.ok(&["remove", "containers/shop/app"]).unwrap();
-
-    let api = |test: &str| {
-        let check =
-            format!("healthcheck: {{command: [sh, -c, '{test}'], interval: 1s, retries: 2}}");
-        let more = format!(
-            "envs: [PASSWORD=s3cret]\nreadiness: [{{healthcheck: true}}]\nupdate: {{onFailure: rollback}}\n{check}"
-        );
-        service("api", "exec sleep 3600", &more)
-    };
-    node.apply(&api("true")).unwrap();
-    let unhealthy = apply(&api("echo no table for $PASSWORD; false"));
-    let reason = "the health check failed: no table for ******";
-    assert!(unhealthy.code == 1 && unhealthy.stderr.contains(reason), "{unhealthy:?}");
-    assert!(!unhealthy.stderr.contains("s3cret"), "{unhealthy:?}");
-    node.wait_running("shop-api", 1, LIMIT).unwrap();
-}
-
-#[test]
-fn a_rollout_survives_a_restart_of_the_engine_and_a_power_cut() {
-    let Some(lab) = Lab::require() else { return };
-    let mut node = Node::start(&lab, "").unwrap();
-    let web = |version: u32| {
-        let more = format!("envs: [V={version}]\nupdate: {{onFailure: rollback, monitor: 10m}}");
-        service("web", "exec sleep 3600", &more)
-    };
-    node.apply(&web(1)).unwrap();
-    node.apply(&web(2)).unwrap();
-    let recovers = |node: &Node<'_>, before: &Value| {
-        let id = wait("a new container to be ready", LIMIT, || match &replicas(node, "web")[0] {
-            it if it["ready"] == true && it["containerId"] != *before => {
-                Ok(it["containerId"].clone())
-            }
-            it => Err(it.to_string()),
-        });
-        let view = node.ok(&["rollout", "status", "containers/shop/web", "-o", "json"]).unwrap();
-        let rollout = &serde_json::from_str::<Value>(&view).unwrap()["rollout"];
-        assert_eq!(
-            (&rollout["state"], &rollout["to"]),
-            (&json!("updating"), &json!(2)),
-            "{rollout}"
-        );
-        id.unwrap()
-    };
-    let first = replicas(&node, "web")[0]["containerId"].clone();
-    lab.stop_dockerd().unwrap();
-    lab.start_dockerd().unwrap();
-    let second = recovers(&node, &first);
-
-    node.kill().unwrap();
-    lab.power_off().unwrap();
-    lab.start_dockerd().unwrap();
-    node.restart().unwrap();
-    recovers(&node, &second);
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn a_version_that_exits_or_is_unhealthy_fails_the_wait_with_its_reason() {
+        let Some(lab) = Lab::require() else { return };
+        let node = Node::start(&lab, "").unwrap();
+        let apply = |text: &str| {
+            node.smrctl(&[
+                "apply",
+                &node.file("app.yaml", text).unwrap(),
+                "--wait",
+                "--monitor",
+                "20s",
+                "--timeout",
+                "2m",
+            ])
+            .unwrap()
+        };
+        node.apply(&service("app", "exec sleep 3600", "")).unwrap();
+        let exits = apply(&service("app", "sleep 1; exit 3", ""));
+        assert!(exits.code == 1 && exits.stderr.contains("exit code 3"), "{exits:?}");
+        node.ok(&["remove", "containers/shop/app"]).unwrap();
+
+        let api = |test: &str| {
+            let check =
+                format!("healthcheck: {{command: [sh, -c, '{test}'], interval: 1s, retries: 2}}");
+            let more = format!(
+                "envs: [PASSWORD=s3cret]\nreadiness: [{{healthcheck: true}}]\nupdate: {{onFailure: rollback}}\n{check}"
+            );
+            service("api", "exec sleep 3600", &more)
+        };
+        node.apply(&api("true")).unwrap();
+        let unhealthy = apply(&api("echo no table for $PASSWORD; false"));
+        let reason = "the health check failed: no table for ******";
+        assert!(unhealthy.code == 1 && unhealthy.stderr.contains(reason), "{unhealthy:?}");
+        assert!(!unhealthy.stderr.contains("s3cret"), "{unhealthy:?}");
+        node.wait_running("shop-api", 1, LIMIT).unwrap();
+    }
+
+    #[test]
+    fn a_rollout_survives_a_restart_of_the_engine_and_a_power_cut() {
+        let Some(lab) = Lab::require() else { return };
+        let mut node = Node::start(&lab, "").unwrap();
+        let web = |version: u32| {
+            let more =
+                format!("envs: [V={version}]\nupdate: {{onFailure: rollback, monitor: 10m}}");
+            service("web", "exec sleep 3600", &more)
+        };
+        node.apply(&web(1)).unwrap();
+        node.apply(&web(2)).unwrap();
+        let recovers = |node: &Node<'_>, before: &Value| {
+            let id =
+                wait("a new container to be ready", LIMIT, || match &replicas(node, "web")[0] {
+                    it if it["ready"] == true && it["containerId"] != *before => {
+                        Ok(it["containerId"].clone())
+                    }
+                    it => Err(it.to_string()),
+                });
+            let view =
+                node.ok(&["rollout", "status", "containers/shop/web", "-o", "json"]).unwrap();
+            let rollout = &serde_json::from_str::<Value>(&view).unwrap()["rollout"];
+            assert_eq!(
+                (&rollout["state"], &rollout["to"]),
+                (&json!("updating"), &json!(2)),
+                "{rollout}"
+            );
+            id.unwrap()
+        };
+        let first = replicas(&node, "web")[0]["containerId"].clone();
+        lab.stop_dockerd().unwrap();
+        lab.start_dockerd().unwrap();
+        let second = recovers(&node, &first);
+
+        node.kill().unwrap();
+        lab.power_off().unwrap();
+        lab.start_dockerd().unwrap();
+        node.restart().unwrap();
+        recovers(&node, &second);
+    }
 
     #[test]
     fn replicas_are_stopped_started_scaled_and_given_commands_through_any_node() {

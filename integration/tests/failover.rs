@@ -108,21 +108,6 @@ fn under_load<'rig>(
 }
 
 #[test]
-fn a_killed_leader_loses_nothing_under_load() {
-    let Some(rig) = Rig::require(3) else { return };
-    let mut cluster = formed(&rig);
-    under_load(&mut cluster, |cluster, writes| {
-        for _ in 0..3 {
-            let leader = cluster.leader(1).or_else(|_| cluster.leader(2)).unwrap();
-            cluster.node(leader).kill().unwrap();
-            writes(5);
-            cluster.node(leader).restart().unwrap();
-            writes(3);
-        }
-    });
-}
-
-#[test]
 fn all_nodes_lose_their_power_and_nothing_is_lost() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = formed(&rig);
@@ -163,55 +148,6 @@ fn a_node_without_power_is_replaced_and_drops_its_copies_when_it_returns() {
 }
 
 #[test]
-fn a_minority_keeps_its_containers_and_refuses_writes() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = with_six(&rig);
-    let victim = others(cluster.leader(1).unwrap())[0];
-    let kept = cluster[victim].containers("six-").unwrap();
-    rig.cut(victim).unwrap();
-    // The majority reschedules the replicas; the minority is unaware of that and keeps them
-    // running.
-    let elsewhere =
-        |found: &[(String, u32)]| found.iter().filter(|(_, host)| *host != victim).count() == 6;
-    cluster.wait_running("six in the majority", "six-", LIMIT, elsewhere).unwrap();
-    assert_eq!(cluster[victim].containers("six-").unwrap(), kept, "the minority keeps its own");
-    let path = cluster[victim].file("minority.yaml", SIX).unwrap();
-    let refused = cluster[victim].smrctl(&["apply", &path]).unwrap();
-    assert_ne!(refused.code, 0);
-    assert!(refused.stderr.contains("has no leader"), "{refused:?}");
-    let refused = cluster[victim].smrctl(&["ps"]).unwrap();
-    assert_ne!(refused.code, 0, "{refused:?}");
-    assert!(refused.stderr.contains("--stale"), "{refused:?}");
-    let stale = cluster[victim].smrctl(&["ps", "--stale"]).unwrap();
-    assert_eq!(stale.code, 0, "{stale:?}");
-
-    rig.join(victim).unwrap();
-    cluster.wait_ready().unwrap();
-    cluster.wait_running("six, each once", "six-", LIMIT, six_without(victim)).unwrap();
-}
-
-#[test]
-fn a_partitioned_leader_is_replaced() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = with_six(&rig);
-    let old = cluster.leader(1).unwrap();
-    let [a, b] = others(old);
-    rig.cut(old).unwrap();
-    wait("a new leader", LIMIT, || {
-        let leader = cluster.leader(a).map_err(|error| format!("{error:#}"))?;
-        if leader == old { Err(format!("n{leader}")) } else { Ok(()) }
-    })
-    .unwrap();
-    let elsewhere =
-        |found: &[(String, u32)]| found.iter().filter(|(_, host)| *host != old).count() == 6;
-    cluster.wait_running("six in the majority", "six-", LIMIT, elsewhere).unwrap();
-    cluster[b].apply(&SIX.replace("replicas: 6", "replicas: 7")).unwrap();
-    rig.join(old).unwrap();
-    cluster.wait_ready().unwrap();
-    cluster.wait_running("seven, each once", "six-", LIMIT, |found| found.len() == 7).unwrap();
-}
-
-#[test]
 fn a_rolling_restart_of_all_nodes_restarts_no_container() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = with_six(&rig);
@@ -231,24 +167,90 @@ fn a_rolling_restart_of_all_nodes_restarts_no_container() {
     assert_eq!(ids(&cluster), before);
 }
 
-#[test]
-fn a_replica_goes_where_its_port_is_free() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = formed(&rig);
-    let foreign = ["run", "-d", "--name", "theirs", "-p", "8080:80", "busybox", "sleep", "3600"];
-    assert!(rig[1].docker_cli().args(foreign).status().unwrap().success());
-    // The two replicas need a node each; the first would normally go to the first node.
-    let ports = "  ports: [{container: '80', host: '8080'}]\n";
-    let yaml = SIX.replace("replicas: 6", "replicas: 2") + ports;
-    cluster[2].apply(&yaml).unwrap();
-    let free = |found: &[(String, u32)]| found.len() == 2 && found.iter().all(|(_, at)| *at != 1);
-    cluster.wait_running("both where the port is free", "six-", LIMIT, free).unwrap();
-    let reported = cluster[1].ok(&["events", "--past", "--output", "wide"]).unwrap();
-    assert!(reported.contains("8080"), "it was tried on the first node: {reported}");
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn a_replica_goes_where_its_port_is_free() {
+        let Some(rig) = Rig::require(3) else { return };
+        let cluster = formed(&rig);
+        let foreign =
+            ["run", "-d", "--name", "theirs", "-p", "8080:80", "busybox", "sleep", "3600"];
+        assert!(rig[1].docker_cli().args(foreign).status().unwrap().success());
+        // The two replicas need a node each; the first would normally go to the first node.
+        let ports = "  ports: [{container: '80', host: '8080'}]\n";
+        let yaml = SIX.replace("replicas: 6", "replicas: 2") + ports;
+        cluster[2].apply(&yaml).unwrap();
+        let free =
+            |found: &[(String, u32)]| found.len() == 2 && found.iter().all(|(_, at)| *at != 1);
+        cluster.wait_running("both where the port is free", "six-", LIMIT, free).unwrap();
+        let reported = cluster[1].ok(&["events", "--past", "--output", "wide"]).unwrap();
+        assert!(reported.contains("8080"), "it was tried on the first node: {reported}");
+    }
+
+    #[test]
+    fn a_partitioned_leader_is_replaced() {
+        let Some(rig) = Rig::require(3) else { return };
+        let cluster = with_six(&rig);
+        let old = cluster.leader(1).unwrap();
+        let [a, b] = others(old);
+        rig.cut(old).unwrap();
+        wait("a new leader", LIMIT, || {
+            let leader = cluster.leader(a).map_err(|error| format!("{error:#}"))?;
+            if leader == old { Err(format!("n{leader}")) } else { Ok(()) }
+        })
+        .unwrap();
+        let elsewhere =
+            |found: &[(String, u32)]| found.iter().filter(|(_, host)| *host != old).count() == 6;
+        cluster.wait_running("six in the majority", "six-", LIMIT, elsewhere).unwrap();
+        cluster[b].apply(&SIX.replace("replicas: 6", "replicas: 7")).unwrap();
+        rig.join(old).unwrap();
+        cluster.wait_ready().unwrap();
+        cluster.wait_running("seven, each once", "six-", LIMIT, |found| found.len() == 7).unwrap();
+    }
+
+    #[test]
+    fn a_minority_keeps_its_containers_and_refuses_writes() {
+        let Some(rig) = Rig::require(3) else { return };
+        let cluster = with_six(&rig);
+        let victim = others(cluster.leader(1).unwrap())[0];
+        let kept = cluster[victim].containers("six-").unwrap();
+        rig.cut(victim).unwrap();
+        // The majority reschedules the replicas; the minority is unaware of that and keeps them
+        // running.
+        let elsewhere =
+            |found: &[(String, u32)]| found.iter().filter(|(_, host)| *host != victim).count() == 6;
+        cluster.wait_running("six in the majority", "six-", LIMIT, elsewhere).unwrap();
+        assert_eq!(cluster[victim].containers("six-").unwrap(), kept, "the minority keeps its own");
+        let path = cluster[victim].file("minority.yaml", SIX).unwrap();
+        let refused = cluster[victim].smrctl(&["apply", &path]).unwrap();
+        assert_ne!(refused.code, 0);
+        assert!(refused.stderr.contains("has no leader"), "{refused:?}");
+        let refused = cluster[victim].smrctl(&["ps"]).unwrap();
+        assert_ne!(refused.code, 0, "{refused:?}");
+        assert!(refused.stderr.contains("--stale"), "{refused:?}");
+        let stale = cluster[victim].smrctl(&["ps", "--stale"]).unwrap();
+        assert_eq!(stale.code, 0, "{stale:?}");
+
+        rig.join(victim).unwrap();
+        cluster.wait_ready().unwrap();
+        cluster.wait_running("six, each once", "six-", LIMIT, six_without(victim)).unwrap();
+    }
+
+    #[test]
+    fn a_killed_leader_loses_nothing_under_load() {
+        let Some(rig) = Rig::require(3) else { return };
+        let mut cluster = formed(&rig);
+        under_load(&mut cluster, |cluster, writes| {
+            for _ in 0..3 {
+                let leader = cluster.leader(1).or_else(|_| cluster.leader(2)).unwrap();
+                cluster.node(leader).kill().unwrap();
+                writes(5);
+                cluster.node(leader).restart().unwrap();
+                writes(3);
+            }
+        });
+    }
 
     #[test]
     fn a_lossy_link_slows_down_and_breaks_nothing() {

@@ -118,30 +118,6 @@ fn a_name_that_is_taken_is_refused_at_join() {
     cluster.wait_ready().unwrap();
 }
 
-#[test]
-fn a_node_that_dies_again_and_again_disturbs_no_leader() {
-    let Some(rig) = Rig::require(3) else { return };
-    let mut cluster = Cluster::form(&rig, "").unwrap();
-    cluster.wait_voters(3).unwrap();
-    let leader = cluster.leader(1).unwrap();
-    let victim = others(leader)[1];
-    let term = cluster.status(leader).unwrap()["term"].clone();
-    for number in 0..5 {
-        cluster.node(victim).kill().unwrap();
-        cluster[leader].apply(&large(&format!("dead{number}"), 10)).unwrap();
-        cluster.node(victim).spawn().unwrap();
-        cluster[leader].apply(&large(&format!("back{number}"), 10)).unwrap();
-        if number % 2 == 0 {
-            cluster.node(victim).wait_ready().unwrap();
-        }
-    }
-    cluster.node(victim).restart().unwrap();
-    cluster.wait_ready().unwrap();
-    assert_eq!(cluster.status(leader).unwrap()["term"], term);
-    let stored = cluster[victim].ok(&["list", "configuration", "--output", "name"]).unwrap();
-    assert_eq!(stored.lines().count(), 10, "{stored}");
-}
-
 /// A small file system mounted at the data directory of a node that has not started yet.
 struct SmallDisk(PathBuf);
 
@@ -179,26 +155,6 @@ fn write_much(cluster: &Cluster<'_>, through: u32, name: &str) {
     for number in 0..100 {
         cluster[through].apply(&large(&format!("{name}{number}"), 200_000)).unwrap();
     }
-}
-
-#[test]
-fn a_full_disk_on_one_node_stops_no_other_node() {
-    let Some(rig) = Rig::require(3) else { return };
-    let disk = SmallDisk::of(&rig, 3);
-    let mut cluster = Cluster::form(&rig, "").unwrap();
-    cluster.wait_voters(3).unwrap();
-    disk.fill();
-    write_much(&cluster, 1, "full");
-    // The node cannot persist what it receives, and exits with an error.
-    wait_ended(&mut cluster, 3);
-    let log = cluster[3].log();
-    assert!(log.contains("No space left") || log.contains("no space left"), "{log}");
-    disk.free();
-    cluster.node(3).restart().unwrap();
-    cluster.wait_ready().unwrap();
-    cluster[3].apply(&large("after", 10)).unwrap();
-    let stored = cluster[3].ok(&["list", "configuration", "--output", "name"]).unwrap();
-    assert_eq!(stored.lines().count(), 101, "{stored}");
 }
 
 /// Waits until a write succeeds, which needs a leader other than the third node. Returns the
@@ -262,44 +218,6 @@ impl Drop for Frozen {
 }
 
 #[test]
-fn a_leader_with_a_stalled_disk_is_replaced_and_its_replicas_run_elsewhere() {
-    let Some(rig) = Rig::require(3) else { return };
-    let disk = OwnDisk::of(&rig, 3);
-    let cluster = Cluster::form(&rig, "").unwrap();
-    cluster.wait_voters(3).unwrap();
-    cluster[1].apply(SIX).unwrap();
-    cluster.wait_running("six replicas", "six-", LIMIT, |found| found.len() == 6).unwrap();
-    cluster[1].ok(&["cluster", "transfer", "n3"]).unwrap();
-    assert_eq!(cluster.leader(3).unwrap(), 3);
-
-    let frozen = disk.freeze();
-    let path = write_without_third(&cluster);
-    wait("the node to be down", LIMIT, || {
-        let list = cluster.node_list(1).map_err(|error| format!("{error:#}"))?;
-        let node = list.iter().find(|node| node["name"] == "n3").ok_or("it is not listed")?;
-        let message = node["health"]["message"].as_str().unwrap_or_default();
-        let is_told = message.starts_with("its disk has not responded for");
-        if is_told { Ok(()) } else { Err(node.to_string()) }
-    })
-    .unwrap();
-    // The stalled node cannot learn that its replicas were rescheduled.
-    let elsewhere = |found: &[(String, u32)]| found.iter().filter(|(_, at)| *at != 3).count() == 6;
-    cluster.wait_running("six elsewhere", "six-", LIMIT, elsewhere).unwrap();
-    for arguments in [&["apply", &path][..], &["ps"]] {
-        let refused = cluster[3].smrctl(arguments).unwrap();
-        assert!(refused.stderr.contains("disk has not responded for"), "{refused:?}");
-    }
-
-    drop(frozen);
-    cluster.wait_ready().unwrap();
-    cluster[3].apply(&large("after", 10)).unwrap();
-    let stored = cluster[3].ok(&["list", "configuration", "--output", "name"]).unwrap();
-    assert_eq!(stored.lines().count(), 2, "{stored}");
-    let once = |found: &[(String, u32)]| found.len() == 6 && elsewhere(found);
-    cluster.wait_running("six, each once", "six-", LIMIT, once).unwrap();
-}
-
-#[test]
 fn a_node_removed_before_its_first_start_is_notified() {
     let Some(rig) = Rig::require(2) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
@@ -323,6 +241,89 @@ fn a_node_removed_before_its_first_start_is_notified() {
 
 mod long {
     use super::*;
+
+    #[test]
+    fn a_node_that_dies_again_and_again_disturbs_no_leader() {
+        let Some(rig) = Rig::require(3) else { return };
+        let mut cluster = Cluster::form(&rig, "").unwrap();
+        cluster.wait_voters(3).unwrap();
+        let leader = cluster.leader(1).unwrap();
+        let victim = others(leader)[1];
+        let term = cluster.status(leader).unwrap()["term"].clone();
+        for number in 0..5 {
+            cluster.node(victim).kill().unwrap();
+            cluster[leader].apply(&large(&format!("dead{number}"), 10)).unwrap();
+            cluster.node(victim).spawn().unwrap();
+            cluster[leader].apply(&large(&format!("back{number}"), 10)).unwrap();
+            if number % 2 == 0 {
+                cluster.node(victim).wait_ready().unwrap();
+            }
+        }
+        cluster.node(victim).restart().unwrap();
+        cluster.wait_ready().unwrap();
+        assert_eq!(cluster.status(leader).unwrap()["term"], term);
+        let stored = cluster[victim].ok(&["list", "configuration", "--output", "name"]).unwrap();
+        assert_eq!(stored.lines().count(), 10, "{stored}");
+    }
+
+    #[test]
+    fn a_leader_with_a_stalled_disk_is_replaced_and_its_replicas_run_elsewhere() {
+        let Some(rig) = Rig::require(3) else { return };
+        let disk = OwnDisk::of(&rig, 3);
+        let cluster = Cluster::form(&rig, "").unwrap();
+        cluster.wait_voters(3).unwrap();
+        cluster[1].apply(SIX).unwrap();
+        cluster.wait_running("six replicas", "six-", LIMIT, |found| found.len() == 6).unwrap();
+        cluster[1].ok(&["cluster", "transfer", "n3"]).unwrap();
+        assert_eq!(cluster.leader(3).unwrap(), 3);
+
+        let frozen = disk.freeze();
+        let path = write_without_third(&cluster);
+        wait("the node to be down", LIMIT, || {
+            let list = cluster.node_list(1).map_err(|error| format!("{error:#}"))?;
+            let node = list.iter().find(|node| node["name"] == "n3").ok_or("it is not listed")?;
+            let message = node["health"]["message"].as_str().unwrap_or_default();
+            let is_told = message.starts_with("its disk has not responded for");
+            if is_told { Ok(()) } else { Err(node.to_string()) }
+        })
+        .unwrap();
+        // The stalled node cannot learn that its replicas were rescheduled.
+        let elsewhere =
+            |found: &[(String, u32)]| found.iter().filter(|(_, at)| *at != 3).count() == 6;
+        cluster.wait_running("six elsewhere", "six-", LIMIT, elsewhere).unwrap();
+        for arguments in [&["apply", &path][..], &["ps"]] {
+            let refused = cluster[3].smrctl(arguments).unwrap();
+            assert!(refused.stderr.contains("disk has not responded for"), "{refused:?}");
+        }
+
+        drop(frozen);
+        cluster.wait_ready().unwrap();
+        cluster[3].apply(&large("after", 10)).unwrap();
+        let stored = cluster[3].ok(&["list", "configuration", "--output", "name"]).unwrap();
+        assert_eq!(stored.lines().count(), 2, "{stored}");
+        let once = |found: &[(String, u32)]| found.len() == 6 && elsewhere(found);
+        cluster.wait_running("six, each once", "six-", LIMIT, once).unwrap();
+    }
+
+    #[test]
+    fn a_full_disk_on_one_node_stops_no_other_node() {
+        let Some(rig) = Rig::require(3) else { return };
+        let disk = SmallDisk::of(&rig, 3);
+        let mut cluster = Cluster::form(&rig, "").unwrap();
+        cluster.wait_voters(3).unwrap();
+        disk.fill();
+        write_much(&cluster, 1, "full");
+        // The node cannot persist what it receives, and exits with an error.
+        wait_ended(&mut cluster, 3);
+        let log = cluster[3].log();
+        assert!(log.contains("No space left") || log.contains("no space left"), "{log}");
+        disk.free();
+        cluster.node(3).restart().unwrap();
+        cluster.wait_ready().unwrap();
+        cluster[3].apply(&large("after", 10)).unwrap();
+        let stored = cluster[3].ok(&["list", "configuration", "--output", "name"]).unwrap();
+        assert_eq!(stored.lines().count(), 101, "{stored}");
+    }
 
     #[test]
     fn a_clock_jump_disturbs_nothing() {

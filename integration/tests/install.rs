@@ -46,31 +46,31 @@ fn every_section_of_the_page_is_run_by_a_test() {
     assert_eq!(page::sections(), known);
 }
 
-#[test]
-fn smrmgr_installs_starts_and_leaves_nothing() {
-    let Some(machine) = Machine::require() else { return };
-    let before = machine.state();
-    let (install, uninstall) = page::with_removal("With smrmgr", "sudo smrmgr uninstall");
-    answers(&machine, &install, "smrctl");
-    let output = machine.ok(&uninstall);
-    assert!(output.contains("was completely removed"), "{output}");
-    assert_eq!(machine.state(), before);
-}
-
-#[test]
-fn a_container_is_a_whole_node() {
-    let Some(machine) = Machine::require() else { return };
-    let before = machine.state();
-    let (install, uninstall) = page::with_removal("In a container", "docker stop smr");
-    answers(&machine, &install, IN_CONTAINER);
-    let output = machine.ok("docker exec smr /smrctl net status");
-    assert!(output.contains("subnet:    10."), "{output}");
-    machine.ok(&uninstall);
-    assert_eq!(machine.state(), before);
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn smrmgr_installs_starts_and_leaves_nothing() {
+        let Some(machine) = Machine::require() else { return };
+        let before = machine.state();
+        let (install, uninstall) = page::with_removal("With smrmgr", "sudo smrmgr uninstall");
+        answers(&machine, &install, "smrctl");
+        let output = machine.ok(&uninstall);
+        assert!(output.contains("was completely removed"), "{output}");
+        assert_eq!(machine.state(), before);
+    }
+
+    #[test]
+    fn a_container_is_a_whole_node() {
+        let Some(machine) = Machine::require() else { return };
+        let before = machine.state();
+        let (install, uninstall) = page::with_removal("In a container", "docker stop smr");
+        answers(&machine, &install, IN_CONTAINER);
+        let output = machine.ok("docker exec smr /smrctl net status");
+        assert!(output.contains("subnet:    10."), "{output}");
+        machine.ok(&uninstall);
+        assert_eq!(machine.state(), before);
+    }
 
     #[test]
     fn a_container_with_published_ports_is_reachable_on_them() {

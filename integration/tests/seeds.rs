@@ -213,23 +213,6 @@ fn the_original_quick_start_works_with_its_old_commands() {
     one.ok("smrmgr stop --now");
 }
 
-#[test]
-fn ip_addresses_work_in_place_of_host_names() {
-    let Some(rig) = Rig::require(2) else { return };
-    let machines = machines(&rig);
-    let [one, two] = &machines[..] else { panic!("two machines") };
-    // Both machines have the same host name, so the cluster names the second node.
-    one.ok("smrmgr start -a 10.77.0.1");
-    let exported = one.ok("smrctl context export --api 10.77.0.1:1443");
-    two.ok(&format!("smr agent import {exported}"));
-    two.ok("smrmgr start -a 10.77.0.2 -j");
-    apply_busybox(one);
-    same_table(&machines, &["example-busybox-1", "example-busybox-2"]);
-    for machine in &machines {
-        machine.ok("smrmgr stop --now");
-    }
-}
-
 /// A volume that no engine here can create. It must not affect the unrelated objects in `MEDIA`.
 const EXPORTS: &str = "kind: volume
 meta: {group: storage, name: exports}
@@ -281,5 +264,26 @@ fn machines_that_had_simplecontainer_are_accepted_as_they_are() {
     .unwrap();
     for machine in &machines {
         machine.ok("smrmgr stop --now");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn ip_addresses_work_in_place_of_host_names() {
+        let Some(rig) = Rig::require(2) else { return };
+        let machines = machines(&rig);
+        let [one, two] = &machines[..] else { panic!("two machines") };
+        // Both machines have the same host name, so the cluster names the second node.
+        one.ok("smrmgr start -a 10.77.0.1");
+        let exported = one.ok("smrctl context export --api 10.77.0.1:1443");
+        two.ok(&format!("smr agent import {exported}"));
+        two.ok("smrmgr start -a 10.77.0.2 -j");
+        apply_busybox(one);
+        same_table(&machines, &["example-busybox-1", "example-busybox-2"]);
+        for machine in &machines {
+            machine.ok("smrmgr stop --now");
+        }
     }
 }

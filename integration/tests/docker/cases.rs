@@ -56,26 +56,6 @@ fn client() -> Result<DockerPrograms> {
     DockerVersion::V28.programs(&|_| {})
 }
 
-#[test]
-fn recorded_cases_give_the_same_results_on_a_cluster() -> Result<()> {
-    // The engines are fixed, because the list of differences has to be exact.
-    let Some(rig) = Rig::require_on(&[DockerVersion::V26, DockerVersion::V28]) else {
-        return Ok(());
-    };
-
-    // Both hosts have a registry on `localhost`, with the same content.
-    let Some(_first) = Registry::require(&rig[1], Some(REGISTRY_USER)) else { return Ok(()) };
-    fs::create_dir(rig[2].dir().join("registry"))?;
-    symlink(rig[1].dir().join("registry/storage"), rig[2].dir().join("registry/storage"))?;
-    let _second = Registry::require(&rig[2], Some(REGISTRY_USER));
-
-    // Unknown names go to a closed port of the rig instead of the machine's resolver.
-    let cluster = Cluster::form(&rig, "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n")?;
-    let endpoints = [1, 2].map(|host| (&*rig[host], cluster[host].docker_socket())).into();
-    let target = Target { endpoints, client: &client()?, api_version: API_VERSION };
-    replay(Suite::Containers, &target)
-}
-
 /// Runs the selected cases of a suite, and fails unless the differences are exactly the listed ones.
 fn replay(suite: Suite, target: &Target<'_>) -> Result<()> {
     let (all, recording) = (case::load(suite)?, Recording::load(suite)?);
@@ -255,4 +235,32 @@ fn check_page(suite: Suite) -> Result<()> {
     }
     ensure!(text == current, "`{}` is out of date; run `cargo xtask generate`", suite.page());
     Ok(())
+}
+
+mod long {
+    mod alone {
+        use super::super::*;
+
+        #[test]
+        fn recorded_cases_give_the_same_results_on_a_cluster() -> Result<()> {
+            // The engines are fixed, because the list of differences has to be exact.
+            let Some(rig) = Rig::require_on(&[DockerVersion::V26, DockerVersion::V28]) else {
+                return Ok(());
+            };
+
+            // Both hosts have a registry on `localhost`, with the same content.
+            let Some(_first) = Registry::require(&rig[1], Some(REGISTRY_USER)) else {
+                return Ok(());
+            };
+            fs::create_dir(rig[2].dir().join("registry"))?;
+            symlink(rig[1].dir().join("registry/storage"), rig[2].dir().join("registry/storage"))?;
+            let _second = Registry::require(&rig[2], Some(REGISTRY_USER));
+
+            // Unknown names go to a closed port of the rig instead of the machine's resolver.
+            let cluster = Cluster::form(&rig, "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n")?;
+            let endpoints = [1, 2].map(|host| (&*rig[host], cluster[host].docker_socket())).into();
+            let target = Target { endpoints, client: &client()?, api_version: API_VERSION };
+            replay(Suite::Containers, &target)
+        }
+    }
 }

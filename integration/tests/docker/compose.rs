@@ -95,41 +95,6 @@ fn form(rig: &Rig) -> Cluster<'_> {
     Cluster::form(rig, "").unwrap()
 }
 
-#[test]
-fn a_project_spans_nodes_is_left_alone_by_a_second_up_and_keeps_its_data() {
-    let Some(rig) = Rig::require(2) else { return };
-    let cluster = form(&rig);
-    let (one, two) = (&cluster[1], &cluster[2]);
-    let shop = Project::new(Version::Newer, &rig.dir().join("shop"), SHOP);
-
-    shop.ok(one, "up -d");
-    let page = || {
-        wait("the page", LIMIT, || {
-            rig[1].curl(&["http://localhost:8080"]).map_err(|it| it.to_string())
-        })
-    };
-    assert_eq!(page().unwrap(), "hello");
-    assert_eq!(shop.ok(two, "logs --no-log-prefix web"), "started");
-    let before = containers(one);
-    shop.ok(two, "up -d");
-    assert_eq!(containers(one), before);
-
-    // The new container wants the port that the old one still holds.
-    shop.write("compose.yaml", &SHOP.replace("VERSION=1", "VERSION=2"));
-    shop.ok(two, "up -d");
-    assert!(shop.ok(one, "exec -T web env").contains("VERSION=2"));
-    assert_eq!(page().unwrap(), "hello");
-
-    shop.ok(one, "down");
-    shop.write("compose.yaml", &SHOP.replace(r#""constraint:node==n2""#, ""));
-    assert_eq!(shop.ok(one, "run --rm -T db cat /data/index.html"), "started");
-    shop.ok(one, "down -v");
-    assert_eq!(
-        ok(two, "ps -aq") + &ok(two, "volume ls -q") + &ok(two, "network ls -q -f type=custom"),
-        ""
-    );
-}
-
 /// Services that use the other features of Compose.
 const TOOLS: &str = r#"
 services:
@@ -167,6 +132,41 @@ services:
 
 mod long {
     use super::*;
+
+    #[test]
+    fn a_project_spans_nodes_is_left_alone_by_a_second_up_and_keeps_its_data() {
+        let Some(rig) = Rig::require(2) else { return };
+        let cluster = form(&rig);
+        let (one, two) = (&cluster[1], &cluster[2]);
+        let shop = Project::new(Version::Newer, &rig.dir().join("shop"), SHOP);
+
+        shop.ok(one, "up -d");
+        let page = || {
+            wait("the page", LIMIT, || {
+                rig[1].curl(&["http://localhost:8080"]).map_err(|it| it.to_string())
+            })
+        };
+        assert_eq!(page().unwrap(), "hello");
+        assert_eq!(shop.ok(two, "logs --no-log-prefix web"), "started");
+        let before = containers(one);
+        shop.ok(two, "up -d");
+        assert_eq!(containers(one), before);
+
+        // The new container wants the port that the old one still holds.
+        shop.write("compose.yaml", &SHOP.replace("VERSION=1", "VERSION=2"));
+        shop.ok(two, "up -d");
+        assert!(shop.ok(one, "exec -T web env").contains("VERSION=2"));
+        assert_eq!(page().unwrap(), "hello");
+
+        shop.ok(one, "down");
+        shop.write("compose.yaml", &SHOP.replace(r#""constraint:node==n2""#, ""));
+        assert_eq!(shop.ok(one, "run --rm -T db cat /data/index.html"), "started");
+        shop.ok(one, "down -v");
+        assert_eq!(
+            ok(two, "ps -aq") + &ok(two, "volume ls -q") + &ok(two, "network ls -q -f type=custom"),
+            ""
+        );
+    }
 
     #[test]
     fn both_versions_of_compose_build_scale_watch_and_attach() {

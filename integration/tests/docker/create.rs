@@ -21,15 +21,6 @@ fn create(client: &Client, flags: &str) -> String {
     docker(client, &format!("inspect -f {{{{.Node.Name}}}} {id}")).unwrap()
 }
 
-#[test]
-fn containers_are_created_as_requested_or_not_at_all() {
-    let Some(rig) = Rig::require(2) else { return };
-    let cluster = Cluster::form(&rig, "").unwrap();
-    options_reach_the_engine(&cluster[1], &rig);
-    refusals_leave_nothing(&cluster[1], &cluster[2]);
-    data_and_neighbors_decide_the_node(&cluster[1], &rig);
-}
-
 fn options_reach_the_engine(client: &Client, rig: &Rig) {
     let flags = "--name Web_1 -e constraint:node==n2 -e A=((.node)) -e B=****** -l name=mine -l managed=me -P \
                  --expose 81 -p 8000-8010:80 --add-host a:10.0.0.1 --add-host a:10.0.0.2 --cpu-quota 50000 \
@@ -128,4 +119,17 @@ fn data_and_neighbors_decide_the_node(client: &Client, rig: &Rig) {
     docker(client, &format!("rm {successor}")).unwrap();
     docker(client, "stop writer").unwrap();
     docker(client, same_port).unwrap();
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn containers_are_created_as_requested_or_not_at_all() {
+        let Some(rig) = Rig::require(2) else { return };
+        let cluster = Cluster::form(&rig, "").unwrap();
+        options_reach_the_engine(&cluster[1], &rig);
+        refusals_leave_nothing(&cluster[1], &cluster[2]);
+        data_and_neighbors_decide_the_node(&cluster[1], &rig);
+    }
 }

@@ -140,57 +140,6 @@ fn payload() -> Vec<u8> {
     (0..1_000_003_u32).map(|it| (it.wrapping_mul(2_654_435_761) >> 24) as u8).collect()
 }
 
-#[test]
-fn streams_reach_a_container_on_another_node_and_viewers_see_no_secret() {
-    let Some(rig) = Rig::require(2) else { return };
-    let cluster = Cluster::form(&rig, "").unwrap();
-    let events = Background::docker(&cluster[1], &["events", "--since", "1"]);
-    cluster[1].apply(&definitions(2)).unwrap();
-    let id = cluster[1].docker_ok(&["inspect", "--format", "{{.Id}}", BOX]).unwrap();
-    fs::write(cluster[1].dir().join("payload"), payload()).unwrap();
-
-    let socket = fs::metadata(cluster[1].docker_socket()).unwrap();
-    let engine = fs::metadata(rig[1].docker().socket()).unwrap();
-    assert_eq!((socket.mode() & 0o777, socket.gid()), (0o660, engine.gid()));
-    for node in cluster.nodes() {
-        streams_on_the_socket(node, &id);
-    }
-    an_exec_of_another_container_is_unknown(&rig, &cluster[1]);
-    files_and_ports_with_smrctl(&rig, &cluster[1]);
-
-    let shown = events.shows("exec_die");
-    let start = shown.lines().find(|it| it.contains(&format!("container start {id}"))).unwrap();
-    for attribute in ["name=reach-box-1", "node.name=n2", "tier=back"] {
-        assert!(start.contains(attribute), "{start}");
-    }
-    for hidden in ["probe", "smr.", "stranger", SECRET] {
-        assert!(!shown.contains(hidden), "{hidden}: {shown}");
-    }
-
-    let operator = User::create(&cluster[1], "operator");
-    let input = fs::File::open(cluster[1].dir().join("payload")).unwrap();
-    let echoed = operator.docker(&["exec", "-i", BOX, "cat"]).stdin(input).output().unwrap();
-    assert!(echoed.status.success() && echoed.stdout == payload(), "{:?}", echoed.stderr);
-    assert!(operator.docker(&["exec", BOX, "echo", SECRET]).output().unwrap().status.success());
-    let details = format!("/containers/{BOX}/logs?stdout=1&details=1");
-    assert!(operator.curl(&rig, &details, &[]).contains(SECRET), "the check below can fail");
-    let foreign = operator.curl(&rig, "/_ping", &["-H", "Origin: https://example.test"]);
-    assert!(foreign.contains("{\"message\":\"cross-origin"), "{foreign}");
-    assert!(operator.curl(&rig, "/x", &[]).contains("\"code\":\"not_found\""));
-
-    let viewer = User::create(&cluster[1], "viewer");
-    a_viewer_sees_no_secret(&rig, &viewer);
-    let mut logs = Background::start(&cluster[1], &mut viewer.docker(&["logs", "-f", BOX]));
-    let mut events =
-        Background::start(&cluster[1], &mut viewer.docker(&["events", "--since", "1"]));
-    logs.shows("out");
-    events.shows("start");
-    cluster[1].ok(&["cert", "revoke", "viewer"]).unwrap();
-    assert_eq!(logs.exit_code(), Some(1));
-    logs.shows("is revoked");
-    assert_eq!(events.exit_code(), Some(1));
-}
-
 fn streams_on_the_socket(node: &Client, id: &str) {
     let logs = node.docker(&["logs", BOX]).unwrap();
     assert_eq!((logs.stdout.as_str(), logs.stderr.as_str()), ("out\n", "err\n"));
@@ -281,6 +230,57 @@ fn a_viewer_sees_no_secret(rig: &Rig, viewer: &User) {
 
 mod long {
     use super::*;
+
+    #[test]
+    fn streams_reach_a_container_on_another_node_and_viewers_see_no_secret() {
+        let Some(rig) = Rig::require(2) else { return };
+        let cluster = Cluster::form(&rig, "").unwrap();
+        let events = Background::docker(&cluster[1], &["events", "--since", "1"]);
+        cluster[1].apply(&definitions(2)).unwrap();
+        let id = cluster[1].docker_ok(&["inspect", "--format", "{{.Id}}", BOX]).unwrap();
+        fs::write(cluster[1].dir().join("payload"), payload()).unwrap();
+
+        let socket = fs::metadata(cluster[1].docker_socket()).unwrap();
+        let engine = fs::metadata(rig[1].docker().socket()).unwrap();
+        assert_eq!((socket.mode() & 0o777, socket.gid()), (0o660, engine.gid()));
+        for node in cluster.nodes() {
+            streams_on_the_socket(node, &id);
+        }
+        an_exec_of_another_container_is_unknown(&rig, &cluster[1]);
+        files_and_ports_with_smrctl(&rig, &cluster[1]);
+
+        let shown = events.shows("exec_die");
+        let start = shown.lines().find(|it| it.contains(&format!("container start {id}"))).unwrap();
+        for attribute in ["name=reach-box-1", "node.name=n2", "tier=back"] {
+            assert!(start.contains(attribute), "{start}");
+        }
+        for hidden in ["probe", "smr.", "stranger", SECRET] {
+            assert!(!shown.contains(hidden), "{hidden}: {shown}");
+        }
+
+        let operator = User::create(&cluster[1], "operator");
+        let input = fs::File::open(cluster[1].dir().join("payload")).unwrap();
+        let echoed = operator.docker(&["exec", "-i", BOX, "cat"]).stdin(input).output().unwrap();
+        assert!(echoed.status.success() && echoed.stdout == payload(), "{:?}", echoed.stderr);
+        assert!(operator.docker(&["exec", BOX, "echo", SECRET]).output().unwrap().status.success());
+        let details = format!("/containers/{BOX}/logs?stdout=1&details=1");
+        assert!(operator.curl(&rig, &details, &[]).contains(SECRET), "the check below can fail");
+        let foreign = operator.curl(&rig, "/_ping", &["-H", "Origin: https://example.test"]);
+        assert!(foreign.contains("{\"message\":\"cross-origin"), "{foreign}");
+        assert!(operator.curl(&rig, "/x", &[]).contains("\"code\":\"not_found\""));
+
+        let viewer = User::create(&cluster[1], "viewer");
+        a_viewer_sees_no_secret(&rig, &viewer);
+        let mut logs = Background::start(&cluster[1], &mut viewer.docker(&["logs", "-f", BOX]));
+        let mut events =
+            Background::start(&cluster[1], &mut viewer.docker(&["events", "--since", "1"]));
+        logs.shows("out");
+        events.shows("start");
+        cluster[1].ok(&["cert", "revoke", "viewer"]).unwrap();
+        assert_eq!(logs.exit_code(), Some(1));
+        logs.shows("is revoked");
+        assert_eq!(events.exit_code(), Some(1));
+    }
 
     #[test]
     fn streams_end_or_continue_when_a_node_is_lost() {

@@ -131,45 +131,51 @@ impl Load {
     }
 }
 
-/// `SMR_RELEASES` sets the number of rolling updates and of scalings.
-#[test]
-fn no_request_through_any_node_is_lost_while_replicas_and_nodes_change() {
-    let Some((rig, client)) = rig_with_client() else { return };
-    let releases: usize = std::env::var("SMR_RELEASES").map_or(2, |it| it.parse().unwrap());
-    let mut cluster = Cluster::form(&rig, "").unwrap();
-    cluster.wait_voters(3).unwrap();
-    deploy(&cluster, 0, 3);
-    let load = Load::new(&cluster);
-    thread::scope(|scope| {
-        let _running = load.start(scope, (&rig, client), &[1, 2, 3], &["/fast", "/cgi-bin/slow"]);
-        let check = |when: &str| {
-            load.wait_answered(20);
-            load.assert_nothing_lost(when);
-        };
-        for version in 1..=releases {
-            deploy(&cluster, version, 3);
-            check(&format!("release {version}"));
-        }
-        for replicas in [5, 2].repeat(releases.div_ceil(2)) {
-            deploy(&cluster, releases, replicas);
-            check(&format!("{replicas} replicas"));
-        }
-        for number in 1..=3 {
-            cluster.node(number).restart().unwrap();
-            cluster.wait_ready().unwrap();
-            check(&format!("restart of node {number}"));
-        }
-        let (_, host) = cluster.running("shop-app-").unwrap().pop().unwrap();
-        cluster[1].ok(&["node", "drain", &format!("n{host}")]).unwrap();
-        let is_moved = |all: &[(String, u32)]| all.len() == 2 && all.iter().all(|it| it.1 != host);
-        cluster.wait_running("all web servers elsewhere", "shop-app-", LIMIT, is_moved).unwrap();
-        check("a drain");
-    });
-    load.assert_nothing_lost("the last requests");
-    eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
-}
-
 mod long {
+    use super::*;
+
+    /// `SMR_RELEASES` sets the number of rolling updates and of scalings.
+    #[test]
+    fn no_request_through_any_node_is_lost_while_replicas_and_nodes_change() {
+        let Some((rig, client)) = rig_with_client() else { return };
+        let releases: usize = std::env::var("SMR_RELEASES").map_or(2, |it| it.parse().unwrap());
+        let mut cluster = Cluster::form(&rig, "").unwrap();
+        cluster.wait_voters(3).unwrap();
+        deploy(&cluster, 0, 3);
+        let load = Load::new(&cluster);
+        thread::scope(|scope| {
+            let _running =
+                load.start(scope, (&rig, client), &[1, 2, 3], &["/fast", "/cgi-bin/slow"]);
+            let check = |when: &str| {
+                load.wait_answered(20);
+                load.assert_nothing_lost(when);
+            };
+            for version in 1..=releases {
+                deploy(&cluster, version, 3);
+                check(&format!("release {version}"));
+            }
+            for replicas in [5, 2].repeat(releases.div_ceil(2)) {
+                deploy(&cluster, releases, replicas);
+                check(&format!("{replicas} replicas"));
+            }
+            for number in 1..=3 {
+                cluster.node(number).restart().unwrap();
+                cluster.wait_ready().unwrap();
+                check(&format!("restart of node {number}"));
+            }
+            let (_, host) = cluster.running("shop-app-").unwrap().pop().unwrap();
+            cluster[1].ok(&["node", "drain", &format!("n{host}")]).unwrap();
+            let is_moved =
+                |all: &[(String, u32)]| all.len() == 2 && all.iter().all(|it| it.1 != host);
+            cluster
+                .wait_running("all web servers elsewhere", "shop-app-", LIMIT, is_moved)
+                .unwrap();
+            check("a drain");
+        });
+        load.assert_nothing_lost("the last requests");
+        eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
+    }
+
     use std::{
         io::{BufRead as _, BufReader},
         net::TcpListener,

@@ -141,67 +141,72 @@ fn serve_all(rig: &Rig, cluster: &Cluster<'_>, object: &str) {
     }
 }
 
-#[test]
-fn every_node_answers_with_the_clients_address_behind_firewalls() {
-    let Some((rig, client)) = rig_with_client() else { return };
-    let open = json!({"firewall": {"allowedTCPPorts": [1443, 9212], "allowedUDPPorts": [51820]}});
-    rig[1].enable_ufw().unwrap();
-    Opened::by(&open).with_iptables(&rig, 2);
-    Opened::by(&open).with_nftables(&rig, 3);
-    let cluster = Cluster::form(&rig, "").unwrap();
-    let web = |ports: &str| idle_containers("web", &[1, 2], &format!("ports: [{ports}]"));
-    let exposed = format!("{{container: '{WHO}'}}, {{container: '{WHO}/udp'}}");
-    cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
-    let before = [1, 2, 3].map(|host| host_state(&rig, host));
-
-    let port = |container: &str, host: u16, more: &str| {
-        format!("{{container: '{container}', host: '{host}', mode: ingress, {more}}}")
-    };
-    let ports = [
-        port("70", 7000, ""),
-        port("70/udp", 7000, ""),
-        port("70", 7001, "affinity: client"),
-        port("70", 7002, &format!("allow: ['{}']", rig[3].address())),
-    ];
-    cluster[1].apply(&web(&ports.join(", "))).unwrap();
-    assert!(cluster[1].ok(&["ps"]).unwrap().contains("*:7000->70/tcp"));
-    for host in [1, 2] {
-        serve(&rig, host, &format!("shop-web-{host}"), host);
-    }
-    let containers = ["shop-client-1", "shop-web-1"].map(|it| rig[1].container_pid(it).unwrap());
-    for host in 1..=3 {
-        let address = socket_address(&rig, host, 7000);
-        assert_eq!(reach_both("outside", client, address), [rig.address_of(CLIENT)].into());
-        let seen = reach_both("host 3", rig[3].namespace(), address);
-        assert!(host == 3 || seen == [rig[3].address()].into(), "through {host}: {seen:?}");
-        reach_both("host 1", rig[1].namespace(), address);
-        reach_both("a neighbour", containers[0], address);
-        reach_both("a replica", containers[1], address);
-        reach_both("loopback", rig[host].namespace(), (Ipv4Addr::LOCALHOST, 7000).into());
-        reach_both("loopback", rig[host].namespace(), (Ipv6Addr::LOCALHOST, 7000).into());
-    }
-    in_network(client, || {
-        let through = |host| ask_tcp(socket_address(&rig, host, 7001)).unwrap();
-        let answers: BTreeSet<_> = [1, 2, 3].repeat(3).into_iter().map(through).collect();
-        assert_eq!(answers.len(), 1, "affinity holds through all nodes: {answers:?}");
-        assert!(ask_tcp(socket_address(&rig, 3, 7002)).is_err(), "the client is not allowed");
-    });
-    in_network(rig[3].namespace(), || ask_tcp(socket_address(&rig, 1, 7002)).unwrap());
-    assert!(!cluster[1].log().contains("changed in `input`"), "DNS rules went into our own table");
-    // Ports 80 and 443 are sockets of the node, so the firewalls apply to them.
-    cluster[1]
-        .apply(&idle_containers("client", &[1], "routes: [{host: a.test, tls: off}]"))
-        .unwrap();
-    wait_for_net_status(&cluster, 1, "ufw allow 80/tcp");
-    wait_for_net_status(&cluster, 2, "--dport 443");
-    wait_for_net_status(&cluster, 3, "tcp dport 443 accept");
-
-    cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
-    wait_for_host_states(&rig, before);
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn every_node_answers_with_the_clients_address_behind_firewalls() {
+        let Some((rig, client)) = rig_with_client() else { return };
+        let open =
+            json!({"firewall": {"allowedTCPPorts": [1443, 9212], "allowedUDPPorts": [51820]}});
+        rig[1].enable_ufw().unwrap();
+        Opened::by(&open).with_iptables(&rig, 2);
+        Opened::by(&open).with_nftables(&rig, 3);
+        let cluster = Cluster::form(&rig, "").unwrap();
+        let web = |ports: &str| idle_containers("web", &[1, 2], &format!("ports: [{ports}]"));
+        let exposed = format!("{{container: '{WHO}'}}, {{container: '{WHO}/udp'}}");
+        cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
+        let before = [1, 2, 3].map(|host| host_state(&rig, host));
+
+        let port = |container: &str, host: u16, more: &str| {
+            format!("{{container: '{container}', host: '{host}', mode: ingress, {more}}}")
+        };
+        let ports = [
+            port("70", 7000, ""),
+            port("70/udp", 7000, ""),
+            port("70", 7001, "affinity: client"),
+            port("70", 7002, &format!("allow: ['{}']", rig[3].address())),
+        ];
+        cluster[1].apply(&web(&ports.join(", "))).unwrap();
+        assert!(cluster[1].ok(&["ps"]).unwrap().contains("*:7000->70/tcp"));
+        for host in [1, 2] {
+            serve(&rig, host, &format!("shop-web-{host}"), host);
+        }
+        let containers =
+            ["shop-client-1", "shop-web-1"].map(|it| rig[1].container_pid(it).unwrap());
+        for host in 1..=3 {
+            let address = socket_address(&rig, host, 7000);
+            assert_eq!(reach_both("outside", client, address), [rig.address_of(CLIENT)].into());
+            let seen = reach_both("host 3", rig[3].namespace(), address);
+            assert!(host == 3 || seen == [rig[3].address()].into(), "through {host}: {seen:?}");
+            reach_both("host 1", rig[1].namespace(), address);
+            reach_both("a neighbour", containers[0], address);
+            reach_both("a replica", containers[1], address);
+            reach_both("loopback", rig[host].namespace(), (Ipv4Addr::LOCALHOST, 7000).into());
+            reach_both("loopback", rig[host].namespace(), (Ipv6Addr::LOCALHOST, 7000).into());
+        }
+        in_network(client, || {
+            let through = |host| ask_tcp(socket_address(&rig, host, 7001)).unwrap();
+            let answers: BTreeSet<_> = [1, 2, 3].repeat(3).into_iter().map(through).collect();
+            assert_eq!(answers.len(), 1, "affinity holds through all nodes: {answers:?}");
+            assert!(ask_tcp(socket_address(&rig, 3, 7002)).is_err(), "the client is not allowed");
+        });
+        in_network(rig[3].namespace(), || ask_tcp(socket_address(&rig, 1, 7002)).unwrap());
+        assert!(
+            !cluster[1].log().contains("changed in `input`"),
+            "DNS rules went into our own table"
+        );
+        // Ports 80 and 443 are sockets of the node, so the firewalls apply to them.
+        cluster[1]
+            .apply(&idle_containers("client", &[1], "routes: [{host: a.test, tls: off}]"))
+            .unwrap();
+        wait_for_net_status(&cluster, 1, "ufw allow 80/tcp");
+        wait_for_net_status(&cluster, 2, "--dport 443");
+        wait_for_net_status(&cluster, 3, "tcp dport 443 accept");
+
+        cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
+        wait_for_host_states(&rig, before);
+    }
 
     #[test]
     fn ipv6_clients_keep_their_address_where_replicas_have_ipv6() {

@@ -71,18 +71,18 @@ fn cluster_mode(one: &Machine, two: &Machine) {
     one.ok("smrctl exec containers/example/example-web-1 -- ping -c 3 -W 3 cluster.example-web-2.private");
 }
 
-#[test]
-fn the_introduction_works_for_root() {
-    let Some(machine) = Machine::require() else { return };
-    image(&machine);
-    machine.ok(
-        "cp smr-*-linux-amd64/smr smrmgr; chmod +x smrmgr; sudo mv smrmgr /usr/local/bin; sudo smrmgr install",
-    );
-    introduction(&machine);
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn the_introduction_works_for_root() {
+        let Some(machine) = Machine::require() else { return };
+        image(&machine);
+        machine.ok(
+        "cp smr-*-linux-amd64/smr smrmgr; chmod +x smrmgr; sudo mv smrmgr /usr/local/bin; sudo smrmgr install",
+    );
+        introduction(&machine);
+    }
 
     #[test]
     fn the_cluster_mode_guide_works_for_root_and_for_the_docker_group() {

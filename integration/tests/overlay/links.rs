@@ -40,35 +40,35 @@ fn ip(rig: &Rig, host: u32, line: &str) {
     assert!(output.status.success(), "ip {line}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-#[test]
-fn two_partitioned_hosts_relay_through_the_third() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = form(&rig);
-    let relay = cluster.leader(1).unwrap();
-    let ends: Vec<u32> = (1..=3).filter(|host| *host != relay).collect();
-    let (near, far) = (ends[0], ends[1]);
-    let there = probe(&rig, far);
-    probe(&rig, near);
-    let pinger = Pinger::start(pid(&rig, near, "probe"), there);
-    pinger.back(Instant::now());
-    rig.cut_pair(near, far).unwrap();
-    let cut = Instant::now();
-    note("link of two followers, relayed", pinger.back_after(cut));
-    let trace = cluster[near].ok(&["net", "trace", &format!("n{far}")]).unwrap();
-    assert!(trace.contains(&format!("relayed through node `n{relay}`")), "{trace}");
-    rig.heal().unwrap();
-    let healed = Instant::now();
-    wait("the direct way", LIMIT, || {
-        let trace = cluster[near].ok(&["net", "trace", &format!("n{far}")]).unwrap();
-        if trace.contains("relay") { Err(trace) } else { Ok(()) }
-    })
-    .unwrap();
-    eprintln!("direct again after {:.2} s", healed.elapsed().as_secs_f64());
-    pinger.back(Instant::now());
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn two_partitioned_hosts_relay_through_the_third() {
+        let Some(rig) = Rig::require(3) else { return };
+        let cluster = form(&rig);
+        let relay = cluster.leader(1).unwrap();
+        let ends: Vec<u32> = (1..=3).filter(|host| *host != relay).collect();
+        let (near, far) = (ends[0], ends[1]);
+        let there = probe(&rig, far);
+        probe(&rig, near);
+        let pinger = Pinger::start(pid(&rig, near, "probe"), there);
+        pinger.back(Instant::now());
+        rig.cut_pair(near, far).unwrap();
+        let cut = Instant::now();
+        note("link of two followers, relayed", pinger.back_after(cut));
+        let trace = cluster[near].ok(&["net", "trace", &format!("n{far}")]).unwrap();
+        assert!(trace.contains(&format!("relayed through node `n{relay}`")), "{trace}");
+        rig.heal().unwrap();
+        let healed = Instant::now();
+        wait("the direct way", LIMIT, || {
+            let trace = cluster[near].ok(&["net", "trace", &format!("n{far}")]).unwrap();
+            if trace.contains("relay") { Err(trace) } else { Ok(()) }
+        })
+        .unwrap();
+        eprintln!("direct again after {:.2} s", healed.elapsed().as_secs_f64());
+        pinger.back(Instant::now());
+    }
 
     #[test]
     fn a_host_is_reached_as_soon_as_it_is_back_from_a_power_cut() {

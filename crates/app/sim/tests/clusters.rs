@@ -111,11 +111,6 @@ fn keeping_leadership_without_a_link_is_caught() {
 }
 
 #[test]
-fn leaving_data_behind_is_caught() {
-    finds(Bug::LeaveData, Check::DataStays, &calm(3, 400), 40);
-}
-
-#[test]
 fn starting_empty_despite_an_existing_volume_is_caught() {
     finds(Bug::HideVolumes, Check::CountersContinue, &calm(3, 200), 40);
 }
@@ -177,4 +172,13 @@ fn dropping_forwarded_clients_before_the_barrier_is_caught() {
 #[test]
 fn stopping_a_container_before_ports_and_routes_are_updated_is_caught() {
     finds(Bug::ConfirmEarly, Check::IngressAvoidsStopping, &calm(3, 150), 10);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn leaving_data_behind_is_caught() {
+        finds(Bug::LeaveData, Check::DataStays, &calm(3, 400), 40);
+    }
 }
