@@ -132,7 +132,13 @@ impl Load {
 }
 
 mod long {
+    use std::{
+        io::{BufRead as _, BufReader},
+        net::TcpListener,
+    };
+
     use super::*;
+    use crate::ingress::{curl, idle_containers};
 
     /// `SMR_RELEASES` sets the number of rolling updates and of scalings.
     #[test]
@@ -175,14 +181,6 @@ mod long {
         load.assert_nothing_lost("the last requests");
         eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
     }
-
-    use std::{
-        io::{BufRead as _, BufReader},
-        net::TcpListener,
-    };
-
-    use super::*;
-    use crate::ingress::{curl, idle_containers};
 
     #[test]
     fn a_drained_node_fails_its_health_check_and_finishes_a_silent_request_of_another_node() {

@@ -807,6 +807,7 @@ declare namespace Api {
     container?: ContainerFacts;
     containerId?: string;
     dependencies?: Array<string>;
+    dockerName?: string;
     engineState?: EngineState | null;
     exitCode?: number | null;
     exposure?: Exposure | null;
