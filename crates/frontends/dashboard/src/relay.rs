@@ -16,7 +16,6 @@ use crate::{
     cluster::Cluster,
     rollouts,
     table::{List, Table},
-    upstream,
 };
 
 /// How long to follow the cluster for a page that is expected to open.
@@ -59,17 +58,14 @@ pub(crate) enum Source {
 }
 
 impl Relay {
-    /// Creates a relay that follows the cluster once a page is open.
-    pub(crate) fn start(cluster: Arc<dyn Cluster>, epoch: String) -> Arc<Self> {
-        let relay = Arc::new(Self {
+    pub(crate) fn new(cluster: Arc<dyn Cluster>, epoch: String) -> Self {
+        Self {
             cluster,
             epoch,
             state: Mutex::default(),
             version: watch::Sender::new(0),
             pages: watch::Sender::new(0),
-        });
-        tokio::spawn(upstream::run(Arc::downgrade(&relay), relay.pages()));
-        relay
+        }
     }
 
     pub(crate) fn cluster(&self) -> &dyn Cluster {

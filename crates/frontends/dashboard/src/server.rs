@@ -188,7 +188,7 @@ impl Dashboard {
         open.retain(|_, (_, relay)| Arc::strong_count(relay) > 1);
         let started = self.relays_started.fetch_add(1, Ordering::Relaxed);
         let epoch = format!("{}-{started}", self.epoch);
-        let relay = Relay::start(Arc::clone(&opened.cluster), epoch);
+        let relay = crate::upstream::start(Arc::clone(&opened.cluster), epoch);
         open.insert(key, (opened.clone(), Arc::clone(&relay)));
         Ok((opened, relay))
     }

@@ -1,6 +1,10 @@
 //! Follows a cluster while a page is open: watches changes and events, and polls the rest.
 
-use std::{collections::HashSet, sync::Weak, time::Duration};
+use std::{
+    collections::HashSet,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use futures_util::StreamExt as _;
 use serde_json::Value;
@@ -9,7 +13,7 @@ use tokio::{sync::watch, time::MissedTickBehavior};
 
 use crate::{
     changes::{self, WatchRevisions},
-    cluster::Request,
+    cluster::{Cluster, Request},
     polled,
     relay::{Relay, Source},
     table::List,
@@ -24,8 +28,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of past events to request.
 const INITIAL_EVENTS: usize = 300;
 
+/// Returns a relay that follows the cluster once a page is open.
+pub(crate) fn start(cluster: Arc<dyn Cluster>, epoch: String) -> Arc<Relay> {
+    let relay = Arc::new(Relay::new(cluster, epoch));
+    tokio::spawn(run(Arc::downgrade(&relay), relay.pages()));
+    relay
+}
+
 /// Follows the cluster whenever pages are open. Returns when the relay is dropped.
-pub(crate) async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
+async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
     let (mut revisions, mut from) = (WatchRevisions::default(), None);
     while pages.wait_for(|pages| *pages > 0).await.is_ok() {
         let Some(relay) = relay.upgrade() else { return };
