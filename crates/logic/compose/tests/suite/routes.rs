@@ -212,7 +212,7 @@ fn the_label_has_the_syntax_of_x_routes_and_yields_to_it() {
     let both = applied(&format!("x-routes: [{{host: a.test, sticky: true}}]\n{}", label("a.test")));
     assert_eq!(both.0["routes"], json!([{"host": "a.test", "sticky": true}]));
     assert!(applied(&label("")).0["routes"].is_null());
-    assert!(applied(&label("{host: a.test, colour: red}")).1.contains("`colour`"));
+    assert!(applied(&label("{host: a.test, colour: red}")).1.contains("colour: unknown field"));
     for wrong in ["https://a.test", "a.test:80", "{host: a.test", "{port: 80}", &"a,".repeat(9000)]
     {
         let message = try_convert(&[&service(&label(wrong))], false).unwrap_err();
