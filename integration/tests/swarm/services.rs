@@ -95,10 +95,14 @@ fn a_stack_is_reachable_by_name_and_port_and_left_alone_by_a_second_deploy() {
     assert_eq!(ok(one, &format!("{} stat -fc %T /z", exec("web"))), "tmpfs");
 
     let inspect =
-        |field| ok(one, &format!("service inspect -f {{{{{field}}}}} my_app_web my_app_db"));
+        |field: &str| ok(one, &format!("service inspect -f {{{{{field}}}}} my_app_web my_app_db"));
     let (specs, before) = (inspect(".Spec|json"), containers(&rig, "my_app_web"));
     ok(two, &deploy);
-    assert_eq!([inspect(".Spec|json"), inspect(".PreviousSpec|json")], [specs.as_str(); 2]);
+    assert_eq!(inspect(".Spec|json"), specs);
+    // Only `Spec` is shown with defaults.
+    let arguments =
+        ["Spec", "PreviousSpec"].map(|it| format!(".{it}.TaskTemplate.ContainerSpec.Args"));
+    assert_eq!(inspect(&arguments[0]), inspect(&arguments[1]));
     ok(two, "service update -d --label-add a=b my_app_web");
     ok(two, "service scale -d my_app_web=3");
     expect(one, "service ls -f label=a=b --format {{.Replicas}}{{.Ports}}", "3/3*:30000->80/tcp");

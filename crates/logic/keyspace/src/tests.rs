@@ -77,6 +77,7 @@ fn an_object_takes_only_its_own_rows_with_it() {
         prefix("/smr/history/simplecontainer.io/v1/containers/g/n/"),
         prefix("/smr/put/g/n/"),
         Op::delete("/smr/rollout/g/n"),
+        Op::delete("/smr/unchanged-update/g/n"),
         Op::delete("/smr/replica-stop/g/n"),
         prefix("/smr/run/g/n/"),
     ];
