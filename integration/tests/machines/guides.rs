@@ -42,7 +42,7 @@ impl Page {
 /// Returns whether it has one.
 fn run(laptop: &Laptop, block: &str) -> bool {
     let printed = laptop.ok(block);
-    println!("{block}{printed}");
+    eprintln!("{block}{printed}");
     let Some((_, expected)) = block.split_once("# prints: ") else { return false };
     assert_eq!(printed.lines().last(), Some(expected.trim_end()), "{block}{printed}");
     true
