@@ -42,7 +42,6 @@ impl Page {
 /// Returns whether it has one.
 fn run(laptop: &Laptop, block: &str) -> bool {
     let printed = laptop.ok(block);
-    eprintln!("{block}{printed}");
     let Some((_, expected)) = block.split_once("# prints: ") else { return false };
     assert_eq!(printed.lines().last(), Some(expected.trim_end()), "{block}{printed}");
     true
