@@ -236,6 +236,6 @@ mod long {
         get(&rig, 2, "shop-web-2", &format!("{near} 80"));
         let text = cluster[1].ok(&["get", "containers/shop/web"]).unwrap();
         assert!(text.contains("web"), "{text}");
-        assert_eq!(before, id("shop-web-1"), "it was not made anew");
+        assert_eq!(before, id("shop-web-1"), "the container was recreated");
     }
 }
