@@ -65,55 +65,6 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_rollback() {
     node.wait_running("shop-", 2, std::time::Duration::from_secs(60)).unwrap();
 }
 
-#[test]
-fn no_text_is_executed_as_script_and_every_page_fits_a_phone() {
-    if !Lab::is_supported(browser::PROGRAMS) {
-        return;
-    }
-    let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
-    node.apply(&web(&format!("echo '{}'; sleep 3600", HOSTILE.replace('\'', "")))).unwrap();
-    // This object's failure reason contains user text.
-    let lost = "kind: containers\nmeta: {group: shop, name: lost}\nspec: {image: busybox, tag: latest, configurations: [{group: shop, name: none}]}\n";
-    apply(&node, lost);
-
-    let dashboard = Dashboard::start(&node, &["--read-only"]).unwrap();
-    let browser = Browser::start(&node).unwrap();
-    browser.resize(360, 740).unwrap();
-    browser.open(dashboard.link()).unwrap();
-    browser.wait_text("h1", "Overview").unwrap();
-    let pages = [
-        ("", "shop/web"),
-        ("/workloads", "shop/lost"),
-        ("/containers/shop/web", "web-2"),
-        ("/containers/shop/web/logs", "onerror"),
-        ("/containers/shop/web/changes", "1 (current)"),
-        ("/containers/shop/web/definition", "onerror"),
-        ("/containers/shop/lost", "none"),
-        ("/objects", "shop/web"),
-        ("/nodes", "leader"),
-        ("/alerts", "No notifications are sent"),
-        ("/routes", "No published ports"),
-        ("/events", "applied"),
-        ("/network", "Peers"),
-        ("/gitops", "No repositories"),
-        ("/settings", "read-only"),
-    ];
-    for scheme in ["light", "dark"] {
-        browser.prefer(scheme).unwrap();
-        for (path, text) in pages {
-            browser.open(&dashboard.page(path)).unwrap();
-            browser.wait_text("main", text).unwrap();
-            let wide = browser.eval("document.documentElement.scrollWidth - innerWidth").unwrap();
-            assert!(wide.as_i64().unwrap() <= 0, "{path} is {wide} pixels too wide");
-            assert!(browser.eval("window.ran ?? null").unwrap().is_null(), "{path} ran a script");
-            // Read-only: nothing that changes the cluster is offered.
-            let offers = "[...document.querySelectorAll('main button')].filter((it) => /Restart|Scale|Delete|Edit|Drain/.test(it.textContent)).length";
-            assert_eq!(browser.eval(offers).unwrap(), 0, "{path}");
-        }
-    }
-}
-
 /// A script that drops the response to a change, as a network outage would, and returns how the
 /// page handles it.
 const LOST: &str = "import(document.querySelector('link[href*=\"session.js\"]').href).then(({ api }) => {
@@ -128,6 +79,59 @@ const LOST: &str = "import(document.querySelector('link[href*=\"session.js\"]').
 
 mod long {
     use super::*;
+
+    #[test]
+    fn no_text_is_executed_as_script_and_every_page_fits_a_phone() {
+        if !Lab::is_supported(browser::PROGRAMS) {
+            return;
+        }
+        let Some(lab) = Lab::require() else { return };
+        let node = Node::start(&lab, "").unwrap();
+        node.apply(&web(&format!("echo '{}'; sleep 3600", HOSTILE.replace('\'', "")))).unwrap();
+        // This object's failure reason contains user text.
+        let lost = "kind: containers\nmeta: {group: shop, name: lost}\nspec: {image: busybox, tag: latest, configurations: [{group: shop, name: none}]}\n";
+        apply(&node, lost);
+
+        let dashboard = Dashboard::start(&node, &["--read-only"]).unwrap();
+        let browser = Browser::start(&node).unwrap();
+        browser.resize(360, 740).unwrap();
+        browser.open(dashboard.link()).unwrap();
+        browser.wait_text("h1", "Overview").unwrap();
+        let pages = [
+            ("", "shop/web"),
+            ("/workloads", "shop/lost"),
+            ("/containers/shop/web", "web-2"),
+            ("/containers/shop/web/logs", "onerror"),
+            ("/containers/shop/web/changes", "1 (current)"),
+            ("/containers/shop/web/definition", "onerror"),
+            ("/containers/shop/lost", "none"),
+            ("/objects", "shop/web"),
+            ("/nodes", "leader"),
+            ("/alerts", "No notifications are sent"),
+            ("/routes", "No published ports"),
+            ("/events", "applied"),
+            ("/network", "Peers"),
+            ("/gitops", "No repositories"),
+            ("/settings", "read-only"),
+        ];
+        for scheme in ["light", "dark"] {
+            browser.prefer(scheme).unwrap();
+            for (path, text) in pages {
+                browser.open(&dashboard.page(path)).unwrap();
+                browser.wait_text("main", text).unwrap();
+                let wide =
+                    browser.eval("document.documentElement.scrollWidth - innerWidth").unwrap();
+                assert!(wide.as_i64().unwrap() <= 0, "{path} is {wide} pixels too wide");
+                assert!(
+                    browser.eval("window.ran ?? null").unwrap().is_null(),
+                    "{path} ran a script"
+                );
+                // Read-only: nothing that changes the cluster is offered.
+                let offers = "[...document.querySelectorAll('main button')].filter((it) => /Restart|Scale|Delete|Edit|Drain/.test(it.textContent)).length";
+                assert_eq!(browser.eval(offers).unwrap(), 0, "{path}");
+            }
+        }
+    }
 
     /// Browsers abort loading when a network interface appears or disappears, and each container has
     /// one.

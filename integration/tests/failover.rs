@@ -108,24 +108,6 @@ fn under_load<'rig>(
 }
 
 #[test]
-fn all_nodes_lose_their_power_and_nothing_is_lost() {
-    let Some(rig) = Rig::require(3) else { return };
-    let mut cluster = formed(&rig);
-    under_load(&mut cluster, |cluster, writes| {
-        for number in 1..=3 {
-            cluster.node(number).kill().unwrap();
-        }
-        for number in 1..=3 {
-            cluster.node(number).spawn().unwrap();
-        }
-        for number in 1..=3 {
-            cluster.node(number).wait_ready().unwrap();
-        }
-        writes(3);
-    });
-}
-
-#[test]
 fn a_node_without_power_is_replaced_and_drops_its_copies_when_it_returns() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = with_six(&rig);
@@ -147,28 +129,46 @@ fn a_node_without_power_is_replaced_and_drops_its_copies_when_it_returns() {
     cluster.wait_running("six, each once", "six-", LIMIT, six_without(victim)).unwrap();
 }
 
-#[test]
-fn a_rolling_restart_of_all_nodes_restarts_no_container() {
-    let Some(rig) = Rig::require(3) else { return };
-    let mut cluster = with_six(&rig);
-    let ids = |cluster: &Cluster<'_>| {
-        let containers = cluster.nodes().iter().map(|node| node.containers("six-").unwrap());
-        containers.flatten().map(|it| (it.name, it.id)).collect::<Vec<_>>()
-    };
-    let before = ids(&cluster);
-    under_load(&mut cluster, |cluster, writes| {
-        for number in 1..=3 {
-            cluster.node(number).stop().unwrap();
-            cluster.node(number).restart().unwrap();
-            cluster.wait_ready().unwrap();
-            writes(2);
-        }
-    });
-    assert_eq!(ids(&cluster), before);
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn a_rolling_restart_of_all_nodes_restarts_no_container() {
+        let Some(rig) = Rig::require(3) else { return };
+        let mut cluster = with_six(&rig);
+        let ids = |cluster: &Cluster<'_>| {
+            let containers = cluster.nodes().iter().map(|node| node.containers("six-").unwrap());
+            containers.flatten().map(|it| (it.name, it.id)).collect::<Vec<_>>()
+        };
+        let before = ids(&cluster);
+        under_load(&mut cluster, |cluster, writes| {
+            for number in 1..=3 {
+                cluster.node(number).stop().unwrap();
+                cluster.node(number).restart().unwrap();
+                cluster.wait_ready().unwrap();
+                writes(2);
+            }
+        });
+        assert_eq!(ids(&cluster), before);
+    }
+
+    #[test]
+    fn all_nodes_lose_their_power_and_nothing_is_lost() {
+        let Some(rig) = Rig::require(3) else { return };
+        let mut cluster = formed(&rig);
+        under_load(&mut cluster, |cluster, writes| {
+            for number in 1..=3 {
+                cluster.node(number).kill().unwrap();
+            }
+            for number in 1..=3 {
+                cluster.node(number).spawn().unwrap();
+            }
+            for number in 1..=3 {
+                cluster.node(number).wait_ready().unwrap();
+            }
+            writes(3);
+        });
+    }
 
     #[test]
     fn a_replica_goes_where_its_port_is_free() {

@@ -151,54 +151,6 @@ fn events(docker: &smr_integration::Docker, since: i64) -> Vec<Value> {
 }
 
 #[test]
-fn a_change_that_fails_stops_and_the_old_replicas_serve() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = formed(&rig);
-    let before = Moment::note(&rig);
-    let path = cluster[1].file("broken.yaml", &broken("broken")).unwrap();
-    let applied = cluster[1].smrctl(&["apply", &path, "--wait"]).unwrap();
-    assert_eq!(applied.code, 1, "{applied:?}");
-    let view = wait_state(&cluster, "paused");
-    let message = view["rollout"]["message"].as_str().unwrap();
-    assert!(message.starts_with("replica ") && message.contains(" is in state "), "{message}");
-    assert_eq!(view["rollout"]["changed"].as_object().unwrap().len(), 1, "{view}");
-    let waited = cluster[3].smrctl(&["rollout", "status", WEB, "--wait"]).unwrap();
-    assert_eq!(waited.code, 1, "{waited:?}");
-
-    cluster[3].ok(&["rollout", "undo", WEB]).unwrap();
-    wait_state(&cluster, "completed");
-    all_say(&rig, "one");
-
-    // A missing image stops no running container, and a corrected definition supersedes it.
-    let absent = web("absent", "").replace("tag: latest", "tag: absent");
-    let path = cluster[1].file("absent.yaml", &absent).unwrap();
-    cluster[1].ok(&["apply", &path]).unwrap();
-    wait("a replica that wants the image", LIMIT, || {
-        let view = rollout(&cluster);
-        let changed = view["rollout"]["changed"].as_object().map_or(0, serde_json::Map::len);
-        let is_current = view["rollout"]["to"] == view["generation"];
-        if is_current && changed == 1 { Ok(()) } else { Err(view.to_string()) }
-    })
-    .unwrap();
-    cluster[1].apply(&web("better", "")).unwrap();
-    wait_state(&cluster, "completed");
-    all_say(&rig, "better");
-    assert_eq!(before.fewest_served(&rig), 6, "all the time");
-
-    // With `onFailure: rollback`, it rolls back automatically.
-    let path = cluster[1]
-        .file(
-            "back.yaml",
-            &broken("worse").replace("envs:", "update: {onFailure: rollback}\n  envs:"),
-        )
-        .unwrap();
-    let applied = cluster[1].smrctl(&["apply", &path, "--wait"]).unwrap();
-    assert_eq!(applied.code, 1, "{applied:?}");
-    wait_state(&cluster, "rolled_back");
-    all_say(&rig, "better");
-}
-
-#[test]
 fn draining_a_node_moves_its_replicas_without_a_gap() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = formed(&rig);
@@ -213,6 +165,54 @@ fn draining_a_node_moves_its_replicas_without_a_gap() {
 
 mod long {
     use super::*;
+
+    #[test]
+    fn a_change_that_fails_stops_and_the_old_replicas_serve() {
+        let Some(rig) = Rig::require(3) else { return };
+        let cluster = formed(&rig);
+        let before = Moment::note(&rig);
+        let path = cluster[1].file("broken.yaml", &broken("broken")).unwrap();
+        let applied = cluster[1].smrctl(&["apply", &path, "--wait"]).unwrap();
+        assert_eq!(applied.code, 1, "{applied:?}");
+        let view = wait_state(&cluster, "paused");
+        let message = view["rollout"]["message"].as_str().unwrap();
+        assert!(message.starts_with("replica ") && message.contains(" is in state "), "{message}");
+        assert_eq!(view["rollout"]["changed"].as_object().unwrap().len(), 1, "{view}");
+        let waited = cluster[3].smrctl(&["rollout", "status", WEB, "--wait"]).unwrap();
+        assert_eq!(waited.code, 1, "{waited:?}");
+
+        cluster[3].ok(&["rollout", "undo", WEB]).unwrap();
+        wait_state(&cluster, "completed");
+        all_say(&rig, "one");
+
+        // A missing image stops no running container, and a corrected definition supersedes it.
+        let absent = web("absent", "").replace("tag: latest", "tag: absent");
+        let path = cluster[1].file("absent.yaml", &absent).unwrap();
+        cluster[1].ok(&["apply", &path]).unwrap();
+        wait("a replica that wants the image", LIMIT, || {
+            let view = rollout(&cluster);
+            let changed = view["rollout"]["changed"].as_object().map_or(0, serde_json::Map::len);
+            let is_current = view["rollout"]["to"] == view["generation"];
+            if is_current && changed == 1 { Ok(()) } else { Err(view.to_string()) }
+        })
+        .unwrap();
+        cluster[1].apply(&web("better", "")).unwrap();
+        wait_state(&cluster, "completed");
+        all_say(&rig, "better");
+        assert_eq!(before.fewest_served(&rig), 6, "all the time");
+
+        // With `onFailure: rollback`, it rolls back automatically.
+        let path = cluster[1]
+            .file(
+                "back.yaml",
+                &broken("worse").replace("envs:", "update: {onFailure: rollback}\n  envs:"),
+            )
+            .unwrap();
+        let applied = cluster[1].smrctl(&["apply", &path, "--wait"]).unwrap();
+        assert_eq!(applied.code, 1, "{applied:?}");
+        wait_state(&cluster, "rolled_back");
+        all_say(&rig, "better");
+    }
 
     #[test]
     fn a_rolling_update_and_its_undo_keep_every_replica_served() {

@@ -124,22 +124,22 @@ fn open_websocket(client: &TlsClient, address: SocketAddr) -> io::Result<BufRead
     if is_upgraded { Ok(socket) } else { Err(io::Error::other(head.join("\n"))) }
 }
 
-#[test]
-fn the_web_example_works_as_its_readme_says() {
-    let Some(lab) = smr_integration::Lab::require() else { return };
-    lab.image("busybox").unwrap();
-    let node = smr_integration::Node::start(&lab, "").unwrap();
-    let example = fs::canonicalize("../examples/web").unwrap();
-    node.ok(&["apply", example.to_str().unwrap(), "--wait"]).unwrap();
-    let root = node.file("root.pem", &node.ok(&["cert", "root"]).unwrap()).unwrap();
-    for url in ["https://web.localhost", "http://www.web.localhost", "http://127.0.0.1:8092"] {
-        let page = lab.curl(&["--noproxy", "*", "--location", "--cacert", &root, url]).unwrap();
-        assert!(page.starts_with("Hello from web-site-"), "{url}: {page}");
-    }
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn the_web_example_works_as_its_readme_says() {
+        let Some(lab) = smr_integration::Lab::require() else { return };
+        lab.image("busybox").unwrap();
+        let node = smr_integration::Node::start(&lab, "").unwrap();
+        let example = fs::canonicalize("../examples/web").unwrap();
+        node.ok(&["apply", example.to_str().unwrap(), "--wait"]).unwrap();
+        let root = node.file("root.pem", &node.ok(&["cert", "root"]).unwrap()).unwrap();
+        for url in ["https://web.localhost", "http://www.web.localhost", "http://127.0.0.1:8092"] {
+            let page = lab.curl(&["--noproxy", "*", "--location", "--cacert", &root, url]).unwrap();
+            assert!(page.starts_with("Hello from web-site-"), "{url}: {page}");
+        }
+    }
 
     #[test]
     fn a_websocket_stays_open_while_other_replicas_are_replaced() {
