@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use openraft::ServerState;
+use openraft::{BasicNode, ServerState, metrics::RaftServerMetrics};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
@@ -61,10 +61,13 @@ impl Election {
         let mut wait = self.random_wait(self.cluster.election_timeout);
         let mut timer_start = Instant::now();
         loop {
-            self.publish_leadership(&mut leading);
+            // A sole voter sleeps long, so a change that is marked as seen must be published. Read
+            // each channel once, and no other: openraft updates `metrics()` only after this one.
+            let metrics = server.borrow_and_update().clone();
+            let last_applied = *applied.borrow_and_update();
+            self.publish_leadership(&metrics, last_applied, &mut leading);
             let (_, last_contact) = self.cluster.last_leader_contact();
             let (electable, sole_voter) = {
-                let metrics = server.borrow_and_update();
                 let voters = &metrics.membership_config;
                 let mut ids = voters.membership().voter_ids();
                 let voter = voters.membership().voter_ids().any(|id| id == self.cluster.node_id);
@@ -87,7 +90,7 @@ impl Election {
                 wait = self.random_wait(self.cluster.election_timeout);
                 timer_start = last_contact;
             }
-            let ready = leading.is_none_or(|term| *applied.borrow_and_update() >= term.start_index);
+            let ready = leading.is_none_or(|term| last_applied >= term.start_index);
             // A sole voter cannot lose contact with other voters, so it can poll slowly.
             let poll_interval =
                 if sole_voter { self.cluster.propose_timeout } else { self.cluster.heartbeat };
@@ -103,24 +106,28 @@ impl Election {
     }
 
     /// Publishes the current leadership.
-    fn publish_leadership(&self, leading: &mut Option<LeaderTerm>) {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+    fn publish_leadership(
+        &self,
+        metrics: &RaftServerMetrics<NodeId, BasicNode>,
+        last_applied: u64,
+        leading: &mut Option<LeaderTerm>,
+    ) {
         let is_leader = metrics.state == ServerState::Leader;
-        let term = metrics.current_term;
+        let term = metrics.vote.leader_id().term;
         let me = self.cluster.node_id;
         let mut now = Leadership { leader: None, term, is_me: false, ready: false };
         if is_leader {
             if leading.is_none_or(|known| known.term != term) {
-                *leading =
-                    Some(LeaderTerm { term, start_index: metrics.last_log_index.unwrap_or(0) });
+                let last_log = self.raft.data_metrics().borrow().last_log;
+                let start_index = last_log.map_or(0, |id| id.index);
+                *leading = Some(LeaderTerm { term, start_index });
             }
             let since = self.cluster.leading_since(term);
             let quorum = self.cluster.has_quorum(&metrics.membership_config, since);
             self.cluster.suspended.store(!quorum, Ordering::Relaxed);
             if quorum {
                 let start_index = leading.map_or(u64::MAX, |term| term.start_index);
-                let ready = *self.cluster.applied.borrow() >= start_index;
+                let ready = last_applied >= start_index;
                 now = Leadership { leader: Some(me), term, is_me: true, ready };
             }
         } else {
@@ -130,7 +137,6 @@ impl Election {
             let known = metrics.current_leader.filter(|id| *id != me);
             now.leader = known.filter(|_| last_contact.elapsed() <= self.cluster.leader_timeout());
         }
-        drop(metrics);
         self.cluster.leadership.send_if_modified(|published| {
             let changed = *published != now;
             *published = now;

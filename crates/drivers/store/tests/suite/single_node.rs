@@ -37,6 +37,23 @@ async fn restart_restores_everything_that_was_acknowledged() {
     store.shutdown().await;
 }
 
+/// A sole voter polls only once per `propose_timeout`, so it must not miss a notification.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_voter_publishes_its_leadership_after_every_start() {
+    let dir = tempfile::tempdir().unwrap();
+    for start in 0..40 {
+        let mut options = options(&dir);
+        options.propose_timeout = Duration::from_hours(1);
+        let store = Store::open(options).await.unwrap();
+        let mut leadership = store.leadership();
+        let ready = leadership.wait_for(|it| it.ready);
+        let is_ready = tokio::time::timeout(Duration::from_mins(1), ready).await.is_ok();
+        assert!(is_ready, "start {start}");
+        store.put("/start", "x").await.unwrap();
+        store.shutdown().await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_compare_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
