@@ -63,8 +63,13 @@ pub fn install_as(
 /// Builds the image of a recipe into the cache if it is missing, so that [`install`] works without
 /// a network, as in a lab.
 pub fn prepare(name: &str, progress: &dyn Fn(&str)) -> Result<()> {
+    root_archive(name, progress).map(drop)
+}
+
+/// Returns the path of a tar file with the root file system of a recipe.
+pub fn root_archive(name: &str, progress: &dyn Fn(&str)) -> Result<PathBuf> {
     let recipe = find(name)?;
-    archive(recipe, &recipe.stamp(), progress).map(drop)
+    archive(recipe, &recipe.stamp(), progress)
 }
 
 fn find(name: &str) -> Result<&'static Recipe> {

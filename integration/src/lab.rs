@@ -95,20 +95,9 @@ impl Lab {
         folders: &[&str],
         wire: impl FnOnce(u32) -> Result<()>,
     ) -> Result<Self> {
-        remove_leftovers();
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("{}-{number}", std::process::id());
-        let dir = Path::new(ROOT).join(&name);
-        fs::create_dir_all(&dir).with_context(|| format!("create `{}`", dir.display()))?;
-        fs::write(dir.join("daemon.json"), "{}")?;
-        let holder = start_host(&dir, folders)?;
-        wire(holder.id())?;
-        let docker = Docker::new(&dir.join("docker.sock"));
-        let group = cpu::Group::create(&format!("smr-lab-{name}"));
+        let mut lab = Self::without_engine(folders, wire)?;
         let fetched = version.map(|version| version.programs(&|line| eprintln!("{line}")));
-        let programs = fetched.transpose()?;
-        let lab = Self { dir, holder, dockerd: Mutex::new(None), docker, programs, group };
+        lab.programs = fetched.transpose()?;
         if let Some(version) = version {
             lab.start_dockerd().with_context(|| format!("start Docker {version}"))?;
             // Shown if the test fails. Debian's upcoming release may ship a newer version by now.
@@ -120,6 +109,33 @@ impl Lab {
         lab.image("busybox")?;
         images::install_as(&lab.docker, "busybox", "busybox:latest", &|_| ())?;
         Ok(lab)
+    }
+
+    /// Creates the directory and the namespace. Nothing listens on the engine's socket yet.
+    pub(crate) fn without_engine(
+        folders: &[&str],
+        wire: impl FnOnce(u32) -> Result<()>,
+    ) -> Result<Self> {
+        remove_leftovers();
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let name = format!("{}-{number}", std::process::id());
+        let dir = Path::new(ROOT).join(&name);
+        fs::create_dir_all(&dir).with_context(|| format!("create `{}`", dir.display()))?;
+        fs::write(dir.join("daemon.json"), "{}")?;
+        let holder = start_host(&dir, folders)?;
+        wire(holder.id())?;
+        let docker = Docker::new(&dir.join("docker.sock"));
+        let group = cpu::Group::create(&format!("smr-lab-{name}"));
+        Ok(Self { dir, holder, dockerd: Mutex::new(None), docker, programs: None, group })
+    }
+
+    /// Lets the running engine pull from this `HOST:PORT` without TLS.
+    pub fn allow_plain_registry(&self, address: &str) -> Result<()> {
+        let settings = json!({"insecure-registries": [address]});
+        fs::write(self.dir.join("daemon.json"), settings.to_string())?;
+        let pid = self.running().as_ref().context("the engine does not run")?.id();
+        process::signal(pid, "HUP")
     }
 
     /// Imports one of the test images; see [`images::RECIPES`].
@@ -347,7 +363,7 @@ impl Drop for Lab {
 }
 
 /// Builds a command that runs in the namespaces of the process `holder`.
-pub(crate) fn in_namespace(holder: u32, program: impl AsRef<OsStr>) -> Command {
+pub fn in_namespace(holder: u32, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("nsenter");
     let mounts = |process: &str| fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
     if mounts(&holder.to_string()) != mounts("self") {

@@ -45,7 +45,7 @@ pub use docker::Docker;
 pub use docker_version::{DockerPrograms, DockerVersion};
 pub use firewalld::Firewalld;
 pub use git_server::{GitRepository, GitServer, LOGIN, Launcher};
-pub use lab::Lab;
+pub use lab::{Lab, in_namespace};
 pub use netns::{enter_network, in_network};
 pub use node::{Node, client_binary, clock_library, next_binary, smr_binary};
 pub use pebble::{Pebble, PebbleOptions};

@@ -33,10 +33,11 @@ pub fn stop(pid: u32, patience: Duration) -> Result<()> {
     Ok(())
 }
 
-/// Kills every process whose command line contains `dir`, and all their descendants. This covers
+/// Kills every process whose command line names a file in `dir`, and all their descendants. This covers
 /// the shims and containers that remain after dockerd is killed.
 pub fn kill_all_of(dir: &Path) -> Result<()> {
-    let needle = dir.to_string_lossy().into_owned();
+    // With the slash, because the lab `7-1` must not match `7-10`.
+    let needle = format!("{}/", dir.display());
     let own = std::process::id();
     let table = processes();
     let mut doomed: Vec<u32> = table

@@ -129,6 +129,17 @@ impl Rig {
         Ok(Self { hosts, routers: Vec::new(), switch })
     }
 
+    /// Starts a rig whose hosts run no engine. The caller serves each [`Lab::docker`] socket.
+    pub fn without_engines(hosts: u32) -> Result<Self> {
+        let switch = Switch::start()?;
+        let host = |number| {
+            let lab = Lab::without_engine(&[], |holder| switch.plug(number, holder))?;
+            Ok(Host { number, lab })
+        };
+        let hosts = (1..=hosts).map(host).collect::<Result<_>>()?;
+        Ok(Self { hosts, routers: Vec::new(), switch })
+    }
+
     /// Like [`require`](Self::require), with one host for each of these Docker versions.
     ///
     /// # Panics

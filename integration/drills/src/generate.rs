@@ -1,0 +1,111 @@
+//! Turns a seed into a sequence.
+
+use smr_integration::Random;
+
+use crate::{
+    applications::{APPLICATIONS, Application},
+    coverage::{Combination, combinations},
+    hosts::HOSTS,
+    operations::{OPERATIONS, Operation, UPGRADE, release_of, was_deployable},
+    sequence::{ProjectPlan, Sequence, Step},
+    ways::Way,
+};
+
+/// The number of steps, without an upgrade.
+const STEPS: u64 = 6;
+/// One of this many seeds begins with an upgrade.
+const UPGRADE_EVERY: u64 = 5;
+/// The number of variants of a step.
+const VARIANTS: u64 = 8;
+
+impl Sequence {
+    /// Returns the sequence of a seed.
+    ///
+    /// Chance alone would take long to reach every operation on every service. Each seed therefore
+    /// features one combination, in turn, and most of its other steps concern the same service.
+    pub fn generate(seed: u64) -> Self {
+        let mut random = Random::new(seed);
+        let featured: Vec<Combination> = combinations().filter(|it| !it.0.is_on_node()).collect();
+        // The stride is a large prime, so that adjacent seeds differ and all combinations occur.
+        let count = featured.len() as u64;
+        let (operation, way, application) = featured[(seed % count * 7919 % count) as usize];
+        let mut projects = vec![project(&mut random, "shop", way, Some(application))];
+        if random.chance(60) {
+            let ways: Vec<Way> = Way::ALL.into_iter().filter(|it| *it != Way::Run).collect();
+            let way = *random.pick(&ways);
+            projects.push(project(&mut random, "blog", way, None));
+        }
+        if way != Way::Run && random.chance(35) {
+            projects.push(project(&mut random, "misc", Way::Run, None));
+        }
+        let mut sequence = Self { seed: Some(seed), projects, steps: Vec::new() };
+        if seed.is_multiple_of(UPGRADE_EVERY) {
+            sequence.begin_with_upgrade(&mut random, (seed / UPGRADE_EVERY % VARIANTS) as u32);
+        }
+        let place = random.below(STEPS);
+        for index in 0..STEPS {
+            let wanted = (index == place).then_some(operation);
+            let step = sequence.step(&mut random, wanted, application);
+            sequence.steps.push(step);
+        }
+        sequence
+    }
+
+    fn begin_with_upgrade(&mut self, random: &mut Random, variant: u32) {
+        let is_old = |way, it: &Application| was_deployable(release_of(variant), way, it);
+        if !self.projects.iter().any(|it| it.applications.iter().all(|own| is_old(it.way, own))) {
+            let mut old = project(random, "old", Way::Definitions, APPLICATIONS.get(1));
+            old.applications.retain(|it| is_old(Way::Definitions, it));
+            self.projects.push(old);
+        }
+        self.steps.push(Step { operation: &UPGRADE, target: None, during: None, node: 1, variant });
+    }
+
+    fn step(
+        &self,
+        random: &mut Random,
+        wanted: Option<&'static Operation>,
+        featured: &Application,
+    ) -> Step {
+        loop {
+            let operation = wanted.unwrap_or_else(|| *random.pick(OPERATIONS));
+            let services = self
+                .projects
+                .iter()
+                .flat_map(|it| it.applications.iter().map(move |own| (it, *own)));
+            let mut targets: Vec<_> =
+                services.filter(|(it, own)| operation.applies_to(it.way, own)).collect();
+            if targets.is_empty() || *operation == UPGRADE {
+                continue;
+            }
+            let is_featured = |(it, own): &(&ProjectPlan, &Application)| {
+                **it == self.projects[0] && *own == featured
+            };
+            if targets.iter().any(is_featured) && (wanted.is_some() || random.chance(75)) {
+                targets.retain(is_featured);
+            }
+            let (project, application) = *random.pick(&targets);
+            let target = (!operation.is_on_node()).then(|| (project.name.clone(), application));
+            let others: Vec<_> =
+                OPERATIONS.iter().copied().filter(|it| it.is_on_node() && it.may_overlap).collect();
+            let overlaps = target.is_some() && operation.may_overlap && random.chance(30);
+            let during = overlaps.then(|| *random.pick(&others));
+            let (node, variant) =
+                (random.below(HOSTS.into()) as u32 + 1, random.below(VARIANTS) as u32);
+            return Step { operation, target, during, node, variant };
+        }
+    }
+}
+
+/// Returns a project with at least one application.
+fn project(
+    random: &mut Random,
+    name: &str,
+    way: Way,
+    needed: Option<&'static Application>,
+) -> ProjectPlan {
+    let mut applications: Vec<_> = APPLICATIONS.iter().filter(|it| way.can_deploy(it)).collect();
+    let needed = needed.unwrap_or_else(|| *random.pick(&applications));
+    applications.retain(|it| *it == needed || random.chance(40));
+    ProjectPlan { name: name.to_owned(), way, applications }
+}

@@ -1,0 +1,195 @@
+//! The machines of a drill: their engines and nodes, and what can happen to them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+use smr_integration::{Node, Rig, smr_binary, wait};
+
+use crate::{
+    memory::MemoryEngine,
+    operations::release_of,
+    operator::Operator,
+    registry::{ADDRESS, Registry},
+};
+
+/// The number of hosts. The cluster begins with all but the last.
+pub(crate) const HOSTS: u32 = 4;
+const LIMIT: Duration = Duration::from_mins(1);
+
+/// The kind of engines that the nodes of a drill use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Engines {
+    /// Engines that start no processes. Traffic is not judged.
+    Memory,
+    /// Docker.
+    Real,
+}
+
+pub(crate) struct Hosts<'a> {
+    pub(crate) rig: &'a Rig,
+    pub(crate) operator: &'a Operator<'a>,
+    /// The members of the cluster, by host number.
+    nodes: BTreeMap<u32, Node<'a>>,
+    /// The in-memory engines, by host number; empty on real hosts.
+    engines: BTreeMap<u32, MemoryEngine>,
+}
+
+impl<'a> Hosts<'a> {
+    pub(crate) fn new(
+        rig: &'a Rig,
+        operator: &'a Operator<'a>,
+        registry: &Registry,
+    ) -> Result<Self> {
+        let mut engines = BTreeMap::new();
+        for host in rig.hosts() {
+            if let Registry::Memory(catalog) = registry {
+                engines.insert(host.number(), MemoryEngine::start(host, Arc::clone(catalog))?);
+            } else {
+                host.allow_plain_registry(ADDRESS)?;
+            }
+        }
+        Ok(Self { rig, operator, nodes: BTreeMap::new(), engines })
+    }
+
+    pub(crate) fn members(&self) -> BTreeSet<u32> {
+        self.nodes.keys().copied().collect()
+    }
+
+    pub(crate) fn node(&mut self, host: u32) -> Result<&mut Node<'a>> {
+        self.nodes.get_mut(&host).with_context(|| format!("n{host} is no member"))
+    }
+
+    /// Starts the cluster with this binary.
+    pub(crate) fn form(&mut self, binary: &Path) -> Result<()> {
+        (1..HOSTS).try_for_each(|host| self.add(host, binary))?;
+        self.wait_voters()
+    }
+
+    /// Waits until the cluster can lose any node without losing its quorum.
+    pub(crate) fn wait_voters(&self) -> Result<()> {
+        wait("three voters", LIMIT, || {
+            let status = self.json("smrctl cluster status -o json")?;
+            let count = status["voters"].as_array().map_or(0, Vec::len);
+            if count == 3 { Ok(()) } else { Err(status.to_string()) }
+        })?;
+        self.wait_ready()
+    }
+
+    /// Starts a new node. It joins the others, if there are any.
+    pub(crate) fn add(&mut self, number: u32, binary: &Path) -> Result<()> {
+        let host = &self.rig[number];
+        let mut config = format!(
+            "[node]\nname = \"n{number}\"\nips = [\"{}\"]\n[api]\nlisten = [\"0.0.0.0:1443\"]\n\
+             [cluster]\nlisten = [\"0.0.0.0:9212\"]\n",
+            host.address()
+        );
+        if !self.nodes.is_empty() {
+            let token = self.operator.look("smrctl token create --quiet")?;
+            ensure!(token.code == 0, "cannot create a token: {}", token.stderr);
+            let file = host.dir().join("token");
+            fs::write(&file, token.stdout)?;
+            config += &format!("token_file = \"{}\"\n", file.display());
+        }
+        let node = Node::prepare(host, binary, &config)?;
+        if binary == release_of(u32::MAX).binary_path() {
+            give_own_socket(&node)?;
+        }
+        self.nodes.entry(number).or_insert(node).restart()
+    }
+
+    /// Stops a node for good, and erases its state.
+    pub(crate) fn erase(&mut self, host: u32) -> Result<()> {
+        let mut node = self.nodes.remove(&host).context("only a member can be erased")?;
+        node.stop()?;
+        node.purge()?;
+        for dir in ["data", "home"] {
+            fs::remove_dir_all(node.dir().join(dir))?;
+        }
+        Ok(())
+    }
+
+    /// Replaces a node's binary with the one under test and restarts it, as a package manager does.
+    pub(crate) fn upgrade(&mut self, host: u32) -> Result<()> {
+        let node = self.node(host)?;
+        node.stop()?;
+        for name in ["smr", "smrctl", "smrmgr"] {
+            let link = node.dir().join("bin").join(name);
+            fs::remove_file(&link)?;
+            symlink(smr_binary()?, link)?;
+        }
+        give_own_socket(node)?;
+        node.restart()
+    }
+
+    pub(crate) fn stop_engine(&self, host: u32) -> Result<()> {
+        match self.engines.get(&host) {
+            Some(engine) => engine.stop(),
+            None => self.rig[host].stop_dockerd()?,
+        }
+        Ok(())
+    }
+
+    pub(crate) fn start_engine(&self, host: u32) -> Result<()> {
+        self.engines.get(&host).map_or_else(|| self.rig[host].start_dockerd(), MemoryEngine::resume)
+    }
+
+    pub(crate) fn cut_power(&mut self, host: u32) -> Result<()> {
+        self.rig.cut(host)?;
+        self.node(host)?.kill()?;
+        match self.engines.get(&host) {
+            Some(engine) => engine.power_off(),
+            None => self.rig[host].power_off()?,
+        }
+        Ok(())
+    }
+
+    /// Starts the engine and the node of a machine that was off.
+    pub(crate) fn boot(&mut self, host: u32) -> Result<()> {
+        // They were in memory.
+        for entry in fs::read_dir(self.node(host)?.dir().join("secrets"))? {
+            fs::remove_dir_all(entry?.path())?;
+        }
+        self.start_engine(host)?;
+        self.node(host)?.restart()
+    }
+
+    /// Waits until every member is listed as ready.
+    pub(crate) fn wait_ready(&self) -> Result<()> {
+        wait("all nodes to be ready", LIMIT, || {
+            let list = self.json("smrctl node ls -o json")?;
+            let nodes = list["items"].as_array().or(list.as_array()).into_iter().flatten();
+            let ready = nodes.filter(|node| node["health"]["state"] == "ready").count();
+            if ready == self.nodes.len() { Ok(()) } else { Err(format!("{ready} are")) }
+        })
+    }
+
+    fn json(&self, line: &str) -> Result<Value, String> {
+        let output = self.operator.look(line).map_err(|error| error.to_string())?;
+        serde_json::from_str(&output.stdout).map_err(|_| output.stderr)
+    }
+
+    /// Returns the requests that the in-memory engines could not answer.
+    pub(crate) fn unknown_requests(&self) -> BTreeSet<String> {
+        self.engines.values().flat_map(MemoryEngine::unknown_requests).collect()
+    }
+
+    pub(crate) fn log_files(&self) -> impl Iterator<Item = (u32, PathBuf)> {
+        self.rig.hosts().iter().map(|host| (host.number(), host.dir().join("node/smr.log")))
+    }
+}
+
+/// All hosts share `/run`, so each node needs another socket for Docker's API.
+fn give_own_socket(node: &Node) -> Result<()> {
+    let section = format!("[docker_api]\nsocket = \"{}\"\n", node.docker_socket().display());
+    node.reconfigure(
+        |text| if text.contains(&section) { text.to_owned() } else { section.clone() + text },
+    )
+}

@@ -1,0 +1,265 @@
+//! Runs one sequence on hosts of its own.
+
+use std::{
+    fs,
+    path::Path,
+    sync::{Arc, mpsc},
+    thread,
+    time::Duration,
+};
+
+use anyhow::{Context as _, Error, Result, anyhow, ensure};
+use smr_integration::{Rig, pace, smr_binary};
+
+use crate::{
+    applications::{Replicas, Storage},
+    drill::{Drill, Target},
+    hosts::{Engines, HOSTS, Hosts},
+    judge::{Expectation, Judge, Rule, Violation, service_key},
+    operations::{Action, Impact, NodeStep, Operation, was_deployable},
+    operator::Operator,
+    project::Project,
+    registry::{OUTSIDE, Registry, Server},
+    sequence::{Sequence, Step},
+    ways::LOGIN,
+};
+
+/// How long a node is away while another operation runs, by variant: too short to be missed, and
+/// long enough for its replicas to move.
+const ABSENCES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(9)];
+/// The unit in which the starts of two overlapping operations differ.
+const OFFSET: Duration = Duration::from_millis(600);
+
+/// A sequence that did not pass.
+pub(crate) struct Failure {
+    /// The number of steps that had begun.
+    pub(crate) steps: usize,
+    pub(crate) error: Error,
+    pub(crate) script: String,
+}
+
+impl Failure {
+    /// Returns the broken rule, or `None` if the drill itself has failed.
+    pub(crate) fn rule(&self) -> Option<Rule> {
+        self.error.downcast_ref::<Violation>().map(|it| it.rule)
+    }
+}
+
+/// Runs a sequence. If it fails, its transcript and the nodes' logs are copied into `logs`.
+pub(crate) fn run(sequence: &Sequence, engines: Engines, logs: &Path) -> Result<(), Failure> {
+    let (mut steps, mut script) = (0, String::new());
+    let result = with_hosts(engines, |hosts, drill| {
+        let (operator, judge) = (drill.operator, drill.judge);
+        let result = thread::scope(|scope| {
+            let ((_containers, first), (_traffic, second)) = (mpsc::channel(), mpsc::channel());
+            scope.spawn(|| judge.watch_containers(first));
+            scope.spawn(|| judge.watch_traffic(second));
+            play(sequence, hosts, drill, &mut steps)
+        });
+        // What the watch has seen came first, and may have caused the other error.
+        let result = judge.verdict().map_err(Error::from).and(result);
+        let unknown = hosts.unknown_requests();
+        let result = if unknown.is_empty() {
+            result
+        } else {
+            Err(anyhow!("the in-memory engine lacks {unknown:?}"))
+        };
+        if result.is_err() {
+            script = operator.record().script.clone();
+            keep_logs(hosts, logs)?;
+        }
+        result
+    });
+    result.map_err(|error| Failure { steps, error, script })
+}
+
+fn with_hosts(
+    engines: Engines,
+    work: impl FnOnce(&mut Hosts, &mut Drill) -> Result<()>,
+) -> Result<()> {
+    let (rig, registry, outside) = match engines {
+        Engines::Memory => (Rig::without_engines(HOSTS)?, Registry::Memory(Arc::default()), None),
+        Engines::Real => {
+            let mut rig = Rig::start(HOSTS)?;
+            let outside = rig.add_bare_machine(OUTSIDE)?;
+            let server = Server::start(outside, rig.dir())?;
+            (rig, Registry::Real(server), Some(outside))
+        }
+    };
+    let operator = Operator::new(&rig)?;
+    let judge = Judge::new(&rig, &operator, outside);
+    let mut drill = Drill {
+        operator: &operator,
+        judge: &judge,
+        registry: &registry,
+        projects: Vec::new(),
+        expectation: Expectation { members: (1..HOSTS).collect(), absent: None },
+        overlap: None,
+        last_version: 0,
+    };
+    work(&mut Hosts::new(&rig, &operator, &registry)?, &mut drill)
+}
+
+fn keep_logs(hosts: &Hosts, dir: &Path) -> Result<()> {
+    let operator = hosts.operator;
+    let state =
+        operator.look("smrctl ps -o wide; smrctl node ls; timeout 5 smrctl events --past")?;
+    let _ = fs::remove_dir_all(dir);
+    fs::create_dir_all(dir)?;
+    fs::write(dir.join("transcript"), &operator.record().transcript)?;
+    fs::write(dir.join("state"), state.stdout + &state.stderr)?;
+    for (host, file) in hosts.log_files().filter(|(_, file)| file.exists()) {
+        fs::copy(file, dir.join(format!("n{host}.log")))?;
+    }
+    Ok(())
+}
+
+fn play(
+    sequence: &Sequence,
+    hosts: &mut Hosts,
+    drill: &mut Drill,
+    begun: &mut usize,
+) -> Result<()> {
+    let release = sequence.release();
+    if let Some(release) = release {
+        let name = release.name();
+        ensure!(
+            release.binary_path().exists(),
+            "no binary of {name}; run `cargo xtask released {name}`"
+        );
+        drill.operator.by_hand(&format!("Form the cluster with the binary of {name}"));
+    }
+    hosts.form(&release.map_or_else(smr_binary, |it| Ok(it.binary_path()))?)?;
+    drill.operator.write("login.yaml", LOGIN)?;
+    drill.operator.must("smrctl apply login.yaml")?;
+    // What an old release cannot deploy follows its upgrade.
+    let (first, later): (Vec<_>, Vec<_>) = sequence.projects.iter().partition(|plan| {
+        release
+            .is_none_or(|old| plan.applications.iter().all(|it| was_deployable(old, plan.way, it)))
+    });
+    let (upgrade, others) = sequence.steps.split_at(release.iter().count());
+    for (plans, steps) in [(first, upgrade), (later, others)] {
+        for plan in plans {
+            let project = drill.add_project(&plan.name, plan.way, &plan.applications)?;
+            drill.deploy(project)?;
+        }
+        drill.settle()?;
+        for step in steps {
+            *begun += 1;
+            take(step, hosts, drill)?;
+        }
+    }
+    Ok(())
+}
+
+/// Takes one step, and holds the cluster to what its operations promise.
+fn take(step: &Step, hosts: &mut Hosts, drill: &mut Drill) -> Result<()> {
+    let members = hosts.members();
+    let mut in_turn = members.range(step.node..).chain(&members).chain(&members).copied();
+    let (host, entry) = in_turn.next().zip(in_turn.next()).context("the cluster has members")?;
+    drill.operator.move_to(entry);
+    drill.operator.note(&format!("\n# {step}, through n{entry}"));
+
+    let on_node = step.during.or(Some(step.operation).filter(|it| it.is_on_node()));
+    let own = step.target.as_ref().map(|(project, _)| project);
+    let impact = |project: &str| {
+        let on_service = own.filter(|own| *own == project).map(|_| step.operation.impact);
+        on_service.max(on_node.map(|it| it.impact)).unwrap_or(Impact::None)
+    };
+    let mut untouched = drill.judge.containers();
+    let on_host: Vec<String> =
+        untouched.iter().filter(|it| it.host == host).map(|it| it.service.clone()).collect();
+    untouched.retain(|it| it.is_running && impact(&it.project) == Impact::None);
+    let keeps_serving = |it: &&Project| {
+        it.is_deployed && it.way.has_rollouts() && impact(&it.name) <= Impact::Replaces
+    };
+    drill.judge.knowledge().serving =
+        drill.projects.iter().filter(keeps_serving).cloned().collect();
+    for (key, (project, service)) in drill.services_with_data() {
+        let is_lost = impact(&project.name) == Impact::LosesNode && on_host.contains(&key);
+        if is_lost && service.application.storage == Storage::Container {
+            drill.give_up_data(project, service);
+        }
+    }
+
+    match on_node {
+        None => act_on_service(step, drill)?,
+        Some(operation) if step.during.is_some() => overlap(step, operation, host, hosts, drill)?,
+        Some(operation) => {
+            let pinned = pinned_hosts(drill);
+            let while_absent = &mut || {
+                drill.expectation.absent = Some(host);
+                drill.settle()
+            };
+            act_on_node(operation, &mut NodeStep { hosts, host, pinned, while_absent })?;
+        }
+    }
+    drill.expectation = Expectation { members: hosts.members(), absent: None };
+    drill.settle()?;
+    Ok(drill.judge.check_untouched(&untouched)?)
+}
+
+fn act_on_service(step: &Step, drill: &mut Drill) -> Result<()> {
+    let (Action::OnService { run, .. }, Some((name, application))) =
+        (&step.operation.action, &step.target)
+    else {
+        return Ok(());
+    };
+    let project =
+        drill.projects.iter().position(|it| it.name == *name).context("no such project")?;
+    let mut services = drill.projects[project].services.iter();
+    let service =
+        services.position(|it| it.application == *application).context("no such service")?;
+    run(drill, Target { project, service, variant: step.variant })
+}
+
+fn act_on_node(operation: &Operation, step: &mut NodeStep) -> Result<()> {
+    if let Action::OnNode(run) = operation.action {
+        run(step)?;
+    }
+    step.hosts.wait_ready()
+}
+
+/// Runs the operation on a service on another thread, because a node dies with the thread that
+/// started it.
+fn overlap(
+    step: &Step,
+    on_node: &Operation,
+    host: u32,
+    hosts: &mut Hosts,
+    drill: &mut Drill,
+) -> Result<()> {
+    let (disturbing, overlap) = mpsc::channel();
+    drill.overlap = Some(overlap);
+    let (absence, offset) = (ABSENCES[step.variant as usize % 2], OFFSET * (step.variant / 2));
+    let result = thread::scope(|scope| {
+        let on_service = scope.spawn(|| {
+            pace(OFFSET);
+            act_on_service(step, drill)
+        });
+        pace(offset);
+        let while_absent = &mut || {
+            pace(absence);
+            Ok(())
+        };
+        let result =
+            act_on_node(on_node, &mut NodeStep { hosts, host, pinned: Vec::new(), while_absent });
+        drop(disturbing);
+        result.and(on_service.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    drill.overlap = None;
+    result
+}
+
+/// Returns the hosts with containers that a drain does not move, except for global ones.
+fn pinned_hosts(drill: &Drill) -> Vec<u32> {
+    let mut staying = Vec::new();
+    for project in &drill.projects {
+        let services =
+            project.services.iter().filter(|it| it.application.replicas != Replicas::OnEveryNode);
+        let services = services.filter(|it| project.is_pinned(it) || !project.way.has_rollouts());
+        staying.extend(services.map(|it| service_key(&project.name, it.application.name)));
+    }
+    let containers = drill.judge.containers().into_iter();
+    containers.filter(|it| staying.contains(&it.service)).map(|it| it.host).collect()
+}

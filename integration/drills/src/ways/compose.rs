@@ -1,0 +1,91 @@
+//! A project as a Compose file, for the three commands that deploy one.
+
+use serde_json::{Value, json};
+
+use super::Way;
+use crate::{
+    applications::{CONFIG_PATH, DATA_PATH, Replicas, Storage},
+    project::{Project, Service},
+    registry::REPOSITORY,
+};
+
+const ROUTES_LABEL: &str = "io.smr.routes";
+
+pub(super) fn files(project: &Project) -> Vec<(String, String)> {
+    let (mut files, mut text, mut rest) = (Vec::new(), "services:\n".to_owned(), json!({}));
+    // `docker compose` mounts the file itself, so each version gets a new one.
+    let mut file = |kind: &str, version: u32| {
+        files.push((format!("{}/{kind}-{version}", project.name), format!("{version}\n")));
+        json!({"file": format!("./{kind}-{version}")})
+    };
+    for it in &project.services {
+        let name = it.application.name;
+        text += &format!("  {}: {}\n", it.name, service(project, it));
+        if it.application.has_config {
+            rest["configs"][format!("{name}-conf")] = file("config", it.release.config);
+        }
+        if it.application.has_secret {
+            let mut secret = file("secret", it.release.secret);
+            if let Some(name) = &project.secret_name {
+                secret["name"] = name.as_str().into();
+            }
+            rest["secrets"][format!("{name}-password")] = secret;
+        }
+        if it.application.storage == Storage::NamedVolume {
+            rest["volumes"][name] = json!({});
+        }
+    }
+    for (section, content) in rest.as_object().into_iter().flatten() {
+        text += &format!("{section}: {content}\n");
+    }
+    files.push((format!("{}/compose.yaml", project.name), text));
+    files
+}
+
+fn service(project: &Project, service: &Service) -> Value {
+    let (way, application, name) = (project.way, service.application, service.application.name);
+    let mut shown = json!({
+        "image": format!("{REPOSITORY}:{}", service.tag()),
+        "environment": {"VARIABLE": service.release.variable.to_string()},
+        "labels": project.labels(service),
+        "deploy": match application.replicas {
+            Replicas::OnEveryNode => json!({"mode": "global"}),
+            _ => json!({"replicas": service.release.replicas}),
+        },
+    });
+    if way.has_rollouts() {
+        shown["deploy"]["update_config"] = json!({"failure_action": "rollback", "monitor": "1s"});
+    }
+    if way != Way::Stack {
+        shown["restart"] = "unless-stopped".into();
+    }
+    if application.has_config {
+        shown["configs"] = json!([{"source": format!("{name}-conf"), "target": CONFIG_PATH}]);
+    }
+    if application.has_secret {
+        shown["secrets"] = json!([{"source": format!("{name}-password"), "target": "password"}]);
+    }
+    if application.has_health_check {
+        shown["healthcheck"] =
+            json!({"test": ["CMD", "/app", "health"], "interval": "1s", "retries": 5});
+    }
+    if application.storage == Storage::NamedVolume {
+        shown["volumes"] = json!([format!("{name}:{DATA_PATH}")]);
+    }
+    if application.is_served {
+        let route = project.route(service);
+        match way {
+            Way::Stack => shown["deploy"]["labels"][ROUTES_LABEL] = route.to_string().into(),
+            Way::ComposeUp => shown["labels"][ROUTES_LABEL] = route.to_string().into(),
+            _ => shown["x-routes"] = json!([route]),
+        }
+        // Replicas of `docker compose` cannot share a port.
+        if way.has_rollouts() {
+            shown["ports"] = json!([format!("{}:80", project.port)]);
+        }
+    }
+    if let Some(other) = project.dependency(service) {
+        shown["depends_on"] = json!([other.name]);
+    }
+    shown
+}

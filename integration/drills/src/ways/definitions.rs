@@ -1,0 +1,91 @@
+//! A project as definitions. Each is written as one line of JSON, which keeps scripts short.
+
+use serde_json::{Value, json};
+
+use crate::{
+    applications::{CONFIG_PATH, DATA_PATH, Replicas, Storage},
+    project::{Project, Service},
+    registry::REPOSITORY,
+};
+
+fn document(kind: &str, group: &str, name: &str, spec: Value) -> String {
+    format!("{}\n", json!({"kind": kind, "meta": {"group": group, "name": name}, "spec": spec}))
+}
+
+pub(super) fn all(project: &Project) -> String {
+    let mut documents = Vec::new();
+    for service in &project.services {
+        let application = service.application;
+        if application.has_config {
+            let spec = json!({"data": {"conf": service.release.config.to_string()}});
+            documents.push(document("resource", &project.name, application.name, spec));
+        }
+        documents.extend(application.has_secret.then(|| secret(project, service)));
+        documents.push(document(
+            "containers",
+            &project.name,
+            &service.name,
+            spec(project, service),
+        ));
+    }
+    documents.join("---\n")
+}
+
+pub(crate) fn secret(project: &Project, service: &Service) -> String {
+    let spec = json!({"data": {"password": service.release.secret.to_string()}});
+    document("secret", &project.name, service.application.name, spec)
+}
+
+pub(super) fn gitops(project: &str, dir: &str) -> String {
+    let url = format!("file://{dir}/{project}");
+    document(
+        "gitops",
+        project,
+        "main",
+        json!({"repoURL": url, "revision": "main", "automaticSync": true}),
+    )
+}
+
+fn spec(project: &Project, service: &Service) -> Value {
+    let (group, application) = (&project.name, service.application);
+    let mut spec = json!({
+        "image": REPOSITORY,
+        "tag": service.tag(),
+        "envs": [format!("VARIABLE={}", service.release.variable)],
+        "labels": project.labels(service),
+        "networks": [{"group": "internal", "name": "cluster"}],
+        "update": {"onFailure": "rollback", "monitor": "1s"},
+    });
+    if application.replicas == Replicas::OnEveryNode {
+        spec["placement"] = json!({"strategy": "global"});
+    } else {
+        spec["placement"] = json!({"strategy": "spread"});
+        spec["replicas"] = service.release.replicas.into();
+    }
+    let name = application.name;
+    if application.has_config {
+        spec["resources"] =
+            json!([{"group": group, "name": name, "key": "conf", "mountPoint": CONFIG_PATH}]);
+    }
+    if application.has_secret {
+        spec["secrets"] = json!([{"group": group, "name": name, "key": "password"}]);
+    }
+    if application.has_health_check {
+        spec["healthcheck"] =
+            json!({"command": ["/app", "health"], "interval": "1s", "retries": 5});
+        spec["readiness"] = json!([{"healthcheck": true}]);
+    }
+    if application.storage == Storage::NamedVolume {
+        let name = format!("{group}-{name}");
+        spec["volumes"] = json!([{"type": "volume", "name": name, "mountPoint": DATA_PATH}]);
+    }
+    if application.is_served {
+        spec["ports"] =
+            json!([{"container": "80", "host": project.port.to_string(), "mode": "ingress"}]);
+        spec["routes"] = json!([project.route(service)]);
+    }
+    if let Some(other) = project.dependency(service) {
+        spec["dependencies"] = json!([{"group": group, "name": other.name}]);
+    }
+    spec
+}
