@@ -82,6 +82,7 @@ impl Drill<'_> {
         self.projects.push(Project {
             name: name.to_owned(),
             way,
+            home: self.operator.entry(),
             port,
             secret_name,
             services,

@@ -15,6 +15,8 @@ pub(crate) const APPLICATION_LABEL: &str = "drill.application";
 pub(crate) struct Project {
     pub(crate) name: String,
     pub(crate) way: Way,
+    /// The host on which it was first deployed.
+    pub(crate) home: u32,
     /// The published port of its served application.
     pub(crate) port: u32,
     /// The `name:` of its secret in a Compose file.

@@ -21,7 +21,7 @@ use crate::{
     project::Project,
     registry::{OUTSIDE, Registry, Server},
     sequence::{Sequence, Step},
-    ways::LOGIN,
+    ways::{LOGIN, Way},
 };
 
 /// How long a node is away while another operation runs, by variant: too short to be missed, and
@@ -156,12 +156,17 @@ fn play(
 fn take(step: &Step, hosts: &mut Hosts, drill: &mut Drill) -> Result<()> {
     let members = hosts.members();
     let mut in_turn = members.range(step.node..).chain(&members).chain(&members).copied();
-    let (host, entry) = in_turn.next().zip(in_turn.next()).context("the cluster has members")?;
+    let own = step.target.as_ref().map(|(project, _)| project);
+    // `docker compose` mounts files of the machine that it runs on, so its user stays there.
+    let project =
+        drill.projects.iter().find(|it| own == Some(&it.name) && it.way == Way::ComposeUp);
+    let home = project.map(|it| it.home).filter(|home| members.contains(home));
+    let host = in_turn.find(|it| Some(*it) != home);
+    let (host, entry) = host.zip(home.or(in_turn.next())).context("the cluster has members")?;
     drill.operator.move_to(entry);
     drill.operator.note(&format!("\n# {step}, through n{entry}"));
 
     let on_node = step.during.or(Some(step.operation).filter(|it| it.is_on_node()));
-    let own = step.target.as_ref().map(|(project, _)| project);
     let impact = |project: &str| {
         let on_service = own.filter(|own| *own == project).map(|_| step.operation.impact);
         on_service.max(on_node.map(|it| it.impact)).unwrap_or(Impact::None)

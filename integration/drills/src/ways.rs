@@ -76,7 +76,7 @@ impl Project {
             Way::Definitions => format!("smrctl apply {name}/app.yaml {WAIT}"),
             Way::Compose => format!("smrctl apply {name}/compose.yaml --remove-orphans {WAIT}"),
             Way::GitOps => format!(
-                "(cd {name} && git init -q -b main && git add -A && git commit -q --allow-empty -m change) && \
+                "(cd {name} && git -c init.defaultBranch=main init -q && git add -A && git commit -q --allow-empty -m change) && \
                  smrctl apply {name}.yaml && smrctl gitops sync gitops/{name}/main {WAIT}"
             ),
             Way::Stack => {

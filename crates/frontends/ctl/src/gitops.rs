@@ -1,6 +1,6 @@
 //! `gitops`: Git repositories and their sync status.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -15,11 +15,13 @@ use smr_cli_runtime::{
 use smr_client::Client;
 use smr_model::{Kind, ObjectKey, ObjectRef};
 use smr_wire::{
-    GitopsAction, GitopsCommit, GitopsObjectState, GitopsState, GitopsSync, GitopsView, ObjectQuery,
+    GitopsAction, GitopsCommit, GitopsObjectState, GitopsState, GitopsSync, GitopsView, Object,
+    ObjectQuery,
 };
 use tokio::time::Instant;
 
-use super::{DONE, Outcome, apply::change_line, object_key, with_progress_note};
+use super::{DONE, Outcome, apply::change_line, object_key, waiting, with_progress_note};
+use crate::wait_state::ReadinessWait;
 
 /// Poll interval while waiting for a repository.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -188,26 +190,63 @@ pub(crate) async fn request_action(
 ) -> Outcome {
     let key = gitops_key(settings, &args.resource.resource)?;
     let client = settings.client()?;
+    let awaits_replicas = args.wait && action == GitopsAction::Sync;
+    let before = if awaits_replicas { workloads(&client, &key).await? } else { BTreeMap::new() };
     client.request_gitops(&key.group, &key.name, action).await?;
     let prefix = smr_model::DEFAULT_PREFIX;
     settings.printer.line(format_args!(
         "proposed for action: {prefix}/event/gitops/{}/{}",
         key.group, key.name
     ))?;
+    let (started, timeout) = (Instant::now(), args.timeout.0);
     if args.wait {
-        let done = wait(&client, &key, action, args.timeout.0);
+        let done = wait(&client, &key, timeout);
         with_progress_note(settings, &format!("waiting for {key}"), done).await?;
+    }
+    if awaits_replicas {
+        let after = workloads(&client, &key).await?;
+        let written = after.iter().filter(|(key, now)| before.get(*key) != Some(*now));
+        let wanted = ReadinessWait::new(after.clone()).monitoring(written.map(|it| it.0), None);
+        // The generation that the sync stored. A rollback may already have stored the one after it.
+        let synced = before
+            .iter()
+            .filter_map(|(key, old)| after.get(key).map(|now| (key.clone(), (old + 1).min(*now))));
+        let (synced, rest) =
+            (synced.collect::<Vec<_>>(), timeout.saturating_sub(started.elapsed()));
+        let ready = waiting::ready(settings, &client, wanted, &synced, rest).await;
+        ready.map_err(|err| waiting::with_total_timeout(err, timeout))?;
     }
     Ok(DONE)
 }
 
-/// Waits until the requested action is done and, after a sync, until the replicas are ready.
-async fn wait(
+/// Returns the objects that a repository owns, of one kind or of all.
+pub(crate) async fn owned_objects(
     client: &Client,
-    key: &ObjectKey,
-    action: GitopsAction,
-    timeout: Duration,
-) -> Result<(), Error> {
+    repositories: &[ObjectKey],
+    kind: Option<Kind>,
+) -> Result<Vec<Object>, Error> {
+    let query =
+        ObjectQuery { kind: kind.map(|it| it.as_str().to_owned()), ..ObjectQuery::default() };
+    let mut objects = client.objects(&query).await?.items;
+    objects.retain(|object| {
+        let owner = &object.definition["meta"]["owner"];
+        repositories.iter().any(|key| {
+            owner["kind"] == key.kind.as_str()
+                && owner["group"] == *key.group
+                && owner["name"] == *key.name
+        })
+    });
+    Ok(objects)
+}
+
+/// Returns the generation of each `containers` object that a repository owns.
+async fn workloads(client: &Client, key: &ObjectKey) -> Result<BTreeMap<ObjectKey, u64>, Error> {
+    let owned = owned_objects(client, std::slice::from_ref(key), Some(Kind::Containers)).await?;
+    Ok(owned.into_iter().map(|object| (object.key, object.generation)).collect())
+}
+
+/// Waits until the requested action is done.
+async fn wait(client: &Client, key: &ObjectKey, timeout: Duration) -> Result<(), Error> {
     let deadline = Instant::now() + timeout;
     loop {
         let view = client.gitops_of(&key.group, &key.name).await?;
@@ -220,16 +259,11 @@ async fn wait(
                 message: status.reason.as_ref().map(|it| it.message.clone()).unwrap_or_default(),
             });
         }
-        let is_ready = action == GitopsAction::Refresh || view.ready >= view.replicas;
-        if is_done && is_ready {
+        if is_done {
             return Ok(());
         }
         if Instant::now() >= deadline {
-            let missing = if is_done {
-                format!("{key}: {} of {} replicas are ready", view.ready, view.replicas)
-            } else {
-                format!("{key} is {}", status.state.as_str())
-            };
+            let missing = format!("{key} is {}", status.state.as_str());
             let what = format!("finished with {key}");
             return Err(Error::WaitTimeout {
                 what,

@@ -60,6 +60,9 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     // Networks and volumes last: they cannot be removed while containers use them.
     keys.sort_by_key(|key| matches!(key.kind, Kind::Network | Kind::Volume));
     let client = settings.client()?;
+    // The leader prunes them after the response, which therefore does not list them.
+    let awaited = if args.wait { applications.as_slice() } else { &[] };
+    let pruned = applications::pruned_with(&client, awaited).await?;
     let printer = settings.printer;
     let options = DeleteQuery { volumes: args.volumes, ..DeleteQuery::default() };
     let (mut deleted, mut revision) = (Vec::new(), 0);
@@ -104,8 +107,8 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     }
     if args.wait {
         let started = Instant::now();
-        waiting::removed(settings, &client, RemovalWait::new(deleted.clone()), args.timeout.0)
-            .await?;
+        let removal = RemovalWait::new(deleted.iter().cloned().chain(pruned));
+        waiting::removed(settings, &client, removal, args.timeout.0).await?;
         let timeout = args.timeout.0.saturating_sub(started.elapsed());
         let removed = inventory::wait_until_removed(&client, &deleted, revision, timeout).await;
         removed.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;

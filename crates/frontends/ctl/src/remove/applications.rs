@@ -3,15 +3,34 @@
 
 use std::io::{self, IsTerminal as _};
 
-use serde_json::Value;
 use smr_cli_runtime::{error::Error, prompt, settings::Settings};
+use smr_client::Client;
 use smr_model::{Kind, ObjectKey};
-use smr_wire::{ObjectQuery, PRUNE_LABEL};
+use smr_wire::PRUNE_LABEL;
 
-use super::super::{DONE, Outcome};
+use super::super::{DONE, Outcome, gitops::owned_objects};
 
 /// Maximum number of objects listed before the confirmation prompt.
 const MAX_LISTED: usize = 20;
+
+/// Returns the objects that are removed with these `gitops` objects, also through nested ones.
+pub(super) async fn pruned_with(
+    client: &Client,
+    applications: &[ObjectKey],
+) -> Result<Vec<ObjectKey>, Error> {
+    let (mut pruned, mut owners) = (Vec::new(), applications.to_vec());
+    while !owners.is_empty() {
+        let owned = owned_objects(client, &owners, None).await?.into_iter();
+        let owned = owned.filter(|it| it.definition["meta"]["labels"][PRUNE_LABEL] != "false");
+        let keys = owned.map(|it| it.key).filter(|key| key.kind != Kind::Volume);
+        // A repository can contain its own `gitops` object.
+        let new: Vec<ObjectKey> =
+            keys.filter(|key| !pruned.contains(key) && !applications.contains(key)).collect();
+        owners = new.iter().filter(|key| key.kind == Kind::Gitops).cloned().collect();
+        pruned.extend(new);
+    }
+    Ok(pruned)
+}
 
 /// Lists the objects that would also be removed and asks for confirmation. Does nothing without a
 /// terminal.
@@ -22,19 +41,7 @@ pub(super) async fn confirm_removal(
     if applications.is_empty() || !io::stdin().is_terminal() {
         return Ok(());
     }
-    let client = settings.client()?;
-    let objects = client.objects(&ObjectQuery::default()).await?.items;
-    let is_owner = |owner: &Value, key: &ObjectKey| {
-        owner["kind"] == key.kind.as_str()
-            && owner["group"] == *key.group
-            && owner["name"] == *key.name
-    };
-    let pruned = objects.iter().filter(|object| {
-        let meta = &object.definition["meta"];
-        let is_owned = applications.iter().any(|key| is_owner(&meta["owner"], key));
-        is_owned && meta["labels"][PRUNE_LABEL] != "false" && object.key.kind != Kind::Volume
-    });
-    let pruned: Vec<String> = pruned.map(|object| object.key.to_string()).collect();
+    let pruned = pruned_with(&settings.client()?, applications).await?;
     if pruned.is_empty() {
         return Ok(());
     }
