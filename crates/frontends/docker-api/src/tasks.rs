@@ -48,7 +48,8 @@ async fn list(call: Call, _: RelayBody) -> Reply {
     let mut out = vec![b'['];
     for service in services {
         let service = ServiceTasks::read(&call.api, service).await?;
-        for task in service.tasks() {
+        let listed = |task| if only_current { service.as_progress(task) } else { Some(task) };
+        for task in service.tasks().filter_map(listed) {
             let name = || {
                 task::task_name(
                     &service.service.name,
@@ -58,8 +59,7 @@ async fn list(call: Call, _: RelayBody) -> Reply {
                 )
             };
             let desired = task.desired_state(service.is_job).as_str();
-            if (!only_current || service.is_up_to_date(&task))
-                && (nodes.is_empty() || nodes.contains(&task.status.node_id))
+            if (nodes.is_empty() || nodes.contains(&task.status.node_id))
                 && filters.matches("desired-state", |it| it.eq_ignore_ascii_case(desired))
                 && filters.matches("id", |it| task.id.starts_with(it))
                 && filters.matches("name", |it| name().starts_with(it))

@@ -14,7 +14,7 @@ use smr_model::{
 };
 use smr_swarm_spec::{
     service::{current_spec, is_equivalent, is_job, job_iteration, running_generation},
-    task::{self, Placement, Task, TaskContext, TaskNetwork},
+    task::{self, Placement, Task, TaskContext, TaskNetwork, TaskState},
 };
 
 use crate::{DockerApi, call::Call, networks::Network, reply::Failure, swarm_objects::SwarmObject};
@@ -127,8 +127,17 @@ impl ServiceTasks {
         })
     }
 
-    pub(super) fn is_up_to_date(&self, task: &Task<'_>) -> bool {
-        !task.is_replaced && self.up_to_date.contains(&task.generation)
+    /// Returns a task as the filter `_up-to-date` lists it, by which the `docker` command follows an
+    /// update. That takes a global service for converged once all listed tasks run, so the tasks that
+    /// the update has not reached yet are listed as pending.
+    pub(super) fn as_progress<'t>(&self, mut task: Task<'t>) -> Option<Task<'t>> {
+        if !task.is_replaced && self.up_to_date.contains(&task.generation) {
+            return Some(task);
+        }
+        let is_global = self.slot(&task) == 0 && !self.is_job;
+        let is_waiting = task.desired == TaskState::Running && !task.status.node_down;
+        task.state = TaskState::Pending;
+        (is_global && is_waiting).then_some(task)
     }
 
     pub(super) fn slot(&self, task: &Task<'_>) -> u32 {
