@@ -37,7 +37,6 @@ mod firewall;
 mod gitops;
 mod gitops_secrets;
 mod guards;
-mod histories;
 mod image_copies;
 mod images;
 mod ingress;

@@ -16,8 +16,8 @@ mod dependencies;
 mod dist;
 mod docker_cases;
 mod down;
+mod drills;
 mod generate;
-mod histories;
 mod host;
 mod image;
 mod integration_tests;
@@ -73,8 +73,8 @@ Developer commands; run as `cargo xtask COMMAND`.
   stories [NAME...]    what people do with the dashboard, in a real browser over real nodes (all)
   docker-cases record [NAME...]
                        record what Docker 20.10, 26 and 28 do for these cases or topics (new and changed ones)
-  histories            that data stay where they are: 2,000 seeds, 200 histories on three real hosts,
-                       and a database that loses its engine, its node and its power
+  drills [--real] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--no-shrink] [SEQUENCE...]
+                       random sequences of an operator's work, judged from outside; docs/dev/drills.md
   bench NAME           deploy, restart, api, idle, store, raft, schedule, failover, spread,
                        idle-cluster, overlay, vip, ingress, http, dns, docker, services, gitops or dashboard:
                        ratios against a peer, or bounds, in one run
@@ -103,7 +103,7 @@ fn main() -> ExitCode {
         ["vm-test", rest @ ..] => vm_test::vm_test(rest),
         ["sim", rest @ ..] => sim::sim(rest),
         ["docker-cases", "record", names @ ..] => docker_cases::record(names),
-        ["histories"] => histories::histories(),
+        ["drills", rest @ ..] => drills::drills(rest),
         ["projects", names @ ..] => projects::projects(names),
         ["stories", names @ ..] => stories::stories(names),
         ["bench", name, rest @ ..] => bench::bench(name, rest),

@@ -9,6 +9,8 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use sha2::{Digest as _, Sha256};
+use smr_integration::smr_binary;
 
 use crate::{
     coverage::Coverage,
@@ -23,7 +25,9 @@ const MAX_SHRUNK: usize = 3;
 /// The settings for running sequences.
 #[derive(Debug, Clone)]
 pub struct Campaign {
-    engines: Engines,
+    pub(crate) engines: Engines,
+    /// The binary under test.
+    pub(crate) binary: PathBuf,
     /// How many sequences run at a time.
     pub jobs: usize,
     /// Whether a sequence that fails is shrunk.
@@ -32,13 +36,10 @@ pub struct Campaign {
 
 impl Campaign {
     /// Creates a campaign that keeps this machine busy.
-    pub fn new(engines: Engines) -> Self {
+    pub fn new(engines: Engines) -> Result<Self> {
         let cpus = thread::available_parallelism().map_or(1, usize::from);
-        Self {
-            engines,
-            jobs: if engines == Engines::Memory { cpus * 3 } else { cpus },
-            shrinks: true,
-        }
+        let jobs = if engines == Engines::Memory { cpus * 3 } else { cpus };
+        Ok(Self { engines, binary: smr_binary()?, jobs, shrinks: true })
     }
 
     /// Runs the sequences, and fails if any of them does.
@@ -60,7 +61,7 @@ impl Campaign {
         Ok(())
     }
 
-    fn run_all(&self, sequences: &[Sequence], prints: bool) -> Vec<Result<(), Failure>> {
+    pub(crate) fn run_all(&self, sequences: &[Sequence], prints: bool) -> Vec<Result<(), Failure>> {
         let (queue, results) = (Mutex::new(sequences.iter().enumerate()), Mutex::new(Vec::new()));
         let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
         thread::scope(|scope| {
@@ -86,8 +87,7 @@ impl Campaign {
         // The name of the thread selects the versions of Docker.
         let thread = thread::Builder::new().name(format!("drills::{name}"));
         let result = thread::scope(|scope| {
-            let running =
-                thread.spawn_scoped(scope, || run(sequence, self.engines, &self.logs(sequence)));
+            let running = thread.spawn_scoped(scope, || run(sequence, self, &self.logs(sequence)));
             running
                 .expect("a thread can be started")
                 .join()
@@ -158,7 +158,6 @@ impl Campaign {
 
 /// Returns `seed-N`, or a hash of a sequence that was not generated.
 fn name(sequence: &Sequence) -> String {
-    use sha2::Digest as _;
-    let hash = || format!("{:.8x}", sha2::Sha256::digest(sequence.to_string()));
+    let hash = || format!("{:.8x}", Sha256::digest(sequence.to_string()));
     sequence.seed.map_or_else(hash, |seed| format!("seed-{seed}"))
 }

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
-use smr_integration::{Node, Rig, smr_binary, wait};
+use smr_integration::{Node, Rig, wait};
 
 use crate::{
     memory::MemoryEngine,
@@ -36,6 +36,8 @@ pub enum Engines {
 pub(crate) struct Hosts<'a> {
     pub(crate) rig: &'a Rig,
     pub(crate) operator: &'a Operator<'a>,
+    /// The binary under test.
+    pub(crate) binary: &'a Path,
     /// The members of the cluster, by host number.
     nodes: BTreeMap<u32, Node<'a>>,
     /// The in-memory engines, by host number; empty on real hosts.
@@ -47,6 +49,7 @@ impl<'a> Hosts<'a> {
         rig: &'a Rig,
         operator: &'a Operator<'a>,
         registry: &Registry,
+        binary: &'a Path,
     ) -> Result<Self> {
         let mut engines = BTreeMap::new();
         for host in rig.hosts() {
@@ -56,7 +59,7 @@ impl<'a> Hosts<'a> {
                 host.allow_plain_registry(ADDRESS)?;
             }
         }
-        Ok(Self { rig, operator, nodes: BTreeMap::new(), engines })
+        Ok(Self { rig, operator, binary, nodes: BTreeMap::new(), engines })
     }
 
     pub(crate) fn members(&self) -> BTreeSet<u32> {
@@ -91,6 +94,10 @@ impl<'a> Hosts<'a> {
              [cluster]\nlisten = [\"0.0.0.0:9212\"]\n",
             host.address()
         );
+        if !self.engines.is_empty() {
+            // Heartbeats are a third of the work of a node without containers.
+            config += "heartbeat = \"500ms\"\nelection_timeout = \"1500ms\"\n";
+        }
         if !self.nodes.is_empty() {
             let token = self.operator.look("smrctl token create --quiet")?;
             ensure!(token.code == 0, "cannot create a token: {}", token.stderr);
@@ -118,12 +125,12 @@ impl<'a> Hosts<'a> {
 
     /// Replaces a node's binary with the one under test and restarts it, as a package manager does.
     pub(crate) fn upgrade(&mut self, host: u32) -> Result<()> {
-        let node = self.node(host)?;
+        let (binary, node) = (self.binary, self.node(host)?);
         node.stop()?;
         for name in ["smr", "smrctl", "smrmgr"] {
             let link = node.dir().join("bin").join(name);
             fs::remove_file(&link)?;
-            symlink(smr_binary()?, link)?;
+            symlink(binary, link)?;
         }
         give_own_socket(node)?;
         node.restart()

@@ -21,7 +21,7 @@ fn main() -> ExitCode {
 
 fn run() -> Result<()> {
     let is_real = env::args().any(|word| word == "--real");
-    let mut campaign = Campaign::new(if is_real { Engines::Real } else { Engines::Memory });
+    let mut campaign = Campaign::new(if is_real { Engines::Real } else { Engines::Memory })?;
     let (mut first, mut count, mut given) = (1, if is_real { 15 } else { 300 }, Vec::new());
     let mut words = env::args().skip(1);
     while let Some(word) = words.next() {

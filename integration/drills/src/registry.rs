@@ -93,7 +93,9 @@ impl Server {
         header.set_size(script.len() as u64);
         header.set_mode(0o755);
         layer.append_data(&mut header, "app", script.as_slice())?;
-        for layer in [fs::read(images::root_archive("busybox", &|_| ())?)?, layer.into_inner()?] {
+        // Not busybox first: the hosts have that layer under another digest, and Docker's containerd
+        // store then pulls an image that it cannot inspect.
+        for layer in [layer.into_inner()?, fs::read(images::root_archive("busybox", &|_| ())?)?] {
             let layer = server.upload("application/vnd.oci.image.layer.v1.tar", &layer)?;
             server.layers.push(layer);
         }

@@ -9,10 +9,11 @@ use std::{
 };
 
 use anyhow::{Context as _, Error, Result, anyhow, ensure};
-use smr_integration::{Rig, pace, smr_binary};
+use smr_integration::{ReleasedCommit, Rig, pace};
 
 use crate::{
     applications::{Replicas, Storage},
+    campaign::Campaign,
     drill::{Drill, Target},
     hosts::{Engines, HOSTS, Hosts},
     judge::{Expectation, Judge, Rule, Violation, service_key},
@@ -46,9 +47,9 @@ impl Failure {
 }
 
 /// Runs a sequence. If it fails, its transcript and the nodes' logs are copied into `logs`.
-pub(crate) fn run(sequence: &Sequence, engines: Engines, logs: &Path) -> Result<(), Failure> {
+pub(crate) fn run(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Result<(), Failure> {
     let (mut steps, mut script) = (0, String::new());
-    let result = with_hosts(engines, |hosts, drill| {
+    let result = with_hosts(campaign, |hosts, drill| {
         let (operator, judge) = (drill.operator, drill.judge);
         let result = thread::scope(|scope| {
             let ((_containers, first), (_traffic, second)) = (mpsc::channel(), mpsc::channel());
@@ -74,10 +75,10 @@ pub(crate) fn run(sequence: &Sequence, engines: Engines, logs: &Path) -> Result<
 }
 
 fn with_hosts(
-    engines: Engines,
+    campaign: &Campaign,
     work: impl FnOnce(&mut Hosts, &mut Drill) -> Result<()>,
 ) -> Result<()> {
-    let (rig, registry, outside) = match engines {
+    let (rig, registry, outside) = match campaign.engines {
         Engines::Memory => (Rig::without_engines(HOSTS)?, Registry::Memory(Arc::default()), None),
         Engines::Real => {
             let mut rig = Rig::start(HOSTS)?;
@@ -97,7 +98,7 @@ fn with_hosts(
         overlap: None,
         last_version: 0,
     };
-    work(&mut Hosts::new(&rig, &operator, &registry)?, &mut drill)
+    work(&mut Hosts::new(&rig, &operator, &registry, &campaign.binary)?, &mut drill)
 }
 
 fn keep_logs(hosts: &Hosts, dir: &Path) -> Result<()> {
@@ -129,7 +130,7 @@ fn play(
         );
         drill.operator.by_hand(&format!("Form the cluster with the binary of {name}"));
     }
-    hosts.form(&release.map_or_else(smr_binary, |it| Ok(it.binary_path()))?)?;
+    hosts.form(&release.map_or_else(|| hosts.binary.to_owned(), ReleasedCommit::binary_path))?;
     drill.operator.write("login.yaml", LOGIN)?;
     drill.operator.must("smrctl apply login.yaml")?;
     // What an old release cannot deploy follows its upgrade.

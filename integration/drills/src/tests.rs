@@ -1,6 +1,20 @@
 //! Tests of the generator, and the drills that CI runs.
 
-use crate::{Sequence, coverage::Coverage};
+use std::process::Command;
+
+use smr_integration::Lab;
+
+use crate::{Campaign, Engines, Sequence, coverage::Coverage};
+
+/// Returns a campaign that does not shrink, or `None` if this machine cannot run one.
+fn campaign(engines: Engines) -> Option<Campaign> {
+    let campaign = || Campaign { shrinks: false, ..Campaign::new(engines).unwrap() };
+    Lab::is_supported(&["nft", "git", "docker-registry"]).then(campaign)
+}
+
+fn parse(texts: &[&str]) -> Vec<Sequence> {
+    texts.iter().map(|text| text.parse().unwrap()).collect()
+}
 
 #[test]
 fn the_default_seeds_cover_every_pair_and_combination() {
@@ -50,5 +64,76 @@ fn a_sequence_that_cannot_run_is_refused_with_the_reason() {
     ] {
         let error = text.parse::<Sequence>().unwrap_err().to_string();
         assert!(error.contains(reason), "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_short_drill_passes_in_memory() {
+    let Some(campaign) = campaign(Engines::Memory) else { return };
+    campaign.run(&parse(&["shop=stack:database; crashing-release shop/database"])).unwrap();
+}
+
+mod long {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        /// The shrunk sequences of faults that drills have found.
+        const FOUND: &[&str] = &[
+            // `gitops sync --wait` exited with 0 after a rollback.
+            "shop=gitops:web; unpullable-release shop/web",
+            // `remove --wait` did not wait for the objects of a repository.
+            "shop=gitops:database; reapply shop/database",
+            // `docker stack deploy` returned after the first task of a global service.
+            "shop=stack:agent; release shop/agent; release shop/agent",
+        ];
+
+        /// Returns sequences whose seeds follow from the commit. An upgrade is left out unless its
+        /// release is cached, because that takes minutes to build.
+        fn new_sequences(count: u64) -> Vec<Sequence> {
+            let head = Command::new("git").args(["rev-parse", "HEAD"]).output().unwrap().stdout;
+            let digits = String::from_utf8_lossy(head.get(..7).unwrap_or(b"1"));
+            let sequences = (u64::from_str_radix(&digits, 16).unwrap()..).map(Sequence::generate);
+            let can_run = |it: &Sequence| it.release().is_none_or(|old| old.binary_path().exists());
+            sequences.filter(can_run).take(count as usize).collect()
+        }
+
+        #[test]
+        fn faults_that_were_found_stay_fixed() {
+            let Some(campaign) = campaign(Engines::Memory) else { return };
+            campaign.run(&parse(FOUND)).unwrap();
+        }
+
+        #[test]
+        fn new_seeds_pass_in_memory() {
+            let Some(campaign) = campaign(Engines::Memory) else { return };
+            campaign.run(&new_sequences(24)).unwrap();
+        }
+
+        #[test]
+        fn new_seeds_pass_on_real_hosts() {
+            let Some(campaign) = campaign(Engines::Real) else { return };
+            campaign.run(&new_sequences(2)).unwrap();
+        }
+    }
+
+    mod from_198f035 {
+        use super::*;
+        use crate::judge::Rule;
+
+        #[test]
+        fn the_judge_finds_known_faults() {
+            let Some(mut campaign) = campaign(Engines::Memory) else { return };
+            campaign.binary = smr_integration::released_binary("198f035").unwrap();
+            let sequences = parse(&[
+                "shop=compose:database; rename shop/database",
+                "shop=compose:cache; reapply shop/cache",
+                "shop=stack:web; staging shop/web",
+            ]);
+            let results = campaign.run_all(&sequences, true);
+            let rules: Vec<_> = results.iter().map(|it| it.as_ref().err()?.rule()).collect();
+            assert_eq!(rules, [Rule::TwoWriters, Rule::LostRows, Rule::MixedRelease].map(Some));
+        }
     }
 }

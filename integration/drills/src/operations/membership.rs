@@ -1,7 +1,6 @@
 //! A node joins or is removed. The cluster keeps three or four members, so it can always lose one.
 
 use anyhow::Result;
-use smr_integration::smr_binary;
 
 use super::{Action, Impact, NodeStep, Operation};
 use crate::{hosts::HOSTS, ways::WAIT};
@@ -27,7 +26,7 @@ fn join(step: &mut NodeStep) -> Result<()> {
     let members = step.hosts.members();
     let Some(host) = (1..=HOSTS).find(|host| !members.contains(host)) else { return Ok(()) };
     step.hosts.operator.by_hand(&format!("Join a new node as n{host}"));
-    step.hosts.add(host, &smr_binary()?)?;
+    step.hosts.add(host, step.hosts.binary)?;
     step.hosts.wait_ready()
 }
 

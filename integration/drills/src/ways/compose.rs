@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::Way;
 use crate::{
     applications::{CONFIG_PATH, DATA_PATH, Replicas, Storage},
-    project::{Project, Service},
+    project::{Project, Release, Service},
     registry::REPOSITORY,
 };
 
@@ -58,6 +58,11 @@ fn service(project: &Project, service: &Service) -> Value {
     }
     if way != Way::Stack {
         shown["restart"] = "unless-stopped".into();
+    }
+    if way == Way::ComposeUp {
+        // Compose recreates no container for another file alone.
+        let Release { config, secret, .. } = service.release;
+        shown["labels"]["drill.files"] = format!("{config} {secret}").into();
     }
     if application.has_config {
         shown["configs"] = json!([{"source": format!("{name}-conf"), "target": CONFIG_PATH}]);
