@@ -95,12 +95,17 @@ fn prepare() -> Result<()> {
     if !apt::is_root() {
         bail!("benches start an engine of their own, which needs root");
     }
+    build_binary().map(drop)
+}
+
+/// Builds the optimized binary unless `SMR_BIN` names one, and returns its path.
+pub(crate) fn build_binary() -> Result<PathBuf> {
     if env::var_os("SMR_BIN").is_none() {
         timed("building smr (profile staging)", || {
             run(cargo().args(["build", "--quiet", "--profile", "staging", "--package", "smr"]))
         })?;
     }
-    Ok(())
+    binary()
 }
 
 /// Starts a node from the binary under test.

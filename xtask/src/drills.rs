@@ -5,7 +5,7 @@ use std::{env, process::Command};
 use anyhow::{Result, ensure};
 
 use crate::{
-    apt, paths, released,
+    apt, bench, paths, released,
     run::{cargo, run},
 };
 
@@ -20,9 +20,13 @@ pub(crate) fn drills(words: &[&str]) -> Result<()> {
     // With an example, dependencies have the same features as in `cargo xtask test`.
     let mut build = cargo();
     build.args(["build", "--quiet", "--workspace", "--bin", "drills", "--example", "played"]);
-    if env::var_os("SMR_BIN").is_none() {
-        build.args(["--bin", "smr"]);
+    let mut drills = Command::new(paths::target()?.join("debug/drills"));
+    match env::var_os("SMR_BIN") {
+        Some(_) => {}
+        // Hundreds of clusters are limited by the CPU.
+        None if given.is_empty() => _ = drills.env("SMR_BIN", bench::build_binary()?),
+        None => _ = build.args(["--bin", "smr"]),
     }
     run(&mut build)?;
-    run(Command::new(paths::target()?.join("debug/drills")).args(words))
+    run(drills.args(words))
 }

@@ -104,7 +104,7 @@ impl Campaign {
     }
 
     fn logs(&self, sequence: &Sequence) -> PathBuf {
-        let kind = if self.engines == Engines::Real { "real" } else { "memory" };
+        let kind = format!("{:?}", self.engines).to_lowercase();
         env::temp_dir().join("smr-drills").join(format!("{kind}-{}", name(sequence)))
     }
 
@@ -114,11 +114,15 @@ impl Campaign {
         while let Some((simpler, again)) = self.find_simpler(&sequence, &failure, shrinks) {
             (logs, sequence, failure) = (self.logs(&simpler), simpler, again);
         }
-        let (real, name) =
-            (if self.engines == Engines::Real { " --real" } else { "" }, name(original));
+        let option = match self.engines {
+            Engines::Memory => "",
+            Engines::Real => " --real",
+            Engines::Swarm => " --swarm",
+        };
+        let name = name(original);
         let error = format!("{:#}", failure.error).replace('\n', "\n# ");
         let script = format!(
-            "#!/bin/sh\n# {name}: {error}\n# cargo xtask drills{real} '{sequence}'\n\
+            "#!/bin/sh\n# {name}: {error}\n# cargo xtask drills{option} '{sequence}'\n\
              . integration/drills/functions.sh\n{}",
             failure.script
         );

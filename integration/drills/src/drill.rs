@@ -78,12 +78,14 @@ impl Drill<'_> {
     ) -> Result<usize> {
         let services = applications.iter().map(|it| Service::new(it, self.new_version())).collect();
         let (project, port) = (self.projects.len(), 8000 + self.last_version);
-        let secret_name = (way == Way::Stack).then(|| format!("{name}-password"));
+        let secret_name =
+            (way == Way::Stack && !self.operator.is_on_swarm()).then(|| format!("{name}-password"));
         self.projects.push(Project {
             name: name.to_owned(),
             way,
             home: self.operator.entry(),
             port,
+            is_on_swarm: self.operator.is_on_swarm(),
             secret_name,
             services,
             is_deployed: false,

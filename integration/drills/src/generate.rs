@@ -61,7 +61,8 @@ impl Sequence {
         self.steps.push(Step { operation: &UPGRADE, target: None, during: None, node: 1, variant });
     }
 
-    fn step(
+    /// Returns a random step, with the wanted operation if there is one.
+    pub(crate) fn step(
         &self,
         random: &mut Random,
         wanted: Option<&'static Operation>,

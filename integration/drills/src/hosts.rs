@@ -31,6 +31,8 @@ pub enum Engines {
     Memory,
     /// Docker.
     Real,
+    /// Docker in Swarm mode, without `smr`. The same sequence then runs in memory, and must look the same.
+    Swarm,
 }
 
 pub(crate) struct Hosts<'a> {
@@ -63,7 +65,11 @@ impl<'a> Hosts<'a> {
     }
 
     pub(crate) fn members(&self) -> BTreeSet<u32> {
-        self.nodes.keys().copied().collect()
+        if self.operator.is_on_swarm() {
+            (1..HOSTS).collect()
+        } else {
+            self.nodes.keys().copied().collect()
+        }
     }
 
     pub(crate) fn node(&mut self, host: u32) -> Result<&mut Node<'a>> {

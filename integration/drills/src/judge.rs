@@ -3,6 +3,7 @@
 //! `watch` checks what must hold at every moment, `settle` what must hold after an operation, and
 //! `views` that the cluster shows its users the same.
 
+mod dashboard;
 mod settle;
 mod traffic;
 mod views;
@@ -41,6 +42,7 @@ pub(crate) enum Rule {
     WrongView,
     NoReason,
     Leftover,
+    UnlikeSwarm,
 }
 
 impl Rule {
@@ -61,6 +63,7 @@ impl Rule {
             Self::WrongView => "the cluster shows what the engines run",
             Self::NoReason => "every stuck replica says why",
             Self::Leftover => "a removal leaves only volumes",
+            Self::UnlikeSwarm => "a stack behaves as on Swarm",
         }
     }
 }
@@ -123,6 +126,8 @@ pub(crate) struct Knowledge {
     pub(crate) serving: Vec<Project>,
     /// The host names of routes. Only releases that never become ready lack a password.
     pub(crate) protected: BTreeSet<String>,
+    /// Whether the cluster still runs a release that has no dashboard.
+    pub(crate) lacks_dashboard: bool,
     violation: Option<Violation>,
 }
 
@@ -132,11 +137,12 @@ pub(crate) struct Judge<'a> {
     /// The namespace from which requests are sent; `None` if containers cannot be reached.
     outside: Option<u32>,
     knowledge: Mutex<Knowledge>,
+    dashboard: Mutex<Option<dashboard::OpenDashboard>>,
 }
 
 impl<'a> Judge<'a> {
     pub(crate) fn new(rig: &'a Rig, operator: &'a Operator<'a>, outside: Option<u32>) -> Self {
-        Self { rig, operator, outside, knowledge: Mutex::default() }
+        Self { rig, operator, outside, knowledge: Mutex::default(), dashboard: Mutex::default() }
     }
 
     pub(crate) fn knowledge(&self) -> MutexGuard<'_, Knowledge> {

@@ -7,7 +7,7 @@ use std::{env, process::ExitCode};
 use anyhow::{Context as _, Result, bail};
 use smr_drills::{Campaign, Engines, Sequence};
 
-const USAGE: &str = "usage: drills [--real] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--no-shrink] [SEQUENCE...]";
+const USAGE: &str = "usage: drills [--real|--swarm] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--no-shrink] [SEQUENCE...]";
 
 fn main() -> ExitCode {
     match run() {
@@ -20,9 +20,13 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<()> {
-    let is_real = env::args().any(|word| word == "--real");
-    let mut campaign = Campaign::new(if is_real { Engines::Real } else { Engines::Memory })?;
-    let (mut first, mut count, mut given) = (1, if is_real { 15 } else { 300 }, Vec::new());
+    let has = |option: &str| env::args().any(|word| word == option);
+    let (engines, mut count) = match (has("--real"), has("--swarm")) {
+        (_, true) => (Engines::Swarm, 5),
+        (true, _) => (Engines::Real, 15),
+        _ => (Engines::Memory, 300),
+    };
+    let (mut campaign, mut first, mut given) = (Campaign::new(engines)?, 1, Vec::new());
     let mut words = env::args().skip(1);
     while let Some(word) = words.next() {
         let mut number = || {
@@ -30,7 +34,7 @@ fn run() -> Result<()> {
             number.with_context(|| format!("`{word}` needs a number from 1"))
         };
         match word.as_str() {
-            "--real" => {}
+            "--real" | "--swarm" => {}
             "--seed" => first = u64::from(number()?),
             "--seeds" => count = u64::from(number()?),
             "--jobs" => campaign.jobs = number()? as usize,
@@ -40,7 +44,12 @@ fn run() -> Result<()> {
         }
     }
     if given.is_empty() {
-        given = (first..first + count).map(Sequence::generate).collect();
+        let generate = if engines == Engines::Swarm {
+            Sequence::generate_for_swarm
+        } else {
+            Sequence::generate
+        };
+        given = (first..first + count).map(generate).collect();
     }
     campaign.run(&given)
 }

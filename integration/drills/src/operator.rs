@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 use smr_integration::{Docker, DockerPrograms, DockerVersion, Output, Rig, compose};
 
 use crate::{
+    hosts::Engines,
     judge::{Rule, Violation},
     registry::ADDRESS,
 };
@@ -34,6 +35,7 @@ pub(crate) struct Operator<'rig> {
     entry: AtomicU32,
     record: Mutex<Record>,
     started: Instant,
+    engines: Engines,
 }
 
 #[derive(Debug, Default, Clone)]
@@ -41,18 +43,20 @@ pub(crate) struct Record {
     pub(crate) script: String,
     /// The commands with their times and output.
     pub(crate) transcript: String,
+    /// The exit codes, and the services after each step.
+    pub(crate) seen: Vec<String>,
     files: BTreeMap<String, String>,
 }
 
 impl<'rig> Operator<'rig> {
-    pub(crate) fn new(rig: &'rig Rig) -> Result<Self> {
+    pub(crate) fn new(rig: &'rig Rig, engines: Engines) -> Result<Self> {
         let (dir, plugins) = (rig.dir().join("work"), rig.dir().join("docker/cli-plugins"));
         fs::create_dir_all(&dir)?;
         fs::create_dir_all(&plugins)?;
         symlink(compose::Version::Newer.program()?, plugins.join("docker-compose"))?;
         let docker = DockerVersion::V28.programs(&|line| println!("{line}"))?;
         let (entry, record) = (AtomicU32::new(1), Mutex::default());
-        Ok(Self { rig, dir, docker, entry, record, started: Instant::now() })
+        Ok(Self { rig, dir, docker, entry, record, started: Instant::now(), engines })
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -69,7 +73,16 @@ impl<'rig> Operator<'rig> {
 
     /// Returns a client of the cluster's Docker API.
     pub(crate) fn cluster_api(&self) -> Docker {
-        Docker::new(&self.rig[self.entry()].dir().join("node/docker.sock"))
+        let host = &self.rig[self.entry()];
+        if self.is_on_swarm() {
+            host.docker().clone()
+        } else {
+            Docker::new(&host.dir().join("node/docker.sock"))
+        }
+    }
+
+    pub(crate) fn is_on_swarm(&self) -> bool {
+        self.engines == Engines::Swarm
     }
 
     pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
@@ -143,6 +156,9 @@ impl<'rig> Operator<'rig> {
         self.note(line);
         let output = self.look(line)?;
         self.log(&format!("exit code {}\n{}{}", output.code, output.stdout, output.stderr));
+        if line.starts_with("docker ") {
+            self.record().seen.push(format!("`{line}` exits with {}", output.code));
+        }
         let hung = || Violation::new(Rule::Hang, format!("`{line}` ran for {COMMAND_TIMEOUT} s"));
         ensure!(output.code != TIMED_OUT, hung());
         Ok(output)

@@ -19,6 +19,8 @@ pub(crate) struct Project {
     pub(crate) home: u32,
     /// The published port of its served application.
     pub(crate) port: u32,
+    /// Whether it is deployed on Docker's own Swarm.
+    pub(crate) is_on_swarm: bool,
     /// The `name:` of its secret in a Compose file.
     pub(crate) secret_name: Option<String>,
     pub(crate) services: Vec<Service>,

@@ -18,10 +18,11 @@ use crate::{
     hosts::{Engines, HOSTS, Hosts},
     judge::{Expectation, Judge, Rule, Violation, service_key},
     operations::{Action, Impact, NodeStep, Operation, was_deployable},
-    operator::Operator,
+    operator::{Operator, Record},
     project::Project,
     registry::{OUTSIDE, Registry, Server},
     sequence::{Sequence, Step},
+    swarm,
     ways::{LOGIN, Way},
 };
 
@@ -48,7 +49,22 @@ impl Failure {
 
 /// Runs a sequence. If it fails, its transcript and the nodes' logs are copied into `logs`.
 pub(crate) fn run(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Result<(), Failure> {
-    let (mut steps, mut script) = (0, String::new());
+    let seen = run_once(sequence, campaign, logs)?;
+    if campaign.engines != Engines::Swarm {
+        return Ok(());
+    }
+    let ours =
+        run_once(sequence, &Campaign { engines: Engines::Memory, ..campaign.clone() }, logs)?;
+    let steps = sequence.steps.len();
+    swarm::compare(&seen.seen, &ours.seen).map_err(|error| Failure {
+        steps,
+        error,
+        script: ours.script,
+    })
+}
+
+fn run_once(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Result<Record, Failure> {
+    let (mut steps, mut record) = (0, Record::default());
     let result = with_hosts(campaign, |hosts, drill| {
         let (operator, judge) = (drill.operator, drill.judge);
         let result = thread::scope(|scope| {
@@ -65,13 +81,16 @@ pub(crate) fn run(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Resu
         } else {
             Err(anyhow!("the in-memory engine lacks {unknown:?}"))
         };
+        record = operator.record().clone();
         if result.is_err() {
-            script = operator.record().script.clone();
             keep_logs(hosts, logs)?;
         }
         result
     });
-    result.map_err(|error| Failure { steps, error, script })
+    match result {
+        Ok(()) => Ok(record),
+        Err(error) => Err(Failure { steps, error, script: record.script }),
+    }
 }
 
 fn with_hosts(
@@ -80,14 +99,14 @@ fn with_hosts(
 ) -> Result<()> {
     let (rig, registry, outside) = match campaign.engines {
         Engines::Memory => (Rig::without_engines(HOSTS)?, Registry::Memory(Arc::default()), None),
-        Engines::Real => {
+        Engines::Real | Engines::Swarm => {
             let mut rig = Rig::start(HOSTS)?;
             let outside = rig.add_bare_machine(OUTSIDE)?;
             let server = Server::start(outside, rig.dir())?;
-            (rig, Registry::Real(server), Some(outside))
+            (rig, Registry::Real(server), (campaign.engines == Engines::Real).then_some(outside))
         }
     };
-    let operator = Operator::new(&rig)?;
+    let operator = Operator::new(&rig, campaign.engines)?;
     let judge = Judge::new(&rig, &operator, outside);
     let mut drill = Drill {
         operator: &operator,
@@ -130,9 +149,14 @@ fn play(
         );
         drill.operator.by_hand(&format!("Form the cluster with the binary of {name}"));
     }
-    hosts.form(&release.map_or_else(|| hosts.binary.to_owned(), ReleasedCommit::binary_path))?;
-    drill.operator.write("login.yaml", LOGIN)?;
-    drill.operator.must("smrctl apply login.yaml")?;
+    if drill.operator.is_on_swarm() {
+        swarm::form(hosts.rig)?;
+    } else {
+        hosts
+            .form(&release.map_or_else(|| hosts.binary.to_owned(), ReleasedCommit::binary_path))?;
+        drill.operator.write("login.yaml", LOGIN)?;
+        drill.operator.must("smrctl apply login.yaml")?;
+    }
     // What an old release cannot deploy follows its upgrade.
     let (first, later): (Vec<_>, Vec<_>) = sequence.projects.iter().partition(|plan| {
         release
@@ -140,6 +164,7 @@ fn play(
     });
     let (upgrade, others) = sequence.steps.split_at(release.iter().count());
     for (plans, steps) in [(first, upgrade), (later, others)] {
+        drill.judge.knowledge().lacks_dashboard = steps == upgrade && release.is_some();
         for plan in plans {
             let project = drill.add_project(&plan.name, plan.way, &plan.applications)?;
             drill.deploy(project)?;
@@ -148,6 +173,8 @@ fn play(
         for step in steps {
             *begun += 1;
             take(step, hosts, drill)?;
+            let services = swarm::services(drill.operator)?;
+            drill.operator.record().seen.extend(services);
         }
     }
     Ok(())

@@ -112,6 +112,12 @@ mod long {
         }
 
         #[test]
+        fn a_stack_behaves_as_on_swarm() {
+            let Some(campaign) = campaign(Engines::Swarm) else { return };
+            campaign.run(&[1, 2].map(Sequence::generate_for_swarm)).unwrap();
+        }
+
+        #[test]
         fn new_seeds_pass_on_real_hosts() {
             let Some(campaign) = campaign(Engines::Real) else { return };
             campaign.run(&new_sequences(2)).unwrap();

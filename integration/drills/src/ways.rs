@@ -85,7 +85,9 @@ impl Project {
                 )
             }
             Way::ComposeUp => {
-                format!("docker compose -f {name}/compose.yaml up -d --wait --remove-orphans")
+                format!(
+                    "docker compose -f {name}/compose.yaml up -d --wait --wait-timeout 20 --remove-orphans"
+                )
             }
             Way::Run => {
                 self.services.iter().map(|it| self.run_line(it)).collect::<Vec<_>>().join(" && ")

@@ -29,7 +29,8 @@ struct Crate<'a> {
 }
 
 /// Packages that are not part of the product; nothing in the product may use them.
-const DEV_ONLY: &[&str] = &["xtask", "smr-integration", "smr-bench", "smr-drills", "smr-testkit", "smr-sim"];
+const DEV_ONLY: &[&str] =
+    &["xtask", "smr-integration", "smr-bench", "smr-drills", "smr-testkit", "smr-sim"];
 
 /// Libraries restricted to certain crates, so that they can be replaced in one place.
 const RESERVED: &[(&str, &[&str])] = &[

@@ -1,11 +1,12 @@
 //! The rules about what the cluster shows its users.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::PoisonError};
 
 use serde_json::Value;
 
 use super::{
-    Expectation, Judge, Rule, Seen, Violation, elements, names, require, service_key, text,
+    Expectation, Judge, Rule, Seen, Violation, dashboard::OpenDashboard, elements, names, require,
+    service_key, text,
 };
 use crate::{project::Project, ways::Way};
 
@@ -24,41 +25,39 @@ impl Judge<'_> {
         running: &[Seen],
         expectation: &Expectation,
     ) -> Result<(), Violation> {
+        if self.operator.is_on_swarm() {
+            return Ok(());
+        }
         let list: Value =
             serde_json::from_str(&self.output("smrctl ps -o json")?).unwrap_or_default();
-        let absent = expectation.absent.map(|host| format!("n{host}"));
-        let mut ready = BTreeSet::new();
-        for replica in elements(&list["items"]).chain(elements(&list)) {
-            let describe = || {
-                format!(
-                    "{} on `{}` is {} with the reason {}",
-                    replica["key"],
-                    text(&replica["node"]),
-                    replica["state"],
-                    replica["reason"]
-                )
-            };
-            if replica["ready"] != true {
-                require(absent.is_some(), Rule::WrongView, describe)?;
-                let is_explained = replica["state"] == "stopped"
-                    || !text(&replica["reason"]["message"]).is_empty();
-                require(is_explained, Rule::NoReason, describe)?;
-            } else if replica["node"].as_str() != absent.as_deref() {
-                let container = running.iter().find(|it| replica["containerId"] == it.id);
-                require(container.is_some(), Rule::WrongView, || {
-                    describe() + ", but does not run"
-                })?;
-                ready.extend(container.map(|it| &it.id));
-            }
+        let replicas: Vec<Value> =
+            elements(&list["items"]).chain(elements(&list)).cloned().collect();
+        check_replicas("`ps`", &replicas, running, expectation.absent)?;
+        if expectation.absent.is_some() {
+            return Ok(());
         }
-        let hidden: Vec<&Seen> = running.iter().filter(|it| !ready.contains(&it.id)).collect();
-        require(hidden.is_empty(), Rule::WrongView, || format!("`ps` lacks {}", names(hidden)))?;
-        if absent.is_none() {
-            self.output("smrctl health")?;
-            let mut stacks = projects.iter().filter(|it| it.way == Way::Stack && it.is_deployed);
-            stacks.try_for_each(|stack| self.check_services(stack, running))?;
+        self.output("smrctl health")?;
+        let mut stacks = projects.iter().filter(|it| it.way == Way::Stack && it.is_deployed);
+        stacks.try_for_each(|stack| self.check_services(stack, running))?;
+        if self.knowledge().lacks_dashboard {
+            return Ok(());
         }
-        Ok(())
+        let shown = self.dashboard_replicas();
+        let shown = shown.map_err(|error| {
+            Violation::new(Rule::WrongView, format!("the dashboard: {error:#}"))
+        })?;
+        check_replicas("the dashboard", &shown, running, None)
+    }
+
+    /// Reads the dashboard. One that fails, as after the removal of its node, is started anew next time.
+    fn dashboard_replicas(&self) -> anyhow::Result<Vec<Value>> {
+        let mut kept = self.dashboard.lock().unwrap_or_else(PoisonError::into_inner);
+        let dashboard = kept
+            .take()
+            .map_or_else(|| OpenDashboard::start(&self.rig[self.operator.entry()]), Ok)?;
+        let replicas = dashboard.replicas()?;
+        *kept = Some(dashboard);
+        Ok(replicas)
     }
 
     /// Checks the counts that `docker service ls` shows.
@@ -95,7 +94,7 @@ impl Judge<'_> {
                 .filter(|it| it.starts_with(project));
             left.extend(own.map(|name| format!("network {name} on n{}", host.number())));
         }
-        if left.is_empty() {
+        if left.is_empty() && !self.operator.is_on_swarm() {
             let objects = self.output("for kind in containers network secret resource; do smrctl list $kind -o name; done")?;
             left.extend(
                 objects.lines().filter(|it| it.contains(&format!("/{project}"))).map(str::to_owned),
@@ -103,4 +102,34 @@ impl Judge<'_> {
         }
         require(left.is_empty(), Rule::Leftover, || format!("{project} has left {left:?}"))
     }
+}
+
+/// Checks that a list shows exactly the running containers as ready, and a reason for all others.
+fn check_replicas(
+    source: &str,
+    replicas: &[Value],
+    running: &[Seen],
+    absent: Option<u32>,
+) -> Result<(), Violation> {
+    let (absent, mut ready) = (absent.map(|host| format!("n{host}")), BTreeSet::new());
+    for replica in replicas {
+        let (key, node, state, reason) =
+            (&replica["key"], text(&replica["node"]), &replica["state"], &replica["reason"]);
+        let shown =
+            || format!("{source} shows {key} on `{node}` as {state} with the reason {reason}");
+        if replica["ready"] != true {
+            require(absent.is_some(), Rule::WrongView, shown)?;
+            require(
+                state == "stopped" || !text(&reason["message"]).is_empty(),
+                Rule::NoReason,
+                shown,
+            )?;
+        } else if Some(node) != absent.as_deref() {
+            let container = running.iter().find(|it| replica["containerId"] == it.id);
+            require(container.is_some(), Rule::WrongView, || shown() + ", but it does not run")?;
+            ready.extend(container.map(|it| &it.id));
+        }
+    }
+    let hidden: Vec<&Seen> = running.iter().filter(|it| !ready.contains(&it.id)).collect();
+    require(hidden.is_empty(), Rule::WrongView, || format!("{source} lacks {}", names(hidden)))
 }

@@ -16,7 +16,12 @@ pub(super) fn files(project: &Project) -> Vec<(String, String)> {
     // `docker compose` mounts the file itself, so each version gets a new one.
     let mut file = |kind: &str, version: u32| {
         files.push((format!("{}/{kind}-{version}", project.name), format!("{version}\n")));
-        json!({"file": format!("./{kind}-{version}")})
+        let mut entry = json!({"file": format!("./{kind}-{version}")});
+        if project.is_on_swarm {
+            // Swarm changes no secret or config.
+            entry["name"] = format!("{kind}-{version}").into();
+        }
+        entry
     };
     for it in &project.services {
         let name = it.application.name;
@@ -77,7 +82,10 @@ fn service(project: &Project, service: &Service) -> Value {
     if application.storage == Storage::NamedVolume {
         shown["volumes"] = json!([format!("{name}:{DATA_PATH}")]);
     }
-    if application.is_served {
+    if project.is_on_swarm {
+        // Virtual addresses and published ports would need a kernel with IPVS.
+        shown["deploy"]["endpoint_mode"] = "dnsrr".into();
+    } else if application.is_served {
         let route = project.route(service);
         match way {
             Way::Stack => shown["deploy"]["labels"][ROUTES_LABEL] = route.to_string().into(),

@@ -1,0 +1,60 @@
+//! A dashboard that stays open through a drill, and the replicas that it sends to a page.
+
+use std::{collections::BTreeMap, net::TcpStream, time::Duration};
+
+use anyhow::{Context as _, Result};
+use serde_json::{Value, json};
+use smr_integration::{Dashboard, Lab, in_network};
+
+use super::{elements, text};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct OpenDashboard {
+    process: Dashboard,
+    namespace: u32,
+    /// The first message of a page.
+    hello: Value,
+}
+
+impl OpenDashboard {
+    /// Starts `smrctl dashboard` on a host and signs in.
+    pub(super) fn start(host: &Lab) -> Result<Self> {
+        let node = host.dir().join("node");
+        let mut command = host.command(node.join("bin/smrctl"));
+        let process = Dashboard::run(
+            command.args(["dashboard", "--no-browser"]).env("HOME", node.join("home")),
+        )?;
+        let (_, code) = process.link().split_once("#in=").context("the link has a code")?;
+        let url = format!("http://127.0.0.1:{}/-/sign-in", process.port());
+        let session: Value = serde_json::from_str(&host.curl(&[
+            "--json",
+            &json!({"code": code}).to_string(),
+            &url,
+        ])?)?;
+        let context = process.link().split(['/', '#']).nth(3);
+        let hello = json!({"token": session["token"], "context": context});
+        Ok(Self { process, namespace: host.namespace(), hello })
+    }
+
+    /// Returns the replicas that a page gets when it opens.
+    pub(super) fn replicas(&self) -> Result<Vec<Value>> {
+        let address = format!("127.0.0.1:{}", self.process.port());
+        let stream = in_network(self.namespace, || TcpStream::connect(&address))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        let (mut socket, _) = tungstenite::client(format!("ws://{address}/-/stream"), stream)?;
+        socket.send(self.hello.to_string().into())?;
+        let (mut replicas, mut is_synced) = (BTreeMap::new(), false);
+        while !is_synced {
+            let message: Value = serde_json::from_str(socket.read()?.to_text()?)?;
+            for item in elements(&message["changes"]["items"]) {
+                match text(&item[0]) {
+                    "replicas" => drop(replicas.insert(item[1].to_string(), item[2].clone())),
+                    "link" if item[1] == "" => is_synced = item[2]["synced"] == true,
+                    _ => {}
+                }
+            }
+        }
+        Ok(replicas.into_values().filter(|it| !it.is_null()).collect())
+    }
+}
