@@ -73,7 +73,7 @@ Developer commands; run as `cargo xtask COMMAND`.
   stories [NAME...]    what people do with the dashboard, in a real browser over real nodes (all)
   docker-cases record [NAME...]
                        record what Docker 20.10, 26 and 28 do for these cases or topics (new and changed ones)
-  drills [--real|--swarm] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--no-shrink] [SEQUENCE...]
+  drills [--real|--swarm] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--no-shrink] [--list] [SEED|SEQUENCE...]
                        random sequences of an operator's work, judged from outside; docs/dev/drills.md
   bench NAME           deploy, restart, api, idle, store, raft, schedule, failover, spread,
                        idle-cluster, overlay, vip, ingress, http, dns, docker, services, gitops or dashboard:

@@ -9,7 +9,6 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use sha2::{Digest as _, Sha256};
 use smr_integration::smr_binary;
 
 use crate::{
@@ -83,7 +82,7 @@ impl Campaign {
     }
 
     fn run_one(&self, sequence: &Sequence, prints: bool) -> Result<(), Failure> {
-        let (started, name) = (Instant::now(), name(sequence));
+        let (started, name) = (Instant::now(), sequence.name());
         // The name of the thread selects the versions of Docker.
         let thread = thread::Builder::new().name(format!("drills::{name}"));
         let result = thread::scope(|scope| {
@@ -105,7 +104,7 @@ impl Campaign {
 
     fn logs(&self, sequence: &Sequence) -> PathBuf {
         let kind = format!("{:?}", self.engines).to_lowercase();
-        env::temp_dir().join("smr-drills").join(format!("{kind}-{}", name(sequence)))
+        env::temp_dir().join("smr-drills").join(format!("{kind}-{}", sequence.name()))
     }
 
     fn report(&self, original: &Sequence, mut failure: Failure, shrinks: bool) -> Result<()> {
@@ -119,7 +118,7 @@ impl Campaign {
             Engines::Real => " --real",
             Engines::Swarm => " --swarm",
         };
-        let name = name(original);
+        let name = original.name();
         let error = format!("{:#}", failure.error).replace('\n', "\n# ");
         let script = format!(
             "#!/bin/sh\n# {name}: {error}\n# cargo xtask drills{option} '{sequence}'\n\
@@ -158,10 +157,4 @@ impl Campaign {
             })
         })
     }
-}
-
-/// Returns `seed-N`, or a hash of a sequence that was not generated.
-fn name(sequence: &Sequence) -> String {
-    let hash = || format!("{:.8x}", Sha256::digest(sequence.to_string()));
-    sequence.seed.map_or_else(hash, |seed| format!("seed-{seed}"))
 }

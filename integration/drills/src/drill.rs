@@ -11,6 +11,7 @@ use crate::{
     operator::{Operator, check_success},
     project::{Project, Release, Service},
     registry::Registry,
+    swarm,
     ways::Way,
 };
 
@@ -111,7 +112,8 @@ impl Drill<'_> {
         let volume = (application.storage == Storage::ImageVolume).then_some(DATA_PATH);
         let instruction = volume.map(|path| format!(" 'VOLUME {path}'")).unwrap_or_default();
         self.operator.note(&format!("publish {tag} 'ENV {}'{instruction}", variables.join(" ")));
-        self.registry.publish(&tag, &variables, volume)
+        self.registry.publish(&tag, &variables, volume)?;
+        if self.operator.is_on_swarm() { swarm::pull(self.operator.rig, &tag) } else { Ok(()) }
     }
 
     /// Makes `release` the target's next one, from which a rollback leads to the current one.

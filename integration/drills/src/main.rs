@@ -1,13 +1,17 @@
 //! The program behind `cargo xtask drills`.
 
-#![expect(clippy::print_stderr, reason = "a command-line tool prints to the terminal")]
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a command-line tool prints to the terminal"
+)]
 
 use std::{env, process::ExitCode};
 
 use anyhow::{Context as _, Result, bail};
 use smr_drills::{Campaign, Engines, Sequence};
 
-const USAGE: &str = "usage: drills [--real|--swarm] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--no-shrink] [SEQUENCE...]";
+const USAGE: &str = "usage: drills [--real|--swarm] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--no-shrink] [--list] [SEED|SEQUENCE...]";
 
 fn main() -> ExitCode {
     match run() {
@@ -27,6 +31,8 @@ fn run() -> Result<()> {
         _ => (Engines::Memory, 300),
     };
     let (mut campaign, mut first, mut given) = (Campaign::new(engines)?, 1, Vec::new());
+    let generate =
+        if engines == Engines::Swarm { Sequence::generate_for_swarm } else { Sequence::generate };
     let mut words = env::args().skip(1);
     while let Some(word) = words.next() {
         let mut number = || {
@@ -34,22 +40,23 @@ fn run() -> Result<()> {
             number.with_context(|| format!("`{word}` needs a number from 1"))
         };
         match word.as_str() {
-            "--real" | "--swarm" => {}
+            "--real" | "--swarm" | "--list" => {}
             "--seed" => first = u64::from(number()?),
             "--seeds" => count = u64::from(number()?),
             "--jobs" => campaign.jobs = number()? as usize,
             "--no-shrink" => campaign.shrinks = false,
             option if option.starts_with('-') => bail!("no option `{option}`\n{USAGE}"),
-            text => given.push(text.parse()?),
+            text => given.push(text.parse().map(generate).or_else(|_| text.parse())?),
         }
     }
     if given.is_empty() {
-        let generate = if engines == Engines::Swarm {
-            Sequence::generate_for_swarm
-        } else {
-            Sequence::generate
-        };
         given = (first..first + count).map(generate).collect();
+    }
+    if has("--list") {
+        for sequence in &given {
+            println!("{}: {sequence}", sequence.name());
+        }
+        return Ok(());
     }
     campaign.run(&given)
 }

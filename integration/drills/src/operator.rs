@@ -27,7 +27,7 @@ const COMMAND_TIMEOUT: &str = "100";
 const TIMED_OUT: i32 = 124;
 
 pub(crate) struct Operator<'rig> {
-    rig: &'rig Rig,
+    pub(crate) rig: &'rig Rig,
     /// The working directory of all commands.
     dir: PathBuf,
     docker: DockerPrograms,

@@ -122,8 +122,10 @@ fn with_hosts(
 
 fn keep_logs(hosts: &Hosts, dir: &Path) -> Result<()> {
     let operator = hosts.operator;
-    let state =
-        operator.look("smrctl ps -o wide; smrctl node ls; timeout 5 smrctl events --past")?;
+    let state = operator.look(
+        "smrctl ps -o wide; smrctl node ls; timeout 5 smrctl events --past; \
+         docker service ps --no-trunc $(docker service ls -q)",
+    )?;
     let _ = fs::remove_dir_all(dir);
     fs::create_dir_all(dir)?;
     fs::write(dir.join("transcript"), &operator.record().transcript)?;

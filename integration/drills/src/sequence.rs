@@ -3,6 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use anyhow::{Context as _, Error, Result, bail, ensure};
+use sha2::{Digest as _, Sha256};
 use smr_integration::ReleasedCommit;
 
 use crate::{
@@ -43,6 +44,12 @@ pub(crate) struct Step {
 }
 
 impl Sequence {
+    /// Returns `seed-N`, or a hash of a sequence that was not generated.
+    pub fn name(&self) -> String {
+        let hash = || format!("{:.8x}", Sha256::digest(self.to_string()));
+        self.seed.map_or_else(hash, |seed| format!("seed-{seed}"))
+    }
+
     /// Returns the release that the cluster begins with, if that is not the binary under test.
     pub(crate) fn release(&self) -> Option<ReleasedCommit> {
         self.steps

@@ -9,7 +9,8 @@ use crate::{
     judge::{Rule, Violation},
     operations::OPERATIONS,
     operator::Operator,
-    sequence::Sequence,
+    registry::REPOSITORY,
+    sequence::{Sequence, Step},
 };
 
 /// The operations that need only the `docker` command, and that Swarm survives. It would start a
@@ -40,7 +41,7 @@ impl Sequence {
             let featured = *random.pick(&sequence.projects[0].applications);
             let operation = OPERATIONS.iter().copied().find(|it| it.name == wanted);
             let step = sequence.step(&mut random, operation, featured);
-            sequence.steps.push(crate::sequence::Step { during: None, ..step });
+            sequence.steps.push(Step { during: None, ..step });
         }
         sequence
     }
@@ -59,6 +60,12 @@ pub(crate) fn form(rig: &Rig) -> Result<()> {
         rig[host].docker().call("POST", "/swarm/join", Some(&request))?;
     }
     Ok(())
+}
+
+/// Pulls an image on every host, because the engines of tests pull nothing for Swarm's tasks.
+pub(crate) fn pull(rig: &Rig, tag: &str) -> Result<()> {
+    let path = format!("/images/create?fromImage={REPOSITORY}&tag={tag}");
+    (1..HOSTS).try_for_each(|host| rig[host].docker().call("POST", &path, None).map(drop))
 }
 
 /// Returns a line for each service, with what `docker service ls` and `inspect` show of it.
