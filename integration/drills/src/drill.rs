@@ -86,6 +86,7 @@ impl Drill<'_> {
             way,
             home: self.operator.entry(),
             port,
+            predates_upgrade: self.judge.knowledge().is_before_upgrade,
             is_on_swarm: self.operator.is_on_swarm(),
             secret_name,
             services,

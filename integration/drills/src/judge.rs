@@ -126,8 +126,8 @@ pub(crate) struct Knowledge {
     pub(crate) serving: Vec<Project>,
     /// The host names of routes. Only releases that never become ready lack a password.
     pub(crate) protected: BTreeSet<String>,
-    /// Whether the cluster still runs a release that has no dashboard.
-    pub(crate) lacks_dashboard: bool,
+    /// Whether the cluster still runs an earlier release, which may have no dashboard.
+    pub(crate) is_before_upgrade: bool,
     violation: Option<Violation>,
 }
 

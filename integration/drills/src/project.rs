@@ -21,6 +21,8 @@ pub(crate) struct Project {
     pub(crate) port: u32,
     /// Whether it is deployed on Docker's own Swarm.
     pub(crate) is_on_swarm: bool,
+    /// Whether it was first deployed with an earlier release.
+    pub(crate) predates_upgrade: bool,
     /// The `name:` of its secret in a Compose file.
     pub(crate) secret_name: Option<String>,
     pub(crate) services: Vec<Service>,

@@ -166,7 +166,7 @@ fn play(
     });
     let (upgrade, others) = sequence.steps.split_at(release.iter().count());
     for (plans, steps) in [(first, upgrade), (later, others)] {
-        drill.judge.knowledge().lacks_dashboard = steps == upgrade && release.is_some();
+        drill.judge.knowledge().is_before_upgrade = steps == upgrade && release.is_some();
         for plan in plans {
             let project = drill.add_project(&plan.name, plan.way, &plan.applications)?;
             drill.deploy(project)?;

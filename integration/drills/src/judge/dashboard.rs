@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::TcpStream, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use smr_integration::{Dashboard, Lab, in_network};
 
@@ -50,7 +50,11 @@ impl OpenDashboard {
             for item in elements(&message["changes"]["items"]) {
                 match text(&item[0]) {
                     "replicas" => drop(replicas.insert(item[1].to_string(), item[2].clone())),
-                    "link" if item[1] == "" => is_synced = item[2]["synced"] == true,
+                    "link" if item[1] == "" => {
+                        // A page shows this problem above its last known data.
+                        ensure!(item[2]["problem"].is_null(), "{}", item[2]["problem"]);
+                        is_synced = item[2]["synced"] == true;
+                    }
                     _ => {}
                 }
             }

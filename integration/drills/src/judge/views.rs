@@ -39,7 +39,7 @@ impl Judge<'_> {
         self.output("smrctl health")?;
         let mut stacks = projects.iter().filter(|it| it.way == Way::Stack && it.is_deployed);
         stacks.try_for_each(|stack| self.check_services(stack, running))?;
-        if self.knowledge().lacks_dashboard {
+        if self.knowledge().is_before_upgrade {
             return Ok(());
         }
         let shown = self.dashboard_replicas();

@@ -48,6 +48,7 @@ impl Container {
                 read(CONFIG_PATH).trim(),
                 read(SECRET_PATH).trim()
             )),
+            ["/app", "health"] if self.variable("BEHAVIOUR") == "good" => Ok(String::new()),
             ["/app", "write"] => {
                 let file = format!("{DATA_PATH}/rows");
                 let rows = read(&file) + "row\n";

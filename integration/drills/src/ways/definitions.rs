@@ -73,7 +73,12 @@ fn spec(project: &Project, service: &Service) -> Value {
     if application.has_health_check {
         spec["healthcheck"] =
             json!({"command": ["/app", "health"], "interval": "1s", "retries": 5});
-        spec["readiness"] = json!([{"healthcheck": true}]);
+        // The first release could not wait for Docker's health check.
+        spec["readiness"] = if project.predates_upgrade {
+            json!([{"command": ["/app", "health"], "timeout": "5s"}])
+        } else {
+            json!([{"healthcheck": true}])
+        };
     }
     if application.storage == Storage::NamedVolume {
         let name = format!("{group}-{name}");
