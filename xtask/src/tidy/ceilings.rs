@@ -74,7 +74,7 @@ const PATTERNS: &[Pattern] = &[
 const UNTYPED: &[&str] = &["state", "store", "etcd", "sim"];
 
 const METHODS_IN_CLIENTS: usize = 0;
-const TEST_BINARIES: usize = 99;
+const TEST_BINARIES: usize = 100;
 const LARGE_CIRCLES: usize = 6;
 const CRATES_PER_LAYER: usize = 18;
 

@@ -150,7 +150,9 @@ impl State {
             let mut endpoints = self.containers.values().filter_map(|it| it.networks.get(name));
             endpoints.all(|it| it["IPAddress"] != *address)
         };
-        let address = (first + 2..).map(|it| Ipv4Addr::from_bits(it).to_string()).find(is_free);
+        let address = (first + 2..first + (1 << (32 - length)) - 1)
+            .map(|it| Ipv4Addr::from_bits(it).to_string())
+            .find(is_free);
         let mut endpoint = self.containers[id].networks[name].clone();
         endpoint["IPAddress"] = address.into();
         endpoint["IPPrefixLen"] = length.into();

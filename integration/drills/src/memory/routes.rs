@@ -38,8 +38,12 @@ pub(super) fn handle(shared: &Shared, request: &Request, run: u64) -> Outcome {
             let id = state.container_id(name)?;
             container(shared, state, &id, (method, rest), request)
         }
+        // The judge asks for a terminal; the readiness checks of nodes do not.
+        ("POST", ["exec", _, "start"]) if request.json()["Tty"] != true => Ok(Reply::Upgraded),
         ("POST", ["exec", id, "start"]) => Ok(Reply::Bytes(state.executed(id)?.1.into())),
-        ("GET", ["exec", id, "json"]) => ok(json!({"ExitCode": state.executed(id)?.0})),
+        ("GET", ["exec", id, "json"]) => {
+            ok(json!({"Running": false, "ExitCode": state.executed(id)?.0}))
+        }
         ("GET", ["images", "json"]) => Ok(state.list_images()),
         ("POST", ["images", "create"]) => state.pull(request),
         ("GET", ["images", name @ .., "json"]) => state.inspect_image(&name.join("/")),

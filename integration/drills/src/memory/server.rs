@@ -23,6 +23,8 @@ pub(super) enum Reply {
     Empty(u16),
     Json(u16, Value),
     Bytes(Vec<u8>),
+    /// A hijacked connection that ends without output.
+    Upgraded,
     /// The stream of events, from this time in nanoseconds.
     Events(i64),
 }
@@ -117,6 +119,10 @@ fn serve(shared: &Shared, mut stream: &UnixStream, run: u64) -> io::Result<()> {
         shared.changed.notify_all();
         let (status, kind, body) = match outcome {
             Ok(Reply::Events(since)) => return send_events(shared, stream, since, run),
+            Ok(Reply::Upgraded) => {
+                let head = "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n";
+                return stream.write_all(head.as_bytes());
+            }
             Ok(Reply::Empty(status)) => (status, "text/plain", Vec::new()),
             Ok(Reply::Bytes(bytes)) => (200, "application/octet-stream", bytes),
             Ok(Reply::Json(status, body)) => {
