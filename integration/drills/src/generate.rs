@@ -45,7 +45,12 @@ impl Sequence {
         let place = random.below(STEPS);
         for index in 0..STEPS {
             let wanted = (index == place).then_some(operation);
-            let step = sequence.step(&mut random, wanted, application);
+            let mut step = sequence.step(&mut random, wanted, application);
+            // Chance alone would also miss some overlaps, so every third featured step gets one in turn.
+            if wanted.is_some_and(|it| it.may_overlap) && seed.is_multiple_of(3) {
+                let others = disturbances();
+                step.during.get_or_insert(others[(seed / 3 % others.len() as u64) as usize]);
+            }
             sequence.steps.push(step);
         }
         sequence
@@ -87,10 +92,8 @@ impl Sequence {
             }
             let (project, application) = *random.pick(&targets);
             let target = (!operation.is_on_node()).then(|| (project.name.clone(), application));
-            let others: Vec<_> =
-                OPERATIONS.iter().copied().filter(|it| it.is_on_node() && it.may_overlap).collect();
             let overlaps = target.is_some() && operation.may_overlap && random.chance(30);
-            let during = overlaps.then(|| *random.pick(&others));
+            let during = overlaps.then(|| *random.pick(&disturbances()));
             let (node, variant) =
                 (random.below(HOSTS.into()) as u32 + 1, random.below(VARIANTS) as u32);
             return Step { operation, target, during, node, variant };
@@ -109,4 +112,9 @@ fn project(
     let needed = needed.unwrap_or_else(|| *random.pick(&applications));
     applications.retain(|it| *it == needed || random.chance(40));
     ProjectPlan { name: name.to_owned(), way, applications }
+}
+
+/// Returns the operations on nodes that may run during one on a service.
+fn disturbances() -> Vec<&'static Operation> {
+    OPERATIONS.iter().copied().filter(|it| it.is_on_node() && it.may_overlap).collect()
 }
