@@ -94,13 +94,9 @@ pub(super) fn make(arguments: &[&str]) -> Command {
     if let Some(target) = target_dir() {
         command.env("CARGO_TARGET_DIR", target);
     }
-    if in_ci() {
-        // Every run builds a different change, so incremental artifacts would only fill the disk.
-        command.env("CARGO_INCREMENTAL", "0");
-        // Panics show file and line without debug info, and omitting it halves the size of the
-        // test binaries.
-        command.env("CARGO_PROFILE_DEV_DEBUG", "0");
-    }
+    // Incremental artifacts and debug info slow down the build of all test binaries and fill the
+    // disk. Panics show file and line without them.
+    command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
     command
 }
 
