@@ -87,6 +87,8 @@ mod long {
             "shop=gitops:database; reapply shop/database",
             // `docker stack deploy` returned after the first task of a global service.
             "shop=stack:agent; release shop/agent; release shop/agent",
+            // `docker service update` brought back the config of a release that was rolled back.
+            "shop=stack:web; unpullable-release shop/web; restart shop/web",
         ];
 
         /// Returns sequences whose seeds follow from the commit. An upgrade is left out unless its

@@ -74,17 +74,18 @@ impl GenerationInputs {
 
     /// Returns the inputs of the next generation after a change to the definition, its lookups, or
     /// both. `impact` describes the changed lookups, and `resolved` has newly resolved digests.
+    /// A change beyond the replica count drops all pins but `kept_pins`.
     pub(crate) fn next(
         &self,
         generation: u64,
         definitions: (&Definition, &Definition),
+        kept_pins: Versions,
         impact: Option<&LookupImpact>,
         resolved: Option<&Resolved>,
     ) -> Self {
         let (before, after) = definitions;
-        let keeps_pins = before == after || is_scale_only(before, after);
-        // Any change beyond the replica count drops the pins and uses the stored objects.
-        let mut pins = if keeps_pins { self.pins.clone() } else { Versions::new() };
+        let is_same = before == after || is_scale_only(before, after);
+        let mut pins = if is_same { self.pins.clone() } else { kept_pins };
         pins.retain(|key, _| !self.deferred.contains(key));
         let mut until = Versions::new();
         if let Some(impact) = impact {
@@ -93,7 +94,7 @@ impl GenerationInputs {
             pins.extend(impact.pins.clone());
         }
         let Self { images, recorded, platforms, .. } =
-            self.with_images_of(after, resolved, keeps_pins);
+            self.with_images_of(after, resolved, is_same);
         let inputs_changed = pins != self.pins
             || images != self.images
             || impact.is_some_and(|impact| impact.needs_generation);
@@ -222,15 +223,15 @@ mod tests {
     fn a_changed_secret_needs_a_rollout_and_a_changed_count_does_not() {
         let (one, more, other) = (definition(1, 1), definition(1, 3), definition(2, 1));
         let first = GenerationInputs::default();
-        assert_eq!(first.next(2, (&one, &more), None, None), first);
+        assert_eq!(first.next(2, (&one, &more), Versions::new(), None, None), first);
         let secret = concern(&[("s", 4)], true);
-        let changed = first.next(3, (&more, &more), Some(&secret), None);
+        let changed = first.next(3, (&more, &more), Versions::new(), Some(&secret), None);
         assert_eq!((changed.changed_at, &changed.until), (3, &versions(&[("s", 4)])));
         // Later generations keep `changed_at`, so they also differ from those before the secret
         // changed.
-        let next = changed.next(4, (&more, &one), None, None);
+        let next = changed.next(4, (&more, &one), Versions::new(), None, None);
         assert_eq!((next.changed_at, next.until.len()), (3, 0));
-        assert_eq!(changed.next(4, (&more, &other), None, None).changed_at, 3);
+        assert_eq!(changed.next(4, (&more, &other), Versions::new(), None, None).changed_at, 3);
     }
 
     #[test]
@@ -239,6 +240,7 @@ mod tests {
         let inputs = GenerationInputs::default().next(
             2,
             (&one, &one),
+            Versions::new(),
             Some(&concern(&[("s", 4)], false)),
             None,
         );
@@ -255,10 +257,13 @@ mod tests {
         };
         let back = now.rolled_back_to(3, &GenerationInputs::default(), versions(&[("s", 1)]));
         assert_eq!((back.changed_at, &back.pins), (0, &versions(&[("s", 1)])));
-        assert_eq!(back.next(4, (&one, &more), None, None).pins, back.pins);
-        let changed = back.next(4, (&one, &other), None, None);
+        assert_eq!(back.next(4, (&one, &more), Versions::new(), None, None).pins, back.pins);
+        let changed = back.next(4, (&one, &other), Versions::new(), None, None);
         assert_eq!((changed.changed_at, changed.pins.len()), (4, 0));
-        let corrected = back.next(4, (&one, &one), Some(&concern(&[("s", 2)], true)), None);
+        let edited = back.next(4, (&one, &other), back.pins.clone(), None, None);
+        assert_eq!((edited.changed_at, &edited.pins), (0, &back.pins));
+        let corrected =
+            back.next(4, (&one, &one), Versions::new(), Some(&concern(&[("s", 2)], true)), None);
         assert_eq!((corrected.changed_at, corrected.pins.len()), (4, 0));
         // The secret changed while no replica used it.
         let first = GenerationInputs::default();

@@ -172,6 +172,22 @@ impl Control {
         Ok(versions)
     }
 
+    /// Returns the pins that an edit of an object keeps: those of the objects that it still refers
+    /// to. Whoever edits one field does not ask for the content that a rollback has taken back.
+    pub(crate) fn pins_after_edit(
+        &self,
+        stored: &DecryptedObject,
+        edited: &Definition,
+    ) -> Result<Versions, Error> {
+        let mut pins = stored.inputs.pins.clone();
+        if !pins.is_empty() {
+            let object = DecryptedObject { definition: edited.clone(), ..stored.clone() };
+            let (_, used) = self.render_replicas(&object, &self.lookups_at(stored)?)?;
+            pins.retain(|path, _| OBJECTS.parse(path).is_some_and(|key| used.contains(&key)));
+        }
+        Ok(pins)
+    }
+
     /// Renders a generation for each assigned replica. Also returns the objects that it refers to.
     pub(crate) fn render_replicas(
         &self,

@@ -63,8 +63,9 @@ impl Control {
                 return Err(Error::Contended { key: key.to_string() });
             }
             let generation = stored.generation + 1;
+            let pins = self.pins_after_edit(stored, &definition)?;
             let inputs =
-                stored.inputs.next(generation, (&stored.definition, &definition), None, None);
+                stored.inputs.next(generation, (&stored.definition, &definition), pins, None, None);
             Ok(DecryptedObject {
                 definition: definition.clone(),
                 generation,

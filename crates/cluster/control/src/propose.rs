@@ -22,6 +22,7 @@ use crate::{
     control::now,
     diff,
     digests::{self, Resolved},
+    generation_inputs::Versions,
     images,
     ingress::Replacement,
     lookup_impact::{LookupChange, LookupImpact},
@@ -50,7 +51,8 @@ pub(crate) enum HomePolicy<'a> {
     KeptAt(Revision),
     /// Like `KeptAt`. These users of the object get the change only with their next update.
     KeptAtDeferring(Revision, &'a [ObjectKey]),
-    /// Like `KeptAt`. The object's ports were found free at this revision of the route claim.
+    /// Like `KeptAt`, for a service that a Docker client has created or edited. Its ports were found
+    /// free at this revision of the route claim.
     KeptAtClaiming(Revision, Revision),
 }
 
@@ -473,6 +475,10 @@ impl Control {
             self.check_overlay_network(wanted)?;
             request.conflicts.check(wanted, Some(&stored.definition))?;
         }
+        let kept_pins = match request.home {
+            HomePolicy::KeptAtClaiming(..) => self.pins_after_edit(stored, wanted)?,
+            _ => Versions::new(),
+        };
         let object = DecryptedObject {
             definition: wanted.clone(),
             generation: result.generation,
@@ -486,6 +492,7 @@ impl Control {
             inputs: stored.inputs.next(
                 result.generation,
                 (&stored.definition, wanted),
+                kept_pins,
                 impact,
                 resolved,
             ),
