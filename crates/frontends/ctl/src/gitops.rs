@@ -206,7 +206,8 @@ pub(crate) async fn request_action(
     if awaits_replicas {
         let after = workloads(&client, &key).await?;
         let written = after.iter().filter(|(key, now)| before.get(*key) != Some(*now));
-        let wanted = ReadinessWait::new(after.clone()).monitoring(written.map(|it| it.0), None);
+        let monitor = args.monitor.map(|it| it.0);
+        let wanted = ReadinessWait::new(after.clone()).monitoring(written.map(|it| it.0), monitor);
         // The generation that the sync stored. A rollback may already have stored the one after it.
         let synced = before
             .iter()

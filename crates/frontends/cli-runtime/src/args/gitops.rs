@@ -57,6 +57,10 @@ pub struct GitopsActionArgs {
     /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "5m", requires = "wait")]
     pub timeout: Seconds,
+    /// After a sync with `--wait`: how long new containers without a readiness check must stay up;
+    /// defaults to `update.monitor`, or 5s
+    #[arg(long, value_name = "DURATION", env = "SMR_MONITOR", hide_env = true)]
+    pub monitor: Option<Seconds>,
 }
 
 /// Arguments of `gitops commit`.
