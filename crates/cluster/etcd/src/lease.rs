@@ -27,6 +27,8 @@ use crate::{
 const MIN_TTL_SECONDS: u64 = 2;
 /// Number of tracked leases at which expired ones are pruned.
 const PRUNE_THRESHOLD: usize = 1024;
+/// Maximum wait for the first request of a stream that will be refused.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The times at which this node saw leases granted or renewed.
 #[derive(Debug, Default)]
@@ -134,7 +136,12 @@ impl Lease for LeaseService {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        self.0.require_write_access()?;
+        if let Err(refusal) = self.0.require_write_access() {
+            // If the stream ends before `etcdctl` has sent its request, it reports only "EOF".
+            let mut requests = request.into_inner();
+            let _ = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, requests.message()).await;
+            return Err(refusal);
+        }
         self.0.require_leader(&request)?;
         let permit = self.0.stream_permit()?;
         let start = Some((self.clone(), request.into_inner(), permit));
