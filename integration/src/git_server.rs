@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
     time::Duration,
@@ -10,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-use crate::{process, ready::tail, wait};
+use crate::{free_port, process, ready::tail, wait};
 
 /// The required binaries.
 const PROGRAMS: &[&str] = &["git", "lighttpd", "sshd", "ssh-keygen", "curl"];
@@ -316,8 +315,4 @@ fn run(command: &mut Command) -> Result<String> {
         bail!("`{command:?}` ended with {status}: {}", String::from_utf8_lossy(&stderr).trim());
     }
     Ok(String::from_utf8_lossy(&stdout).into_owned())
-}
-
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }

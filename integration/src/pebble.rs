@@ -3,7 +3,7 @@
 
 use std::{
     fs,
-    net::{Ipv4Addr, TcpListener},
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     process::{Child, Command},
     time::Duration,
@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use crate::{Launcher, packages::run, ready::tail, wait};
+use crate::{Launcher, free_port, packages::run, ready::tail, wait};
 
 const PROGRAMS: &[&str] = &["pebble", "pebble-challtestsrv", "openssl", "curl"];
 /// The startup timeout. Pebble generates RSA keys first, which takes seconds on a busy machine.
@@ -88,9 +88,9 @@ impl<'l> Pebble<'l> {
     fn start(dir: &Path, launch: &'l Launcher<'l>, options: &PebbleOptions) -> Result<Self> {
         fs::create_dir_all(dir)?;
         create_server_certificate(dir, options.listen)?;
-        let [acme, management, dns, dns_management] = free_ports()?;
+        let dns = options.dns_port.map_or_else(free_port, Ok)?;
         let [acme, management, dns, dns_management] =
-            [acme, management, options.dns_port.unwrap_or(dns), dns_management]
+            [free_port()?, free_port()?, dns, free_port()?]
                 .map(|port| format!("{}:{port}", options.listen));
         let keys = options.external_account.iter().map(|(id, key)| (id.clone(), json!(key)));
         let config = json!({"pebble": {
@@ -206,18 +206,6 @@ impl Drop for Pebble<'_> {
             let _ = child.wait();
         }
     }
-}
-
-/// Returns distinct ports that are free on this machine, and therefore in a new namespace too.
-fn free_ports<const N: usize>() -> Result<[u16; N]> {
-    let mut ports = [0; N];
-    let mut listeners = Vec::new();
-    for port in &mut ports {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        *port = listener.local_addr()?.port();
-        listeners.push(listener);
-    }
-    Ok(ports)
 }
 
 /// Writes `ca.crt`, and `server.crt` and `server.key` for `address`.

@@ -5,14 +5,14 @@
 use std::{
     collections::BTreeSet,
     fs,
-    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::Path,
     process::{Child, Command, Stdio},
     time::Duration,
 };
 
 use smr_dns::{Options, Port, Protocol, Replica, Server, ZoneBuilder, search_domains};
-use smr_integration::wait;
+use smr_integration::{free_port, wait};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -151,7 +151,7 @@ impl World {
             return None;
         }
         let folder = Folder::new();
-        let (first, second) = (free_port(), free_port());
+        let (first, second) = (free_port().unwrap(), free_port().unwrap());
         let unbound = folder.write("unbound.conf", &unbound_settings(first));
         let unbound = Process::start("unbound", &["-d", "-c", &unbound]);
         let dnsmasq = folder.write("dnsmasq.conf", &dnsmasq_settings(second, &folder.0));
@@ -337,9 +337,4 @@ fn find(program: &str) -> Option<std::path::PathBuf> {
     let path = std::env::var("PATH").unwrap_or_default();
     let folders = path.split(':').chain(["/usr/sbin", "/sbin"]);
     folders.map(|folder| Path::new(folder).join(program)).find(|path| path.exists())
-}
-
-/// Returns a currently free port.
-fn free_port() -> u16 {
-    UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }

@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{SocketAddr, TcpStream},
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -13,6 +13,7 @@ use smr_etcd::{
         kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient,
     },
 };
+use smr_integration::free_port;
 use smr_store::Store;
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
@@ -90,7 +91,7 @@ pub(crate) struct Real {
 impl Real {
     pub(crate) fn start() -> Self {
         let dir = directory();
-        let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let free = || SocketAddr::from(([127, 0, 0, 1], free_port().unwrap()));
         let (address, peer) = (free(), free());
         let (client_url, peer_url) = (format!("http://{address}"), format!("http://{peer}"));
         let child = Command::new("etcd")

@@ -3,14 +3,13 @@
 
 use std::{
     fs::{self, File},
-    net::UdpSocket,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
-use smr_integration::{cpu, wait};
+use smr_integration::{cpu, free_port, wait};
 
 use super::stats::table;
 use crate::{
@@ -274,9 +273,4 @@ fn log_of(folder: &Path, name: &str) -> PathBuf {
 
 fn lines(records: &[(String, String)], line: impl Fn(&str, &str) -> String) -> String {
     records.iter().map(|(name, address)| line(name, address) + "\n").collect()
-}
-
-/// Returns a currently free port.
-fn free_port() -> Result<u16> {
-    Ok(UdpSocket::bind("127.0.0.1:0")?.local_addr()?.port())
 }

@@ -67,8 +67,8 @@ async fn both_families_are_served_by_the_same_threads() {
 #[tokio::test]
 async fn a_bind_failure_is_explained() {
     let (server, first) = serve(|_| {});
-    let taken = StdSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let holder = StdSocket::bind(taken).unwrap();
+    let holder = StdSocket::bind("127.0.0.1:0").unwrap();
+    let taken = holder.local_addr().unwrap();
     let wildcard: SocketAddr = "0.0.0.0:5300".parse().unwrap();
     let elsewhere: SocketAddr = "192.0.2.1:5300".parse().unwrap();
     let well: SocketAddr = "127.0.0.3:0".parse().unwrap();
