@@ -259,7 +259,7 @@ impl DockerEngine {
         labels: BTreeMap<String, String>,
     ) -> Result<String, Error> {
         let options = CreateContainerOptionsBuilder::new().name(&spec.name).build();
-        let entrypoint = self.missing_entrypoint(context, spec).await?;
+        let entrypoint = self.missing_entrypoint(spec).await?;
         let default_log = match spec.logging {
             Some(_) => None,
             None => self.default_log_config(context, &spec.image).await?,

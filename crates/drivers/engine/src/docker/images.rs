@@ -1,10 +1,11 @@
 //! Listing, checking, pulling and removing images.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use bollard::{
     auth::DockerCredentials,
-    models::CreateImageInfo,
+    errors::Error as ApiError,
+    models::{CreateImageInfo, ImageConfig, ImageInspect},
     query_parameters::{
         CreateImageOptionsBuilder, ListContainersOptionsBuilder, ListImagesOptionsBuilder,
         RemoveImageOptionsBuilder,
@@ -16,7 +17,10 @@ use smr_model::RegistryAuth;
 
 use super::{
     DockerEngine,
-    failure::{OperationContext, is_connection_error, is_status, pull_error, pull_stalled},
+    client::{Api, Connection},
+    failure::{
+        OperationContext, classify, is_connection_error, is_status, pull_error, pull_stalled,
+    },
 };
 use crate::{
     error::Error,
@@ -27,6 +31,40 @@ use crate::{
 
 /// Factor by which the stall timeout grows while the engine unpacks layers.
 pub(super) const UNPACK_TIMEOUT_FACTOR: u32 = 12;
+
+/// What to do about an image for which the engine reports no layers and no configuration. It may
+/// declare volumes, so no replica can start from it.
+const INCOMPLETE_INSPECTION: &str = "the engine's answer is incomplete; this happens with the \
+    containerd image store if another image has the same layer with another compression; upgrade \
+    Docker to 29.1.2 or later, or remove both images from this node";
+
+impl Connection {
+    /// Returns the details of an image, or `None` if the engine does not have it.
+    pub(super) async fn inspect_image(
+        &self,
+        reference: &str,
+    ) -> Result<Option<ImageInspect>, Error> {
+        let context = OperationContext::image("inspect", reference);
+        if !is_image_reference(reference) {
+            return Err(context.refused("invalid image reference"));
+        }
+        let inspect = |api: Arc<Api>| async move { api.docker.inspect_image(reference).await };
+        match self.try_call(&context, self.limits.read, inspect).await? {
+            Ok(image) => Ok(Some(image)),
+            Err(error) if is_status(&error, 404) => Ok(None),
+            Err(ApiError::JsonDataError { message, .. }) => {
+                Err(context.other(format!("{INCOMPLETE_INSPECTION} ({message})")))
+            }
+            Err(error) => Err(classify(&self.endpoint, &context, error)),
+        }
+    }
+
+    /// Returns the configuration of an image that must be present.
+    pub(super) async fn image_config(&self, reference: &str) -> Result<ImageConfig, Error> {
+        let missing = || Error::ImageMissing { image: reference.to_owned(), source: None };
+        Ok(self.inspect_image(reference).await?.ok_or_else(missing)?.config.unwrap_or_default())
+    }
+}
 
 impl DockerEngine {
     pub(super) async fn list_images(&self) -> Result<Vec<Image>, Error> {
@@ -54,21 +92,7 @@ impl DockerEngine {
     }
 
     pub(super) async fn has_image(&self, reference: &str) -> Result<bool, Error> {
-        let context = OperationContext::image("inspect", reference);
-        if !is_image_reference(reference) {
-            return Err(context.refused("invalid image reference"));
-        }
-        let result = self
-            .connection
-            .try_call(&context, self.connection.limits.read, |api| async move {
-                api.docker.inspect_image(reference).await
-            })
-            .await?;
-        match result {
-            Ok(_) => Ok(true),
-            Err(error) if is_status(&error, 404) => Ok(false),
-            Err(error) => Err(self.classify(&context, error)),
-        }
+        Ok(self.connection.inspect_image(reference).await?.is_some())
     }
 
     pub(super) async fn remove_image_unless_used(&self, image: &Image) -> Result<bool, Error> {

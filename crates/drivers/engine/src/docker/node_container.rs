@@ -183,24 +183,12 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable.
     pub async fn has_image(&self, reference: &str) -> Result<bool, Error> {
-        let context = OperationContext::image("inspect", reference);
         if !is_image_reference(reference) {
             return Ok(false);
         }
-        let result = self
-            .connection
-            .try_call(&context, self.connection.limits.read, |api| async move {
-                api.docker.inspect_image(reference).await
-            })
-            .await?;
-        match result {
-            Ok(image) => {
-                let labels = image.config.and_then(|config| config.labels).unwrap_or_default();
-                Ok(labels.get(TITLE_LABEL.0).map(String::as_str) == Some(TITLE_LABEL.1))
-            }
-            Err(error) if is_status(&error, 404) => Ok(false),
-            Err(error) => Err(self.classify(&context, error)),
-        }
+        let image = self.connection.inspect_image(reference).await?;
+        let labels = image.and_then(|it| it.config?.labels).unwrap_or_default();
+        Ok(labels.get(TITLE_LABEL.0).map(String::as_str) == Some(TITLE_LABEL.1))
     }
 
     /// Imports a root file system that has the binary at `/smr` as an image.

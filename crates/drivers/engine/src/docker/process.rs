@@ -5,7 +5,7 @@
 
 use smr_model::{EngineSpec, spec::is_emptied};
 
-use super::{DockerEngine, failure::OperationContext};
+use super::DockerEngine;
 use crate::error::Error;
 
 /// The entrypoint and command of a create request.
@@ -28,17 +28,12 @@ impl DockerEngine {
     /// added.
     pub(super) async fn missing_entrypoint(
         &self,
-        context: &OperationContext,
         spec: &EngineSpec,
     ) -> Result<Option<Vec<String>>, Error> {
         if !is_emptied(&spec.command) || !spec.entrypoint.is_empty() {
             return Ok(None);
         }
-        let image = spec.image.as_str();
-        let found = self.connection.call(context, self.connection.limits.read, |api| async move {
-            api.docker.inspect_image(image).await
-        });
-        let own = found.await?.config.and_then(|config| config.entrypoint).unwrap_or_default();
+        let own = self.connection.image_config(&spec.image).await?.entrypoint.unwrap_or_default();
         Ok(Some(if own.is_empty() { vec![String::new()] } else { own }))
     }
 }

@@ -19,7 +19,7 @@ use smr_model::DiskSpace;
 use super::{
     DockerEngine,
     client::ApiVersion,
-    failure::{OperationContext, is_connection_error, is_status},
+    failure::{OperationContext, is_connection_error},
     images::UNPACK_TIMEOUT_FACTOR,
 };
 use crate::{
@@ -47,30 +47,15 @@ fn cache_put(cache: &Mutex<HashMap<String, Vec<String>>>, id: &str, list: &[Stri
 #[async_trait]
 impl ImageStore for DockerEngine {
     async fn image_content(&self, reference: &str) -> Result<Option<ImageContent>, Error> {
-        let context = OperationContext::image("inspect", reference);
-        if !is_image_reference(reference) {
-            return Err(context.refused("invalid image reference"));
-        }
-        let found = self
-            .connection
-            .try_call(&context, self.connection.limits.read, |api| async move {
-                api.docker.inspect_image(reference).await
-            })
-            .await?;
-        match found {
-            Ok(image) => {
-                let content = ImageContent {
-                    id: image.id.unwrap_or_default(),
-                    layers: image.root_fs.and_then(|it| it.layers).unwrap_or_default(),
-                    size: image.size.and_then(|size| u64::try_from(size).ok()).unwrap_or(0),
-                    arch: image.architecture.unwrap_or_default(),
-                };
-                cache_put(&self.layer_cache.layers, &content.id, &content.layers);
-                Ok(Some(content))
-            }
-            Err(error) if is_status(&error, 404) => Ok(None),
-            Err(error) => Err(self.classify(&context, error)),
-        }
+        let Some(image) = self.connection.inspect_image(reference).await? else { return Ok(None) };
+        let content = ImageContent {
+            id: image.id.unwrap_or_default(),
+            layers: image.root_fs.and_then(|it| it.layers).unwrap_or_default(),
+            size: image.size.and_then(|size| u64::try_from(size).ok()).unwrap_or(0),
+            arch: image.architecture.unwrap_or_default(),
+        };
+        cache_put(&self.layer_cache.layers, &content.id, &content.layers);
+        Ok(Some(content))
     }
 
     async fn layers_present(&self, layers: &[String]) -> Result<usize, Error> {

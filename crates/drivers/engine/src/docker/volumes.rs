@@ -17,7 +17,7 @@ use crate::{
     error::Error,
     network::volume_differences,
     ownership::IMAGE_VOLUME,
-    reference::{is_image_reference, is_name},
+    reference::is_name,
     types::{Ensured, Volume, VolumeOutcome, VolumeRequest},
 };
 
@@ -124,23 +124,7 @@ impl DockerEngine {
 
     /// Returns the mount points of the volumes that an image declares.
     pub(super) async fn declared_volumes(&self, reference: &str) -> Result<Vec<String>, Error> {
-        let context = OperationContext::image("inspect", reference);
-        if !is_image_reference(reference) {
-            return Err(context.refused("invalid image reference"));
-        }
-        let result = self
-            .connection
-            .try_call(&context, self.connection.limits.read, |api| async move {
-                api.docker.inspect_image(reference).await
-            })
-            .await?;
-        match result {
-            Ok(image) => Ok(image.config.and_then(|config| config.volumes).unwrap_or_default()),
-            Err(error) if is_status(&error, 404) => {
-                Err(Error::ImageMissing { image: reference.to_owned(), source: None })
-            }
-            Err(error) => Err(self.classify(&context, error)),
-        }
+        Ok(self.connection.image_config(reference).await?.volumes.unwrap_or_default())
     }
 
     /// Removes a volume if `is_ours` accepts it.

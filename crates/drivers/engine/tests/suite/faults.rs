@@ -258,3 +258,16 @@ async fn a_stream_of_events_ends_with_the_engine() {
     assert!(item.is_none_or(|item| item.is_err_and(|e| e.class() == ErrorClass::Unavailable)));
     assert!(events.next().await.is_none());
 }
+
+#[tokio::test]
+async fn an_incomplete_inspection_is_not_an_image_without_volumes() {
+    let dir = tempfile::tempdir().unwrap();
+    let fake = Fake::start(dir.path().join("s"), |request| {
+        if request.line.contains("/images/") {
+            return text(200, r#"{"Id":"sha256:0a","Config":{},"RootFS":{}}"#);
+        }
+        polite(request, "1.44")
+    });
+    let message = engine(&fake.path).image_volumes("app:1").await.unwrap_err().full_message();
+    assert!(message.contains("`app:1`") && message.contains("Docker to 29.1.2"), "{message}");
+}
