@@ -9,7 +9,7 @@ publish() { # tag, instruction of a Dockerfile...
   shift
   mkdir -p image && install -m 755 "$app" image/app
   printf '%s\n' 'FROM busybox' 'COPY app /app' 'CMD ["/app", "serve"]' "$@" >image/Dockerfile
-  docker --context default build -q -t "$tag" image && docker --context default push -q "$tag"
+  docker --context default build -q -t "$tag" image && docker --context default push -q "$tag" || exit
 }
 
 put() { # file; its content is read from standard input
