@@ -132,6 +132,10 @@ impl Judge<'_> {
         service: &Service,
         expectation: &Expectation,
     ) -> Result<(), Violation> {
+        // Earlier releases return too soon, and only prepare the upgrade.
+        if self.knowledge().is_before_upgrade {
+            return Ok(());
+        }
         let (key, right) =
             (service_key(&project.name, service.application.name), service.answers());
         let mut ready = self.containers();
