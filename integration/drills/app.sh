@@ -8,7 +8,7 @@ write)
   mkdir -p /data && echo row >>/data/rows && wc -l </data/rows
   ;;
 health)
-  [ "$BEHAVIOUR" = good ] && [ -e /www/index.html ]
+  [ "$BEHAVIOUR" = good ] && [ -e /www/index.html ] && echo healthy
   ;;
 serve)
   [ "$BEHAVIOUR" != crashing ] || exit 1

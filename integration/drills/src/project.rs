@@ -105,6 +105,12 @@ impl Service {
 }
 
 impl Project {
+    /// Returns whether its readiness is a command, because the first release could not wait for
+    /// Docker's health check.
+    pub(crate) fn has_own_probes(&self) -> bool {
+        self.predates_upgrade && matches!(self.way, Way::Definitions | Way::GitOps)
+    }
+
     pub(crate) fn service(&self, application: &str) -> Option<&Service> {
         self.services.iter().find(|service| service.application.name == application)
     }

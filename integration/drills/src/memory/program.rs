@@ -48,7 +48,7 @@ impl Container {
                 read(CONFIG_PATH).trim(),
                 read(SECRET_PATH).trim()
             )),
-            ["/app", "health"] if self.variable("BEHAVIOUR") == "good" => Ok(String::new()),
+            ["/app", "health"] if self.variable("BEHAVIOUR") == "good" => Ok("healthy".to_owned()),
             ["/app", "write"] => {
                 let file = format!("{DATA_PATH}/rows");
                 let rows = read(&file) + "row\n";

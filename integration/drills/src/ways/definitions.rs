@@ -73,8 +73,7 @@ fn spec(project: &Project, service: &Service) -> Value {
     if application.has_health_check {
         spec["healthcheck"] =
             json!({"command": ["/app", "health"], "interval": "1s", "retries": 5});
-        // The first release could not wait for Docker's health check.
-        spec["readiness"] = if project.predates_upgrade {
+        spec["readiness"] = if project.has_own_probes() {
             json!([{"command": ["/app", "health"], "timeout": "5s"}])
         } else {
             json!([{"healthcheck": true}])
