@@ -172,8 +172,8 @@ impl Control {
         Ok(versions)
     }
 
-    /// Returns the pins that an edit of an object keeps: those of the objects that it still refers
-    /// to. Whoever edits one field does not ask for the content that a rollback has taken back.
+    /// Returns the pins of the objects that `edited` still refers to. Without them, an update after
+    /// a rollback would deploy the configs and secrets of the failed release.
     pub(crate) fn pins_after_edit(
         &self,
         stored: &DecryptedObject,
