@@ -205,8 +205,10 @@ fn take(step: &Step, hosts: &mut Hosts, drill: &mut Drill) -> Result<()> {
     let on_host: Vec<String> =
         untouched.iter().filter(|it| it.host == host).map(|it| it.service.clone()).collect();
     untouched.retain(|it| it.is_running && impact(&it.project) == Impact::None);
+    // Docker's Swarm is only the reference. Its rollback can stop the last healthy task.
     let keeps_serving = |it: &&Project| {
-        it.is_deployed && it.way.has_rollouts() && impact(&it.name) <= Impact::Replaces
+        let has_rollouts = it.way.has_rollouts() && !it.is_on_swarm;
+        it.is_deployed && has_rollouts && impact(&it.name) <= Impact::Replaces
     };
     drill.judge.knowledge().serving =
         drill.projects.iter().filter(keeps_serving).cloned().collect();

@@ -89,6 +89,8 @@ mod long {
             "shop=stack:agent; release shop/agent; release shop/agent",
             // `docker service update` brought back the config of a release that was rolled back.
             "shop=stack:web; unpullable-release shop/web; restart shop/web",
+            // A failed release returned to the one that the user had just rolled back.
+            "shop=stack:web; rollback shop/web; unpullable-release shop/web",
         ];
 
         /// Returns sequences whose seeds follow from the commit. An upgrade is left out unless its

@@ -105,6 +105,13 @@ pub(crate) struct RolloutReplicaStatus {
     pub(crate) reason: Option<String>,
 }
 
+impl RolloutReplicaStatus {
+    /// Returns whether the replica has finished or was stopped, and so will not become ready.
+    fn has_ended(&self) -> bool {
+        matches!(self.state, ReplicaState::Completed | ReplicaState::Stopped)
+    }
+}
+
 /// The result of evaluating a rollout.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RolloutStep {

@@ -52,7 +52,7 @@ pub(super) fn judge(
     let Some(status) = input.status(replica, replica.generation) else {
         return if now < deadline { Verdict::Waiting(Some(deadline)) } else { timed_out() };
     };
-    if matches!(status.state, ReplicaState::Completed | ReplicaState::Stopped) {
+    if status.has_ended() {
         return Verdict::Healthy(status.since.max(changed));
     }
     if status.ready {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use smr_model::{Rollout, RolloutState};
 
-use super::RolloutInput;
+use super::{RolloutInput, RolloutReplica};
 
 /// Returns the record for the current generation, or `None` if there is nothing to roll out.
 pub(super) fn current(now: Timestamp, it: &RolloutInput<'_>) -> Option<Rollout> {
@@ -59,13 +59,26 @@ fn begin(now: Timestamp, input: &RolloutInput<'_>, from: u64) -> Rollout {
 /// last generation that all replicas had. Failures are reset, but a manual pause remains in effect
 /// unless the user asked for a rollback.
 fn supersede(now: Timestamp, input: &RolloutInput<'_>, stored: &Rollout) -> Rollout {
-    let mut record = begin(now, input, stored.from);
+    let from = if has_reached_all(stored, input) { stored.to } else { stored.from };
+    let mut record = begin(now, input, from);
     if stored.state == RolloutState::Paused && !input.is_rollback && !is_over_limit(stored, input) {
         record.state = RolloutState::Paused;
         record.message.clone_from(&stored.message);
         record.since = stored.since;
     }
     record
+}
+
+/// Returns whether only the monitor time of a rollout is left. A client may have been told of its
+/// success by then, and [`crate::release::outcome`] records it as completed.
+fn has_reached_all(rollout: &Rollout, input: &RolloutInput<'_>) -> bool {
+    let is_up = |replica: &RolloutReplica| {
+        let status = input.status(replica, rollout.to);
+        replica.generation == rollout.to && status.is_some_and(|it| it.ready || it.has_ended())
+    };
+    rollout.state == RolloutState::Updating
+        && rollout.restored.is_none()
+        && input.replicas.values().all(is_up)
 }
 
 /// Returns whether the failures exceed the allowed ratio.

@@ -479,6 +479,24 @@ fn a_newer_definition_continues_from_the_current_replica_states() {
 }
 
 #[test]
+fn a_release_that_is_only_being_monitored_is_the_target_of_the_next_rollback() {
+    for (ready_replicas, target) in [(1, 1), (2, 2)] {
+        let mut story = Story::new(2);
+        story.policy.on_failure = Some(FailureAction::Rollback);
+        for _ in 0..ready_replicas {
+            story.step();
+            story.obey();
+        }
+        story.step();
+        assert_eq!(story.state(), Some(RolloutState::Updating));
+        story.apply();
+        story.bad.insert(3);
+        story.run();
+        assert_eq!(story.generations(), [target, target]);
+    }
+}
+
+#[test]
 fn a_paused_rollout_stays_paused() {
     let mut it = Story::new(3);
     it.step();
