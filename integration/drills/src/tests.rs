@@ -91,6 +91,8 @@ mod long {
             "shop=stack:web; unpullable-release shop/web; restart shop/web",
             // A failed release returned to the one that the user had just rolled back.
             "shop=stack:web; rollback shop/web; unpullable-release shop/web",
+            // `--wait` waited for the rollout of a config to an orphan that it had removed.
+            "shop=compose:database; unhealthy-release shop/database; rename shop/database",
         ];
 
         /// Returns sequences whose seeds follow from the commit. An upgrade is left out unless its

@@ -28,8 +28,8 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         here: args.here,
         ..ApplyQuery::default()
     };
-    let response = send(settings, &client, &input, query).await?;
-    remove_orphans(settings, &client, &input, &response, &args).await?;
+    let mut response = send(settings, &client, &input, query).await?;
+    remove_orphans(settings, &client, &input, &mut response, &args).await?;
     let printer = settings.printer;
     match args.output.output {
         Output::Json => printer.json(&response)?,
@@ -100,7 +100,7 @@ async fn remove_orphans(
     settings: &Settings,
     client: &Client,
     input: &ApplyInput,
-    response: &ApplyResponse,
+    response: &mut ApplyResponse,
     args: &ApplyArgs,
 ) -> Result<(), Error> {
     let inactive = input.body.project.as_deref().unwrap_or_default();
@@ -113,6 +113,8 @@ async fn remove_orphans(
     if args.remove_orphans && !args.dry_run {
         for key in orphans {
             client.delete(key).await?;
+            // `--wait` would wait for a rollout that has ended with the object.
+            response.followers.retain(|follower| follower.key != *key);
             printer.note(format_args!("{key}: removed because it is no longer in the project"));
         }
         return Ok(());
