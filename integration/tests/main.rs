@@ -74,4 +74,5 @@ mod vm_package;
 mod vm_support;
 mod vm_unit;
 mod volume_places;
+mod workers;
 mod writes;

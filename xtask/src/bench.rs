@@ -41,7 +41,7 @@ const STORE: &[apt::Tool] = &[("etcd", "etcd-server"), ("strace", "strace")];
 
 /// The names of all benchmarks.
 const NAMES: &str = "deploy, restart, api, idle, store, raft, schedule, failover, spread, idle-cluster, \
-                     overlay, vip, ingress, http, dns, docker, services, gitops and dashboard";
+                     overlay, vip, ingress, http, dns, docker, services, gitops, workers and dashboard";
 
 /// Runs one benchmark. `rest` holds its arguments; `failover --alone` skips the comparison with
 /// Swarm.
@@ -49,6 +49,22 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
     match name {
         "store" => of_store("bench-store", rest),
         "raft" => of_store("bench-raft", rest),
+        "workers" => {
+            prepare()?;
+            run(cargo()
+                .args([
+                    "run",
+                    "--profile",
+                    "staging",
+                    "--package",
+                    "smr-bench",
+                    "--bin",
+                    "bench-workers",
+                    "--",
+                ])
+                .arg(binary()?)
+                .args(rest))
+        }
         "schedule" => schedule::schedule(),
         "overlay" => overlay::overlay(rest),
         "vip" => vip::vip(rest),

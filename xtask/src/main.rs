@@ -76,7 +76,7 @@ Developer commands; run as `cargo xtask COMMAND`.
   drills [--real|--swarm] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--no-shrink] [--list] [SEED|SEQUENCE...]
                        random sequences of an operator's work, judged from outside; docs/dev/drills.md
   bench NAME           deploy, restart, api, idle, store, raft, schedule, failover, spread,
-                       idle-cluster, overlay, vip, ingress, http, dns, docker, services, gitops or dashboard:
+                       idle-cluster, overlay, vip, ingress, http, dns, docker, services, gitops, workers or dashboard:
                        ratios against a peer, or bounds, in one run
 
 `up` and `test` install missing Debian packages (Docker among them), which needs root.

@@ -15,6 +15,8 @@ use crate::{
 const STEPS: u64 = 6;
 /// One of this many seeds begins with an upgrade.
 const UPGRADE_EVERY: u64 = 5;
+/// One of this many seeds has restricted workers.
+const WORKERS_EVERY: u64 = 4;
 /// The number of variants of a step.
 const VARIANTS: u64 = 8;
 
@@ -38,7 +40,12 @@ impl Sequence {
         if way != Way::Run && random.chance(35) {
             projects.push(project(&mut random, "misc", Way::Run, None));
         }
-        let mut sequence = Self { seed: Some(seed), projects, steps: Vec::new() };
+        let mut sequence = Self {
+            seed: Some(seed),
+            has_workers: seed % WORKERS_EVERY == 1,
+            projects,
+            steps: Vec::new(),
+        };
         if seed.is_multiple_of(UPGRADE_EVERY) {
             sequence.begin_with_upgrade(&mut random, (seed / UPGRADE_EVERY % VARIANTS) as u32);
         }

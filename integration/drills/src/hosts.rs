@@ -40,6 +40,8 @@ pub(crate) struct Hosts<'a> {
     pub(crate) operator: &'a Operator<'a>,
     /// The binary under test.
     pub(crate) binary: &'a Path,
+    /// Whether all nodes but the first are workers.
+    pub(crate) has_workers: bool,
     /// The members of the cluster, by host number.
     nodes: BTreeMap<u32, Node<'a>>,
     /// The in-memory engines, by host number; empty on real hosts.
@@ -61,7 +63,7 @@ impl<'a> Hosts<'a> {
                 host.allow_plain_registry(ADDRESS)?;
             }
         }
-        Ok(Self { rig, operator, binary, nodes: BTreeMap::new(), engines })
+        Ok(Self { rig, operator, binary, has_workers: false, nodes: BTreeMap::new(), engines })
     }
 
     pub(crate) fn members(&self) -> BTreeSet<u32> {
@@ -78,16 +80,43 @@ impl<'a> Hosts<'a> {
 
     /// Starts the cluster with this binary.
     pub(crate) fn form(&mut self, binary: &Path) -> Result<()> {
-        (1..HOSTS).try_for_each(|host| self.add(host, binary))?;
+        self.add(1, binary)?;
+        if binary == self.binary {
+            self.restrict_workers()?;
+        }
+        (2..HOSTS).try_for_each(|host| self.add(host, binary))?;
         self.wait_voters()
+    }
+
+    /// Restricts the workers, if the cluster is to have any, and waits until they are converted.
+    pub(crate) fn restrict_workers(&self) -> Result<()> {
+        if !self.has_workers {
+            return Ok(());
+        }
+        self.operator.move_to(1);
+        self.operator.by_hand("Make sure that all nodes but n1 have the role `worker`");
+        self.operator.must("smrctl cluster settings workers=restricted")?;
+        wait("the workers to delete the data key", LIMIT, || {
+            let holders = self
+                .nodes
+                .values()
+                .filter(|it| it.data_dir().join("pki/data.key").exists())
+                .count();
+            if holders == 1 { Ok(()) } else { Err(format!("{holders} nodes have it")) }
+        })?;
+        self.wait_ready()
     }
 
     /// Waits until the cluster can lose any node without losing its quorum.
     pub(crate) fn wait_voters(&self) -> Result<()> {
-        wait("three voters", LIMIT, || {
+        wait("the voters", LIMIT, || {
             let status = self.json("smrctl cluster status -o json")?;
             let count = status["voters"].as_array().map_or(0, Vec::len);
-            if count == 3 { Ok(()) } else { Err(status.to_string()) }
+            if count == if self.has_workers { 1 } else { 3 } {
+                Ok(())
+            } else {
+                Err(status.to_string())
+            }
         })?;
         self.wait_ready()
     }
@@ -105,7 +134,9 @@ impl<'a> Hosts<'a> {
             config += "heartbeat = \"500ms\"\nelection_timeout = \"1500ms\"\n";
         }
         if !self.nodes.is_empty() {
-            let token = self.operator.look("smrctl token create --quiet")?;
+            let role = if self.has_workers { "worker" } else { "voter" };
+            let token =
+                self.operator.look(&format!("smrctl token create --quiet --role {role}"))?;
             ensure!(token.code == 0, "cannot create a token: {}", token.stderr);
             let file = host.dir().join("token");
             fs::write(&file, token.stdout)?;
@@ -168,7 +199,8 @@ impl<'a> Hosts<'a> {
     pub(crate) fn boot(&mut self, host: u32) -> Result<()> {
         // They were in memory.
         for entry in fs::read_dir(self.node(host)?.dir().join("secrets"))? {
-            fs::remove_dir_all(entry?.path())?;
+            let path = entry?.path();
+            fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path))?;
         }
         self.start_engine(host)?;
         self.node(host)?.restart()

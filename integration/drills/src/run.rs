@@ -142,6 +142,7 @@ fn play(
     drill: &mut Drill,
     begun: &mut usize,
 ) -> Result<()> {
+    hosts.has_workers = sequence.has_workers && !drill.operator.is_on_swarm();
     let release = sequence.release();
     if let Some(release) = release {
         let name = release.name();
@@ -191,6 +192,8 @@ fn take(step: &Step, hosts: &mut Hosts, drill: &mut Drill) -> Result<()> {
     let project =
         drill.projects.iter().find(|it| own == Some(&it.name) && it.way == Way::ComposeUp);
     let home = project.map(|it| it.home).filter(|home| members.contains(home));
+    // Only a manager takes commands.
+    let home = if hosts.has_workers { Some(1) } else { home };
     let host = in_turn.find(|it| Some(*it) != home);
     let (host, entry) = host.zip(home.or(in_turn.next())).context("the cluster has members")?;
     drill.operator.move_to(entry);

@@ -12,12 +12,16 @@ use crate::{
     ways::Way,
 };
 
+const WORKERS: &str = "workers ";
+
 /// Projects to deploy and steps to take, written like
 /// `shop=stack:web,database; release shop/web n1 v0; scale shop/web during drain n2 v1`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sequence {
     /// The seed that generated it.
     pub(crate) seed: Option<u64>,
+    /// Whether all nodes but the first are restricted workers. The text then starts with `workers`.
+    pub(crate) has_workers: bool,
     pub(crate) projects: Vec<ProjectPlan>,
     pub(crate) steps: Vec<Step>,
 }
@@ -119,6 +123,7 @@ impl fmt::Display for Step {
 impl fmt::Display for Sequence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let projects: Vec<String> = self.projects.iter().map(ToString::to_string).collect();
+        f.write_str(if self.has_workers { WORKERS } else { "" })?;
         f.write_str(&projects.join(" "))?;
         self.steps.iter().try_for_each(|step| write!(f, "; {step}"))
     }
@@ -192,10 +197,12 @@ impl FromStr for Sequence {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let mut parts = text.split(';');
+        let rest = text.strip_prefix(WORKERS);
+        let mut parts = rest.unwrap_or(text).split(';');
         let projects = parts.next().unwrap_or_default().split_whitespace().map(project);
         let sequence = Self {
             seed: None,
+            has_workers: rest.is_some(),
             projects: projects.collect::<Result<_>>()?,
             steps: parts.map(step).collect::<Result<_>>()?,
         };

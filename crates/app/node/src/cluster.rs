@@ -1,6 +1,7 @@
 //! The node's cluster membership: its identity, its peer connections, registration and removal.
 
 use std::{
+    path::Path,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -11,16 +12,17 @@ use smr_agent::EngineStatus;
 use smr_cluster_admin::{ControlExt as _, MemberFacts, Registration};
 use smr_config::Config;
 use smr_control::{Actor, Control, Reflector};
-use smr_data_dir::{FIRST_NODE, NodeRecord, repair_advice, store_dir};
+use smr_data_dir::{DATA_KEY, FIRST_NODE, NodeRecord, repair_advice, store_dir};
 use smr_keyspace::AUTHORITIES;
 use smr_network::AppliedRevisions;
 use smr_peer::{
     ClientTls, Limits, Listener, ListenerConfig, Peers, PeersConfig, RegisterRequest, Run,
     ServerTls, Timeouts,
 };
-use smr_pki::{ExpectedPeer, ExpiredPeers, TlsMaterial};
+use smr_pki::{DataKey, ExpectedPeer, ExpiredPeers, TlsMaterial};
 use smr_runtime::OwnImages;
 use smr_store::Store;
+use smr_workers::Dispatcher;
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -33,6 +35,7 @@ use crate::{
     removal::StopReason,
     removal_claims::RemovalClaims,
     transport::DeferredTransport,
+    worker::{self, RoleChanges, Worker},
 };
 
 /// Delay before a retry.
@@ -67,7 +70,7 @@ pub(crate) async fn load_or_join(config: &Config) -> anyhow::Result<NodeRecord> 
             ),
             None => {}
         }
-        if !has_store && record.epoch > 0 && !record.cluster.is_empty() {
+        if !has_store && !record.worker && record.epoch > 0 && !record.cluster.is_empty() {
             bail!(
                 "the state of node {} of cluster `{}` is missing from `{}`; restore it, or {}",
                 record.id,
@@ -102,18 +105,20 @@ pub(crate) struct PeerNetwork {
     pub(crate) dns_revisions: Arc<OnceLock<AppliedRevisions>>,
     /// Other members' claims that this node was removed or is a copy.
     pub(crate) claims: RemovalClaims,
+    pub(crate) dispatcher: Dispatcher,
     listener: Option<Listener>,
-    /// The startup registration task, aborted on drop.
-    registration: JoinSet<()>,
+    /// The startup registration and the feeds, aborted on drop.
+    tasks: JoinSet<()>,
 }
 
 /// Creates the peer client and starts the peer listener.
 pub(crate) fn connect_peers(
     config: &Config,
-    identity: &Identity,
+    identity: &Arc<Identity>,
     cluster: &str,
     control: &Control,
     transport: &DeferredTransport,
+    (worker, role_changes): (Option<Worker>, &RoleChanges),
 ) -> anyhow::Result<PeerNetwork> {
     let election = config.cluster.election_timeout;
     let settings = PeersConfig {
@@ -141,7 +146,11 @@ pub(crate) fn connect_peers(
             )
         }
     });
+    let (dispatcher, feeds) = Dispatcher::new(control.clone(), peers.clone());
     let service = NodeService {
+        dispatcher: dispatcher.clone(),
+        link: worker.as_ref().map(|it| Arc::clone(&it.link)),
+        role_changes: role_changes.clone(),
         store: control.store().clone(),
         control: control.clone(),
         peers: peers.clone(),
@@ -185,21 +194,41 @@ pub(crate) fn connect_peers(
         dns_revisions,
         claims: claims.clone(),
         listener,
-        registration: JoinSet::new(),
+        dispatcher,
+        tasks: JoinSet::new(),
     };
-    let registration = StartupRegistration {
-        request: RegisterRequest {
-            run: current_run(identity),
-            peer: address,
-            api: api_url(config),
-        },
-        store: control.store().clone(),
-        transport: transport.clone(),
-        peers,
-        claims,
-    };
-    peer_network.registration.spawn(registration.run(control.clone()));
+    let request =
+        RegisterRequest { run: current_run(identity), peer: address, api: api_url(config) };
+    if let Some(worker) = worker {
+        let feed = (worker.feed)(peers.clone(), request);
+        let (identity, role_changes) = (Arc::clone(identity), role_changes.clone());
+        let path = config.data.dir.join("pki").join(DATA_KEY);
+        peer_network.tasks.spawn(async move {
+            let keys = feed.await;
+            while let Err(error) = prepare_promotion(&identity, &peers, &keys, &path).await {
+                tracing::warn!(error = format!("{error:#}"), "cannot become a manager yet");
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            role_changes.send_replace(true);
+        });
+        return Ok(peer_network);
+    }
+    let (store, transport) = (control.store().clone(), transport.clone());
+    let registration = StartupRegistration { request, store, transport, peers, claims };
+    peer_network.tasks.spawn(registration.run(control.clone()));
+    peer_network.tasks.spawn(feeds);
     Ok(peer_network)
+}
+
+/// Saves what a restricted worker needs to start as a manager.
+async fn prepare_promotion(
+    identity: &Identity,
+    peers: &Peers,
+    keys: &DataKey,
+    path: &Path,
+) -> anyhow::Result<()> {
+    identity.install(&worker::enrol(identity, peers).await?)?;
+    Ok(keys.save(path)?)
 }
 
 /// Returns the current run of this node.
@@ -216,7 +245,7 @@ fn address(config: &Config, listener: Option<&Listener>) -> String {
 impl PeerNetwork {
     /// Stops serving other nodes.
     pub(crate) async fn shutdown(mut self) {
-        self.registration.shutdown().await;
+        self.tasks.shutdown().await;
         if let Some(listener) = self.listener {
             listener.shutdown(SHUTDOWN_GRACE).await;
         }

@@ -7,14 +7,14 @@
 
 use std::{
     net::SocketAddr,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
 use anyhow::{Context as _, bail};
 use jiff::Timestamp;
-use smr_cluster_admin::ControlExt as _;
+use smr_cluster_admin::{ControlExt as _, open_retired_keys};
 use smr_config::Config;
 use smr_control::{Control, Reflector};
 use smr_data_dir::{DATA_KEY, NodeRecord};
@@ -57,7 +57,7 @@ pub(crate) struct Identity {
     /// Members accepted by their key alone, on outgoing and on incoming connections.
     pub(crate) outgoing_keys: MemberKeys,
     pub(crate) incoming_keys: MemberKeys,
-    key: NodeKey,
+    pub(crate) key: NodeKey,
     subject: Subject,
     dir: PathBuf,
     config: Config,
@@ -65,21 +65,17 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Loads the keys and certificates, creating any that are missing.
-    pub(crate) fn open(config: &Config, record: NodeRecord, store: &Store) -> anyhow::Result<Self> {
+    /// Loads the keys and certificates, creating any that are missing. A restricted worker passes the
+    /// key of its mirror.
+    pub(crate) fn open(
+        config: &Config,
+        record: NodeRecord,
+        store: &Store,
+        mirror_key: Option<Arc<DataKey>>,
+    ) -> anyhow::Result<Self> {
         let dir = config.data.dir.join("pki");
         ensure_private_dir(&dir)?;
-        let data_key = dir.join(DATA_KEY);
-        // A new key could not decrypt the stored secrets and would change every container's digest.
-        let is_encrypted = record.joined || !store.range(&CLUSTER_ID.query())?.kvs.is_empty();
-        if !data_key.exists() && is_encrypted {
-            bail!(
-                "`{0}` is missing, and the stored data is encrypted with it; restore it from your copy of `pki`, or \
-                 create a new key and lose the values of all secrets: `head -c 32 /dev/urandom > {0}`",
-                data_key.display()
-            );
-        }
-        let data_key = DataKey::load_or_create(&data_key)?;
+        let data_key = mirror_key.map_or_else(|| load_data_key(&dir, &record, store), Ok)?;
         let key = NodeKey::load_or_create(&dir.join(NODE_KEY))?;
         let mut ips = config.node.ips.clone();
         ips.extend(config.api.listen.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified()));
@@ -126,7 +122,7 @@ impl Identity {
             outgoing_keys: callees,
             incoming_keys: callers,
             instance: format!("{}-{}", Timestamp::now().as_nanosecond(), std::process::id()),
-            data_key: Arc::new(data_key),
+            data_key,
             revoked,
             record,
             key,
@@ -248,20 +244,9 @@ impl Identity {
         let Some(set) = stored_authorities(control.store(), &self.data_key)? else { return Ok(()) };
         let lifetime = self.config.certificates.node;
         let now = Timestamp::now();
-        let before = self.credentials();
-        let (credentials, outcome) =
+        let (credentials, _) =
             set.certify(&self.key, &self.dir.join(NODE_BUNDLE), &self.subject, lifetime, now)?;
-        let issued = outcome == NodeOutcome::Issued;
-        if issued || credentials.authorities() != before.authorities() {
-            // Update the trusted CAs first, then this node's own certificate.
-            for tls in [&self.tls, &self.peer_tls] {
-                tls.reload_trust(credentials.authorities())?;
-                tls.reload(&credentials)?;
-            }
-            tracing::info!(until = %credentials.validity().not_after, "certificates renewed");
-            *self.credentials.lock().unwrap_or_else(PoisonError::into_inner) = credentials.clone();
-        }
-        self.write_authorities(&credentials)?;
+        self.install(&credentials)?;
         self.ensure_local_context(control, bound)?;
         // These records are for administrators and for tracking CA rotation.
         control.admin().record_certificate(credentials.identity(), now).await?;
@@ -273,6 +258,29 @@ impl Identity {
         Ok(())
     }
 
+    /// Presents this certificate and trusts its CAs, from now on and after a restart.
+    pub(crate) fn install(&self, credentials: &Credentials) -> anyhow::Result<()> {
+        let before = self.credentials();
+        if credentials.identity().serial != before.identity().serial
+            || credentials.authorities() != before.authorities()
+        {
+            credentials.save(&self.dir.join(NODE_BUNDLE))?;
+            // Update the trusted CAs first, then this node's own certificate.
+            for tls in [&self.tls, &self.peer_tls] {
+                tls.reload_trust(credentials.authorities())?;
+                tls.reload(credentials)?;
+            }
+            tracing::info!(until = %credentials.validity().not_after, "certificates renewed");
+            *self.credentials.lock().unwrap_or_else(PoisonError::into_inner) = credentials.clone();
+        }
+        self.write_authorities(credentials)
+    }
+
+    /// Returns a request for a certificate of the node's key.
+    pub(crate) fn signing_request(&self) -> anyhow::Result<String> {
+        Ok(self.key.request(&self.subject)?)
+    }
+
     fn write_authorities(&self, credentials: &Credentials) -> anyhow::Result<()> {
         let (path, pem) = (self.dir.join(AUTHORITY_CERTS), credentials.authorities().to_pem());
         if std::fs::read(&path).is_ok_and(|existing| existing == pem.as_bytes()) {
@@ -282,13 +290,34 @@ impl Identity {
     }
 }
 
-/// Returns the CAs that issue the node's certificate, or `None` if the node has just joined.
+/// Loads a manager's data key, or creates that of a new cluster.
+fn load_data_key(dir: &Path, record: &NodeRecord, store: &Store) -> anyhow::Result<Arc<DataKey>> {
+    let data_key = dir.join(DATA_KEY);
+    // A new key could not decrypt the stored secrets and would change every container's digest.
+    let is_encrypted = record.joined || !store.range(&CLUSTER_ID.query())?.kvs.is_empty();
+    if !data_key.exists() && is_encrypted {
+        bail!(
+            "`{0}` is missing, and the stored data is encrypted with it; restore it from your copy of `pki`, or \
+                 create a new key and lose the values of all secrets: `head -c 32 /dev/urandom > {0}`",
+            data_key.display()
+        );
+    }
+    let data_key = DataKey::load_or_create(&data_key)?;
+    open_retired_keys(store, &data_key)?;
+    Ok(Arc::new(data_key))
+}
+
+/// Returns the CAs that issue the node's certificate, or `None` if the node has just joined or is
+/// a restricted worker.
 fn authorities(
     config: &Config,
     record: &NodeRecord,
     store: &Store,
     data_key: &DataKey,
 ) -> anyhow::Result<Option<AuthoritySet>> {
+    if record.worker {
+        return Ok(None);
+    }
     if let Some(set) = stored_authorities(store, data_key)? {
         return Ok(Some(set));
     }
@@ -320,14 +349,13 @@ pub(crate) fn founder_record(config: &Config, id: u64) -> NodeRecord {
         joined: false,
         epoch: 0,
         alone: false,
+        worker: false,
         members: std::collections::BTreeMap::new(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     fn config(dir: &Path) -> Config {
@@ -352,7 +380,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let store = store(&config).await;
-        let open = || Identity::open(&config, founder_record(&config, 1), &store);
+        let open = || Identity::open(&config, founder_record(&config, 1), &store, None);
         store.put(CLUSTER_ID.as_str(), "c").await.unwrap();
         let key = config.data.dir.join("pki/data.key");
         let Err(error) = open() else { panic!("a new key was made") };
@@ -366,19 +394,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let store = store(&config).await;
-        let identity = Identity::open(&config, founder_record(&config, 1), &store).unwrap();
+        let identity = Identity::open(&config, founder_record(&config, 1), &store, None).unwrap();
         let key = config.data.dir.join("pki/ca.key");
         assert!(key.exists(), "until it is stored it is nowhere else");
         identity.store_authorities(&control(&store, &identity)).await.unwrap();
         assert!(!key.exists());
 
-        let again = Identity::open(&config, founder_record(&config, 1), &store).unwrap();
+        let again = Identity::open(&config, founder_record(&config, 1), &store, None).unwrap();
         assert_eq!(again.key_id(), identity.key_id());
         let serial = |it: &Identity| it.credentials().identity().serial.clone();
         assert_eq!(serial(&again), serial(&identity), "a good certificate is kept");
         // A lost certificate is reissued for the same key by the stored CA.
         std::fs::remove_file(config.data.dir.join("pki/node.pem")).unwrap();
-        let anew = Identity::open(&config, founder_record(&config, 1), &store).unwrap();
+        let anew = Identity::open(&config, founder_record(&config, 1), &store, None).unwrap();
         assert_ne!(serial(&anew), serial(&identity));
         assert_eq!(anew.key_id(), identity.key_id());
         store.shutdown().await;

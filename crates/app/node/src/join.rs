@@ -16,10 +16,10 @@ use smr_config::Config;
 use smr_data_dir::{DATA_KEY, NodeRecord};
 use smr_model::NodeRole;
 use smr_pki::{
-    Context, ContextStore, DataKey, JoinToken, NodeKey, PkiError, Subject, ensure_private_dir,
-    read_private,
+    Context, ContextStore, DataKey, JoinToken, NodeKey, PkiError, Role, Subject,
+    ensure_private_dir, read_private,
 };
-use smr_wire::{Code, JoinRequest, JoinRequirements, JoinResponse};
+use smr_wire::{Code, JoinRequest, JoinRequirements, JoinResponse, WorkerTrust};
 use zeroize::Zeroizing;
 
 use crate::identity::{NODE_BUNDLE, NODE_KEY};
@@ -67,7 +67,11 @@ pub(crate) async fn join_through(
     let response = request_join(config, endpoints, &request).await?;
     let credentials = key.complete(&response.certificate, &response.authorities)?;
     credentials.save(&dir.join(NODE_BUNDLE))?;
-    DataKey::from_join(response.data_key.expose())?.save(&dir.join(DATA_KEY))?;
+    let is_worker = credentials.identity().role == Role::Worker;
+    if !is_worker {
+        DataKey::from_join(response.data_key.expose())?.save(&dir.join(DATA_KEY))?;
+    }
+    let managers = response.members.into_iter().filter(|member| !member.restricted);
     let record = NodeRecord {
         id: response.id,
         name: response.name,
@@ -75,7 +79,8 @@ pub(crate) async fn join_through(
         joined: true,
         epoch: 0,
         alone: false,
-        members: response.members.into_iter().map(|member| (member.id, member.peer)).collect(),
+        worker: is_worker,
+        members: managers.map(|member| (member.id, member.peer)).collect(),
     };
     record.save(&config.data.dir)?;
     tracing::info!(id = record.id, name = record.name, "joined the cluster");
@@ -176,6 +181,7 @@ async fn request_join(
                     client.join(request).await
                 }
                 Err(error) if is_retryable(&error) => Err(error),
+                Err(error) if config.cluster.restricts_workers => Err(error),
                 // The member is an older one, or it refuses the join too and says why.
                 Err(_) => client.join(request).await,
             };
@@ -221,6 +227,18 @@ async fn check_host(
     client: &Client,
     requirements: &JoinRequirements,
 ) -> anyhow::Result<()> {
+    let is_worker = requirements
+        .role
+        .map_or(config.cluster.role == smr_config::NodeRole::Worker, |it| it == NodeRole::Worker);
+    if config.cluster.restricts_workers
+        && is_worker
+        && requirements.workers != WorkerTrust::Restricted
+    {
+        bail!(
+            "the cluster would give this worker all its secrets, which `cluster.workers = \"restricted\"` forbids; run \
+             `smrctl cluster settings workers=restricted` on a manager first"
+        );
+    }
     smr_network::check_range_for_join(config, &requirements.overlay_cidr).await?;
     let Err(error) = LeaderAddress::new(requirements, client.url()).probe().await else {
         return Ok(());

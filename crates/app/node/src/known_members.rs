@@ -21,7 +21,9 @@ pub(crate) async fn keep_updated(control: Control, data: PathBuf, stop: Cancella
         if members.is_empty() {
             continue;
         }
-        let others = members.into_iter().filter(|member| member.id != control.node_id());
+        let others = members
+            .into_iter()
+            .filter(|member| member.id != control.node_id() && !member.restricted);
         let members: BTreeMap<u64, String> =
             others.map(|member| (member.id, member.peer)).collect();
         // Member records change on every restart, but the list rarely does.

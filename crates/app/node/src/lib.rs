@@ -10,6 +10,7 @@ mod former_membership;
 mod identity;
 mod init;
 mod join;
+mod key_rotation;
 mod known_members;
 mod listen;
 mod logging;
@@ -29,6 +30,7 @@ mod telemetry;
 mod transport;
 mod uninstall;
 mod web_certificate;
+mod worker;
 
 pub use init::run_as_init;
 pub use run::run;

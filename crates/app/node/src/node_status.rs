@@ -171,6 +171,7 @@ pub(crate) async fn run(
             definitions: smr_model::DEFINITIONS_VERSION,
             pack_keys: pack_keys.clone(),
             dashboard: dashboard.clone(),
+            restricts_workers: config.cluster.restricts_workers,
         };
         let mut stored = control.put_node(&node).await.map(drop);
         if stored.is_ok() && is_known && !start_reported {

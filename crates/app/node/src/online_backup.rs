@@ -2,8 +2,10 @@
 
 use std::{path::PathBuf, sync::Arc};
 
+use anyhow::Context as _;
 use async_trait::async_trait;
 use jiff::Timestamp;
+use smr_cluster_admin::ControlExt as _;
 use smr_control::{Backups, Control};
 use smr_data_dir::complete_backup;
 use smr_pki::KeyLock;
@@ -29,17 +31,27 @@ impl Backups for OnlineBackups {
         let internal = |what: String| ApiError::new(Code::Internal, what);
         let name = format!("backup-{}.smr", Timestamp::now().as_nanosecond());
         let path = self.scratch.join(name);
+        let key = self.control.admin().data_key_of_backup()?;
         self.control
             .store()
             .backup(&path)
             .await
             .map_err(|error| internal(format!("the backup cannot be written: {error}")))?;
+        // The key must open this very backup, even for someone who has no other.
+        let after = self.control.admin().data_key_of_backup()?.map(|it| it.id());
+        let key = key.filter(|it| Some(it.id()) == after);
         let completed = {
             let (path, identity) = (path.clone(), Arc::clone(&self.identity));
             let cluster = self.control.cluster_id().map_err(|error| internal(error.to_string()))?;
             let complete = move || {
-                let (record, key) = (&identity.record, &identity.data_key);
-                complete_backup(&path, record, key, cluster.unwrap_or_default(), lock.as_ref())
+                let key = key.context("the data key is being replaced; try again")?;
+                complete_backup(
+                    &path,
+                    &identity.record,
+                    &key,
+                    cluster.unwrap_or_default(),
+                    lock.as_ref(),
+                )
             };
             tokio::task::spawn_blocking(complete).await
         };

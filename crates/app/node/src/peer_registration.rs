@@ -77,8 +77,7 @@ impl StartupRegistration {
     /// Contacts all members and updates `accepted` with those that respond. Returns the errors of
     /// the others.
     async fn contact_members(&self, accepted: &mut BTreeSet<u64>) -> Vec<String> {
-        let me = self.peers.id();
-        let others = self.peers.stats().into_iter().map(|peer| peer.id).filter(|id| *id != me);
+        let others = self.peers.managers().into_iter();
         let mut calls: FuturesUnordered<_> =
             others.map(|id| async move { (id, self.peers.reach(id).await) }).collect();
         let mut reasons = Vec::new();

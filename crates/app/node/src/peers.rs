@@ -22,10 +22,15 @@ use smr_pki::{MemberKeys, RevocationList};
 use smr_runtime::OwnImages;
 use smr_store::{Rpc, Store};
 use smr_wire::CertificateRequest;
+use smr_workers::{Dispatcher, Link};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::{identity::Identity, transport::DeferredTransport};
+use crate::{
+    identity::Identity,
+    transport::DeferredTransport,
+    worker::{self, RoleChanges},
+};
 
 /// An in-memory copy of the membership, which is consulted for every message.
 #[derive(Default)]
@@ -118,8 +123,10 @@ impl MembershipCache {
             runs.insert(member.id, Run { epoch: member.epoch, instance });
         }
         self.update_member_keys(control, &records, &runs)?;
+        // A worker calls only managers, and answers only them.
+        let is_known = |member: &Member| !(member.restricted && control.is_restricted_worker());
         let members: BTreeMap<u64, String> =
-            records.into_iter().map(|member| (member.id, member.peer)).collect();
+            records.into_iter().filter(is_known).map(|member| (member.id, member.peer)).collect();
         let found = control.scan(REMOVED.query())?;
         let recovered = control.raw_row(&CLUSTER_RECOVERED)?;
         let recovered_at: Option<Timestamp> =
@@ -148,7 +155,8 @@ impl MembershipCache {
     /// A member that was offline during a CA rotation has an untrusted certificate and trusts no
     /// current one, so both sides use keys until it has the new CA. This node always accepts keys
     /// on outgoing connections. It accepts them on incoming ones only until it is registered, at
-    /// which point it has the current CAs itself.
+    /// which point it has the current CAs itself, and from restricted workers, which get the CAs
+    /// only by calling.
     fn update_member_keys(
         &self,
         control: &Control,
@@ -160,7 +168,9 @@ impl MembershipCache {
         let keys: BTreeMap<u64, String> =
             known.map(|member| (member.id, member.key_id.clone())).collect();
         let is_registered = runs.get(&self.peers.id()) == Some(&self.run);
-        self.incoming_keys.replace(if is_registered { BTreeMap::new() } else { keys.clone() });
+        let mut incoming = keys.clone();
+        incoming.retain(|id, _| !is_registered || self.revoked.is_worker(*id));
+        self.incoming_keys.replace(incoming);
         self.outgoing_keys.replace(keys);
         Ok(())
     }
@@ -206,9 +216,18 @@ pub(crate) struct NodeService {
     pub(crate) images: Arc<OnceLock<OwnImages>>,
     /// The revision of this node's DNS answers, set once it serves DNS.
     pub(crate) dns_revisions: Arc<OnceLock<AppliedRevisions>>,
+    pub(crate) dispatcher: Dispatcher,
+    /// The link to a manager, if this node is a restricted worker.
+    pub(crate) link: Option<Arc<Link>>,
+    pub(crate) role_changes: RoleChanges,
 }
 
 impl NodeService {
+    fn require_manager(&self) -> Result<(), ServiceError> {
+        let refusal = || ServiceError(format!("node `{}` is a restricted worker", self.peers.id()));
+        self.link.is_none().then_some(()).ok_or_else(refusal)
+    }
+
     /// Detects a copy that registers a newer run at another address: it is one if the registered
     /// run still responds at the old address. Returns the rejection message.
     async fn detect_copy(&self, member: &Member, request: &RegisterRequest) -> Option<String> {
@@ -216,7 +235,8 @@ impl NodeService {
             return None;
         }
         let term = self.store.status().term;
-        let ping = Ping { leader: self.peers.id(), term, time: Timestamp::now() };
+        let ping =
+            Ping { leader: self.peers.id(), term, time: Timestamp::now(), restricted: false };
         let pong = self.peers.ping(member.id, &ping).await.ok()?;
         (pong.epoch == member.epoch).then(|| {
             format!(
@@ -243,7 +263,13 @@ impl Service for NodeService {
                 rm`, then join it again with an empty data directory";
             return Membership::Revoked(text.to_owned());
         }
-        verdict
+        if verdict != Membership::Member || !self.membership.revoked.is_restricted(&caller.identity)
+        {
+            return verdict;
+        }
+        let roster = self.membership.roster.read().unwrap_or_else(PoisonError::into_inner);
+        let is_served = self.link.is_none() && roster.members.contains_key(&caller.id);
+        if is_served { Membership::Worker } else { Membership::Unknown }
     }
 
     async fn raft(&self, _: u64, rpc: Rpc) -> Result<Vec<u8>, ServiceError> {
@@ -257,7 +283,11 @@ impl Service for NodeService {
         Ok(self.store.handle(rpc).await?)
     }
 
-    async fn ping(&self, _: u64, _: Ping) -> Pong {
+    async fn ping(&self, _: u64, ping: Ping) -> Pong {
+        // A deposed leader may not know that this node is a manager again.
+        if ping.restricted && self.link.is_none() && ping.term >= self.store.status().term {
+            self.role_changes.send_replace(true);
+        }
         let stalled = self.store.disk_stalled();
         Pong {
             epoch: self.epoch,
@@ -271,6 +301,8 @@ impl Service for NodeService {
                 ),
             disk_stalled: stalled.map_or(0, |time| time.as_millis() as u64),
             version: smr_wire::program_version().to_owned(),
+            workers: self.dispatcher.heard(),
+            is_detached: self.link.as_ref().is_some_and(|link| link.is_detached()),
         }
     }
 
@@ -292,18 +324,32 @@ impl Service for NodeService {
         }
     }
 
-    async fn images(&self, _: u64, query: ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
+    async fn images(&self, from: u64, query: ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
+        if self.peers.is_worker(from) {
+            worker::check_image_query(&self.control, from, &query).await?;
+        }
         match self.images.get() {
             Some(images) => images.offers(&query).await,
             None => Ok(Vec::new()),
         }
     }
 
-    async fn image(&self, _: u64, request: ImageRequest) -> Result<ImageStream, ServiceError> {
-        match self.images.get() {
-            Some(images) => images.open(&request).await,
-            None => Err(ServiceError("the node is starting".to_owned())),
+    async fn image(&self, from: u64, request: ImageRequest) -> Result<ImageStream, ServiceError> {
+        let images = self.images.get().ok_or(ServiceError("the node is starting".to_owned()))?;
+        if self.peers.is_worker(from) {
+            worker::check_image_request(&self.control, from, &request, images).await?;
         }
+        images.open(&request).await
+    }
+
+    async fn worker_request(&self, from: &Caller, body: Vec<u8>) -> Result<Vec<u8>, ServiceError> {
+        self.require_manager()?;
+        Ok(self.dispatcher.request(from, &body).await)
+    }
+
+    async fn worker_feed(&self, from: &Caller, body: Vec<u8>) -> Result<ImageStream, ServiceError> {
+        self.require_manager()?;
+        self.dispatcher.feed(from.id, &body).await
     }
 
     async fn register(

@@ -75,7 +75,7 @@ impl RemovalClaims {
         loop {
             // Contact all members: after a real removal they all make the claim, but only when
             // called.
-            let others = self.peers.stats().into_iter().map(|peer| peer.id);
+            let others = self.peers.managers().into_iter();
             join_all(others.map(|id| self.peers.reach(id))).await;
             let mut claims = self.peers.removals().borrow().clone();
             claims.retain(|by, _| !self.is_forked(*by));
@@ -108,6 +108,11 @@ impl RemovalClaims {
     async fn reject(&self, said: &BTreeMap<u64, RemovalClaim>) {
         self.transport.allow_voting();
         for (by, removal) in said {
+            if self.control.is_restricted_worker() {
+                // The managers record the fork.
+                self.peers.dismiss_removal(*by);
+                continue;
+            }
             match self.control.admin().record_fork(*by).await {
                 Ok(()) => {
                     self.peers.dismiss_removal(*by);

@@ -10,6 +10,7 @@ mod workloads;
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use futures_util::future::BoxFuture;
 use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
 use smr_control::Control;
@@ -17,7 +18,7 @@ use smr_data_dir::{DATA_KEY, NodeRecord, repair_advice, store_dir};
 use smr_engine::{EngineInfo, Owner};
 use smr_leader::Leader;
 use smr_network::remove_rules;
-use smr_pki::ensure_private_dir;
+use smr_pki::{DigestKey, ensure_private_dir};
 use smr_store::{OpenError, Store};
 use smr_upgrade::Program;
 use tokio::{
@@ -37,11 +38,12 @@ use crate::{
     disk::reject_network_fs,
     former_membership::FormerMembership,
     identity::{Identity, NODE_BUNDLE, NODE_KEY},
-    known_members, logging, node_status, removal, repository,
+    key_rotation, known_members, logging, node_status, removal, repository,
     start_timeout::with_extended_start_timeout,
     swarm::{self, SWARM_FILE, Transitions},
     transport::DeferredTransport,
     web_certificate::CertificateFiles,
+    worker::{self, RoleChanges, Worker},
 };
 
 /// Timeout for transferring leadership at shutdown.
@@ -98,12 +100,12 @@ fn start_runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
         .context("cannot start the runtime")
 }
 
-/// SIGTERM and SIGINT.
-struct StopSignals(Signal, Signal);
+/// SIGTERM and SIGINT, and whether one was received.
+struct StopSignals(Signal, Signal, bool);
 
 impl StopSignals {
     fn install() -> std::io::Result<Self> {
-        Ok(Self(signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
+        Ok(Self(signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, false))
     }
 
     async fn received(&mut self) {
@@ -111,6 +113,7 @@ impl StopSignals {
             _ = self.0.recv() => {}
             _ = self.1.recv() => {}
         }
+        self.2 = true;
     }
 }
 
@@ -131,7 +134,7 @@ async fn node(
     socket: &mut Socket,
     consensus: &Handle,
 ) -> anyhow::Result<()> {
-    let config = transitions.resume()?;
+    let mut config = transitions.resume()?;
     crate::telemetry::install_recorder();
     let certificate = dashboard::certificate(&config.dashboard)?;
     reject_foreign_data_dir(&config.data.dir)?;
@@ -142,17 +145,29 @@ async fn node(
     let opened = async {
         transitions.clean_up().await?;
         let record = cluster::load_or_join(&config).await?;
-        let store = open_store(&config, &record, &transport, consensus).await?;
+        let worker = record.worker.then(|| Worker::open(&config, &record)).transpose()?;
+        let store = match &worker {
+            Some(worker) => worker.link.store(),
+            None => open_store(&config, &record, &transport, consensus).await?,
+        };
         // Increment the epoch only once the directory is locked, so that two processes never get
         // the same one.
-        Ok::<_, anyhow::Error>((record.increment_epoch(&config.data.dir)?, store))
+        Ok::<_, anyhow::Error>((record.increment_epoch(&config.data.dir)?, store, worker))
     };
-    let (record, store) = tokio::select! {
+    let (record, store, worker) = tokio::select! {
         opened = with_extended_start_timeout(opened) => opened?,
         () = signals.received() => return Ok(()),
     };
     let mut owner = Owner { cluster: record.cluster.clone(), node: record.id.to_string() };
-    let starting = serve(&config, record, &store, &transport, &fatal, program, certificate, socket);
+    if record.worker {
+        turn_off_manager_parts(&mut config);
+    } else {
+        worker::delete_mirror(&config)?;
+    }
+    let (role_changes, mut role_changed) = watch::channel(false);
+    let role = (worker, &role_changes);
+    let starting =
+        serve(&config, (record, role), &store, &transport, &fatal, program, certificate, socket);
     let result = tokio::select! {
         started = with_extended_start_timeout(starting) => match started {
             Ok(mut parts) => {
@@ -161,6 +176,7 @@ async fn node(
                     () = signals.received() => Ok(()),
                     changed = transitions.serve(requests, &config, &parts.control) => changed,
                     () = program.replaced() => Ok(()),
+                    _ = role_changed.wait_for(|it| *it) => Ok(()),
                     why = stop_reason.wait_for(Option::is_some) => {
                         why.ok().and_then(|why| why.clone()).map_or(Ok(()), |why| Err(why.into()))
                     }
@@ -171,6 +187,9 @@ async fn node(
                         Err(anyhow::anyhow!("the store stopped: {fault}"))
                     }
                 };
+                if *role_changes.borrow() && outcome.is_ok() && !signals.2 {
+                    transitions.restart();
+                }
                 let continues = transitions.continues_after(&outcome);
                 if !continues {
                     *socket = None;
@@ -183,8 +202,15 @@ async fn node(
         () = signals.received() => Ok(()),
         error = swarm::join_timeout(&config) => Err(error),
         () = program.replaced() => Ok(()),
+        () = async { drop(role_changes.subscribe().wait_for(|it| *it).await) } => {
+            transitions.restart();
+            Ok(())
+        }
     };
     store.shutdown().await;
+    if *role_changes.borrow() {
+        worker::change_role(&config)?;
+    }
     // A founder learns the cluster id only during its first run.
     if let Ok(Some(record)) = NodeRecord::load(&config.data.dir) {
         owner.cluster = record.cluster;
@@ -202,6 +228,21 @@ async fn node(
         tracing::info!("stopped; containers keep running");
     }
     result
+}
+
+/// Turns off what would need the whole keyspace, on a restricted worker.
+fn turn_off_manager_parts(config: &mut Config) {
+    let gitops = &mut config.gitops;
+    for (name, is_set) in [
+        ("gitops.repository", gitops.repository.take().is_some()),
+        ("gitops.webhook_secret_file", gitops.webhook_secret_file.take().is_some()),
+        ("bootstrap.manifests", config.bootstrap.manifests.take().is_some()),
+    ] {
+        if is_set {
+            tracing::warn!("this node is a restricted worker; ignoring `{name}`");
+        }
+    }
+    config.dashboard.listen.clear();
 }
 
 /// Resolves when the store stops unexpectedly, for example after a disk failure. The node must then
@@ -258,7 +299,7 @@ struct Components {
 
 async fn serve(
     config: &Config,
-    record: NodeRecord,
+    (record, role): (NodeRecord, (Option<Worker>, &RoleChanges)),
     store: &Store,
     transport: &DeferredTransport,
     fatal: &StopSender,
@@ -267,9 +308,20 @@ async fn serve(
     socket: &mut Socket,
 ) -> anyhow::Result<Components> {
     let (node_id, joined, alone) = (record.id, record.joined, record.alone);
-    let identity = Arc::new(Identity::open(config, record, store)?);
+    let identity = Arc::new(Identity::open(
+        config,
+        record,
+        store,
+        role.0.as_ref().map(|it| Arc::clone(&it.key)),
+    )?);
     let options = smr_control::Options { node_id, node_name: identity.record.name.clone() };
     let control = Control::new(store.clone(), Arc::clone(&identity.data_key), options);
+    if let Some(key) = DigestKey::load(&config.data.dir.join("pki").join(worker::DIGEST_KEY))? {
+        control.set_digest_key(key);
+    }
+    if let Some(worker) = &role.0 {
+        control.set_manager(worker.link.clone());
+    }
     let mut facts = cluster::member_facts(config, &identity, config.cluster.address.clone());
     if !joined {
         cluster::bootstrap(&identity, &control, &facts).await?;
@@ -279,7 +331,8 @@ async fn serve(
         None => identity.record.cluster.clone(),
     };
     identity.remember_cluster(&cluster)?;
-    let peer_network = cluster::connect_peers(config, &identity, &cluster, &control, transport)?;
+    let peer_network =
+        cluster::connect_peers(config, &identity, &cluster, &control, transport, role)?;
     facts.peer.clone_from(&peer_network.claims.facts.peer);
     if joined {
         cluster::wait_for_state(store, &peer_network.peers).await?;
@@ -359,11 +412,6 @@ async fn serve(
             (engine_info, workloads.agent.disk_space()),
             stopped.clone(),
         )),
-        tokio::spawn(Arc::clone(&identity).run_renewal(
-            control.clone(),
-            bound.clone(),
-            stopped.clone(),
-        )),
         tokio::spawn(peer_network.membership.clone().follow(
             control.clone(),
             check_membership,
@@ -381,14 +429,22 @@ async fn serve(
             stopped.clone(),
         )),
     ];
-    let rotations = stopped.clone().run_until_cancelled_owned(swarm::follow_settings(
-        control.clone(),
-        config.store.snapshot_every,
-    ));
-    tasks.push(tokio::spawn(async move { rotations.await.unwrap_or_default() }));
-    let leftovers =
-        stopped.clone().run_until_cancelled_owned(swarm::clean_up_later(config.clone()));
-    tasks.push(tokio::spawn(async move { leftovers.await.unwrap_or_default() }));
+    let mut spawn = |task: BoxFuture<'static, ()>| {
+        let task = stopped.clone().run_until_cancelled_owned(task);
+        tasks.push(tokio::spawn(async move { task.await.unwrap_or_default() }));
+    };
+    let (own, peers) = (Arc::clone(&identity), peer_network.peers.clone());
+    if let Some(local) = &apis.local {
+        spawn(Box::pin(worker::keep_renewed(own, control.clone(), peers, Arc::clone(local))));
+    } else {
+        spawn(Box::pin(own.run_renewal(control.clone(), bound.clone(), stopped.clone())));
+        spawn(Box::pin(swarm::follow_settings(control.clone(), config.store.snapshot_every)));
+        spawn(Box::pin(key_rotation::follow(control.clone(), peers)));
+        if config.cluster.restricts_workers {
+            spawn(Box::pin(key_rotation::restrict_workers(control.clone())));
+        }
+    }
+    spawn(Box::pin(swarm::clean_up_later(config.clone())));
     if !is_clear {
         tasks.push(tokio::spawn(cleanup.clear_later(stopped.clone())));
     }
@@ -448,7 +504,9 @@ impl Components {
 fn reject_foreign_data_dir(dir: &Path) -> anyhow::Result<()> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Ok(()) };
     let names: Vec<_> = entries.flatten().map(|entry| entry.file_name()).collect();
-    let is_ours = ["store/format", "pki/ca.crt", SWARM_FILE].iter().any(|it| dir.join(it).exists());
+    let is_ours = ["store/format", "pki/ca.crt", "mirror/lock", SWARM_FILE]
+        .iter()
+        .any(|it| dir.join(it).exists());
     // Allow the files of an incomplete first start: a founder may exit before its store exists, and
     // a join may fail any number of times.
     let is_partial = names.iter().all(|name| match name.to_str() {

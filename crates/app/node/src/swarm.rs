@@ -85,6 +85,11 @@ impl Transitions {
         self.restarts || (outcome.as_ref().is_err_and(removal::is_removed) && has_file())
     }
 
+    /// Has the components start again after they have stopped.
+    pub(crate) fn restart(&mut self) {
+        self.restarts = true;
+    }
+
     /// Makes a provisional change final once the node is ready, and responds to the waiting client.
     async fn confirm(&mut self, control: &Control) -> anyhow::Result<()> {
         let data = &self.base.data.dir;

@@ -39,11 +39,21 @@ pub enum Bug {
     SkipDrain,
     /// A node confirms a revision to a waiting stop before its ports and routes reflect it.
     ConfirmEarly,
+    /// A worker that resumes its feed keeps the rows that have left its view.
+    KeepLeftRows,
+    /// A manager takes a replica to use every secret of the cluster.
+    SendAllSecrets,
+    /// A manager runs a worker's writes unchecked.
+    TrustWorkers,
+    /// A view has only the volumes that its replicas use.
+    HideOtherVolumes,
+    /// The leader judges workers only by the heartbeats that their managers report.
+    TrustSummaries,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 22] = [
         Self::SkipSync,
         Self::StaleView,
         Self::NoFence,
@@ -61,5 +71,10 @@ impl Bug {
         Self::ServeUnready,
         Self::SkipDrain,
         Self::ConfirmEarly,
+        Self::KeepLeftRows,
+        Self::SendAllSecrets,
+        Self::TrustWorkers,
+        Self::HideOtherVolumes,
+        Self::TrustSummaries,
     ];
 }

@@ -59,6 +59,16 @@ pub enum Check {
     NothingElseRuns,
     /// The users' reads and writes are linearizable.
     Linearizable,
+    /// A worker's mirror equals its view at the mirror's revision, which never goes back.
+    MirrorIsView,
+    /// A secret or variable reaches only workers whose assigned replicas use it.
+    SecretsWhereUsed,
+    /// A worker's requests change no key, label or address of another node or of a user.
+    WorkerWritesOwn,
+    /// A worker sees a volume as deleted only if it is.
+    VolumesStayInView,
+    /// A worker that reaches the remaining managers is not marked down.
+    WorkersStayReady,
 }
 
 /// A violated invariant.

@@ -37,12 +37,14 @@ mod time;
 mod trace;
 mod user;
 mod voter_config;
+mod workers;
 mod world;
 
 pub use bug::Bug;
 pub use check::{Check, Failure};
 pub use ingress::ConnectionCounts;
 pub use scenarios::{lost_link, lost_links, power_cut, stale_read};
+pub use workers::{lost_manager, restricted_workers};
 
 pub use options::Options;
 use world::World;

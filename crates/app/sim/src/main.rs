@@ -57,6 +57,13 @@ fn main() -> ExitCode {
     let (mut served, mut excused) = (0, 0);
     for (done, seed) in (1..).zip(first..first + seeds) {
         let report = run(Options { seed, ..options.clone() });
+        let of_seed = Options { seed, ..options.clone() };
+        if let Err(failure) =
+            smr_sim::restricted_workers(&of_seed).and(smr_sim::lost_manager(&of_seed))
+        {
+            println!("seed {seed}, restricted workers: {failure}");
+            return ExitCode::FAILURE;
+        }
         events += report.events;
         millis += report.millis;
         acknowledged += report.acknowledged;

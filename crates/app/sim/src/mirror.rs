@@ -73,6 +73,7 @@ impl Records for Mirror {
     fn view(object: &Object) -> ObjectView<'_> {
         static IMAGES: BTreeMap<String, String> = BTreeMap::new();
         ObjectView {
+            is_outline: false,
             definition: &object.definition,
             uid: &object.uid,
             generation: object.generation,

@@ -52,7 +52,7 @@ impl State {
         effect
     }
 
-    fn run(&mut self, command: &Command) -> (CommandResult, Vec<Commit>) {
+    pub(crate) fn run(&mut self, command: &Command) -> (CommandResult, Vec<Commit>) {
         let mut machine = Machine::new(&self.view).expect("reading an in-memory map cannot fail");
         let result = machine.apply(command).expect("reading an in-memory map cannot fail");
         let applied = machine.finish();

@@ -182,3 +182,31 @@ mod long {
         finds(Bug::LeaveData, Check::DataStays, &calm(3, 400), 40);
     }
 }
+
+#[test]
+fn restricted_workers_keep_their_invariants() {
+    for seed in 0..40 {
+        let options = Options { seed, steps: 600, ..Options::default() };
+        let checked =
+            smr_sim::restricted_workers(&options).unwrap_or_else(|it| panic!("seed {seed}: {it}"));
+        assert!(checked > 30, "seed {seed}: only {checked} frames and writes");
+        assert_eq!(smr_sim::lost_manager(&options).map(|down| down.len()), Ok(1), "seed {seed}");
+    }
+}
+
+#[test]
+fn each_bug_around_restricted_workers_is_caught() {
+    for (bug, check) in [
+        (Bug::KeepLeftRows, Check::MirrorIsView),
+        (Bug::SendAllSecrets, Check::SecretsWhereUsed),
+        (Bug::TrustWorkers, Check::WorkerWritesOwn),
+        (Bug::HideOtherVolumes, Check::VolumesStayInView),
+        (Bug::TrustSummaries, Check::WorkersStayReady),
+    ] {
+        let found = |seed| {
+            let options = Options { seed, steps: 600, bug: Some(bug), ..Options::default() };
+            smr_sim::restricted_workers(&options).and(smr_sim::lost_manager(&options)).err()
+        };
+        assert_eq!((0..10).find_map(found).map(|it| it.check), Some(check), "{bug:?}");
+    }
+}

@@ -187,6 +187,16 @@ impl Client {
         self.call(&endpoints::ROTATE_AUTHORITY, [], &(), request).await
     }
 
+    /// Returns the data key's id and the progress of its rotation.
+    pub async fn data_key(&self) -> Result<smr_wire::DataKeyInfo, Error> {
+        self.call(&endpoints::GET_DATA_KEY, [], &(), ()).await
+    }
+
+    /// Starts replacing the data key.
+    pub async fn rotate_data_key(&self) -> Result<smr_wire::DataKeyInfo, Error> {
+        self.call(&endpoints::ROTATE_DATA_KEY, [], &(), ()).await
+    }
+
     /// Returns the rollout state and history of a `containers` object.
     pub async fn rollout(&self, group: &str, name: &str) -> Result<RolloutView, Error> {
         self.call(&endpoints::GET_ROLLOUT, [group, name], &(), ()).await

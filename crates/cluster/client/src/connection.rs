@@ -79,8 +79,27 @@ impl Client {
         options: Options,
     ) -> Result<Self, Error> {
         // HTTP/1.1: a command makes one or two requests, and websockets need it anyway.
-        let tls = smr_pki::client_config(credentials, Alpn::Http1)
-            .map_err(|err| Error::Credentials(Box::new(err)))?;
+        Self::with_tls(url, smr_pki::client_config(credentials, Alpn::Http1), options)
+    }
+
+    /// Creates a manager's client for the control API of the restricted worker with this id.
+    ///
+    /// # Errors
+    /// [`Error::Credentials`] when the credentials cannot be used.
+    pub fn for_worker(
+        (url, id): (&str, u64),
+        credentials: &Credentials,
+        options: Options,
+    ) -> Result<Self, Error> {
+        Self::with_tls(url, smr_pki::worker_client_config(credentials, id), options)
+    }
+
+    fn with_tls(
+        url: &str,
+        tls: Result<ClientConfig, smr_pki::PkiError>,
+        options: Options,
+    ) -> Result<Self, Error> {
+        let tls = tls.map_err(|err| Error::Credentials(Box::new(err)))?;
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls.clone())
             .https_only(true)

@@ -9,6 +9,9 @@ use smr_wire::JoinRequest;
 
 /// Returns the certificate subject of a member: its name and addresses.
 pub(crate) fn subject(request: &JoinRequest, member: &Member) -> Result<Subject, Error> {
+    if member.restricted {
+        return Ok(Subject::worker(&member.name, member.id)?);
+    }
     let (mut domains, mut ips) = (request.domains.clone(), request.ips.clone());
     for address in [member.peer.as_str(), member.api.trim_start_matches("https://")] {
         let Some(host) = host_of(address) else { continue };
@@ -43,6 +46,19 @@ pub(crate) fn is_address(text: &str) -> bool {
 pub(crate) fn is_api_url(text: &str) -> bool {
     text.strip_prefix("https://")
         .is_some_and(|rest| is_address(rest.strip_suffix('/').unwrap_or(rest)))
+}
+
+/// Rejects a restricted worker's addresses if they are invalid, or those of another member.
+pub(crate) fn check_own_addresses(worker: &Member, members: &[Member]) -> Result<(), Error> {
+    let is_taken = members.iter().any(|other| other.id != worker.id && other.peer == worker.peer);
+    if !is_taken && is_address(&worker.peer) && (worker.api.is_empty() || is_api_url(&worker.api)) {
+        return Ok(());
+    }
+    Err(Error::Parameter {
+        name: "peer",
+        value: worker.peer.chars().take(80).collect(),
+        allowed: "a `host:port` that no other member has".to_owned(),
+    })
 }
 
 /// Rejects a mix of loopback and other peer addresses. Loopback works only if all nodes share one

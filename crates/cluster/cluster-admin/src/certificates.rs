@@ -143,6 +143,9 @@ impl ClusterAdmin<'_> {
         credentials: &Credentials,
         now: Timestamp,
     ) -> Result<(), Error> {
+        if self.control.is_restricted_worker() {
+            return Ok(());
+        }
         let identity = credentials.identity();
         let known = self.control.has_row(&CERTIFICATES.key(&identity.serial))?;
         let set = match self.authority_set() {
@@ -259,6 +262,9 @@ impl ClusterAdmin<'_> {
                     || self.is_effectively_revoked(id, caller)?
                 {
                     return Err(not_a_member().into());
+                }
+                if member.restricted {
+                    self.check_renewal_rate(id, now)?;
                 }
                 let set = self.authorities_in(tx)?;
                 let addresses = JoinRequest {

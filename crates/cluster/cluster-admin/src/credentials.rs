@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use smr_control::{Actor, Error};
-use smr_keyspace::{DASHBOARD_LINKS, RemovedMember, Table};
+use smr_keyspace::{DASHBOARD_LINKS, MEMBERS, RemovedMember, Table};
 use smr_model::Member;
 use smr_pki::{AuthoritySet, Identity, MemberCredential, Remedy, RevocationList, issuing_node};
 use smr_state::Op;
@@ -117,18 +117,25 @@ impl ClusterAdmin<'_> {
         Ok(ops)
     }
 
-    /// Returns the names of the removed nodes that had the key of the CA with this hash.
+    /// Returns the names of the removed or restricted nodes that had the key of the CA with this hash.
     pub(crate) fn removed_holders(self, authority: &str) -> Result<Vec<String>, Error> {
         let found = self.control.scan(REMOVED.query())?;
         let tombstones = REMOVED.readable(&found.kvs).map(|(_, tombstone, _)| tombstone);
         let holders = tombstones.filter(|it| it.authorities.iter().any(|hash| hash == authority));
-        Ok(holders.map(|it| it.member.name).collect::<BTreeSet<_>>().into_iter().collect())
+        let mut names: BTreeSet<String> = holders.map(|it| it.member.name).collect();
+        names.extend(self.data_key_record()?.former_managers.remove(authority).unwrap_or_default());
+        Ok(names.into_iter().collect())
     }
 
-    /// Fills `list` from the local copy. Call again whenever [`smr_keyspace::REVOKED`] or
-    /// [`smr_keyspace::REMOVED`] changes. Reads only keys, so a corrupt record cannot block it.
+    /// Fills `list` from the local copy. Call again whenever [`smr_keyspace::REVOKED`],
+    /// [`smr_keyspace::REMOVED`] or a member changes. A corrupt record cannot block it.
     pub fn load_revocations(self, list: &RevocationList) -> Result<(), Error> {
-        let removed = BTreeSet::from_iter(self.control.keys(&REMOVED)?);
+        let members = self.control.scan(MEMBERS.query())?.kvs;
+        let workers = MEMBERS.readable(&members).filter(|(_, it, _)| it.restricted);
+        let workers: BTreeSet<u64> = workers.map(|(id, ..)| id).collect();
+        let mut removed = BTreeSet::from_iter(self.control.keys(&REMOVED)?);
+        removed.extend(&workers);
+        list.replace_workers(workers);
         let mut recorded = self.control.keys(&CERTIFICATES)?;
         recorded.retain(|serial| issuing_node(serial).is_some_and(|id| removed.contains(&id)));
         list.replace(self.revoked_serials()?);

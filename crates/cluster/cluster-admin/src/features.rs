@@ -1,8 +1,9 @@
 //! Keeps out binaries that would ignore something that the cluster uses.
 
 use smr_control::{ClusterError, Error};
-use smr_keyspace::{SERVICE_ADDRESSES, STOPS};
+use smr_keyspace::{DATA_KEY, SERVICE_ADDRESSES, STOPS};
 use smr_model::Feature;
+use smr_wire::WorkerTrust;
 
 use crate::ClusterAdmin;
 
@@ -24,6 +25,11 @@ impl ClusterAdmin<'_> {
         let services = match feature {
             Feature::ServiceAddresses => self.control.keys(&SERVICE_ADDRESSES)?,
             Feature::StoppedReplicas => self.control.keys(&STOPS)?,
+            Feature::RestrictedWorkers => {
+                let is_used = self.control.settings()?.workers == WorkerTrust::Restricted
+                    || self.control.has_row(&DATA_KEY)?;
+                return Ok(is_used.then(|| "the cluster".to_owned()));
+            }
             Feature::NewFields
             | Feature::Ingress
             | Feature::DockerApi

@@ -20,6 +20,12 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<Member, Error> {
         let id = self.control.node_id();
+        // One transaction cannot remove hundreds of members.
+        let mut workers = self.control.members()?;
+        workers.retain(|it| it.restricted && it.id != id);
+        for worker in &workers {
+            self.control.write(self.plan_removal(worker, actor, None, now)?.1).await?;
+        }
         self.control
             .update("member list", async |tx| {
                 let seen = tx.start_revision();
@@ -84,6 +90,7 @@ fn placeholder_member(status: NodeStatus, now: Timestamp) -> Member {
         peer: status.peer,
         api: String::new(),
         role: NodeRole::Worker,
+        restricted: false,
         key_id: String::new(),
         epoch: 0,
         joined: now,

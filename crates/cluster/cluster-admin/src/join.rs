@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
 use smr_control::{Actor, ClusterError, Error, Transaction};
-use smr_keyspace::{MEMBERS, NODES, REMOVED};
+use smr_keyspace::{CLUSTER_SETTINGS, MEMBERS, NODE_SETTINGS, NODES, REMOVED};
 use smr_model::Member;
 use smr_pki::{Identity, Role, request_key_id};
 use smr_state::Revision;
@@ -58,6 +58,12 @@ impl ClusterAdmin<'_> {
                     if !token.joined.contains(&member.id) {
                         token.joined.push(member.id);
                         tx.put(&key, &token);
+                        if !token.labels.is_empty() {
+                            let key = NODE_SETTINGS.key(member.id);
+                            let mut settings = tx.get(&key)?.unwrap_or_default();
+                            settings.labels.extend(token.labels);
+                            tx.put(&key, &settings);
+                        }
                     }
                 }
                 tx.put(&MEMBERS.key(member.id), &member);
@@ -75,13 +81,14 @@ impl ClusterAdmin<'_> {
                 ));
                 // The response lists the new member too.
                 tx.commit().await?;
+                let keys = (!member.restricted).then(|| self.control.data_key().expose_for_join());
                 Ok(JoinResponse {
                     id: member.id,
                     name: member.name,
                     cluster: self.control.cluster_id()?.unwrap_or_default(),
                     certificate: issued.pem,
                     authorities: set.trust().to_pem(),
-                    data_key: Secret::new(self.control.data_key().expose_for_join().as_str()),
+                    data_key: Secret::new(keys.as_ref().map_or("", |it| it.as_str())),
                     members: self.control.members()?,
                 })
             })
@@ -98,7 +105,8 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<JoinRequirements, Error> {
         self.control.strict_barrier().await?;
-        if let Some((token, _)) = self.token_of(caller, now)? {
+        let token = self.token_of(caller, now)?;
+        if let Some((token, _)) = &token {
             token.check_uses_left(None)?;
         }
         let id = self.control.store().leader();
@@ -110,6 +118,8 @@ impl ClusterAdmin<'_> {
             peer,
             is_leader: id == Some(self.control.node_id()),
             overlay_cidr: overlay.map(|it| it.network.to_string()).unwrap_or_default(),
+            role: token.map(|(token, _)| token.role),
+            workers: self.control.settings()?.workers,
         })
     }
 
@@ -135,6 +145,7 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<Member, Error> {
         tx.require(MEMBERS.unchanged_since(tx.start_revision()));
+        let settings = tx.get(&CLUSTER_SETTINGS)?.unwrap_or_default();
         let members = self.control.members()?;
         if let Some(old) = members.iter().find(|member| member.key_id == key_id) {
             // The epoch counts the starts of a node.
@@ -146,7 +157,9 @@ impl ClusterAdmin<'_> {
             let (peer, api) = (request.peer.clone(), request.api.clone());
             let role = token.map_or(old.role, |(token, _)| token.role);
             tx.require(MEMBERS.key(old.id).exists());
-            return Ok(Member { peer, api, role, ..old.clone() });
+            // One that got the data key before is converted by the leader, like any other.
+            let restricted = old.restricted && settings.restricts(role);
+            return Ok(Member { peer, api, role, restricted, ..old.clone() });
         }
         check_reachable(&request.peer, &members)?;
         let mut used: BTreeSet<u64> = members.iter().map(|member| member.id).collect();
@@ -170,12 +183,14 @@ impl ClusterAdmin<'_> {
         };
         tx.require(MEMBERS.key(id).absent());
         tx.require(REMOVED.key(id).absent());
+        let role = token.map_or_else(|| request.role.unwrap_or_default(), |(token, _)| token.role);
         Ok(Member {
             id,
             name,
             peer: request.peer.clone(),
             api: request.api.clone(),
-            role: token.map_or_else(|| request.role.unwrap_or_default(), |(token, _)| token.role),
+            role,
+            restricted: settings.restricts(role),
             key_id: key_id.to_owned(),
             epoch: 0,
             joined: now,

@@ -16,6 +16,7 @@ mod authorities;
 mod certificates;
 mod credentials;
 mod dashboard_links;
+mod data_key;
 mod expiry;
 mod features;
 mod force_new_cluster;
@@ -27,8 +28,10 @@ mod registration;
 mod settings;
 mod swarm;
 mod tokens;
+mod workers;
 
 pub use admin::{ClusterAdmin, ControlExt};
+pub use data_key::open_retired_keys;
 pub use nodes::RemovedNode;
 pub use registration::{MemberFacts, Registration, RegistrationRefused};
 pub use swarm::SwarmRecord;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use smr_control::{Actor, ClusterError, Error};
 use smr_keyspace::{
-    AUTHORITIES, CERTIFICATES, HEALTH, HOST_RESERVATIONS, INSTANCES, INVENTORIES, MEMBERS,
-    NODE_SETTINGS, NODES, RemovedMember, TRUST, VOLUMES,
+    AUTHORITIES, CERTIFICATES, DATA_KEY_REPORTS, HEALTH, HOST_RESERVATIONS, INSTANCES, INVENTORIES,
+    MEMBERS, NODE_SETTINGS, NODES, RemovedMember, TRUST, VOLUMES,
 };
 use smr_model::{Availability, Health, Member, NodeHealth, NodeRole, NodeSettings};
 use smr_pki::Identity;
@@ -185,7 +185,8 @@ impl ClusterAdmin<'_> {
             at: now,
             by: actor.name.clone(),
         };
-        let authorities = self.trusted_authorities()?.map(|it| it.hashes()).unwrap_or_default();
+        let held = self.trusted_authorities()?.filter(|_| !member.restricted);
+        let authorities = held.map(|it| it.hashes()).unwrap_or_default();
         let tombstone = Tombstone { member: removed, authorities };
         let mut ops = vec![
             REMOVED.key(id).put(&tombstone),
@@ -198,6 +199,7 @@ impl ClusterAdmin<'_> {
             HOST_RESERVATIONS.key(id).delete(),
             INVENTORIES.key(id).delete(),
             VOLUMES.key(id).delete(),
+            DATA_KEY_REPORTS.key(id).delete(),
         ];
         let reason = format!("node `{}` was removed", member.name);
         let certificates = self.machine_certificates(member, caller, now)?;
@@ -259,7 +261,7 @@ impl ClusterAdmin<'_> {
     }
 }
 
-fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSettings, Error> {
+pub(crate) fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSettings, Error> {
     let mut new = old.clone();
     new.availability = patch.availability.unwrap_or(old.availability);
     let is_drained = new.availability == Availability::Drain;
@@ -267,6 +269,7 @@ fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSettings, Error>
         let (value, allowed) = ("true".to_owned(), "only with `drain`".to_owned());
         return Err(Error::Parameter { name: "stop", value, allowed });
     }
+    new.drained_itself &= patch.availability.is_none();
     new.stops_all = is_drained && (patch.stop || old.stops_all);
     for label in &patch.remove_labels {
         new.labels.remove(label);
@@ -285,7 +288,7 @@ fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSettings, Error>
 }
 
 /// Validates labels by the same rules as `node.labels` in the configuration.
-fn check_labels(patch: &NodePatch) -> Result<(), Error> {
+pub(crate) fn check_labels(patch: &NodePatch) -> Result<(), Error> {
     let invalid = |value: &str, allowed: &str| {
         let (value, allowed) = (value.chars().take(80).collect(), allowed.to_owned());
         Err(Error::Parameter { name: "labels", value, allowed })

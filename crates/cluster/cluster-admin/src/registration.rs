@@ -11,7 +11,7 @@ use smr_keyspace::{CLUSTER_ID, INSTANCES, MEMBERS, REMOVED, RemovedMember};
 use smr_model::{Member, NodeRole};
 use smr_state::Txn;
 
-use crate::ClusterAdmin;
+use crate::{ClusterAdmin, addresses::check_own_addresses};
 
 /// The information a node registers at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +40,7 @@ impl MemberFacts {
             peer: self.peer.clone(),
             api: self.api.clone(),
             role: NodeRole::Voter,
+            restricted: false,
             key_id: self.key_id.clone(),
             epoch: self.epoch,
             joined,
@@ -182,6 +183,9 @@ impl ClusterAdmin<'_> {
                     // A retry: only the same process instance passes `registration_error` with an
                     // epoch that is already recorded.
                     return Ok(Registration::Registered(new));
+                }
+                if new.restricted && (&new.peer, &new.api) != (&old.peer, &old.api) {
+                    check_own_addresses(&new, &self.control.members()?)?;
                 }
                 tx.put(&key, &new);
                 tx.push(INSTANCES.key(id).put_raw(facts.instance.as_str()));

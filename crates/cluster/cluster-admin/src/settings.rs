@@ -21,6 +21,9 @@ impl ClusterAdmin<'_> {
             .update("cluster settings", async |tx| {
                 let old = tx.get(&CLUSTER_SETTINGS)?.unwrap_or_default();
                 let new = patched(&old, patch);
+                if new.workers != old.workers {
+                    self.check_worker_trust(new.workers, tx)?;
+                }
                 if new != old {
                     tx.put(&CLUSTER_SETTINGS, &new);
                     tx.event(self.control.cluster_event(
@@ -42,6 +45,7 @@ fn patched(old: &ClusterSettings, patch: &ClusterSettingsPatch) -> ClusterSettin
         voters: patch.voters.unwrap_or(old.voters),
         rebalance: patch.rebalance.unwrap_or(old.rebalance),
         moves_per_minute: patch.moves_per_minute.unwrap_or(old.moves_per_minute),
+        workers: patch.workers.unwrap_or(old.workers),
         down_after_millis: match patch.down_after_millis {
             Some(0) => None,
             Some(millis) => Some(millis),

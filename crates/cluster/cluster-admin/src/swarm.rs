@@ -104,7 +104,7 @@ impl ClusterAdmin<'_> {
                     uses: MAX_USES,
                     ttl_seconds: *TTL_RANGE.end(),
                     description: TOKEN_DESCRIPTION.to_owned(),
-                    endpoints: Vec::new(),
+                    ..TokenCreate::default()
                 };
                 let created = self.create_token(&request, actor, now).await?;
                 let text = created.token.expose();

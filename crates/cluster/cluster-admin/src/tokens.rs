@@ -2,6 +2,7 @@
 //! the token string, which is returned once, so the stored record cannot be used to join.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
@@ -13,8 +14,9 @@ use smr_keyspace::{Table, Text};
 use smr_model::{Health, NodeRole};
 use smr_pki::{ExposeSecret as _, Identity};
 use smr_state::{Revision, Txn};
-use smr_wire::{Secret, TokenCreate, TokenCreated, TokenInfo, TokenList, TokenState};
+use smr_wire::{NodePatch, Secret, TokenCreate, TokenCreated, TokenInfo, TokenList, TokenState};
 
+use crate::nodes::{check_labels, patched};
 use crate::{
     ClusterAdmin,
     addresses::is_api_url,
@@ -45,6 +47,8 @@ pub(crate) struct TokenRecord {
     pub(crate) expires: Timestamp,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) description: String,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) labels: BTreeMap<String, String>,
 }
 
 impl TokenRecord {
@@ -109,6 +113,9 @@ impl ClusterAdmin<'_> {
     ) -> Result<TokenCreated, Error> {
         check(request)?;
         self.control.strict_barrier().await?;
+        if !request.labels.is_empty() {
+            self.control.require_feature(smr_model::Feature::RestrictedWorkers)?;
+        }
         let apis = if request.endpoints.is_empty() {
             self.api_endpoints(own_ips)?
         } else {
@@ -128,6 +135,7 @@ impl ClusterAdmin<'_> {
             created: now,
             expires: identity.not_after,
             description: request.description.clone(),
+            labels: request.labels.clone(),
         };
         let key = TOKENS.key(&record.id);
         let txn = Txn::new()
@@ -253,5 +261,7 @@ fn check(request: &TokenCreate) -> Result<(), Error> {
         let excerpt: String = request.description.chars().take(20).collect();
         return invalid("description", format!("{excerpt} ..."), "at most 200 bytes".to_owned());
     }
-    Ok(())
+    let patch = NodePatch { labels: request.labels.clone(), ..NodePatch::default() };
+    check_labels(&patch)?;
+    patched(&smr_model::NodeSettings::default(), &patch).map(drop)
 }

@@ -76,6 +76,20 @@ pub enum Error {
         /// The node.
         node: String,
     },
+    /// A member runs an older version that lacks a feature of the whole cluster.
+    #[error("node `{node}` does not support {} yet", feature.name())]
+    OlderMember {
+        /// The feature.
+        feature: smr_model::Feature,
+        /// The node.
+        node: String,
+    },
+    /// A restricted worker may not do this.
+    #[error("this node is a restricted worker: {reason}")]
+    NotAManager {
+        /// What it may not do.
+        reason: String,
+    },
     /// An older node would keep a stopped replica running.
     #[error("`{key}` cannot be stopped while node `{node}` runs an older version")]
     OlderNodeCannotStop {
@@ -264,6 +278,7 @@ impl Error {
             Self::Owned { .. }
             | Self::NameTaken { .. }
             | Self::OlderNode { .. }
+            | Self::OlderMember { .. }
             | Self::OlderNodeCannotStop { .. }
             | Self::OlderLeader { .. }
             | Self::InUse { .. }
@@ -271,6 +286,7 @@ impl Error {
             | Self::SameDefinition { .. }
             | Self::Rollback { .. }
             | Self::Contended { .. } => Code::Conflict,
+            Self::NotAManager { .. } => Code::NotAManager,
             Self::TooLarge { .. } => Code::TooLarge,
             Self::Compacted { .. } => Code::Compacted,
             Self::Damaged { .. } | Self::Encryption { .. } | Self::Store { .. } => Code::Internal,
@@ -322,6 +338,8 @@ impl Error {
                 Some("choose another name; `networks` can refer to a network in another group".into())
             }
             Self::NameTaken { .. } => Some("choose another group or name".into()),
+            Self::OlderMember { .. } => Some("upgrade all nodes first (`smrctl upgrade`)".into()),
+            Self::NotAManager { .. } => None,
             Self::OlderNode { .. } => Some(
                 "the node runs an older version and would ignore these fields when starting containers: upgrade all \
                  nodes first (`smrctl upgrade`)"
@@ -439,11 +457,14 @@ impl From<smr_store::Error> for Error {
                 Self::TooLarge { key: "the request".to_owned(), bytes, limit }
             }
             E::NoQuorum => Self::NoQuorum { source },
+            E::Restricted { reason } => Self::NotAManager { reason },
             E::NotLeader { .. } | E::NoLeader { .. } => Self::NoLeader { source },
             E::Unknown { .. } => Self::OutcomeUnknown { source },
-            E::DiskFull { .. } | E::DiskStalled { .. } | E::Stopped | E::Unreachable { .. } => {
-                Self::Unavailable { source }
-            }
+            E::DiskFull { .. }
+            | E::DiskStalled { .. }
+            | E::Stopped
+            | E::Unreachable { .. }
+            | E::NoManager => Self::Unavailable { source },
             _ => Self::Store { source },
         }
     }

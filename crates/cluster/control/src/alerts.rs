@@ -20,6 +20,7 @@ impl Control {
         let found = self.scan(ALERTS.query())?;
         let receivers = self.raw_row(&ALERT_RECEIVERS)?;
         Ok(AlertList {
+            notes: Vec::new(),
             revision: found.revision,
             stale: self.is_stale(),
             items: ALERTS.readable(&found.kvs).map(|(_, alert, _)| alert).collect(),

@@ -50,6 +50,7 @@ impl Control {
             member,
         };
         Ok(ClusterStatus {
+            notes: Vec::new(),
             id: self.cluster_id()?.unwrap_or_default(),
             node: self.node_id(),
             leader: consensus.leader,

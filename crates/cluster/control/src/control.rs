@@ -8,11 +8,11 @@ use std::{
 use jiff::Timestamp;
 use smr_keyspace::OBJECTS;
 use smr_model::{EngineSpec, ObjectKey, canonical_json};
-use smr_pki::{DataKey, Role};
+use smr_pki::{DataKey, DigestKey, Role};
 use smr_state::{KeyValue, Revision};
 use smr_store::Store;
 
-use crate::{DecryptedObject, Disclosure, Error, Registries, event_ring::EventRing};
+use crate::{DecryptedObject, Disclosure, Error, Manager, Registries, event_ring::EventRing};
 
 /// A snapshot of all objects at one revision, for agents.
 #[derive(Debug, Clone, PartialEq)]
@@ -44,6 +44,8 @@ pub struct Control {
     stale: bool,
     /// How much of a definition responses reveal.
     disclosure: Disclosure,
+    /// The revision that rows are read at, if it is not the newest.
+    pub(crate) pinned: Option<Revision>,
 }
 
 pub(crate) struct Inner {
@@ -52,6 +54,11 @@ pub(crate) struct Inner {
     pub(crate) options: Options,
     pub(crate) event_ring: EventRing,
     pub(crate) registries: OnceLock<Arc<dyn Registries>>,
+    /// The node's own key for the digests of containers, if it has one.
+    digest_key: OnceLock<DigestKey>,
+    /// The manager, if this node is a restricted worker.
+    pub(crate) manager: OnceLock<Arc<dyn Manager>>,
+    pub(crate) nodes: Mutex<Option<crate::node_cache::NodeCache>>,
     /// Cache of decoded objects by key. Most are unchanged between reads.
     object_cache: Mutex<BTreeMap<String, Arc<DecryptedObject>>>,
 }
@@ -62,10 +69,30 @@ impl Control {
     pub fn new(store: Store, data_key: impl Into<Arc<DataKey>>, options: Options) -> Self {
         let data_key = data_key.into();
         let ring = EventRing::new(options.node_id);
-        let (registries, read) = (OnceLock::new(), Mutex::default());
-        let inner =
-            Inner { store, data_key, options, event_ring: ring, registries, object_cache: read };
-        Self { inner: Arc::new(inner), stale: false, disclosure: Disclosure::Viewer }
+        let inner = Inner {
+            nodes: Mutex::default(),
+            store,
+            data_key,
+            options,
+            event_ring: ring,
+            registries: OnceLock::new(),
+            digest_key: OnceLock::new(),
+            manager: OnceLock::new(),
+            object_cache: Mutex::default(),
+        };
+        Self { inner: Arc::new(inner), stale: false, disclosure: Disclosure::Viewer, pinned: None }
+    }
+
+    /// Returns a handle that reads rows as they were at `revision`, until that is compacted.
+    #[must_use]
+    pub fn at_revision(&self, revision: Revision) -> Self {
+        Self { pinned: Some(revision), ..self.clone() }
+    }
+
+    /// Sets the key of [`fingerprint`](Self::fingerprint), in place of that of the data key. Only the
+    /// first call has an effect.
+    pub fn set_digest_key(&self, key: DigestKey) {
+        let _ = self.inner.digest_key.set(key);
     }
 
     /// Returns a handle that, if `stale`, reads the local copy immediately. Such reads may lag but
@@ -132,7 +159,9 @@ impl Control {
         let mut read = self.inner.object_cache.lock().unwrap_or_else(PoisonError::into_inner);
         let mut previous = std::mem::take(&mut *read);
         for kv in found.kvs {
-            let cached = previous.remove(&kv.key).filter(|it| it.revision == kv.mod_revision);
+            // In a mirror, an outline becomes a full record without a new revision.
+            let cached = previous.remove(&kv.key).filter(|_| !self.is_restricted_worker());
+            let cached = cached.filter(|it| it.revision == kv.mod_revision);
             match cached.map_or_else(|| self.decode(&kv).map(Arc::new), Ok) {
                 Ok(object) => {
                     loaded.objects.push(Arc::clone(&object));
@@ -169,7 +198,8 @@ impl Control {
     /// have equal digests on this node, and the digest reveals nothing about their values.
     pub fn fingerprint(&self, spec: &EngineSpec) -> String {
         let text = canonical_json(spec);
-        let mut digest = self.inner.data_key.fingerprint("container-spec", text.as_bytes());
+        let key = self.inner.digest_key.get_or_init(|| self.inner.data_key.digest_key());
+        let mut digest = key.digest("container-spec", text.as_bytes());
         digest.truncate(32);
         digest
     }

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use smr_keyspace::{EVENT_SLOTS, EVENTS};
+use smr_keyspace::{EVENT_SLOTS, EVENTS, WORKER_EVENT_SLOTS};
 use smr_model::{Event, Kind, ObjectKey};
 use smr_state::{KeyValue, Op};
 use smr_wire::{EventList, EventQuery};
@@ -64,7 +64,8 @@ impl Control {
             })
             .await?;
         let slot = next.fetch_add(1, Ordering::Relaxed);
-        Ok(EVENTS.view().key((ring.node, slot % EVENT_SLOTS)).put(&events))
+        let slots = if self.is_restricted_worker() { WORKER_EVENT_SLOTS } else { EVENT_SLOTS };
+        Ok(EVENTS.view().key((ring.node, slot % slots)).put(&events))
     }
 
     /// Creates an event for a change that `actor` made to an object.

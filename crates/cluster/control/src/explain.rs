@@ -462,6 +462,7 @@ fn standalone_member(status: &NodeStatus) -> Member {
         peer: status.peer.clone(),
         api: String::new(),
         role: NodeRole::Voter,
+        restricted: false,
         key_id: String::new(),
         epoch: 0,
         joined: status.started_at,

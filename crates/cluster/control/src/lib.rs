@@ -51,6 +51,7 @@ mod members;
 mod network;
 mod new_fields;
 mod next_generation;
+mod node_cache;
 mod node_states;
 mod node_volumes;
 mod nodes;
@@ -64,6 +65,7 @@ mod projects;
 mod propose;
 mod pushed_images;
 mod record;
+mod reencryption;
 mod reflector;
 mod registries;
 mod release;
@@ -83,6 +85,7 @@ mod update;
 mod volume_placement;
 mod volumes;
 mod watch;
+mod workers;
 
 pub use control::{Control, ObjectSnapshot, Options};
 pub use explain::ClusterView;
@@ -113,3 +116,4 @@ pub use smr_placement::{
 pub use smr_scheduler::{platform_arch, runs_natively};
 pub use update::Transaction;
 pub use volumes::ClaimError;
+pub use workers::Manager;

@@ -138,6 +138,30 @@ impl Control {
         Ok(found)
     }
 
+    /// Returns the keys of the rows from which `node` renders a replica, whether they exist or not.
+    pub(crate) fn rendered_from(
+        &self,
+        object: &DecryptedObject,
+        index: u32,
+        node: &NodeFacts,
+    ) -> Result<BTreeSet<String>, Error> {
+        let (own, stored) = (self.lookups_at(object)?, StoredObjects(self, OnceCell::new()));
+        let (meta, objects) = (&object.definition.meta, Overlay(&own, &stored));
+        let replica = ReplicaKey::new(&meta.group, &meta.name, index);
+        let (_, used) = render(&replica, &object.definition, &objects, node, object.updated);
+        let (versions, mut keys) = (self.versions_at(object)?, BTreeSet::new());
+        for key in used {
+            let version = versions.get(&OBJECTS.path(&key)).filter(|_| own.contains_key(&key));
+            keys.insert(match version {
+                Some(&version) if self.stored_version(&key)? != Some(version) => {
+                    HISTORY.path((&key, version))
+                }
+                _ => OBJECTS.path(&key),
+            });
+        }
+        Ok(keys)
+    }
+
     /// Returns the recorded versions of the objects that a generation refers to.
     pub(crate) fn versions_at(&self, object: &DecryptedObject) -> Result<Versions, Error> {
         let later = HISTORY.between(object.key(), object.generation + 1, u64::MAX);

@@ -1,7 +1,6 @@
 //! Rejects new fields while any member runs an older version that would ignore them.
 
-use smr_keyspace::{NODES, decode};
-use smr_model::{Definition, Feature, OlderNode, Support};
+use smr_model::{Definition, Feature, OlderNode};
 
 use crate::{Control, Error};
 
@@ -21,12 +20,6 @@ impl Control {
 
     /// Returns the name of a member that lacks `feature`, if any, from the local copy.
     pub fn older_node(&self, feature: Feature) -> Result<Option<String>, Error> {
-        let mut support = Support::default();
-        for kv in self.scan(NODES.query())?.kvs {
-            if let Some(id) = NODES.key_of(&kv) {
-                support.set(id, Some(decode(&kv).unwrap_or_default()));
-            }
-        }
-        Ok(support.require(feature).err().map(|OlderNode(name)| name))
+        self.with_nodes(|nodes| nodes.support.require(feature).err().map(|OlderNode(name)| name))
     }
 }

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
-use smr_keyspace::{MEMBERS, NODES, STOPS, decode, service_object};
+use smr_keyspace::{STOPS, service_object};
 use smr_model::{Health, ObjectKey, Reason, ReplicaKey, ReplicaStatus, StoppedReplicas};
 
 use crate::{Control, Error};
@@ -33,19 +32,14 @@ impl Control {
 
     /// Returns the names of all known nodes.
     pub(crate) fn node_names(&self) -> Result<BTreeMap<u64, String>, Error> {
-        #[derive(Deserialize)]
-        struct Named {
-            id: u64,
-            name: String,
-        }
-        let mut names = BTreeMap::new();
-        for query in [NODES.query(), MEMBERS.query()] {
-            for kv in self.scan(query)?.kvs {
-                let node: Named = decode(&kv)?;
-                names.insert(node.id, node.name);
-            }
-        }
-        Ok(names)
+        self.with_nodes(|nodes| {
+            nodes
+                .reported
+                .iter()
+                .chain(&nodes.members)
+                .map(|(id, name)| (*id, name.clone()))
+                .collect()
+        })
     }
 }
 

@@ -38,6 +38,8 @@ impl Control {
 
     /// Stores a node's status. Writes nothing if it is unchanged.
     pub async fn put_node(&self, node: &NodeStatus) -> Result<Revision, Error> {
+        let restricted = self.is_restricted_worker().then(|| node.clone().of_restricted_worker());
+        let node = restricted.as_ref().unwrap_or(node);
         let key = NODES.key(node.id);
         let value = encode(node);
         if self.raw_row(&key)?.is_some_and(|kv| kv.value == value) {
@@ -196,6 +198,7 @@ fn placeholder_status(member: &Member) -> NodeStatus {
         engine_labels: Default::default(),
         labels: BTreeMap::new(),
         started_at: member.joined,
+        restricts_workers: false,
         rolls_restarts: false,
         encrypts_variables: false,
         lists_volumes: false,

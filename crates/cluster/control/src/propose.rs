@@ -541,6 +541,7 @@ impl Control {
             inputs: crate::GenerationInputs::default(),
             lineage: Default::default(),
             start: Default::default(),
+            is_outline: false,
         }
     }
 

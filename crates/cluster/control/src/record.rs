@@ -66,6 +66,9 @@ pub struct DecryptedObject {
     pub inputs: GenerationInputs,
     /// What is known about the generations before it.
     pub lineage: Lineage,
+    /// Whether a restricted worker has only a part of the definition, from which nothing may be
+    /// created.
+    pub is_outline: bool,
     /// Revision at which this generation began.
     pub(crate) start: GenerationStart,
 }
@@ -101,6 +104,8 @@ pub(crate) struct StoredRecord {
     /// only credentials removed the field instead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     masked: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    outline: bool,
     pub(crate) definition: Value,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sealed: Option<String>,
@@ -137,6 +142,7 @@ impl DecryptedObject {
             lineage: self.lineage.clone(),
             begun: start.map_or(0, |start| start.revision),
             masked: false,
+            outline: self.is_outline,
             definition: to_value(&self.definition),
             sealed: None,
         };
@@ -163,6 +169,7 @@ impl DecryptedObject {
             updated_by: record.by,
             inputs: record.inputs,
             lineage: record.lineage,
+            is_outline: record.outline,
         })
     }
 }

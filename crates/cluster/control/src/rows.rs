@@ -29,7 +29,10 @@ impl Control {
 
     /// Returns a row with its revisions, without decoding it.
     pub fn raw_row<V>(&self, key: &RowKey<V>) -> Result<Option<KeyValue>, Error> {
-        Ok(self.inner.store.get(key)?)
+        match self.pinned {
+            Some(_) => Ok(self.scan(key.query())?.kvs.pop()),
+            None => Ok(self.inner.store.get(key)?),
+        }
     }
 
     /// Returns whether a row exists, readable or not.
@@ -59,6 +62,7 @@ impl Control {
 
     /// Returns the rows that a query selects, without decoding them.
     pub fn scan(&self, query: RangeQuery) -> Result<RangeOutcome, Error> {
-        Ok(self.inner.store.range(&query)?)
+        let revision = query.revision.or(self.pinned);
+        Ok(self.inner.store.range(&RangeQuery { revision, ..query })?)
     }
 }

@@ -55,6 +55,13 @@ impl Control {
         claims: &[VolumeClaim],
     ) -> Result<ReplicaVolumes, ClaimError> {
         let key = LOCATIONS.key(replica);
+        if let Some(manager) = self.inner.manager.get() {
+            // Only a manager knows the records of other replicas.
+            if !matches!(self.row(&key)?.unwrap_or_default().claim(claims), Ok(false)) {
+                manager.claim_volumes(replica, claims).await?;
+            }
+            return Ok(self.row(&key)?.unwrap_or_default());
+        }
         let mut claims = claims.to_vec();
         if self.older_node(Feature::Failover)?.is_some() {
             // That node would neither take such a replica over nor stop it without a quorum.

@@ -120,6 +120,7 @@ mod tests {
             joined: false,
             epoch: 4,
             alone: false,
+            worker: false,
             members: BTreeMap::new(),
         };
         record.save(data).unwrap();

@@ -20,6 +20,9 @@
 //! | `pki/ca.crt` | trusted CAs; `ca.key` exists only until the founder has stored it, encrypted, in the keyspace |
 //! | `pki/node.key`, `pki/node.pem` | the node's permanent key, and its automatically renewed certificate |
 //! | `pki/data.key` | the cluster-wide key that encrypts confidential values; **without it they cannot be read, even from a backup** |
+//! | `pki/data.keys` | all data keys, once the key has been rotated; the earlier ones open earlier backups |
+//! | `pki/digest.key` | the key of the digests in the labels of containers, on a node that is or was a restricted worker |
+//! | `mirror/` | in place of `store` and the data keys on a restricted worker: its rows, their keys, and the CA of its local API |
 //! | `store/format`, `store/lock` | format version and node ID; lock file |
 //! | `store/wal/*.wal` | the log: checksummed frames in preallocated, recycled files, synced before an entry counts |
 //! | `store/snapshots/` | the newest snapshot, which together with the log rebuilds everything |

@@ -35,6 +35,9 @@ pub struct NodeRecord {
     /// Set by a restore or recovery: all other members are permanently gone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub alone: bool,
+    /// Whether the node is a restricted worker, which has a mirror in place of the store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub worker: bool,
     /// The last known addresses of the other members, for use while the store is empty or corrupt.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub members: BTreeMap<u64, String>,
@@ -110,6 +113,7 @@ mod tests {
             joined: true,
             epoch: 0,
             alone: false,
+            worker: false,
             members: BTreeMap::new(),
         };
         let first = record.increment_epoch(dir.path()).unwrap();

@@ -124,6 +124,7 @@ mod tests {
             joined: true,
             epoch: 4,
             alone: false,
+            worker: false,
             members: std::collections::BTreeMap::new(),
         };
         record.save(&config.data.dir).unwrap();

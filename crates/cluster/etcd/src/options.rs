@@ -83,6 +83,8 @@ pub struct Options {
     pub store: Store,
     /// The access level of clients.
     pub access: Access,
+    /// See [`Options::views_if`].
+    pub(crate) has_views: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Cluster ID for the header of every response.
     pub cluster_id: u64,
     /// The source of the member list, called on every request for it.
@@ -101,6 +103,7 @@ impl Options {
             listen,
             store,
             access: Access::Full,
+            has_views: Arc::new(|| true),
             cluster_id: 1,
             members: Arc::new(move || members_of(&known)),
             limits: Limits::default(),
@@ -112,6 +115,14 @@ impl Options {
     #[must_use]
     pub fn read_only_views(mut self) -> Self {
         self.access = Access::ReadOnlyViews;
+        self
+    }
+
+    /// Sets the test of whether the store has the `custom` objects. While it does not, reading them
+    /// is denied, so that no client takes them for deleted.
+    #[must_use]
+    pub fn views_if(mut self, has_views: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        self.has_views = Arc::new(has_views);
         self
     }
 

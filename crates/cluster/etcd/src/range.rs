@@ -16,6 +16,7 @@ use crate::{
 /// Serves a range request from the local copy.
 pub(crate) fn read(shared: &Shared, request: &RangeRequest) -> Result<RangeResponse, Status> {
     let target = shared.target(&request.key, &request.range_end);
+    shared.check_views(&target)?;
     let query = query(shared, request, area::impossible_key())?;
     let outcome = match (target.network, target.views) {
         (None, None) => shared.range(&query)?,

@@ -103,9 +103,15 @@ impl Shared {
         Target::new(self.access, &Span::new(key, range_end))
     }
 
+    /// Rejects a target with `custom` objects if the store does not have them.
+    pub(crate) fn check_views(&self, target: &Target) -> Result<(), Status> {
+        let is_complete = target.views.is_none() || (self.options.has_views)();
+        if is_complete { Ok(()) } else { Err(status::no_views()) }
+    }
+
     /// Rejects writes to keys that the client may not write.
     pub(crate) fn may_write(&self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
-        if self.access == Access::ReadOnly {
+        if self.access == Access::ReadOnly || self.store().is_mirror() {
             return Err(status::not_root());
         }
         let span = Span::new(key, range_end);

@@ -75,6 +75,11 @@ pub(crate) fn views_only() -> Status {
     denied("containers can only read `custom` objects")
 }
 
+/// A restricted worker has no `custom` objects.
+pub(crate) fn no_views() -> Status {
+    denied("a restricted worker has `custom` objects only with the label `io.smr.edge=true`")
+}
+
 /// Returns etcd's permission error. Clients match its exact text, so the reason is logged instead,
 /// at debug level because a container could flood the log.
 fn denied(why: &str) -> Status {
@@ -94,7 +99,8 @@ pub(crate) fn from_store_error(error: smr_store::Error) -> Status {
         Error::Refused(refusal) => refused(&refusal),
         Error::Compacted { .. } => compacted(),
         Error::NotLeader { .. } => Status::unavailable("etcdserver: leader changed"),
-        Error::NoLeader { .. } => no_leader(),
+        Error::NoLeader { .. } | Error::NoManager => no_leader(),
+        Error::Restricted { reason } => denied(&reason),
         Error::NoQuorum | Error::Unknown { .. } => timed_out(),
         Error::Stopped => stopped(),
         Error::DiskFull { .. } => {

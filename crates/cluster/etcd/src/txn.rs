@@ -55,7 +55,10 @@ pub(crate) fn serializable(request: &TxnRequest) -> bool {
 
 fn operation(shared: &Shared, op: &RequestOp) -> Result<Op, Status> {
     match &op.request {
-        Some(Request::RequestRange(request)) => Ok(read(shared, request)),
+        Some(Request::RequestRange(request)) => {
+            shared.check_views(&shared.target(&request.key, &request.range_end))?;
+            Ok(read(shared, request))
+        }
         Some(Request::RequestPut(request)) => put(shared, request),
         Some(Request::RequestDeleteRange(request)) => delete(shared, request),
         Some(Request::RequestTxn(request)) => Ok(Op::txn(translate(shared, request)?)),
@@ -113,6 +116,7 @@ fn translate_compare(shared: &Shared, compare: &etcdserverpb::Compare) -> Result
     let result = CompareResult::try_from(compare.result).map_err(invalid)?;
     let target = CompareTarget::try_from(compare.target).map_err(invalid)?;
     let keys = shared.target(&compare.key, &compare.range_end);
+    shared.check_views(&keys)?;
     if keys.views.is_some() && target == CompareTarget::Value {
         return Err(status::compare_of_view("comparing the value of a `custom` object"));
     }

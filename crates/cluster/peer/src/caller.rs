@@ -24,7 +24,7 @@ impl Caller {
 pub(crate) fn read(certificate: Option<&CertificateDer<'_>>) -> Result<Caller, String> {
     let certificate = certificate.ok_or("a node certificate from this cluster is required")?;
     let identity = Identity::from_der(certificate).map_err(|error| error.to_string())?;
-    if !identity.role.is_node() {
+    if !identity.role.is_member() {
         return Err(format!(
             "the certificate of `{}` has the role `{}`; this port is for nodes only, use the control API",
             identity.name, identity.role

@@ -23,6 +23,7 @@ use crate::{Body, BoxError, Peers, Service};
 
 mod connection;
 mod handler;
+mod rate;
 
 /// Provides the TLS configuration. Called for each new connection.
 pub type ServerTls = Tls;
@@ -40,6 +41,8 @@ pub struct Limits {
     pub connections: usize,
     /// The same for one node.
     pub connections_per_node: usize,
+    /// How far managers may exceed both, so that restricted workers cannot lock them out.
+    pub manager_reserve: usize,
     /// Maximum concurrent requests per connection.
     pub streams: u32,
     /// Maximum size of a store message in bytes.
@@ -54,8 +57,9 @@ impl Default for Limits {
             handshakes: 256,
             handshakes_per_address: 32,
             handshake_timeout: Duration::from_secs(5),
-            connections: 4096,
-            connections_per_node: 256,
+            connections: 8192,
+            connections_per_node: 16,
+            manager_reserve: 1024,
             streams: 1024,
             message_bytes: 64 << 20,
             message_timeout: Duration::from_secs(60),
@@ -125,6 +129,7 @@ struct Shared {
     limits: Limits,
     /// The runtime for everything but consensus and pings.
     bulk_runtime: Handle,
+    worker_rates: rate::Rates,
     /// Cancellation tokens that close all connections of a node, by node ID.
     nodes: Mutex<BTreeMap<u64, CancellationToken>>,
 }
@@ -148,6 +153,7 @@ impl Listener {
             peers,
             limits,
             bulk_runtime,
+            worker_rates: rate::Rates::default(),
             nodes: Mutex::default(),
         });
         let connections = Arc::clone(&shared);
@@ -205,10 +211,10 @@ impl From<Limits> for smr_listener::Limits {
             handshakes_per_address: limits.handshakes_per_address,
             waiting_per_address: 0,
             handshake_timeout: limits.handshake_timeout,
-            quotas: Quotas::for_connections(Quota::new(
-                limits.connections_per_node,
-                limits.connections,
-            )),
+            quotas: Quotas::for_connections(Quota {
+                reserve: limits.manager_reserve,
+                ..Quota::new(limits.connections_per_node, limits.connections)
+            }),
         }
     }
 }

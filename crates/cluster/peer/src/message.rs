@@ -14,6 +14,10 @@ pub struct Ping {
     pub term: u64,
     /// The cluster time, which is the leader's clock.
     pub time: Timestamp,
+    /// Whether the node that gets it is a restricted worker. One that still has a copy of the whole
+    /// keyspace learns it this way, because it gets no more changes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restricted: bool,
 }
 
 /// A node's response to a ping.
@@ -32,6 +36,12 @@ pub struct Pong {
     pub disk_stalled: u64,
     /// Version of its binary.
     pub version: String,
+    /// The restricted workers whose heartbeats it gets.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub workers: Vec<u64>,
+    /// Whether it is a restricted worker that has long had no manager.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_detached: bool,
 }
 
 /// The result of one node's attempt to reach another.

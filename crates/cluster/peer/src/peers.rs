@@ -18,6 +18,7 @@ use crate::{
 mod address_book;
 mod images;
 mod proxy;
+mod worker;
 
 use address_book::{AddressBook, Peer};
 
@@ -212,6 +213,17 @@ impl Peers {
         self.inner.book.all().iter().map(|peer| peer.stats()).collect()
     }
 
+    /// Returns the IDs of the other members that are not restricted workers.
+    pub fn managers(&self) -> Vec<u64> {
+        let all = self.inner.book.all().into_iter().map(|peer| peer.target.id);
+        all.filter(|id| !self.is_worker(*id)).collect()
+    }
+
+    /// Returns whether a member is a restricted worker.
+    pub fn is_worker(&self, id: u64) -> bool {
+        self.inner.book.is_worker(id)
+    }
+
     /// Sends the leader's health check to `target`.
     pub async fn ping(&self, target: u64, ping: &Ping) -> Result<Pong, PeerError> {
         let body = encode(ping);
@@ -400,6 +412,10 @@ impl Inner {
     }
 
     fn record_removal_claim(&self, removal: RemovalClaim) {
+        // A restricted worker must not be able to stop a manager.
+        if self.book.is_worker(removal.claimant) {
+            return;
+        }
         self.removals.send_if_modified(|known| {
             let changed = known.get(&removal.claimant) != Some(&removal);
             if changed {

@@ -47,6 +47,10 @@ pub(crate) const REGISTER: &str = "/peer/v1/register";
 pub(crate) const IMAGES: &str = "/peer/v1/images";
 /// Path for fetching an image.
 pub(crate) const IMAGE: &str = "/peer/v1/image";
+/// Path of a restricted worker's requests.
+pub(crate) const WORKER_REQUEST: &str = "/peer/v1/worker/request";
+/// Path of a restricted worker's feed.
+pub(crate) const WORKER_FEED: &str = "/peer/v1/worker/feed";
 /// Path prefix of the control API.
 pub(crate) const API: &str = "/api";
 
@@ -57,6 +61,12 @@ pub(crate) const H2: &[u8] = b"h2";
 pub(crate) const H2_BULK: &[u8] = b"smr-bulk";
 /// ALPN name of HTTP/1.1, used for websocket upgrades.
 pub(crate) const H1: &[u8] = b"http/1.1";
+
+/// Returns whether a restricted worker may use a path. The service checks what it asks for there.
+pub(crate) fn is_for_workers(path: &str) -> bool {
+    [ALIVE, ENROL, IMAGE, IMAGES, REGISTER, REQUESTS, WORKER_FEED, WORKER_REQUEST].contains(&path)
+        || path.starts_with(ZONE)
+}
 
 /// Returns the path of an RPC kind.
 pub(crate) fn path(kind: RpcKind) -> String {

@@ -13,6 +13,8 @@ use crate::{
 pub enum Membership {
     /// It is a member.
     Member,
+    /// It is a restricted worker, which may use only the routes that are meant for it.
+    Worker,
     /// It is unknown to this node and may retry.
     Unknown,
     /// It was removed and stops on receiving this. The text says when, and what to do.
@@ -96,6 +98,25 @@ pub trait Service: Send + Sync + 'static {
     /// Streams a local image as an archive.
     async fn image(&self, _from: u64, request: ImageRequest) -> Result<ImageStream, ServiceError> {
         Err(ServiceError(format!("image `{}` not found on this node", request.id)))
+    }
+
+    /// Answers a request of a restricted worker; see [`crate::Peers::ask_manager`]. The caller may
+    /// also be a manager, or a worker that has just become one.
+    async fn worker_request(
+        &self,
+        _from: &Caller,
+        _body: Vec<u8>,
+    ) -> Result<Vec<u8>, ServiceError> {
+        Err(ServiceError("this node has no workers".to_owned()))
+    }
+
+    /// Opens the feed of a restricted worker; see [`crate::Peers::open_feed`].
+    async fn worker_feed(
+        &self,
+        _from: &Caller,
+        _body: Vec<u8>,
+    ) -> Result<ImageStream, ServiceError> {
+        Err(ServiceError("this node has no workers".to_owned()))
     }
 
     /// Records the addresses of a member that cannot do so itself, because the leader has a stale

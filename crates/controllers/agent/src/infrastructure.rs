@@ -31,8 +31,8 @@ pub(crate) struct Desired {
     pub(crate) waiting: BTreeMap<ObjectKey, String>,
     /// The waiting networks that no local replica needs.
     pub(crate) unused: BTreeSet<ObjectKey>,
-    /// Names of networks to neither create nor remove, because they are waiting or their objects
-    /// are unreadable.
+    /// Names of networks and volumes to neither create nor remove, because they are waiting or their
+    /// objects are unreadable or outlines.
     pub(crate) ignored: BTreeSet<String>,
     /// Unreadable volume objects. Their engine names are unknown, so no volume that might belong to
     /// one is removed.
@@ -53,6 +53,16 @@ pub(crate) fn volume_name(key: &ObjectKey) -> String {
 }
 
 impl Desired {
+    /// Keeps the volumes of which a restricted worker has only an outline. No replica here uses them,
+    /// but the engine may still have their data.
+    pub(crate) fn keep_volumes<'a>(&mut self, outlines: impl Iterator<Item = &'a Definition>) {
+        for Definition { meta, spec, .. } in outlines {
+            if let Spec::Volume(spec) = spec {
+                self.ignored.insert(spec.name_on_engine(&meta.group, &meta.name));
+            }
+        }
+    }
+
     /// Builds the desired state from `definitions` and the keys of unreadable objects.
     pub(crate) fn from_definitions<'a>(
         definitions: impl Iterator<Item = &'a Definition>,

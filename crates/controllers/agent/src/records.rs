@@ -29,6 +29,7 @@ impl smr_replicas::Records for Records {
             applied_at: object.home,
             restart: object.inputs.restart,
             images: &object.inputs.images,
+            is_outline: object.is_outline,
         }
     }
 

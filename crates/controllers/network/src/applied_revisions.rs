@@ -64,6 +64,19 @@ pub struct AppliedRevisions {
     pub(crate) exposed_objects: Arc<watch::Sender<BTreeSet<(String, String)>>>,
     /// The HTTP proxy, once it runs. It may still have requests at replicas of earlier revisions.
     pub(crate) proxy: Arc<OnceLock<smr_proxy::Proxy>>,
+    /// The restricted workers that this node answers for.
+    pub(crate) workers: Arc<OnceLock<Arc<dyn OwnWorkers>>>,
+}
+
+/// The restricted workers of one manager. Other nodes ask only that manager before they stop a
+/// container.
+#[async_trait::async_trait]
+pub trait OwnWorkers: Send + Sync + std::fmt::Debug {
+    /// Waits up to a second until their DNS and rules reflect `revision`.
+    async fn wait_for_revision(&self, revision: u64);
+
+    /// See [`AppliedRevisions::wait_for_requests`].
+    async fn wait_for_requests(&self, replica: &str) -> bool;
 }
 
 impl AppliedRevisions {
@@ -77,6 +90,18 @@ impl AppliedRevisions {
             objects_with_virtual_ip: Arc::default(),
             exposed_objects: Arc::default(),
             proxy: Arc::default(),
+            workers: Arc::default(),
+        }
+    }
+
+    /// Sets this manager's workers. Only the first call has an effect.
+    pub fn set_workers(&self, workers: Arc<dyn OwnWorkers>) {
+        let _ = self.workers.set(workers);
+    }
+
+    pub(crate) async fn wait_for_workers(&self, revision: u64) {
+        if let Some(workers) = self.workers.get() {
+            workers.wait_for_revision(revision).await;
         }
     }
 
@@ -87,7 +112,8 @@ impl AppliedRevisions {
     /// Waits up to a second for all components to apply `revision`. Returns the revision that all
     /// have reached.
     pub async fn wait_for_revision(&self, revision: u64) -> u64 {
-        self.wait_for_all(|applied| applied.revision >= revision).await;
+        let own = self.wait_for_all(|applied| applied.revision >= revision);
+        tokio::join!(own, self.wait_for_workers(revision));
         self.components().map(|it| it.0.borrow().revision).into_iter().min().unwrap_or_default()
     }
 

@@ -180,8 +180,14 @@ mod tests {
         let subnet = SubnetKey::parse("10.10.2.0-24").unwrap();
         let leases: Leases = [(subnet, lease)].into();
         let (reports, down) = (Reports::new(), BTreeSet::new());
-        let view =
-            PlanInput { me: 1, config: &network, leases: &leases, reports: &reports, down: &down };
+        let view = PlanInput {
+            restricted: &Default::default(),
+            me: 1,
+            config: &network,
+            leases: &leases,
+            reports: &reports,
+            down: &down,
+        };
         let mut plan = smr_mesh::plan(&view);
         let mut host = HostPlan {
             device: "smr0".to_owned(),

@@ -60,8 +60,15 @@ impl AppliedRevisions {
     /// Waits up to a second for the requests that this node's proxy has open at a withdrawn
     /// container of the replica with this name. Returns whether they have ended.
     pub async fn wait_for_requests(&self, replica: &str) -> bool {
-        let Some(proxy) = self.proxy.get() else { return true };
-        tokio::time::timeout(REQUEST_WAIT, proxy.wait_for_requests(replica)).await.is_ok()
+        let own = async {
+            let Some(proxy) = self.proxy.get() else { return true };
+            tokio::time::timeout(REQUEST_WAIT, proxy.wait_for_requests(replica)).await.is_ok()
+        };
+        let of_workers = async {
+            let Some(workers) = self.workers.get() else { return true };
+            workers.wait_for_requests(replica).await
+        };
+        tokio::join!(own, of_workers) == (true, true)
     }
 }
 
@@ -112,13 +119,15 @@ impl DrainBarrier {
                 Err(error) => tracing::debug!(node, %error, "cannot check with a node before stopping a container"),
             }
         });
-        let _ = tokio::time::timeout(PEER_TIMEOUT, join_all(requests)).await;
+        let all =
+            async { tokio::join!(join_all(requests), self.applied.wait_for_workers(revision)) };
+        let _ = tokio::time::timeout(PEER_TIMEOUT, all).await;
     }
 
-    /// Returns the other members that are not down.
+    /// Returns the other managers that are not down. They answer for their workers.
     fn live_peers(&self) -> Result<Vec<u64>, smr_control::Error> {
         let health = self.control.node_health()?;
-        let members = self.control.members()?.into_iter().map(|member| member.id);
+        let members = self.peers.managers().into_iter();
         let up = |id: &u64| health.get(id).is_none_or(|health| health.state == Health::Ready);
         Ok(members.filter(|id| *id != self.control.node_id()).filter(up).collect())
     }

@@ -94,5 +94,7 @@ fn options(context: &NetworkContext, listen: SocketAddr, full: bool) -> Options 
         };
         members.map(info).collect()
     });
+    let control = context.control.clone();
+    let options = options.views_if(move || control.is_manager_or_edge());
     if full { options } else { options.read_only_views() }
 }

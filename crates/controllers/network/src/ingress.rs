@@ -5,6 +5,7 @@ mod bind_attempts;
 mod http;
 mod ports;
 mod proxy_routes;
+mod route_relays;
 mod taken_ports;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -21,7 +22,7 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::taken_ports::TakenPorts;
-use self::{http::HttpServer, ports::PublishedPorts};
+use self::{http::HttpServer, ports::PublishedPorts, route_relays::RouteRelays};
 use crate::{AppliedRevisions, NetworkContext, services::bridge_name};
 
 /// The delay before retrying a port that was in use or a rule that was rejected.
@@ -71,6 +72,10 @@ impl Ingress {
         let mut planner = Planner::new(control.node_id());
         let mut outages = Outages::default();
         let mut certificates = smr_certificates::watch_served(control.clone(), self.stop.clone());
+        let (mut relays, mut relay_changes) =
+            (RouteRelays::default(), RouteRelays::changes(&control));
+        relay_changes.changed().await;
+        relays.update(&control);
         let started = Instant::now();
         changes.update(&mut exposures).await;
         if !exposures.is_empty() {
@@ -99,7 +104,9 @@ impl Ingress {
                     unreachable: &unreachable,
                     now: started.elapsed(),
                 };
-                let plan = planner.plan(&exposures, &state);
+                let mut plan = planner.plan(&exposures, &state);
+                relays.rewrite(&mut plan, http.configured_ports(), &unreachable);
+                http.proxy.set_relays(relays.workers.clone());
                 let dead = dead_nodes(&exposures, transit.as_ref(), &unreachable);
                 let docker_ports = self.docker_ports.borrow_and_update().clone();
                 self.taken_ports.update(&exposures, &docker_ports);
@@ -138,6 +145,7 @@ impl Ingress {
             is_outdated = tokio::select! {
                 () = changes.update(&mut exposures) => false,
                 Ok(()) = self.local.changed() => !exposures.is_empty(),
+                () = relay_changes.changed() => relays.update(&control),
                 Ok(()) = self.networks.changed() => true,
                 Ok(()) = self.docker_ports.changed() => true,
                 Ok(()) = transit.changed() => true,

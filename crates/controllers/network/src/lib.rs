@@ -63,7 +63,7 @@ mod tunnel;
 mod usable_networks;
 mod zone_diff;
 
-pub use applied_revisions::AppliedRevisions;
+pub use applied_revisions::{AppliedRevisions, OwnWorkers};
 pub use network::Network;
 pub(crate) use network::NetworkContext;
 pub use own_network::has_own_network;

@@ -346,6 +346,8 @@ impl Mesh {
             .filter(|(_, health)| health.state == Health::Down)
             .map(|(id, _)| *id)
             .collect();
+        let members = self.context.control.members().unwrap_or_default();
+        let restricted = members.iter().filter(|it| it.restricted).map(|it| it.id).collect();
         self.ensure_lease(&state).await;
         let config = state.config.clone().unwrap_or_else(|| self.node_subnet.network.clone());
         let me = self.context.control.node_id();
@@ -357,6 +359,7 @@ impl Mesh {
             own.unreachable.extend(&self.report.unreachable);
         }
         let view = PlanInput {
+            restricted: &restricted,
             me,
             config: &config,
             leases: &state.leases,

@@ -85,9 +85,15 @@ pub struct PeerImages {
 }
 
 impl PeerImages {
-    /// Queries every other member. A member that does not respond gives `None`.
-    async fn query_all(&self, query: &ImageQuery) -> Vec<(ImageHolder, Option<Vec<ImageOffer>>)> {
-        let members = self.control.members().unwrap_or_default();
+    /// Queries the other managers, and `with_workers` the restricted workers too. A member that does
+    /// not respond gives `None`.
+    async fn query_all(
+        &self,
+        query: &ImageQuery,
+        with_workers: bool,
+    ) -> Vec<(ImageHolder, Option<Vec<ImageOffer>>)> {
+        let mut members = self.control.members().unwrap_or_default();
+        members.retain(|member| with_workers || !member.restricted);
         let others = members.into_iter().filter(|member| member.id != self.control.node_id());
         let query_member = |member: smr_model::Member| async move {
             let holder = ImageHolder { id: member.id, name: member.name };
@@ -109,7 +115,8 @@ impl PeerImages {
 #[async_trait]
 impl OtherNodesImages for PeerImages {
     async fn find(&self, query: &ImageQuery) -> Vec<(ImageHolder, Vec<ImageOffer>)> {
-        let found = self.query_all(query).await.into_iter();
+        // A restricted worker could offer any image under any name.
+        let found = self.query_all(query, false).await.into_iter();
         found.filter_map(|(holder, offers)| Some((holder, offers?))).collect()
     }
 
@@ -149,7 +156,7 @@ impl Images for NodeImages {
     async fn stored(&self) -> Result<StoredImageList, ApiError> {
         let query = ImageQuery::default();
         let (own, others) =
-            tokio::join!(image_offers(&*self.engine, &query), self.others.query_all(&query));
+            tokio::join!(image_offers(&*self.engine, &query), self.others.query_all(&query, true));
         let name = self.control.node_name().to_owned();
         let own = own.map_err(|error| tracing::warn!(%error, "failed to list the engine's images"));
         let nodes = std::iter::once((name, own.ok()));

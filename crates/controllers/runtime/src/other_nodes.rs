@@ -29,6 +29,10 @@ impl OtherNodes {
     /// # Errors
     /// Fails if the node or its address is unknown.
     pub fn client(&self, node: u64) -> Result<(Client, Member), ApiError> {
+        if self.control.is_restricted_worker() {
+            let reason = "it cannot reach into other nodes; use a manager".to_owned();
+            return Err(smr_control::Error::NotAManager { reason }.into());
+        }
         let member = self.control.member(node)?;
         let name = member.as_ref().map_or_else(|| node.to_string(), |member| member.name.clone());
         let Some(member) = member.filter(|member| !member.api.is_empty()) else {
@@ -38,8 +42,11 @@ impl OtherNodes {
         };
         let options = smr_client::Options::default();
         let credentials = (self.credentials)();
-        let client = Client::with_credentials(&member.api, &credentials, options)
-            .map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
+        let client = match member.restricted {
+            true => Client::for_worker((&member.api, node), &credentials, options),
+            false => Client::with_credentials(&member.api, &credentials, options),
+        };
+        let client = client.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
         Ok((client, member))
     }
 

@@ -39,6 +39,9 @@ impl Registries for EngineRegistries {
             let all = ImageQuery::default();
             if is_own {
                 image_offers(&*engine, &all).await.unwrap_or_default()
+            } else if peers.is_worker(node) {
+                // What it has under a tag must not become the image of other nodes.
+                Vec::new()
             } else {
                 peers.images(node, &all).await.unwrap_or_default()
             }

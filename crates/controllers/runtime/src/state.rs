@@ -122,6 +122,7 @@ impl NodeState for RunningNode {
         let checks = [("store", store), ("engine", engine)]
             .map(|(name, (ok, message))| HealthCheck { name: name.to_owned(), ok, message });
         Health {
+            notes: Vec::new(),
             ok: checks.iter().all(|check| check.ok),
             checks: checks.into_iter().chain([disk_check(*self.disk.borrow())]).collect(),
             store: StoreInfo {
@@ -135,7 +136,7 @@ impl NodeState for RunningNode {
     }
 
     async fn ping_members(&self) -> BTreeMap<u64, String> {
-        let members = self.peers.stats().into_iter().map(|peer| peer.id);
+        let members = self.peers.managers().into_iter();
         let probes = members.map(|id| async move {
             let result = self.peers.reach(id).await;
             (id, if result.reachable { String::new() } else { result.message })

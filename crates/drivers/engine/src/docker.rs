@@ -53,6 +53,7 @@ use smr_model::{ContainerFile, EngineSpec, RegistryAuth, SecretFile};
 pub use cluster_socket::{SocketOwner, SocketProvider};
 pub use compose::COMPOSE_PROJECT;
 pub use node_container::{NodeContainer, NodeContainerRequest, NodeContainerState, container_of};
+pub use secret_files::is_in_memory;
 
 use self::{
     caches::{CachedInspection, FileVolumes, LayerCache},

@@ -272,6 +272,14 @@ impl SealedAuthorities {
         TrustBundle::from_pem(&pem, ORIGIN)
     }
 
+    /// Returns whether the keys are encrypted with the data key in use.
+    pub fn is_current(&self, key: &DataKey) -> bool {
+        std::iter::once(&self.active).chain(&self.next).all(|it| {
+            let certificates = certificates_from_pem(it.certificate.as_bytes(), ORIGIN);
+            certificates.is_ok_and(|all| key.is_current(&key_aad(&sha256_hex(&all[0])), &it.key))
+        })
+    }
+
     /// Decrypts the keys.
     pub fn decrypt(&self, key: &DataKey) -> Result<AuthoritySet, AuthoritiesError> {
         self.trust()?;

@@ -178,6 +178,12 @@ impl Credentials {
             && self.check_against(&authority.trust(), "", now).is_ok()
     }
 
+    /// Returns whether the first of the trusted CAs, which is the one that signs, has signed this
+    /// certificate, and it is valid at `now`.
+    pub fn is_issued_by_first(&self, now: Timestamp) -> bool {
+        self.check_against(&self.authorities.first(), "", now).is_ok()
+    }
+
     pub(crate) fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }

@@ -1,7 +1,13 @@
 //! Encryption of secrets at rest, with a key stored outside the keyspace, and keyed fingerprints of
 //! secrets that can be shown without enabling offline guessing.
 
-use std::{fmt, path::Path};
+mod ring_file;
+
+use std::{
+    fmt,
+    path::PathBuf,
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
+};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ring::{
@@ -12,7 +18,7 @@ use ring::{
 use secrecy::SecretSlice;
 use zeroize::Zeroizing;
 
-use crate::{PkiError, files};
+use crate::PkiError;
 
 const KEY_LEN: usize = 32;
 /// Format version: the first byte of the output of [`DataKey::encrypt`].
@@ -21,13 +27,32 @@ const VERSION: u8 = 1;
 /// Bytes that are wiped on drop and not printed.
 pub type SecretBytes = SecretSlice<u8>;
 
-/// The cluster's key for secrets at rest, stored in a separate file on every node. Two keys are
-/// derived from it: one for encryption and one for fingerprints.
+/// The cluster's key for secrets at rest, stored in a separate file on every manager, together with
+/// the keys that it has replaced or that will replace it. Any of them decrypts.
 pub struct DataKey {
+    ring: RwLock<Ring>,
+    /// The file of the key in use, if it was loaded from one.
+    path: Option<PathBuf>,
+}
+
+#[derive(Clone)]
+struct Ring {
+    /// Oldest first, and never empty.
+    keys: Vec<Arc<Key>>,
+    /// The key in use.
+    active: Arc<Key>,
+}
+
+/// One key, from which one is derived for encryption and one for fingerprints.
+struct Key {
     bytes: Zeroizing<[u8; KEY_LEN]>,
     cipher: LessSafeKey,
-    fingerprint: hmac::Key,
+    fingerprint: DigestKey,
 }
+
+/// A key for keyed hashes, which cannot decrypt.
+#[derive(Clone)]
+pub struct DigestKey(Zeroizing<[u8; KEY_LEN]>, hmac::Key);
 
 /// An encryption or decryption error.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -53,72 +78,21 @@ pub enum EncryptionError {
 }
 
 impl DataKey {
-    /// Loads the key from `path`, or creates it there (32 bytes, mode 0600). Concurrent callers get
-    /// the same key.
-    ///
-    /// # Errors
-    /// Fails on an unreadable file, or with [`PkiError::Damaged`] if it is not 32 bytes long. Never
-    /// overwrites.
-    pub fn load_or_create(path: &Path) -> Result<Self, PkiError> {
-        if let Some(key) = Self::load(path)? {
-            return Ok(key);
-        }
-        let mut bytes = Zeroizing::new([0; KEY_LEN]);
-        SystemRandom::new().fill(&mut *bytes).map_err(|err| PkiError::Crypto {
-            action: "get random bytes",
-            source: err.to_string().into(),
-        })?;
-        if files::create_private(path, &*bytes)? {
-            return Ok(Self::from_bytes(&bytes));
-        }
-        Self::load(path)?.ok_or_else(|| PkiError::Read {
-            path: path.to_owned(),
-            source: std::io::ErrorKind::NotFound.into(),
-        })
-    }
-
-    /// Loads the key from `path`; `None` when there is no file.
-    ///
-    /// # Errors
-    /// See [`DataKey::load_or_create`].
-    pub fn load(path: &Path) -> Result<Option<Self>, PkiError> {
-        let Some(bytes) = files::read_private(path)? else { return Ok(None) };
-        let bytes = <&[u8; KEY_LEN]>::try_from(bytes.as_slice()).map_err(|_| {
-            PkiError::Damaged { origin: crate::files::quoted(path), what: "data key (32 bytes)" }
-        })?;
-        Ok(Some(Self::from_bytes(bytes)))
-    }
-
     /// Creates the key from 32 random bytes.
     pub fn from_bytes(bytes: &[u8; KEY_LEN]) -> Self {
-        let encryption = derive(bytes, b"smr seal v1");
-        let fingerprint = derive(bytes, b"smr fingerprint v1");
-        let encryption = UnboundKey::new(&AES_256_GCM, &*encryption).expect("the key has 32 bytes");
-        Self {
-            bytes: Zeroizing::new(*bytes),
-            cipher: LessSafeKey::new(encryption),
-            fingerprint: hmac::Key::new(hmac::HMAC_SHA256, &*fingerprint),
-        }
+        let active = Arc::new(Key::new(bytes));
+        Self { ring: RwLock::new(Ring { keys: vec![Arc::clone(&active)], active }), path: None }
     }
 
-    /// Writes the key to `path` (mode 0600), unless the file already exists.
-    ///
-    /// # Errors
-    /// [`PkiError::OtherDataKey`] if the file contains a different key, which is kept.
-    pub fn save(&self, path: &Path) -> Result<(), PkiError> {
-        if files::create_private(path, &*self.bytes)? {
-            return Ok(());
-        }
-        match Self::load(path)? {
-            Some(existing) if *existing.bytes == *self.bytes => Ok(()),
-            _ => Err(PkiError::OtherDataKey { path: path.to_owned() }),
-        }
-    }
-
-    /// Returns the raw key as base64. Send it only to a host that has been admitted to the cluster,
-    /// over a mutually authenticated connection.
+    /// Returns all keys as base64, with the one in use last. Send them only to a host that has been
+    /// admitted as a manager, over a mutually authenticated connection.
     pub fn expose_for_join(&self) -> Zeroizing<String> {
-        Zeroizing::new(STANDARD.encode(*self.bytes))
+        let ring = self.ring();
+        let mut bytes = ring.bytes();
+        if ring.keys.len() > 1 {
+            bytes.extend_from_slice(&*ring.active.bytes);
+        }
+        Zeroizing::new(STANDARD.encode(&*bytes))
     }
 
     /// Parses the output of [`DataKey::expose_for_join`].
@@ -126,21 +100,114 @@ impl DataKey {
     /// # Errors
     /// [`PkiError::Damaged`].
     pub fn from_join(text: &str) -> Result<Self, PkiError> {
-        let mut bytes = Zeroizing::new([0; KEY_LEN]);
-        match STANDARD.decode(text).map(Zeroizing::new) {
-            Ok(decoded) if decoded.len() == KEY_LEN => bytes.copy_from_slice(&decoded),
-            _ => {
-                return Err(PkiError::Damaged {
-                    origin: "the response to the join request".to_owned(),
-                    what: "data key (32 bytes, base64)",
-                });
-            }
-        }
-        Ok(Self::from_bytes(&bytes))
+        let bytes = STANDARD.decode(text).map(Zeroizing::new).unwrap_or_default();
+        let ring = Ring::parse(&bytes).ok_or_else(|| PkiError::Damaged {
+            origin: "the response to the join request".to_owned(),
+            what: "data key (32 bytes, base64)",
+        })?;
+        Ok(Self { ring: RwLock::new(ring), path: None })
+    }
+
+    /// Returns the id of the key in use. It reveals nothing about the key.
+    pub fn id(&self) -> String {
+        self.ring().active.id()
+    }
+
+    /// Returns whether the key with this id is one of these.
+    pub fn has(&self, id: &str) -> bool {
+        self.ring().keys.iter().any(|key| key.id() == id)
     }
 
     /// Encrypts `plain`, bound to the associated data `aad`, such as an object's key.
     pub fn encrypt(&self, aad: &str, plain: &[u8]) -> Result<String, EncryptionError> {
+        self.ring().active.encrypt(aad, plain)
+    }
+
+    /// Decrypts the output of [`DataKey::encrypt`], given the same `aad`.
+    pub fn decrypt(&self, aad: &str, encrypted: &str) -> Result<SecretBytes, EncryptionError> {
+        let ring = self.ring();
+        ring.active.decrypt(aad, encrypted).or_else(|error| {
+            let mut others = ring.keys.iter().rev().filter(|key| !Arc::ptr_eq(key, &ring.active));
+            others.find_map(|key| key.decrypt(aad, encrypted).ok()).ok_or(error)
+        })
+    }
+
+    /// Returns whether a value was encrypted with the key in use.
+    pub fn is_current(&self, aad: &str, encrypted: &str) -> bool {
+        self.ring().active.decrypt(aad, encrypted).is_ok()
+    }
+
+    /// Returns the key of [`fingerprint`](Self::fingerprint). It comes from the oldest key, because a
+    /// changed digest would replace every container.
+    pub fn digest_key(&self) -> DigestKey {
+        self.ring().keys[0].fingerprint.clone()
+    }
+
+    /// Returns a keyed hash that stays the same when the key is rotated. It must not serve as a
+    /// proof: former managers can compute it.
+    pub fn fingerprint(&self, label: &str, bytes: &[u8]) -> String {
+        self.ring().keys[0].fingerprint.digest(label, bytes)
+    }
+
+    /// Returns a keyed hash under the key in use.
+    pub fn sign(&self, label: &str, bytes: &[u8]) -> String {
+        self.ring().active.fingerprint.digest(label, bytes)
+    }
+
+    /// Returns whether `proof` is the result of [`sign`](Self::sign) under any of these keys.
+    pub fn verifies(&self, label: &str, bytes: &[u8], proof: &[u8]) -> bool {
+        self.ring().keys.iter().any(|key| key.fingerprint.digest(label, bytes).as_bytes() == proof)
+    }
+
+    fn ring(&self) -> RwLockReadGuard<'_, Ring> {
+        self.ring.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Ring {
+    /// Parses concatenated keys, of which the last is the one in use.
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let (all, []) = bytes.as_chunks::<KEY_LEN>() else { return None };
+        let mut ring = Self { keys: Vec::new(), active: Arc::new(Key::new(all.first()?)) };
+        for bytes in all {
+            ring.active = ring.insert(&Arc::new(Key::new(bytes)));
+        }
+        Some(ring)
+    }
+
+    /// Appends a key unless it is known, and returns the ring's copy.
+    fn insert(&mut self, key: &Arc<Key>) -> Arc<Key> {
+        let known = self.keys.iter().find(|it| it.bytes == key.bytes).cloned();
+        known.unwrap_or_else(|| {
+            self.keys.push(Arc::clone(key));
+            Arc::clone(key)
+        })
+    }
+
+    fn bytes(&self) -> Zeroizing<Vec<u8>> {
+        // With spare room, so that appending one key leaves no copy behind.
+        let mut bytes = Zeroizing::new(Vec::with_capacity((self.keys.len() + 1) * KEY_LEN));
+        self.keys.iter().for_each(|key| bytes.extend_from_slice(&*key.bytes));
+        bytes
+    }
+}
+
+impl Key {
+    fn new(bytes: &[u8; KEY_LEN]) -> Self {
+        let encryption = derive(bytes, b"smr seal v1");
+        let encryption = UnboundKey::new(&AES_256_GCM, &*encryption).expect("the key has 32 bytes");
+        Self {
+            bytes: Zeroizing::new(*bytes),
+            cipher: LessSafeKey::new(encryption),
+            fingerprint: DigestKey::new(&derive(bytes, b"smr fingerprint v1")),
+        }
+    }
+
+    fn id(&self) -> String {
+        hex::encode(&derive(&self.bytes, b"smr key id v1")[..8])
+    }
+
+    fn encrypt(&self, aad: &str, plain: &[u8]) -> Result<String, EncryptionError> {
         let mut nonce = [0; NONCE_LEN];
         SystemRandom::new().fill(&mut nonce).map_err(|_| EncryptionError::Random)?;
         let mut text = Zeroizing::new(plain.to_vec());
@@ -160,8 +227,7 @@ impl DataKey {
         Ok(STANDARD.encode(encrypted))
     }
 
-    /// Decrypts the output of [`DataKey::encrypt`], given the same `aad`.
-    pub fn decrypt(&self, aad: &str, encrypted: &str) -> Result<SecretBytes, EncryptionError> {
+    fn decrypt(&self, aad: &str, encrypted: &str) -> Result<SecretBytes, EncryptionError> {
         let bytes = STANDARD.decode(encrypted).map_err(|_| EncryptionError::Malformed)?;
         let (&version, rest) = bytes.split_first().ok_or(EncryptionError::Malformed)?;
         if version != VERSION {
@@ -177,11 +243,17 @@ impl DataKey {
             .map_err(|_| EncryptionError::Refused)?;
         Ok(SecretBytes::from(plain.to_vec()))
     }
+}
+
+impl DigestKey {
+    fn new(bytes: &[u8; KEY_LEN]) -> Self {
+        Self(Zeroizing::new(*bytes), hmac::Key::new(hmac::HMAC_SHA256, bytes))
+    }
 
     /// Returns a keyed hash (HMAC-SHA256, hex) of `bytes`. The same key, `label` and bytes give the
     /// same hash, and a guess cannot be tested without the key.
-    pub fn fingerprint(&self, label: &str, bytes: &[u8]) -> String {
-        let mut context = hmac::Context::with_key(&self.fingerprint);
+    pub fn digest(&self, label: &str, bytes: &[u8]) -> String {
+        let mut context = hmac::Context::with_key(&self.1);
         context.update(&(label.len() as u64).to_be_bytes());
         context.update(label.as_bytes());
         context.update(bytes);
@@ -283,6 +355,37 @@ mod tests {
             )
         );
         assert_eq!(std::fs::read(&path).unwrap(), [7; 32]);
+    }
+
+    #[test]
+    fn a_rotated_key_opens_old_values_and_keeps_the_fingerprints() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("data.key");
+        let key = DataKey::load_or_create(&path).unwrap();
+        let former = DataKey::load(&path).unwrap().unwrap();
+        let old = key.encrypt("a", b"old").unwrap();
+        let next = key.generate().unwrap();
+        assert_eq!(key.id(), former.id(), "it is not in use yet");
+        assert!(DataKey::load(&path).unwrap().unwrap().has(&next));
+        assert!(key.activate(&next).unwrap() && !key.activate("unknown").unwrap());
+        let new = key.encrypt("a", b"new").unwrap();
+        let joined = DataKey::from_join(&key.expose_for_join()).unwrap();
+        for key in [&key, &DataKey::load(&path).unwrap().unwrap(), &joined] {
+            assert_eq!(key.id(), next);
+            assert_eq!(key.decrypt("a", &old).unwrap().expose_secret(), b"old");
+            assert!(key.is_current("a", &new) && !key.is_current("a", &old));
+            assert_eq!(key.fingerprint("a", b"b"), former.fingerprint("a", b"b"));
+            assert!(key.verifies("a", b"b", former.sign("a", b"b").as_bytes()));
+        }
+        assert!(former.decrypt("a", &new).is_err());
+        assert!(!former.verifies("a", b"b", key.sign("a", b"b").as_bytes()));
+
+        // An administrator has copied only `data.key`.
+        std::fs::remove_file(dir.path().join("data.keys")).unwrap();
+        let copied = DataKey::load(&path).unwrap().unwrap();
+        copied.merge(&joined).unwrap();
+        assert_eq!(copied.id(), next);
+        assert_eq!(copied.fingerprint("a", b"b"), former.fingerprint("a", b"b"));
     }
 
     #[test]

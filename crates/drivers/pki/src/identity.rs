@@ -77,10 +77,10 @@ impl Identity {
         let name = single_value(subject.iter_common_name())
             .ok_or_else(|| PkiError::NoName { origin: origin.to_owned() })?
             .to_owned();
-        let role = single_value(subject.iter_organizational_unit())
+        let role: Role = single_value(subject.iter_organizational_unit())
             .ok_or_else(|| PkiError::NoRole { name: name.clone() })?
             .parse()?;
-        let node_id = if role == Role::Node { node_id(&certificate, &name)? } else { None };
+        let node_id = if role.is_member() { node_id(&certificate, &name)? } else { None };
         Ok(Self {
             name,
             role,

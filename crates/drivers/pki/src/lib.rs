@@ -43,7 +43,7 @@ pub use context::{
     ensure_local_admin, generate_local_admin, local_api,
 };
 pub use credentials::{Credentials, NodeOutcome, node_credentials};
-pub use data_key::{DataKey, EncryptionError, SecretBytes};
+pub use data_key::{DataKey, DigestKey, EncryptionError, SecretBytes};
 pub use error::PkiError;
 pub use files::{ensure_private_dir, read_private, write_private};
 pub use handshake::explain_handshake;
@@ -63,7 +63,8 @@ pub use secrecy::{ExposeSecret, SecretString};
 pub use serial::issuing_node;
 pub use subject::Subject;
 pub use tls::{
-    Alpn, ExpectedPeer, ExpiredPeers, TlsMaterial, client_config, join_client_config, server_config,
+    Alpn, ExpectedPeer, ExpiredPeers, TlsMaterial, client_config, join_client_config,
+    server_config, worker_client_config,
 };
 pub use trust::TrustBundle;
 pub use validity::{Lifetimes, Validity, renew_at};

@@ -39,10 +39,10 @@ pub enum Remedy {
     CaRotation,
     /// The `routes` step of `cert rotate-ca`.
     RouteRotation,
+    /// `cert rotate-data-key`.
+    DataKeyRotation,
     /// Only its owner can change it.
     Manual,
-    /// It cannot be replaced.
-    None,
 }
 
 impl MemberCredential {
@@ -74,7 +74,7 @@ impl MemberCredential {
             Self::AcmeAccountKeys => ("ACME account keys", Remedy::RouteRotation),
             Self::RouteKeys => ("the keys of routes", Remedy::RouteRotation),
             Self::Secrets => ("secrets and variables", Remedy::Manual),
-            Self::DataKey => ("the data key", Remedy::None),
+            Self::DataKey => ("the data key", Remedy::DataKeyRotation),
         }
     }
 }
@@ -95,8 +95,8 @@ impl Remedy {
         let later = [
             (Self::CaRotation, "run `smrctl cert rotate-ca`"),
             (Self::RouteRotation, "run `smrctl cert rotate-ca routes`"),
+            (Self::DataKeyRotation, "run `smrctl cert rotate-data-key`"),
             (Self::Manual, "change their values"),
-            (Self::None, "it cannot be replaced and decrypts new backups too; keep them private"),
         ];
         let mut lines =
             vec!["note: unless its disk was erased, a removed machine still has".to_owned()];

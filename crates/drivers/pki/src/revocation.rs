@@ -15,6 +15,7 @@ use crate::issuing_node;
 pub struct RevocationList {
     serials: Arc<RwLock<Arc<BTreeSet<String>>>>,
     issuers: Arc<RwLock<RemovedIssuers>>,
+    workers: Arc<RwLock<BTreeSet<u64>>>,
 }
 
 /// The removed nodes, and the serial numbers of their local admin certificates that are recorded.
@@ -41,6 +42,23 @@ impl RevocationList {
     pub fn replace_removed_issuers(&self, nodes: BTreeSet<u64>, recorded: BTreeSet<String>) {
         *self.issuers.write().unwrap_or_else(PoisonError::into_inner) =
             RemovedIssuers { nodes, recorded };
+    }
+
+    /// Replaces the ids of the restricted workers.
+    pub fn replace_workers(&self, ids: BTreeSet<u64>) {
+        *self.workers.write().unwrap_or_else(PoisonError::into_inner) = ids;
+    }
+
+    /// Returns whether the member with this id is a restricted worker.
+    pub fn is_worker(&self, id: u64) -> bool {
+        self.workers.read().unwrap_or_else(PoisonError::into_inner).contains(&id)
+    }
+
+    /// Returns whether a certificate is that of a restricted worker. One that was a manager still
+    /// has a certificate with that role, so its member record counts too.
+    pub fn is_restricted(&self, identity: &crate::Identity) -> bool {
+        identity.role == crate::Role::Worker
+            || identity.node_id.is_some_and(|id| self.is_worker(id))
     }
 
     /// Adds one serial number.

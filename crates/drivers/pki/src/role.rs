@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::PkiError;
 
 /// The role in a certificate's subject (`OU`). Users have exactly one of `Viewer`, `Operator` and
-/// `Admin`. `Node` is for cluster members and `Join` for joining hosts.
+/// `Admin`. `Node` is for managers, `Worker` for restricted workers and `Join` for joining hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -23,11 +23,14 @@ pub enum Role {
     /// A cluster member. It has a viewer's access on user-facing routes; node-to-node operations
     /// require exactly this role.
     Node,
+    /// A restricted worker. No route of the control API or of Docker's API allows it.
+    Worker,
 }
 
 impl Role {
-    /// All roles, weakest first.
-    pub const ALL: [Self; 5] = [Self::Join, Self::Viewer, Self::Operator, Self::Admin, Self::Node];
+    /// All roles.
+    pub const ALL: [Self; 6] =
+        [Self::Join, Self::Viewer, Self::Operator, Self::Admin, Self::Node, Self::Worker];
 
     /// Returns the role's name in the certificate.
     pub fn as_str(self) -> &'static str {
@@ -37,12 +40,13 @@ impl Role {
             Self::Operator => "operator",
             Self::Admin => "admin",
             Self::Node => "node",
+            Self::Worker => "worker",
         }
     }
 
     /// Returns whether the role may read objects, status, logs and events, without secret values.
     pub fn may_read(self) -> bool {
-        !matches!(self, Self::Join)
+        !matches!(self, Self::Join | Self::Worker)
     }
 
     /// Returns whether the role may change workloads and run commands in them.
@@ -66,11 +70,16 @@ impl Role {
             Self::Viewer => matches!(self, Self::Viewer | Self::Operator | Self::Admin),
             Self::Operator => self.may_change(),
             Self::Admin => self.may_admin(),
-            Self::Join | Self::Node => false,
+            Self::Join | Self::Node | Self::Worker => false,
         }
     }
 
-    /// Returns whether this is the role of a cluster member.
+    /// Returns whether this is the role of a cluster member, restricted or not.
+    pub fn is_member(self) -> bool {
+        matches!(self, Self::Node | Self::Worker)
+    }
+
+    /// Returns whether this is the role of a member that is not restricted.
     pub fn is_node(self) -> bool {
         matches!(self, Self::Node)
     }
@@ -105,12 +114,13 @@ mod tests {
         assert_eq!(rights(Role::Operator), [true, true, false, false]);
         assert_eq!(rights(Role::Admin), [true, true, true, true]);
         assert_eq!(rights(Role::Node), [true, false, false, false]);
+        assert_eq!(rights(Role::Worker), [false; 4]);
     }
 
     #[test]
     fn a_role_cannot_grant_more_than_it_has() {
         let covered = |role: Role| Role::ALL.into_iter().filter(|it| role.covers(*it)).count();
-        assert_eq!(Role::ALL.map(covered), [0, 1, 2, 3, 0]);
+        assert_eq!(Role::ALL.map(covered), [0, 1, 2, 3, 0, 0]);
         assert!(Role::Operator.covers(Role::Viewer) && !Role::Operator.covers(Role::Admin));
     }
 

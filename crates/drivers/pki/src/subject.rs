@@ -40,6 +40,15 @@ impl Subject {
         Ok(Self { node_id: Some(id), ..Self::node(name, domains, ips)? })
     }
 
+    /// Creates the subject of a restricted worker. It has no DNS name and no address, so that no
+    /// client takes the worker for a manager.
+    ///
+    /// # Errors
+    /// [`PkiError::BadName`].
+    pub fn worker(name: &str, id: u64) -> Result<Self, PkiError> {
+        Ok(Self { role: Role::Worker, node_id: Some(id), ..Self::user(name, Role::Viewer)? })
+    }
+
     /// Creates the subject of a node without an ID. Its addresses always include `localhost`,
     /// `node.private`, 127.0.0.1 and ::1.
     ///
@@ -74,7 +83,7 @@ impl Subject {
     /// [`PkiError::BadName`]; [`PkiError::NodeRoleForUser`] for [`Role::Node`].
     pub fn user(name: &str, role: Role) -> Result<Self, PkiError> {
         check_name(name)?;
-        if role.is_node() {
+        if role.is_member() {
             return Err(PkiError::NodeRoleForUser { name: name.to_owned() });
         }
         Ok(Self {

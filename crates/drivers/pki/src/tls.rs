@@ -20,6 +20,9 @@ use crate::{
     verify::{ClientVerifier, Clients, CurrentTrust, ServerVerifier, Servers, Trust},
 };
 
+/// The ALPN name by which a manager asks a restricted worker's control API for its member certificate.
+const WORKER_PROTOCOL: &[u8] = b"smr-worker";
+
 /// The ALPN protocols to offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alpn {
@@ -126,6 +129,15 @@ impl TlsMaterial {
         self.server(Clients::All, Alpn::Http)
     }
 
+    /// Returns the server configuration of a restricted worker's control API. Local clients get this
+    /// certificate, and those of [`worker_client_config`] get that of `member`.
+    pub fn worker_server_config(&self, member: &Self) -> Result<Arc<ServerConfig>, PkiError> {
+        let mut config = Arc::unwrap_or_clone(self.server_config()?);
+        let (local, member) = (self.current.clone(), member.current.clone());
+        config.cert_resolver = Arc::new(WorkerCertificates { local, member });
+        Ok(Arc::new(config))
+    }
+
     /// Returns the configuration of the peer server: HTTP/2 only, and only nodes with an ID are
     /// accepted.
     pub fn peer_server_config(&self, expired: ExpiredPeers) -> Result<Arc<ServerConfig>, PkiError> {
@@ -206,6 +218,13 @@ pub fn client_config(credentials: &Credentials, alpn: Alpn) -> Result<ClientConf
     TlsMaterial::new(credentials)?.client_config(alpn)
 }
 
+/// Returns the configuration with which a manager calls the control API of restricted worker `id`.
+pub fn worker_client_config(credentials: &Credentials, id: u64) -> Result<ClientConfig, PkiError> {
+    let mut config = TlsMaterial::new(credentials)?.client(Servers::Node(Some(id)), Alpn::Http1)?;
+    config.alpn_protocols.push(WORKER_PROTOCOL.to_vec());
+    Ok(config)
+}
+
 /// Returns the client configuration of a joining host. It presents the token's certificate and
 /// accepts any node signed by the token's CAs, at any address.
 pub fn join_client_config(token: &JoinToken) -> Result<ClientConfig, PkiError> {
@@ -246,6 +265,19 @@ impl fmt::Debug for CurrentCertificate {
 impl ResolvesServerCert for CurrentCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.get())
+    }
+}
+
+#[derive(Debug)]
+struct WorkerCertificates {
+    local: Arc<CurrentCertificate>,
+    member: Arc<CurrentCertificate>,
+}
+
+impl ResolvesServerCert for WorkerCertificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let is_manager = hello.alpn().is_some_and(|mut it| it.any(|name| name == WORKER_PROTOCOL));
+        Some(if is_manager { self.member.get() } else { self.local.get() })
     }
 }
 

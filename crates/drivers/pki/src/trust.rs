@@ -59,6 +59,11 @@ impl TrustBundle {
         self.certificates.split_first().expect("a bundle has at least one certificate")
     }
 
+    /// Returns a bundle of only the first CA.
+    pub(crate) fn first(&self) -> Self {
+        Self { certificates: vec![self.split_first().0.clone()] }
+    }
+
     pub(crate) fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
         self.certificates.contains(certificate)
     }

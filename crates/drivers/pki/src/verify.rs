@@ -324,7 +324,7 @@ fn check_node(certificate: &CertificateDer<'_>, wanted: Servers) -> Result<(), P
     let identity = Identity::from_der(certificate)
         .map_err(|err| PeerRefusal::Unreadable { reason: err.to_string() })?;
     let Identity { name, role, node_id, .. } = identity;
-    if !role.is_node() {
+    if !(role.is_node() || role.is_member() && wanted != Servers::Nodes) {
         return Err(PeerRefusal::NotANode { name, role });
     }
     match (wanted, node_id) {

@@ -93,7 +93,12 @@ impl Client {
 
 impl Accepted {
     /// Serves the connection until it ends.
-    pub(crate) async fn serve(mut self, mut stream: TcpStream, uses_tls: bool) {
+    pub(crate) async fn serve(mut self, mut stream: TcpStream, uses_tls: bool, is_relayed: bool) {
+        if is_relayed {
+            let Some(client) = Box::pin(self.apply_proxy_header(&mut stream)).await else { return };
+            // The relay's client may be a load balancer, with a header of its own.
+            self = Self { is_balanced: client.is_trusted, ..client };
+        }
         if self.is_balanced {
             let Some(accepted) = Box::pin(self.apply_proxy_header(&mut stream)).await else {
                 return;

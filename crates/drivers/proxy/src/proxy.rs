@@ -1,8 +1,10 @@
 //! The handle through which the node configures and runs the proxy.
 
 use std::{
+    collections::BTreeSet,
     collections::HashMap,
     fmt,
+    net::IpAddr,
     net::SocketAddr,
     sync::{Arc, Weak},
 };
@@ -41,6 +43,8 @@ pub(crate) struct Shared {
     /// serializes updates, because each table inherits the pools of the previous one.
     retired: Mutex<Vec<Weak<Upstream>>>,
     pub(crate) health: HealthChecks,
+    /// See [`Proxy::set_relays`].
+    pub(crate) relays: ArcSwap<BTreeSet<IpAddr>>,
     pub(crate) certificates: CertificateStore,
     pub(crate) challenges: ChallengeStore,
     pub(crate) admission: Admission,
@@ -56,6 +60,7 @@ impl Proxy {
             table_changed: Notify::new(),
             retired: Mutex::default(),
             health: HealthChecks::new(),
+            relays: ArcSwap::default(),
             certificates: CertificateStore::new(),
             challenges: ChallengeStore::new(options.limits.challenge_wait),
             admission: admission(&options.limits),
@@ -105,6 +110,12 @@ impl Proxy {
 
     fn retired_upstreams(&self) -> Vec<Arc<Upstream>> {
         self.shared.retired.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Sets the addresses that relay connections unopened. They may name the client in a PROXY
+    /// header, but are not trusted otherwise.
+    pub fn set_relays(&self, addresses: BTreeSet<IpAddr>) {
+        self.shared.relays.store(Arc::new(addresses));
     }
 
     /// Sets the answer to health checks.

@@ -84,11 +84,12 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, uses_tls: bool, task
     {
         let address = peer.ip().to_canonical();
         let is_trusted = shared.options.trusts(address);
-        if let Some(permit) = Permit::new(&shared.admission, address, is_trusted) {
+        let is_relayed = shared.relays.load().contains(&address);
+        if let Some(permit) = Permit::new(&shared.admission, address, is_trusted || is_relayed) {
             let (shared, shutdown) = (Arc::clone(&shared), tasks.shutdown.child_token());
             let accepted =
                 Accepted { shared, address, is_trusted, is_balanced: is_trusted, permit, shutdown };
-            tasks.spawn(accepted.serve(stream, uses_tls));
+            tasks.spawn(accepted.serve(stream, uses_tls, is_relayed));
         }
     }
 }

@@ -11,6 +11,6 @@ impl Store {
     /// [`Error::DiskFull`] if a write would be rejected, [`Error::Stopped`] if the log has failed.
     pub async fn check_disk_space(&self) -> Result<(), Error> {
         self.check_running()?;
-        self.inner().forwarder.space.check(0).await
+        self.inner()?.forwarder.space.check(0).await
     }
 }

@@ -102,6 +102,15 @@ pub enum Error {
         /// The leader as far as this node knows.
         leader: Option<NodeId>,
     },
+    /// A restricted worker has no manager at the moment. Nothing was changed.
+    #[error("this worker cannot reach a manager that has a leader")]
+    NoManager,
+    /// A restricted worker may not do this. Nothing was changed.
+    #[error("this node is a restricted worker: {reason}")]
+    Restricted {
+        /// What it may not do.
+        reason: String,
+    },
     /// The keyspace rejected the command; nothing changed.
     #[error(transparent)]
     Refused(Refusal),
@@ -224,6 +233,9 @@ pub enum BackupError {
         /// The cause.
         source: SnapshotError,
     },
+    /// A restricted worker has only a part of the keyspace.
+    #[error("this node is a restricted worker; create the backup on a manager")]
+    NotAManager,
     /// A restore needs an empty directory.
     #[error("directory `{dir}` is not empty; restore into a new one")]
     NotEmpty {

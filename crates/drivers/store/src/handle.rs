@@ -24,31 +24,31 @@ impl Store {
             Err(_) if rpc.kind == RpcKind::Propose => return Ok(forward::decline()),
             running => running?,
         }
-        let inner = self.inner();
+        let inner = self.inner()?;
         let raft = &inner.raft;
         match rpc.kind {
             RpcKind::AppendEntries => {
                 let request: AppendEntriesRequest<TypeConfig> = decode(&rpc.body)?;
                 let vote = request.vote;
-                self.record_leader_contact(&vote);
-                self.check_disk()?;
+                inner.record_leader_contact(&vote);
+                inner.check_disk()?;
                 let response = raft.append_entries(request).await;
                 // A former leader may still be syncing its own entries, which the response
                 // acknowledges.
                 let last = inner.wal.bounds().1.map_or(0, |id| id.index);
                 inner.wal.wait_durable(last).await.map_err(|_| Error::Stopped)?;
                 // The write may have been slow, and the leader was alive in the meantime.
-                self.record_leader_contact(&vote);
+                inner.record_leader_contact(&vote);
                 Ok(encode(&response))
             }
             RpcKind::Vote => {
-                self.check_disk()?;
+                inner.check_disk()?;
                 Ok(encode(&raft.vote(decode(&rpc.body)?).await))
             }
             RpcKind::InstallSnapshot => {
                 let request: InstallSnapshotRequest<TypeConfig> = decode(&rpc.body)?;
-                self.record_leader_contact(&request.vote);
-                self.check_disk()?;
+                inner.record_leader_contact(&request.vote);
+                inner.check_disk()?;
                 Ok(encode(&raft.install_snapshot(request).await))
             }
             RpcKind::Propose => {
@@ -58,21 +58,23 @@ impl Store {
             }
             RpcKind::ReadIndex => read_index::handle(&inner.forwarder, &inner.read_requests).await,
             RpcKind::PreVote => {
-                self.check_disk()?;
+                inner.check_disk()?;
                 election::handle(&inner.cluster, raft, &inner.wal, &rpc.body)
             }
             RpcKind::TimeoutNow => {
-                self.check_disk()?;
+                inner.check_disk()?;
                 transfer::handle(&inner.cluster, raft, &inner.wal, &rpc.body).await
             }
             RpcKind::Probe => Ok(Vec::new()),
         }
     }
+}
 
+impl crate::store::Inner {
     /// Records contact from a leader, unless its vote is stale.
     fn record_leader_contact(&self, vote: &Vote) {
-        if vote.is_committed() && self.inner().wal.vote().is_none_or(|known| *vote >= known) {
-            self.inner().cluster.record_leader_contact(vote.leader_id().node_id);
+        if vote.is_committed() && self.wal.vote().is_none_or(|known| *vote >= known) {
+            self.cluster.record_leader_contact(vote.leader_id().node_id);
         }
     }
 }

@@ -8,6 +8,8 @@
 //! elects the leader, but this crate decides when to start an election (`election`) and implements
 //! leadership transfer (`transfer`).
 //!
+//! A restricted worker is no Raft member. Its [`Store`] reads a [`Mirror`] instead.
+//!
 //! Out of scope: command semantics (`smr-state`) and networking (the caller provides a
 //! [`Transport`]).
 //!
@@ -49,8 +51,10 @@ mod housekeeping;
 mod hub;
 mod leadership;
 mod leases;
+mod local_copy;
 mod log_storage;
 mod membership;
+mod mirror;
 mod open;
 mod options;
 mod proposer;
@@ -70,6 +74,7 @@ mod watch;
 pub use backup::{BackupInfo, restore_backup, restore_backup_as, verify_backup};
 pub use error::{BackupError, Error, OpenError};
 pub use leadership::{Leadership, MemberStatus, SnapshotProgress};
+pub use mirror::{Mirror, Upstream};
 pub use options::Options;
 pub use recovery::{Inspection, RecoverInfo, inspect, recover};
 pub use smr_state::{

@@ -21,7 +21,8 @@ const INSTALL_TIMEOUT_FACTOR: u32 = 6;
 impl Store {
     /// Returns the members known to this node with their addresses, sorted by ID.
     pub fn members(&self) -> Vec<Member> {
-        let membership = self.inner().raft.server_metrics().borrow().membership_config.clone();
+        let Ok(inner) = self.inner() else { return Vec::new() };
+        let membership = inner.raft.server_metrics().borrow().membership_config.clone();
         let nodes = membership.membership().nodes();
         nodes.map(|(id, node)| Member { id: *id, address: node.addr.clone() }).collect()
     }
@@ -29,7 +30,7 @@ impl Store {
     /// Returns the status of all members. Replication progress is available only on the leader; the
     /// last contact is as observed by this node.
     pub fn members_status(&self) -> Vec<MemberStatus> {
-        let inner = self.inner();
+        let Ok(inner) = self.inner() else { return Vec::new() };
         let metrics = inner.raft.metrics().borrow().clone();
         let last = metrics.last_log_index;
         let membership = metrics.membership_config.membership();
@@ -71,10 +72,10 @@ impl Store {
     pub async fn add_learner(&self, member: Member) -> Result<(), Error> {
         let id = member.id;
         self.begin_learner(member).await?;
-        if id == self.inner().cluster.node_id {
+        if id == self.inner()?.cluster.node_id {
             return Ok(());
         }
-        let inner = self.inner();
+        let inner = self.inner()?;
         let mut silent_since = Instant::now();
         let mut best = None;
         loop {
@@ -109,7 +110,7 @@ impl Store {
     /// [`members_status`](Self::members_status) reports its progress. Errors as for
     /// [`add_learner`](Self::add_learner).
     pub async fn begin_learner(&self, member: Member) -> Result<(), Error> {
-        let _alone = self.inner().membership_lock.lock().await;
+        let _alone = self.inner()?.membership_lock.lock().await;
         self.leader_term()?;
         let known = self.members().into_iter().find(|known| known.id == member.id);
         let nodes = BTreeMap::from([(member.id, BasicNode { addr: member.address.clone() })]);
@@ -142,7 +143,7 @@ impl Store {
     /// As for [`begin_learner`](Self::begin_learner); [`Error::Membership`] if one of them is not a
     /// member.
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
-        let _alone = self.inner().membership_lock.lock().await;
+        let _alone = self.inner()?.membership_lock.lock().await;
         self.leader_term()?;
         self.change_voters(voters).await
     }
@@ -155,14 +156,14 @@ impl Store {
     /// As for [`begin_learner`](Self::begin_learner); [`Error::Membership`] for the last voter.
     pub async fn remove_member(&self, id: NodeId) -> Result<(), Error> {
         self.leader_term()?;
-        if id == self.inner().cluster.node_id {
+        if id == self.inner()?.cluster.node_id {
             self.step_down().await?;
             self.leader_term()?;
             return Err(Error::Membership);
         }
-        let _alone = self.inner().membership_lock.lock().await;
+        let _alone = self.inner()?.membership_lock.lock().await;
         self.leader_term()?;
-        let membership = self.inner().raft.server_metrics().borrow().membership_config.clone();
+        let membership = self.inner()?.raft.server_metrics().borrow().membership_config.clone();
         let membership = membership.membership();
         let mut voters: BTreeSet<NodeId> = membership.voter_ids().collect();
         if voters.remove(&id) {
@@ -175,12 +176,12 @@ impl Store {
             return Ok(());
         }
         self.change(ChangeMembers::RemoveNodes([id].into())).await?;
-        self.inner().cluster.forget(id);
+        self.inner()?.cluster.forget(id);
         Ok(())
     }
 
     async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
-        let membership = self.inner().raft.server_metrics().borrow().membership_config.clone();
+        let membership = self.inner()?.raft.server_metrics().borrow().membership_config.clone();
         let configs = membership.membership().get_joint_config();
         if configs.len() == 1 && configs[0] == voters {
             return Ok(());
@@ -189,7 +190,7 @@ impl Store {
     }
 
     async fn change(&self, changes: ChangeMembers<NodeId, BasicNode>) -> Result<(), Error> {
-        let inner = self.inner();
+        let inner = self.inner()?;
         let after = inner.cluster.propose_timeout;
         let changed = async {
             let changed = inner.raft.change_membership(changes, true).await;

@@ -11,7 +11,7 @@ mod tests;
 
 use std::time::Duration;
 
-use crate::{Error, Store, cluster::Cluster, wal::Wal};
+use crate::{Error, Store, cluster::Cluster, store::Inner, wal::Wal};
 
 impl Cluster {
     /// Returns how long the log's disk has been stalled, or `None` if it is working or merely slow.
@@ -37,23 +37,25 @@ impl Store {
     /// Returns how long the log's disk has been stalled, or `None` if it is working or merely slow.
     /// A stalled node receives no changes and cannot be the leader.
     pub fn disk_stalled(&self) -> Option<Duration> {
-        self.inner().cluster.disk_stalled(&self.inner().wal)
+        self.inner().ok().and_then(|inner| inner.cluster.disk_stalled(&inner.wal))
     }
+}
 
+impl Inner {
     /// Fails if the disk is stalled.
     pub(crate) fn check_disk(&self) -> Result<(), Error> {
-        self.disk_stalled().map_or(Ok(()), |after| Err(self.inner().forwarder.space.stalled(after)))
+        self.cluster
+            .disk_stalled(&self.wal)
+            .map_or(Ok(()), |after| Err(self.forwarder.space.stalled(after)))
     }
 
     /// Replaces a no-leader or no-quorum error with its root cause if the local disk is stalled: a
     /// leader that waits for its disk sends no heartbeats.
     pub(crate) fn blame_disk(&self, error: Error) -> Error {
-        let after = self.inner().wal.busy_for();
+        let after = self.wal.busy_for();
         match error {
-            Error::NoQuorum | Error::NoLeader { .. }
-                if after >= self.inner().cluster.election_timeout =>
-            {
-                self.inner().forwarder.space.stalled(after)
+            Error::NoQuorum | Error::NoLeader { .. } if after >= self.cluster.election_timeout => {
+                self.forwarder.space.stalled(after)
             }
             _ => error,
         }
@@ -61,7 +63,7 @@ impl Store {
 
     /// Resolves with an error once further waiting for the disk is pointless.
     pub(crate) async fn wait_disk_timeout(&self) -> Error {
-        let after = self.inner().cluster.wait_disk_timeout(&self.inner().wal).await;
-        self.inner().forwarder.space.stalled(after)
+        let after = self.cluster.wait_disk_timeout(&self.wal).await;
+        self.forwarder.space.stalled(after)
     }
 }

@@ -5,7 +5,7 @@ use smr_state::Revision;
 use crate::NodeId;
 
 /// State and counters of a store.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreStatus {
     /// ID of this member.
     pub node_id: NodeId,

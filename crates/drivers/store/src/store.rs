@@ -19,7 +19,8 @@ use tokio::{
 };
 
 use crate::{
-    BackupError, BackupInfo, Error, Leadership, NodeId, OpenError, Options, StoreStatus, Watch,
+    BackupError, BackupInfo, Error, Leadership, Mirror, NodeId, OpenError, Options, StoreStatus,
+    Upstream, Watch,
     applied::Applied,
     backup,
     batch::Raft,
@@ -30,6 +31,7 @@ use crate::{
     housekeeping::{self, Housekeeping},
     hub::Hub,
     leases,
+    local_copy::{LocalCopy, read},
     log_storage::LogStorage,
     open::{Disk, open_disk},
     proposer::{self, DiskSpace, Proposal, Scope},
@@ -62,7 +64,17 @@ const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
 /// }
 /// ```
 #[derive(Clone)]
-pub struct Store(Arc<Inner>);
+pub struct Store {
+    copy: LocalCopy,
+    backend: Backend,
+}
+
+/// Where writes go.
+#[derive(Clone)]
+enum Backend {
+    Raft(Arc<Inner>),
+    Manager(Arc<Mirror>, Arc<dyn Upstream>),
+}
 
 pub(crate) struct Inner {
     pub(crate) raft: Raft,
@@ -118,6 +130,17 @@ impl Store {
         })
     }
 
+    /// Returns the store of a restricted worker. Raft's operations fail on it.
+    pub fn mirrored(mirror: Arc<Mirror>, manager: Arc<dyn Upstream>) -> Self {
+        let copy = LocalCopy::Mirror(Arc::clone(&mirror));
+        Self { copy, backend: Backend::Manager(mirror, manager) }
+    }
+
+    /// Returns whether this is the store of a restricted worker, which has only some of the rows.
+    pub fn is_mirror(&self) -> bool {
+        matches!(self.backend, Backend::Manager(..))
+    }
+
     /// Runs a transaction, forwarding it to the leader if necessary. Returns once it is durable on
     /// a quorum and applied locally.
     ///
@@ -126,7 +149,10 @@ impl Store {
     /// After [`Error::Unknown`] or [`Error::Stopped`] the outcome is unknown. After any other
     /// error, nothing was applied.
     pub async fn txn(&self, txn: Txn) -> Result<TxnOutcome, Error> {
-        self.scoped_txn(txn, Scope::Cluster).await
+        match &self.backend {
+            Backend::Raft(_) => self.scoped_txn(txn, Scope::Cluster).await,
+            Backend::Manager(_, manager) => manager.txn(txn).await,
+        }
     }
 
     /// Runs a transaction only if this node is the leader in `term`, as reported by
@@ -163,18 +189,18 @@ impl Store {
 
     /// Reads one key of the local copy.
     pub fn get(&self, key: &str) -> Result<Option<KeyValue>, Error> {
-        self.0.applied.read(|view| smr_state::get(view, key))
+        read!(self.copy, |view| smr_state::get(view, key))
     }
 
     /// Reads a range of the local copy, at the current or an older revision.
     pub fn range(&self, query: &RangeQuery) -> Result<RangeOutcome, Error> {
-        self.0.applied.read(|view| smr_state::range(view, query))
+        read!(self.copy, |view| smr_state::range(view, query))
     }
 
     /// Runs a transaction on the local copy and discards its writes. Use it for several compares
     /// and reads at one consistent revision.
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnOutcome, Error> {
-        let result = self.0.applied.read(|view| {
+        let result = read!(self.copy, |view| {
             let mut machine = smr_state::Machine::new(view)?;
             machine.apply(&Command::Txn(txn.clone()))
         })?;
@@ -197,20 +223,24 @@ impl Store {
     /// [`Error::NoLeader`], [`Error::NoQuorum`], [`Error::DiskStalled`], or [`Error::Unknown`] if
     /// this node does not catch up in time.
     pub async fn barrier(&self) -> Result<Revision, Error> {
+        if let Backend::Manager(_, manager) = &self.backend {
+            return manager.barrier().await;
+        }
         self.check_running()?;
+        let inner = self.inner()?;
         tokio::select! {
             biased;
-            caught_up = self.catch_up() => caught_up.map_err(|error| self.blame_disk(error)),
-            stalled = self.wait_disk_timeout() => Err(stalled),
+            caught_up = self.catch_up() => caught_up.map_err(|error| inner.blame_disk(error)),
+            stalled = inner.wait_disk_timeout() => Err(stalled),
         }
     }
 
     async fn catch_up(&self) -> Result<Revision, Error> {
-        let (reply, response) = oneshot::channel();
-        self.0.read_requests.send(reply).await.map_err(|_| Error::Stopped)?;
+        let (inner, (reply, response)) = (self.inner()?, oneshot::channel());
+        inner.read_requests.send(reply).await.map_err(|_| Error::Stopped)?;
         let index = response.await.unwrap_or(Err(Error::Stopped))?;
-        let after = self.0.cluster.propose_timeout;
-        match timeout(after, self.0.cluster.wait_applied(index)).await {
+        let after = inner.cluster.propose_timeout;
+        match timeout(after, inner.cluster.wait_applied(index)).await {
             Ok(Some(())) => Ok(self.revision()),
             Ok(None) => Err(Error::Stopped),
             Err(_) => Err(Error::Unknown { after }),
@@ -220,18 +250,25 @@ impl Store {
     /// Subscribes to leadership changes. They are published at once; an unresponsive leader is
     /// reported after twice the election timeout.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.0.cluster.leadership.subscribe()
+        match &self.backend {
+            Backend::Raft(inner) => inner.cluster.leadership.subscribe(),
+            Backend::Manager(mirror, _) => mirror.leadership.subscribe(),
+        }
     }
 
     /// Returns the current revision of the local copy.
     pub fn revision(&self) -> Revision {
-        self.0.applied.head().meta.revision
+        self.copy.meta().revision
     }
 
     /// Watches a range, replaying history from revision `from`. With `None`, only changes after
     /// this call are reported.
     pub fn watch(&self, range: KeyRange, from: Option<Revision>) -> Result<Watch, Error> {
-        Watch::new(Arc::clone(&self.0.applied), Arc::clone(&self.0.hub), range, from)
+        let hub = match &self.backend {
+            Backend::Raft(inner) => &inner.hub,
+            Backend::Manager(mirror, _) => &mirror.hub,
+        };
+        Watch::new(self.copy.clone(), Arc::clone(hub), range, from)
     }
 
     /// Creates a lease that expires after `ttl_seconds` unless renewed. ID 0 assigns one
@@ -252,17 +289,17 @@ impl Store {
 
     /// Returns a lease from the local copy, if it exists.
     pub fn lease(&self, id: LeaseId) -> Result<Option<Lease>, Error> {
-        self.0.applied.read(|view| smr_state::lease(view, id))
+        read!(self.copy, |view| smr_state::lease(view, id))
     }
 
     /// Returns the keys attached to a lease in the local copy, sorted.
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<String>, Error> {
-        self.0.applied.read(|view| smr_state::lease_keys(view, id))
+        read!(self.copy, |view| smr_state::lease_keys(view, id))
     }
 
     /// Returns all leases in the local copy, sorted by ID.
     pub fn leases(&self) -> Result<Vec<Lease>, Error> {
-        self.0.applied.read(|view| smr_state::leases(view))
+        read!(self.copy, |view| smr_state::leases(view))
     }
 
     /// Drops history up to and including `revision`. Old history is also dropped automatically.
@@ -272,12 +309,15 @@ impl Store {
 
     /// Writes a point-in-time backup to one file while reads and writes continue.
     pub async fn backup(&self, to: &Path) -> Result<BackupInfo, BackupError> {
-        backup::create(&self.0.applied, to, SystemTime::now()).await
+        let applied = &self.inner().map_err(|_| BackupError::NotAManager)?.applied;
+        backup::create(applied, to, SystemTime::now()).await
     }
 
     /// Changes the number of log entries between snapshots, beginning with the next write.
     pub fn set_snapshot_interval(&self, entries: u64) {
-        self.0.housekeeper.set_log_entries(entries);
+        if let Backend::Raft(inner) = &self.backend {
+            inner.housekeeper.set_log_entries(entries);
+        }
     }
 
     /// Returns whether this node is the leader and has recently heard from a quorum.
@@ -287,8 +327,9 @@ impl Store {
 
     /// Returns the leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
-        match self.0.cluster.route(&self.0.raft) {
-            Route::Local { .. } => Some(self.0.cluster.node_id),
+        let Backend::Raft(inner) = &self.backend else { return self.leadership().borrow().leader };
+        match inner.cluster.route(&inner.raft) {
+            Route::Local { .. } => Some(inner.cluster.node_id),
             Route::To(leader) => Some(leader.id),
             Route::NoQuorum | Route::NoLeader => None,
         }
@@ -296,12 +337,16 @@ impl Store {
 
     /// Returns the state and counters of the store.
     pub fn status(&self) -> StoreStatus {
-        let metrics = self.0.raft.metrics().borrow().clone();
-        let head = self.0.applied.head();
-        let (syncs, appended) = (self.0.wal.syncs(), self.0.wal.appended_entries());
+        let inner = match &self.backend {
+            Backend::Raft(inner) => inner,
+            Backend::Manager(mirror, _) => return mirror.status(),
+        };
+        let metrics = inner.raft.metrics().borrow().clone();
+        let head = inner.applied.head();
+        let (syncs, appended) = (inner.wal.syncs(), inner.wal.appended_entries());
         let membership = metrics.membership_config.membership();
         StoreStatus {
-            node_id: self.0.cluster.node_id,
+            node_id: inner.cluster.node_id,
             leader: self.leader(),
             term: metrics.current_term,
             revision: head.meta.revision,
@@ -313,8 +358,8 @@ impl Store {
             appended,
             voters: membership.voter_ids().collect(),
             learners: membership.learner_ids().collect(),
-            watches: self.0.hub.len(),
-            fault: match self.0.wal.failure() {
+            watches: inner.hub.len(),
+            fault: match inner.wal.failure() {
                 Some(failure) => Some(format!("cannot append to the log: {failure}")),
                 None => metrics.running_state.err().map(|fault| fault.to_string()),
             },
@@ -323,18 +368,21 @@ impl Store {
 
     /// Triggers a snapshot, after which the log is purged.
     pub async fn snapshot(&self) -> Result<(), Error> {
-        self.0.raft.trigger().snapshot().await.map_err(|_| Error::Stopped)
+        self.inner()?.raft.trigger().snapshot().await.map_err(|_| Error::Stopped)
     }
 
     /// Shuts down: finishes pending writes, ends watches, closes the files and unlocks the
     /// directory. Later calls on any handle return [`Error::Stopped`].
     pub async fn shutdown(&self) {
+        let inner = match &self.backend {
+            Backend::Raft(inner) => Arc::clone(inner),
+            Backend::Manager(mirror, _) => return mirror.close(),
+        };
         // Fails only if the Raft core has already stopped or panicked; continue closing anyway.
-        if let Err(error) = self.0.raft.shutdown().await {
+        if let Err(error) = inner.raft.shutdown().await {
             tracing::warn!(error = %error, "Raft was already stopped");
         }
-        self.0.hub.close();
-        let inner = Arc::clone(&self.0);
+        inner.hub.close();
         let closed = tokio::task::spawn_blocking(move || {
             // Another thread may still be writing a snapshot.
             inner.snapshots.close();
@@ -428,6 +476,7 @@ impl Store {
             Arc::clone(&housekeeper),
             proposals.downgrade(),
         ));
+        let copy = LocalCopy::Applied(Arc::clone(&applied));
         let inner = Inner {
             raft,
             cluster,
@@ -443,7 +492,7 @@ impl Store {
             housekeeper,
             tasks: Mutex::new(tasks),
         };
-        Ok(Self(Arc::new(inner)))
+        Ok(Self { copy, backend: Backend::Raft(Arc::new(inner)) })
     }
 
     /// Bootstraps the cluster if needed. A sole voter then waits until it is the leader.
@@ -451,7 +500,7 @@ impl Store {
         &self,
         options: &Options,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let raft = &self.0.raft;
+        let raft = &self.inner()?.raft;
         if options.bootstrap && !raft.is_initialized().await? {
             let node = BasicNode { addr: options.address.clone() };
             raft.initialize(BTreeMap::from([(options.node_id, node)])).await?;
@@ -478,14 +527,21 @@ impl Store {
         Ok(())
     }
 
-    pub(crate) fn inner(&self) -> &Inner {
-        &self.0
+    /// Returns the parts of a Raft member.
+    pub(crate) fn inner(&self) -> Result<&Inner, Error> {
+        match &self.backend {
+            Backend::Raft(inner) => Ok(inner),
+            Backend::Manager(..) => {
+                Err(Error::Restricted { reason: "only managers can do this".to_owned() })
+            }
+        }
     }
 
     /// Fails if consensus has stopped, after a shutdown or a disk failure.
     pub(crate) fn check_running(&self) -> Result<(), Error> {
-        let stopped = self.0.raft.server_metrics().has_changed().is_err();
-        if stopped || self.0.wal.failure().is_some() { Err(Error::Stopped) } else { Ok(()) }
+        let inner = self.inner()?;
+        let stopped = inner.raft.server_metrics().has_changed().is_err();
+        if stopped || inner.wal.failure().is_some() { Err(Error::Stopped) } else { Ok(()) }
     }
 
     async fn scoped_txn(&self, txn: Txn, scope: Scope) -> Result<TxnOutcome, Error> {
@@ -498,14 +554,15 @@ impl Store {
 
     async fn propose(&self, command: Command, scope: Scope) -> Result<Response, Error> {
         self.check_running()?;
+        let inner = self.inner()?;
         let (proposal, response) = Proposal::new(vec![command], scope);
-        let after = self.0.cluster.propose_timeout;
+        let after = inner.cluster.propose_timeout;
         let proposed = async {
-            self.0.proposals.send(proposal).await.map_err(|_| Error::Stopped)?;
+            inner.proposals.send(proposal).await.map_err(|_| Error::Stopped)?;
             response.await.unwrap_or(Err(Error::Stopped))
         };
         let done = timeout(after, proposed).await.unwrap_or(Err(Error::Unknown { after }));
-        let done = done.map_err(|error| self.blame_disk(error))?;
+        let done = done.map_err(|error| inner.blame_disk(error))?;
         let result = done.results.into_iter().next().ok_or(Error::BadMessage)?;
         result.map_err(Error::from)
     }
@@ -527,7 +584,7 @@ impl Store {
 
 impl std::fmt::Debug for Store {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Store").field("node_id", &self.0.cluster.node_id).finish_non_exhaustive()
+        f.debug_struct("Store").field("node_id", &self.status().node_id).finish_non_exhaustive()
     }
 }
 

@@ -51,7 +51,7 @@ impl Store {
     /// voter, [`Error::Unreachable`] if it does not respond or lags too far behind, and
     /// [`Error::NotTransferred`] if it did not win; this node may then still be the leader.
     pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
-        let inner = self.inner();
+        let inner = self.inner()?;
         let (cluster, raft) = (&*inner.cluster, &inner.raft);
         let _alone = inner.membership_lock.lock().await;
         let term = self.leader_term()?;
@@ -114,7 +114,7 @@ impl Store {
     ///
     /// The error of [`transfer`](Self::transfer) for the last voter tried.
     pub async fn step_down(&self) -> Result<(), Error> {
-        let inner = self.inner();
+        let Ok(inner) = self.inner() else { return Ok(()) };
         let mut result = Ok(());
         let mut tried = BTreeSet::new();
         while self.leader_term().is_ok() {
@@ -134,7 +134,7 @@ impl Store {
     /// Returns the current term if this node is the leader.
     pub(crate) fn leader_term(&self) -> Result<u64, Error> {
         self.check_running()?;
-        match self.inner().cluster.route(&self.inner().raft) {
+        match self.inner()?.cluster.route(&self.inner()?.raft) {
             Route::Local { term } => Ok(term),
             Route::NoQuorum => Err(Error::NoQuorum),
             Route::To(leader) => Err(Error::NotLeader { leader: Some(leader.id) }),

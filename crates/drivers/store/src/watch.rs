@@ -6,8 +6,8 @@ use smr_state::{Event, KeyRange, Revision, history};
 
 use crate::{
     Error,
-    applied::Applied,
     hub::{Hub, Queue, QueuePoll},
+    local_copy::{LocalCopy, read},
 };
 
 /// Bytes of history read per page.
@@ -27,7 +27,7 @@ pub struct Watch {
     range: KeyRange,
     /// First revision not yet delivered.
     next: Revision,
-    applied: Arc<Applied>,
+    copy: LocalCopy,
     hub: Arc<Hub>,
     mode: Mode,
 }
@@ -42,18 +42,18 @@ enum Mode {
 
 impl Watch {
     pub(crate) fn new(
-        applied: Arc<Applied>,
+        copy: LocalCopy,
         hub: Arc<Hub>,
         range: KeyRange,
         from: Option<Revision>,
     ) -> Result<Self, Error> {
         let mode = Mode::Replay(VecDeque::new());
-        let mut watch = Self { range, next: from.unwrap_or(0), applied, hub, mode };
+        let mut watch = Self { range, next: from.unwrap_or(0), copy, hub, mode };
         if from.is_none() {
             watch.next = watch.hub.next_revision();
         } else {
             // Report a compacted start revision now rather than on the first read.
-            let compacted = watch.applied.head().meta.compacted;
+            let compacted = watch.copy.meta().compacted;
             if watch.next <= compacted && compacted > 0 {
                 return Err(Error::Compacted { requested: watch.next, compacted });
             }
@@ -132,7 +132,7 @@ impl Watch {
 
     fn replay(&mut self) -> Result<(), Error> {
         let (range, next) = (&self.range, self.next);
-        let page = self.applied.read(|view| history(view, range, next, REPLAY_BYTES))?;
+        let page = read!(self.copy, |view| history(view, range, next, REPLAY_BYTES))?;
         let batches = page
             .commits
             .into_iter()

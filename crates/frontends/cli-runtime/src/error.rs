@@ -186,6 +186,14 @@ pub enum Error {
         /// The unmet conditions, one line each.
         missing: Vec<String>,
     },
+    /// The rotation of the data key did not end in time.
+    #[error("the data key was not replaced within {seconds} s")]
+    DataKeyTimeout {
+        /// The timeout.
+        seconds: u64,
+        /// Names of the managers that it waits for.
+        nodes: Vec<String>,
+    },
     /// Nodes did not complete a CA rotation step in time.
     #[error("not {what} within {seconds} s")]
     CaRotationTimeout {
@@ -582,6 +590,10 @@ impl Error {
             }
             Self::WaitTimeout { missing, .. } if !missing.is_empty() => {
                 "`smrctl trace REPLICA` shows what the node did; use `--timeout 10m` to wait longer"
+            }
+            Self::DataKeyTimeout { .. } => {
+                "the rotation continues once every manager has the key: start those that are down, or remove lost \
+                 ones with `smrctl node rm NODE`; `smrctl cluster status` shows the progress"
             }
             Self::CaRotationTimeout { .. } => {
                 "start the nodes that are down, or remove lost ones with `smrctl node rm NODE`; `smrctl cert \

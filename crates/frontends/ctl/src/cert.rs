@@ -1,5 +1,6 @@
 //! `cert`: issued certificates and the CA that signs them.
 
+mod data_key;
 mod rotate;
 
 use std::time::Duration;
@@ -22,6 +23,7 @@ pub(crate) async fn run(settings: &Settings, command: CertCommand) -> Outcome {
         CertCommand::Renew(args) => routes::renew(settings, &args.host).await,
         CertCommand::Root(output) => routes::root(settings, output.output).await,
         CertCommand::RotateCa(args) => rotate::run(settings, &args).await,
+        CertCommand::RotateDataKey(args) => data_key::run(settings, &args).await,
     }
 }
 

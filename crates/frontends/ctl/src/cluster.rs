@@ -11,7 +11,7 @@ use smr_cli_runtime::{
 };
 use smr_wire::{
     ApiError, ClusterSettings, ClusterSettingsPatch, ClusterStatus, MemberInfo, Rebalance,
-    TransferRequest,
+    TransferRequest, WorkerTrust,
 };
 
 use super::{DONE, Outcome, with_progress_note};
@@ -40,8 +40,16 @@ async fn status(settings: &Settings, output: Output) -> Outcome {
             printer.table(&member_table(&status.members, Timestamp::now()))?;
         }
     }
+    print_notes(settings, &status.notes);
     settings.note_stale(&client, Some(status.revision));
     Ok(DONE)
+}
+
+/// Prints the notes of a node about the cluster's protection.
+pub(crate) fn print_notes(settings: &Settings, notes: &[String]) {
+    for note in notes {
+        settings.printer.note(format_args!("note: {note}"));
+    }
 }
 
 /// Returns the summary lines shown above the member table.
@@ -104,9 +112,15 @@ async fn change_settings(settings: &Settings, args: &SettingsArgs) -> Outcome {
     let current = match args.changes.is_empty() {
         true => client.settings().await?,
         false => {
+            let notes = match patch.workers {
+                Some(WorkerTrust::Restricted) => restriction_notes(&client).await?,
+                _ => Vec::new(),
+            };
             let changing = client.patch_settings(&patch);
             let changed = with_progress_note(settings, "changing the settings", changing).await;
-            changed.map_err(|err| with_typed_names(err, &patch))?
+            let changed = changed.map_err(|err| with_typed_names(err, &patch))?;
+            notes.iter().for_each(|note| settings.printer.note(note));
+            changed
         }
     };
     let printer = settings.printer;
@@ -128,6 +142,32 @@ async fn change_settings(settings: &Settings, args: &SettingsArgs) -> Outcome {
     Ok(DONE)
 }
 
+/// Says what restricting changes on the existing workers, and what it cannot protect.
+async fn restriction_notes(client: &smr_client::Client) -> Result<Vec<String>, Error> {
+    let mut notes = Vec::new();
+    let members = client.cluster().await?.members.into_iter().map(|it| it.member);
+    let trusted = members.filter(|it| it.role == smr_model::NodeRole::Worker && !it.restricted);
+    let names: Vec<String> = trusted.map(|it| it.name).collect();
+    if !names.is_empty() {
+        notes.push(format!(
+            "restricting {}; no container restarts. From now on, only managers serve:\n  \
+             `smrctl` and `docker` commands for the cluster, and contexts exported on a worker end\n  \
+             manifests, `[gitops]` and the dashboard\n  \
+             HTTPS and `custom` objects in etcd, except on workers with the label `io.smr.edge=true`\n\
+             Join tokens for managers are revoked. `smrctl cluster status` shows the progress.",
+            names.join(", ")
+        ));
+    }
+    let backend = client.network().await.map(|it| it.backend).unwrap_or_default();
+    if matches!(backend.as_str(), "vxlan" | "host-gw") {
+        notes.push(format!(
+            "warning: with the overlay backend `{backend}`, a worker can still send from any overlay address; \
+             `wireguard` prevents that"
+        ));
+    }
+    Ok(notes)
+}
+
 /// Rewrites a settings error in the names and units that the user typed.
 fn with_typed_names(err: smr_client::Error, patch: &ClusterSettingsPatch) -> smr_client::Error {
     let down_after = patch.down_after_millis.map(|millis| format!("{millis}ms"));
@@ -147,7 +187,7 @@ fn with_typed_names(err: smr_client::Error, patch: &ClusterSettingsPatch) -> smr
     }
 }
 
-fn rows(settings: &ClusterSettings) -> [[String; 2]; 4] {
+fn rows(settings: &ClusterSettings) -> [[String; 2]; 5] {
     let down_after = match settings.down_after_millis {
         None => "default".to_owned(),
         Some(millis) => {
@@ -160,6 +200,7 @@ fn rows(settings: &ClusterSettings) -> [[String; 2]; 4] {
         ["rebalance".to_owned(), settings.rebalance.as_str().to_owned()],
         ["moves_per_minute".to_owned(), settings.moves_per_minute.to_string()],
         ["down_after".to_owned(), down_after],
+        ["workers".to_owned(), settings.workers.as_str().to_owned()],
     ]
 }
 
@@ -186,6 +227,13 @@ fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
                     _ => return Err(invalid("`off`, `on-join` or `continuous`")),
                 });
             }
+            "workers" => {
+                patch.workers = Some(match value {
+                    "trusted" => WorkerTrust::Trusted,
+                    "restricted" => WorkerTrust::Restricted,
+                    _ => return Err(invalid("`trusted` or `restricted`")),
+                });
+            }
             "moves_per_minute" | "movesPerMinute" => {
                 patch.moves_per_minute =
                     Some(number().map_err(|_| invalid("a number from 1 to 1000"))?);
@@ -206,7 +254,7 @@ fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
             _ => {
                 return Err(Error::usage(
                     format!("unknown setting `{key}`"),
-                    "valid settings are voters, rebalance, moves_per_minute and down_after",
+                    "valid settings are voters, rebalance, moves_per_minute, down_after and workers",
                 ));
             }
         }
@@ -232,7 +280,17 @@ mod tests {
         assert_eq!(words(&["down_after=default"]).unwrap().down_after_millis, Some(0));
         let shown = ClusterSettings { down_after_millis: Some(90_000), ..Default::default() };
         let shown = rows(&shown).map(|row| row.join("="));
-        assert_eq!(shown, ["voters=5", "rebalance=off", "moves_per_minute=10", "down_after=1m30s"]);
+        assert_eq!(
+            shown,
+            [
+                "voters=5",
+                "rebalance=off",
+                "moves_per_minute=10",
+                "down_after=1m30s",
+                "workers=trusted"
+            ]
+        );
+        assert_eq!(words(&["workers=restricted"]).unwrap().workers, Some(WorkerTrust::Restricted));
         for wrong in ["voters", "voters=x", "rebalance=yes", "down_after=soon", "color=red"] {
             assert_eq!(words(&[wrong]).unwrap_err().exit_code(), 2, "{wrong}");
         }

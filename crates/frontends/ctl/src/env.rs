@@ -22,6 +22,8 @@ use self::{
     variables::variable,
 };
 
+const NOTES_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// How `docker` reaches the cluster.
 struct Endpoint {
     /// The address in Docker's format.
@@ -101,6 +103,12 @@ fn change_default(settings: &Settings, args: &EnvArgs) -> Outcome {
         settings
             .printer
             .note(format_args!("note: {name} is set and overrides the current context"));
+    }
+    // Docker's client shows no text of ours at `swarm init` and `join`. The node need not be up.
+    let health =
+        async { Ok(tokio::time::timeout(NOTES_TIMEOUT, settings.client()?.health()).await) };
+    if let Ok(Ok(Ok(health))) = smr_cli_runtime::outcome::block_on(health) {
+        crate::cluster::print_notes(settings, &health.notes);
     }
     Ok(DONE)
 }

@@ -130,7 +130,9 @@ async fn label(settings: &Settings, args: &NodeLabelArgs) -> Outcome {
 }
 
 /// Parses label arguments into labels to set and labels to remove.
-fn label_changes(changes: &[String]) -> Result<(BTreeMap<String, String>, Vec<String>), Error> {
+pub(crate) fn label_changes(
+    changes: &[String],
+) -> Result<(BTreeMap<String, String>, Vec<String>), Error> {
     let (mut set, mut removed) = (BTreeMap::new(), Vec::new());
     for change in changes {
         match (change.split_once('='), change.strip_suffix('-')) {
@@ -172,7 +174,14 @@ async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
     settings.printer.note(
         "note: the node ID is never reused; to rejoin the machine, empty its data directory first",
     );
-    settings.printer.note(smr_pki::Remedy::Removal.remaining_note());
+    settings.printer.note(match &removed.held {
+        None => smr_pki::Remedy::Removal.remaining_note(),
+        Some(held) => format!(
+            "note: a restricted worker has had only the secrets and variables of the replicas that ran on it, and \
+             with `io.smr.edge=true` the keys and passwords of routes. If it was compromised, change those{}",
+            held.iter().fold(String::new(), |lines, key| lines + "\n  " + key)
+        ),
+    });
     Ok(DONE)
 }
 

@@ -25,7 +25,15 @@ pub(crate) async fn run(settings: &Settings, command: TokenCommand) -> Outcome {
 }
 
 async fn create(settings: &Settings, args: TokenCreateArgs) -> Outcome {
+    let (labels, removed) = crate::nodes::label_changes(&args.labels)?;
+    if let Some(key) = removed.first() {
+        return Err(smr_cli_runtime::error::Error::usage(
+            format!("`{key}-` is not a label"),
+            "write `KEY=VALUE`",
+        ));
+    }
     let request = TokenCreate {
+        labels,
         role: args.role.into(),
         uses: args.uses,
         ttl_seconds: args.ttl.0.as_secs(),
@@ -40,6 +48,7 @@ async fn create(settings: &Settings, args: TokenCreateArgs) -> Outcome {
         ("uses", "--uses", None),
         ("description", "--description", None),
         ("endpoints", "--endpoint", None),
+        ("labels", "--label", None),
     ];
     let created = created.map_err(|err| err.with_flag_names(&flags))?;
     let printer = settings.printer;

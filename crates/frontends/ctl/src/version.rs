@@ -56,6 +56,7 @@ async fn server(settings: &Settings) -> Result<Version, Error> {
 pub(crate) async fn health(settings: &Settings, output: Output) -> Outcome {
     let health = settings.client()?.health().await?;
     print(settings, &health, output)?;
+    crate::cluster::print_notes(settings, &health.notes);
     if passes_all(&health) { Ok(DONE) } else { Err(Error::Unhealthy) }
 }
 

@@ -6,7 +6,7 @@ import { levelOf, ranges, worst, worstFirst } from "./model.js";
 
 /**
  * @typedef {import("./model.js").Need} Need @typedef {import("./model.js").Level} Level
- * @typedef {{problem?: {message: string} | null, receivers?: Api.AlertReceiver[] | null}} Polled
+ * @typedef {{problem?: {message: string} | null, receivers?: Api.AlertReceiver[] | null, notes?: string[] | null}} Polled
  * @typedef {{kind: string, group: string, name: string, title: string, index?: number, replica?: string}} Subject
  * @typedef {{alerts: Map<string, Api.Alert>, routes: Map<string, Api.RouteView>, replicas: Map<string, Api.ReplicaStatus>, receivers: Api.AlertReceiver[]}} Cluster
  */

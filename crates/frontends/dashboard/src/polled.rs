@@ -53,7 +53,7 @@ fn record(state: &mut State, list: List, response: Result<(Value, Option<ApiErro
                     _ => text("object").map(str::to_owned),
                 }
             });
-            json!({"problem": problem, "receivers": body["receivers"]})
+            json!({"problem": problem, "receivers": body["receivers"], "notes": body["notes"]})
         }
         // A version without routes has none. One without alerts may well have problems.
         Err(error) if error.code == Code::NotFound && list == List::Routes => json!({}),
@@ -85,7 +85,7 @@ mod tests {
         record(&mut state, List::Alerts, Ok((body(1), None)));
         assert_eq!(
             entries(&state, List::Link),
-            json!({"alerts": {"problem": null, "receivers": []}})
+            json!({"alerts": {"problem": null, "receivers": [], "notes": null}})
         );
         let version = state.table.version();
         record(&mut state, List::Alerts, Ok((body(2), None)));

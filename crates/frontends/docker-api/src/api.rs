@@ -21,7 +21,7 @@ use crate::{
     request_body::RequestBody,
     router,
     stream_end::{Ended, HandlesEnd, is_long, until_ended},
-    unsupported,
+    unsupported, worker,
 };
 
 /// Docker's API for the cluster. Clones share the same state.
@@ -143,6 +143,9 @@ impl DockerApi {
             headers: parts.headers,
             ended,
         };
+        if worker::is_for_engine(&call, route.path) {
+            return worker::relay(call, path, body).await;
+        }
         call.projection().apply((route.handler)(call, body).await?).await
     }
 }

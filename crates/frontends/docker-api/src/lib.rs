@@ -43,6 +43,7 @@ mod system;
 mod tasks;
 mod unsupported;
 mod volumes;
+mod worker;
 
 pub use api::DockerApi;
 pub use ignored::{report_ignored, swarm_settings};

@@ -17,7 +17,7 @@ use smr_model::{NodeRole, ObjectKey};
 use tokio::{net::UnixListener, sync::mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::{DockerApi, SocketFile, container::Container, reply::Failure};
+use crate::{DockerApi, SocketFile, container::Container, reply::Failure, worker};
 
 /// The first segments of the paths that only Swarm's managers answer.
 const MANAGER_PATHS: [&str; 6] = ["configs", "nodes", "secrets", "services", "swarm", "tasks"];
@@ -138,16 +138,26 @@ impl DockerApi {
         Ok(containers)
     }
 
-    /// Returns whether the caller is a container on a worker, which gets nothing of the swarm.
+    /// Returns whether the caller is a container on a worker, or any client of a restricted worker,
+    /// and so gets nothing of the swarm.
     /// Tools such as Portainer's agent tell workers from managers by that.
     pub(crate) fn acts_as_worker(&self) -> bool {
         let own = || self.control.member(self.control.node_id()).ok().flatten();
-        self.is_mounted && own().is_some_and(|it| it.role == NodeRole::Worker)
+        self.control.is_restricted_worker()
+            || self.is_mounted && own().is_some_and(|it| it.role == NodeRole::Worker)
     }
 
     /// Refuses a manager's path on a worker.
     pub(crate) fn check_manager(&self, path: &str) -> Result<(), Failure> {
         let first = path.split('/').nth(1).unwrap_or_default();
+        if !self.is_mounted && self.control.is_restricted_worker() {
+            let is_own = ["/swarm/init", "/swarm/join", "/swarm/leave"].contains(&path);
+            return if MANAGER_PATHS.contains(&first) && !is_own {
+                Err(worker::refusal())
+            } else {
+                Ok(())
+            };
+        }
         if MANAGER_PATHS.contains(&first) && self.acts_as_worker() {
             return Err(Failure::new(
                 StatusCode::SERVICE_UNAVAILABLE,

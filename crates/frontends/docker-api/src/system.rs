@@ -92,6 +92,11 @@ async fn info(call: Call, _: RelayBody) -> Reply {
     if let Some(swarm) = call.api.swarm_info()? {
         info["Swarm"] = swarm;
     }
+    let notes = smr_cluster_admin::ControlExt::admin(call.control()).notes();
+    if !notes.is_empty() {
+        let notes = notes.into_iter().map(|note| Value::from(format!("WARNING: {note}")));
+        info["Warnings"] = into_items(info["Warnings"].take()).into_iter().chain(notes).collect();
+    }
     Ok(json(StatusCode::OK, &info))
 }
 

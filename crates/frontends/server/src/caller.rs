@@ -56,6 +56,10 @@ impl Caller {
             return Err(Failure::new(Code::Unauthenticated, message)
                 .hint("ask an administrator for a new certificate"));
         }
+        if self.revoked.is_restricted(&self.identity) {
+            let message = format!("node `{name}` is a restricted worker, and may not use this API");
+            return Err(Failure::new(Code::Forbidden, message));
+        }
         if self.identity.is_expired(Timestamp::now()) {
             let message = format!("the certificate of `{name}` has expired");
             return Err(Failure::new(Code::Unauthenticated, message)

@@ -65,7 +65,7 @@ async fn serve_connection(mut connection: Connection, http: Arc<Http>, router: R
 pub(crate) fn client(identity: &Identity) -> (ClientId, Priority) {
     let priority = match identity.role {
         Role::Admin | Role::Node => Priority::High,
-        Role::Join | Role::Viewer | Role::Operator => Priority::Normal,
+        Role::Join | Role::Viewer | Role::Operator | Role::Worker => Priority::Normal,
     };
     (ClientId::Named(identity.serial.clone()), priority)
 }

@@ -25,7 +25,7 @@ use futures_util::FutureExt as _;
 use http::{HeaderName, HeaderValue, header};
 use smr_control::{Control, Runtime};
 use smr_pki::RevocationList;
-use smr_wire::{Access, Code};
+use smr_wire::{Access, Code, Route, endpoints};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
@@ -45,7 +45,32 @@ struct Rules {
     access: Access,
     parameters: Vec<String>,
     timeout: Option<Duration>,
+    /// This node, if it is a restricted worker and does not serve the route.
+    refused_by: Option<Control>,
 }
+
+/// The routes that a restricted worker serves: those about itself and its own containers.
+const WORKER_ROUTES: [&Route; 19] = [
+    &endpoints::CONNECT.route,
+    &endpoints::END_TRIAL.route,
+    &endpoints::EXEC.route,
+    &endpoints::FIT_NETWORK.route,
+    &endpoints::GET_CLUSTER.route,
+    &endpoints::GET_HEALTH.route,
+    &endpoints::GET_NETWORK.route,
+    &endpoints::GET_NODE.route,
+    &endpoints::GET_OPENAPI.route,
+    &endpoints::GET_PROGRAM.route,
+    &endpoints::GET_USAGE.route,
+    &endpoints::GET_VERSION.route,
+    &endpoints::PATCH_NODE.route,
+    &endpoints::PUT_PROGRAM.route,
+    &endpoints::REACH_HOST.route,
+    &endpoints::READ_DEBUG_LOG.route,
+    &endpoints::READ_LOGS.route,
+    &endpoints::RUN.route,
+    &endpoints::TRACE_NETWORK.route,
+];
 
 /// Builds the router for all routes.
 pub(crate) fn router(
@@ -62,7 +87,11 @@ pub(crate) fn router(
     let mut router = Router::new();
     for binding in routes::bindings() {
         let route = binding.route;
+        let is_for_workers =
+            WORKER_ROUTES.iter().any(|it| (it.method, it.path) == (route.method, route.path));
         let rules = Arc::new(Rules {
+            refused_by: Some(api.control.clone())
+                .filter(|it| it.is_restricted_worker() && !is_for_workers),
             access: route.access,
             parameters: route.query_parameters().into_iter().map(|(name, _)| name).collect(),
             timeout: route.timeout.then_some(limit),
@@ -196,6 +225,16 @@ fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
     if !rules.access.allows(caller.role().as_str()) {
         let what = format!("{} {}", request.method(), request.uri().path());
         return Err(forbidden(&what, rules.access));
+    }
+    if let Some(control) = &rules.refused_by {
+        let managers = control.members()?.into_iter().filter(|it| !it.restricted).take(5);
+        let managers: Vec<String> =
+            managers.map(|it| format!("`{}` at {}", it.name, it.api)).collect();
+        let message =
+            format!("node `{}` is a restricted worker, not a manager", control.node_name());
+        let hint =
+            format!("run this command on a manager, or with its context: {}", managers.join(", "));
+        return Err(Failure::new(Code::NotAManager, message).hint(hint));
     }
     for (name, value) in parameters(request.uri().query().unwrap_or_default()) {
         if !rules.parameters.contains(&name) {

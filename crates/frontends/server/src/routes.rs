@@ -79,6 +79,8 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::REVOKE_CERTIFICATE, certificates::revoke),
         bind(&endpoints::GET_AUTHORITIES, certificates::authorities),
         bind(&endpoints::ROTATE_AUTHORITY, certificates::rotate),
+        bind(&endpoints::GET_DATA_KEY, certificates::data_key),
+        bind(&endpoints::ROTATE_DATA_KEY, certificates::rotate_data_key),
         bind(&endpoints::LIST_ROUTES, http_routes::list),
         bind(&endpoints::RENEW_ROUTE, http_routes::renew),
         bind(&endpoints::GET_WEB_ROOT, http_routes::web_root),

@@ -10,7 +10,8 @@ use crate::{AsKey, Key};
 pub struct Rules {
     /// Who puts rows. The leader and the removal of an object or node may also delete them.
     pub writers: &'static [Writer],
-    /// What a node needs of it only to run its own replicas. Nothing enforces this yet.
+    /// What a restricted worker gets of it. `smr-projection` has the rule for each table of which
+    /// it gets a part.
     pub worker: WorkerView,
     /// JSON pointers to the encrypted parts of a value; the empty one is the whole value.
     pub encrypted: &'static [&'static str],

@@ -73,7 +73,7 @@ tables! {
     }
     /// The replicas that `smrctl stop` has stopped.
     STOPS[Service]: StoppedReplicas = "/smr/replica-stop/" {
-        writers: &[User], worker: Own, encrypted: &[],
+        writers: &[User], worker: Projected, encrypted: &[],
         removed_with: Some(Kind::Containers), since: Feature::StoppedReplicas,
     }
     /// The requested starts and stops of kept containers.
@@ -138,7 +138,7 @@ tables! {
     }
     /// Empty. Their revisions serialize the first claims of a volume: see [`volume_claim`].
     VOLUME_CLAIMS[u64]: Raw = "/smr/volume-claim/" {
-        writers: &[AnyNode], worker: Own, encrypted: &[],
+        writers: &[AnyNode], worker: Nothing, encrypted: &[],
         removed_with: None, since: Feature::VolumeLists,
     }
     /// The named volumes of a node's engine, and the results of volume searches.
@@ -153,7 +153,7 @@ tables! {
     }
     /// The virtual address of an object in each of its networks; only for `endpoint: vip`.
     SERVICE_ADDRESSES[Service]: ServiceAddresses = "/smr/service-address/" {
-        writers: &[User, Leader], worker: Whole, encrypted: &[],
+        writers: &[User, Leader], worker: Projected, encrypted: &[],
         removed_with: None, since: Feature::ServiceAddresses,
     }
     /// The virtual addresses of removed objects, kept for a day.
@@ -171,7 +171,7 @@ tables! {
     }
     /// The process that last registered each member, as text.
     INSTANCES[u64]: Raw = "/smr/instance/" {
-        writers: &[NodeInKey], worker: Nothing, encrypted: &[],
+        writers: &[NodeInKey], worker: Own, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// Node statuses: version, addresses, labels and capacity.
@@ -191,12 +191,12 @@ tables! {
     }
     /// The addresses, ports and paths that a host needs; objects are checked against them.
     HOST_RESERVATIONS[u64]: Raw = "/smr/ground/" {
-        writers: &[NodeInKey], worker: Own, encrypted: &[],
+        writers: &[NodeInKey], worker: Nothing, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// The tombstones of removed members, whose ids are never reused.
     REMOVED[u64]: RemovedMember = "/smr/removed/" {
-        writers: &[Admin], worker: Nothing, encrypted: &[],
+        writers: &[Admin], worker: Whole, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// When a member was found to have formed its own cluster. Its claims that other members were
@@ -215,22 +215,22 @@ tables! {
 
     /// The cluster's id, as text.
     CLUSTER_ID: Raw = "/smr/cluster/id" {
-        writers: &[Admin], worker: Nothing, encrypted: &[],
+        writers: &[Admin], worker: Whole, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// The time at which a member formed a new cluster by recovery or from a backup, as text.
     CLUSTER_RECOVERED: Raw = "/smr/cluster/recovered" {
-        writers: &[Admin], worker: Nothing, encrypted: &[],
+        writers: &[Admin], worker: Whole, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// The cluster's settings.
     CLUSTER_SETTINGS: ClusterSettings = "/smr/cluster/settings" {
-        writers: &[Admin], worker: Nothing, encrypted: &[],
+        writers: &[Admin], worker: Whole, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// The settings that only Swarm clients use.
     SWARM: Raw = "/smr/cluster/swarm" {
-        writers: &[Admin, Leader], worker: Nothing, encrypted: &[],
+        writers: &[Admin, Leader], worker: Whole, encrypted: &[],
         removed_with: None, since: Feature::DockerApi,
     }
     /// By role, the join tokens that Swarm clients see.
@@ -242,6 +242,16 @@ tables! {
     AUTHORITIES: Raw = "/smr/cluster/authorities" {
         writers: &[Admin, Leader], worker: Projected, encrypted: &["/active/key", "/next/key"],
         removed_with: None, since: Feature::Base,
+    }
+    /// Which data key is in use, once it has been rotated, and the earlier keys.
+    DATA_KEY: Raw = "/smr/cluster/data-key" {
+        writers: &[Admin, Leader], worker: Nothing, encrypted: &["/retired"],
+        removed_with: None, since: Feature::RestrictedWorkers,
+    }
+    /// The data keys that each manager has.
+    DATA_KEY_REPORTS[u64]: Raw = "/smr/data-key/" {
+        writers: &[NodeInKey], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::RestrictedWorkers,
     }
     /// The CAs that each node trusts.
     TRUST[u64]: Raw = "/smr/trust/" {
@@ -260,7 +270,7 @@ tables! {
     }
     /// Revoked certificates, by hexadecimal serial.
     REVOKED[Text]: Raw = "/smr/revoked/" {
-        writers: &[Admin], worker: Projected, encrypted: &[],
+        writers: &[Admin], worker: Whole, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// Sign-in links, by a keyed digest of their code: the user, and whether the link was used.
@@ -288,7 +298,7 @@ tables! {
     }
     /// Each node's progress in applying its peers' keys.
     KEYS_APPLIED[u64]: KeysApplied = "/smr/mesh-keys/" {
-        writers: &[NodeInKey], worker: Own, encrypted: &[],
+        writers: &[NodeInKey], worker: Whole, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// Pending requests to rotate a node's key.
@@ -348,6 +358,16 @@ tables! {
 
 /// The number of slots in a node's event ring; the oldest slot is overwritten.
 pub const EVENT_SLOTS: u64 = 2048;
+
+/// The same for a restricted worker.
+pub const WORKER_EVENT_SLOTS: u64 = 256;
+
+/// Returns the table of a key.
+pub fn table_of(key: &str) -> Option<&'static Layout> {
+    TABLES.iter().find(|it| {
+        if it.prefix.ends_with('/') { key.starts_with(it.prefix) } else { key == it.prefix }
+    })
+}
 
 /// The start of the keys of [`NETWORK_CONFIG`] and [`SUBNETS`].
 pub const FLANNEL_PREFIX: &str = "/coreos.com/network/";

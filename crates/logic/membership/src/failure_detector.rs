@@ -25,6 +25,8 @@ pub struct MemberState {
     pub down_by_engine: bool,
     /// Whether the node reports that its engine does not respond.
     pub engine_down: bool,
+    /// Whether it is a restricted worker.
+    pub is_restricted: bool,
 }
 
 /// A check that the leader runs against other nodes.
@@ -162,6 +164,7 @@ impl FailureDetector {
         for (id, state) in members {
             let observation = self.observations.nodes.entry(*id).or_default();
             observation.health = state.health;
+            observation.is_restricted = state.is_restricted;
             observation.down_by_engine = state.down_by_engine;
             observation.engine_down_since =
                 state.engine_down.then(|| observation.engine_down_since.unwrap_or(now));

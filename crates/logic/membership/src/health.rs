@@ -28,6 +28,8 @@ pub struct Observations {
 pub struct Observation {
     /// Its recorded health; `None` if it has never been judged.
     pub health: Option<Health>,
+    /// Whether it is a restricted worker, whose word about other nodes does not count.
+    pub is_restricted: bool,
     /// Time of the last successful ping.
     pub last_pong: Option<Duration>,
     /// Current number of consecutive successful pings.
@@ -123,7 +125,8 @@ pub enum Action {
 /// The leader always counts as responding. It judges no other node until it has led for four fifths
 /// of `down_after` (reset `leading_since` after a period without pings). It also marks no node down
 /// for silence while it hears from none, since it is then the partitioned one. The exception is a
-/// two-node cluster, where no indirect ping is possible and twice `down_after` suffices.
+/// two-node cluster, where no indirect ping is possible and twice `down_after` suffices. Restricted
+/// workers send no indirect pings, so a leader that hears only from them decides alone.
 ///
 /// A responding node, including the leader, is also marked down once its engine has been
 /// unresponsive for `engine_down_after`, provided that another node has a working engine. A node
@@ -204,7 +207,8 @@ pub fn leader_candidates(
     let unresponsive = observations
         .nodes
         .iter()
-        .filter(|(node, it)| **node != observations.me && view.silence(it) >= settings.down_after);
+        .filter(|(node, it)| **node != observations.me && view.silence(it) >= settings.down_after)
+        .filter(|(_, it)| !it.is_restricted);
     let mut candidates: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     for (node, it) in unresponsive {
         let reached = it.indirect_pings.iter().filter(|(_, indirect_ping)| {
@@ -231,7 +235,7 @@ pub fn responsive_nodes(
     observations
         .nodes
         .iter()
-        .filter(|(node, it)| **node != observations.me && is_responsive(it))
+        .filter(|(node, it)| **node != observations.me && is_responsive(it) && !it.is_restricted)
         .map(|(node, _)| *node)
         .collect()
 }
@@ -272,9 +276,12 @@ impl HealthEvaluator<'_> {
         if silence < self.settings.down_after / 2 {
             return;
         }
-        let others = self.intermediaries(node);
+        let mut others = self.intermediaries(node);
+        let hears_another = !others.is_empty();
+        others.retain(|via| !self.seen.nodes[via].is_restricted);
         if others.is_empty() {
-            if self.seen.nodes.len() == 2 && silence >= self.settings.down_after * 2 {
+            let deadline = self.settings.down_after * if hears_another { 1 } else { 2 };
+            if (hears_another || self.seen.nodes.len() == 2) && silence >= deadline {
                 let message = format!(
                     "no response for {} s; no other node is available to confirm",
                     silence.as_secs()

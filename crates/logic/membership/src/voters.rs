@@ -84,8 +84,9 @@ pub fn voters(now: Timestamp, settings: &Settings, state: &MembershipState) -> O
 }
 
 impl MembershipState {
+    /// Returns whether a node belongs in Raft. A restricted worker does not.
     fn is_member(&self, id: u64) -> bool {
-        self.members.contains_key(&id) && !self.removed.contains(&id)
+        self.members.get(&id).is_some_and(|it| !it.restricted) && !self.removed.contains(&id)
     }
 
     fn is_down(&self, id: u64) -> bool {

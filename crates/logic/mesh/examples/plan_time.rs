@@ -36,6 +36,7 @@ fn main() {
         let started = Instant::now();
         for _ in 0..ROUNDS {
             let view = PlanInput {
+                restricted: &Default::default(),
                 me: 1,
                 config: &config,
                 leases: &leases,

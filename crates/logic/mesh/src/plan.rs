@@ -33,6 +33,9 @@ pub struct PlanInput<'a> {
     pub reports: &'a Reports,
     /// Nodes that are known to be down: nothing is relayed through them.
     pub down: &'a BTreeSet<u64>,
+    /// Restricted workers. A relay may send from the addresses that it relays, so they are none, and
+    /// they have no say in where another node is.
+    pub restricted: &'a BTreeSet<u64>,
 }
 
 /// The desired peers and routes of a node.
@@ -142,7 +145,7 @@ fn usable_leases<'a>(view: &PlanInput<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<
 ///     let lease = Lease::wireguard(node.into(), [10, 77, 0, node].into(), 51820, PublicKey([node; 32]));
 ///     leases.insert(SubnetKey::parse(&format!("10.10.{node}.0-24"))?, lease);
 /// }
-/// let plan = plan(&PlanInput { me: 1, config: &config, leases: &leases, reports: &Reports::new(), down: &BTreeSet::new() });
+/// let plan = plan(&PlanInput { me: 1, config: &config, leases: &leases, reports: &Reports::new(), down: &BTreeSet::new(), restricted: &BTreeSet::new() });
 /// assert_eq!(plan.peers.len(), 2);
 /// assert_eq!(plan.peers[&PublicKey([2; 32])].allowed_ips, ["10.10.2.0/24".parse()?]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -233,7 +236,8 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
 }
 
 fn hops(view: &PlanInput<'_>, from: u64, nodes: &BTreeSet<u64>) -> BTreeMap<u64, u64> {
-    let relays = nodes.difference(view.down).copied().collect();
+    let relays =
+        nodes.difference(view.down).filter(|it| !view.restricted.contains(it)).copied().collect();
     next_hops(from, nodes, &relays, &BlockedLinks::new(view.reports, nodes))
 }
 
@@ -269,7 +273,9 @@ fn choose_endpoint(view: &PlanInput<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -
         return *observed;
     }
     let mut votes: BTreeMap<SocketAddr, usize> = BTreeMap::new();
-    for from in nodes.iter().filter(|it| **it != node && **it != view.me) {
+    for from in
+        nodes.iter().filter(|it| **it != node && **it != view.me && !view.restricted.contains(it))
+    {
         let report = view.reports.get(from);
         let observed = report.and_then(|report| report.endpoints.get(&node)).copied();
         let is_unreachable = report.is_some_and(|report| report.unreachable.contains(&node));

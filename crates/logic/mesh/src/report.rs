@@ -110,8 +110,14 @@ mod tests {
             ..LinkReport::default()
         };
         let (reports, down) = ([(1, before)].into(), [5].into());
-        let view =
-            PlanInput { me: 1, config: &config, leases: &leases, reports: &reports, down: &down };
+        let view = PlanInput {
+            restricted: &Default::default(),
+            me: 1,
+            config: &config,
+            leases: &leases,
+            reports: &reports,
+            down: &down,
+        };
         let report = LinkReport::observe(&view, &seen);
         assert_eq!(
             report.to_json(),

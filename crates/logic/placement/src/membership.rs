@@ -29,6 +29,7 @@ impl Nodes {
             health: self.health.get(&id).map(|(health, _)| health.state),
             down_by_engine: self.is_down_by_engine(id),
             engine_down: self.is_engine_down(id),
+            is_restricted: self.members[&id].restricted,
         };
         self.members.iter().filter(is_monitored).map(|(id, _)| (*id, state_of(*id))).collect()
     }

@@ -99,9 +99,14 @@ impl<R: Records> Controller<R> {
         self.state.entries.iter().map(|(key, entry)| (key, &entry.replica.status))
     }
 
-    /// Returns the definitions of all readable objects.
+    /// Returns the definitions of all readable objects that are not outlines.
     pub fn definitions(&self) -> impl Iterator<Item = &Definition> {
-        self.state.objects.values().map(|object| R::view(object).definition)
+        self.state.objects.values().map(R::view).filter(|it| !it.is_outline).map(|it| it.definition)
+    }
+
+    /// Returns the objects of which a restricted worker has only an outline.
+    pub fn outlines(&self) -> impl Iterator<Item = &Definition> {
+        self.state.objects.values().map(R::view).filter(|it| it.is_outline).map(|it| it.definition)
     }
 
     /// Returns the keys of objects that exist but cannot be decoded.

@@ -70,7 +70,10 @@ impl<R: Records> NodeState<R> {
     fn load_generation(&mut self, records: &R, owner: &ObjectKey, generation: u64) {
         let is_current = self.object(owner).is_some_and(|it| it.generation == generation);
         let id = (owner.clone(), generation);
-        if is_current || self.previous_generations.contains_key(&id) {
+        // An outline becomes the full definition when a replica of it is assigned to this node.
+        let is_cached =
+            self.previous_generations.get(&id).is_some_and(|it| !R::view(it).is_outline);
+        if is_current || is_cached {
             return;
         }
         if let Some(object) = records.at_generation(owner, generation) {
@@ -200,6 +203,9 @@ impl<R: Records> NodeState<R> {
             return Some(cached.target.clone());
         }
         let object = self.version(&key.object(), uid, generation)?;
+        if R::view(object).is_outline {
+            return Some(Err(unreadable_object(&key.object())));
+        }
         let objects = match GenerationObjects::for_object(self, records, object) {
             Ok(objects) => objects,
             Err(reason) => return Some(Err(reason)),
@@ -209,7 +215,8 @@ impl<R: Records> NodeState<R> {
         let (rendered, used) = render(key, object.definition, &objects, &node, object.updated);
         // Rendering treats an unreadable object, such as a volume, as absent, which would yield a
         // different container.
-        let unreadable = used.iter().find(|key| self.unreadable.contains(key));
+        let is_outline = |key| self.object(key).is_some_and(|it| it.is_outline);
+        let unreadable = used.iter().find(|key| self.unreadable.contains(key) || is_outline(key));
         let rendered = match (unreadable, objects.missing(&used)) {
             (Some(unreadable), _) => Err(unreadable_object(unreadable)),
             (None, Some(missing)) => Err(missing),

@@ -54,6 +54,8 @@ pub struct ObjectView<'a> {
     pub restart: u64,
     /// Known image digests, by reference.
     pub images: &'a BTreeMap<String, String>,
+    /// Whether the node has only a part of the definition, from which nothing may be created.
+    pub is_outline: bool,
 }
 
 impl<'a> ObjectView<'a> {

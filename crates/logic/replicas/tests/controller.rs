@@ -36,6 +36,7 @@ impl Records for Plain {
     fn view(object: &Object) -> ObjectView<'_> {
         static IMAGES: BTreeMap<String, String> = BTreeMap::new();
         ObjectView {
+            is_outline: false,
             definition: &object.definition,
             uid: "uid",
             generation: object.generation,

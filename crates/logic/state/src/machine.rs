@@ -93,6 +93,37 @@ impl<'v, V: View> Machine<'v, V> {
         }
     }
 
+    /// Copies rows of another keyspace with their own revisions, and advances to its `revision`. For
+    /// a mirror of a part of that keyspace, to which no other command is applied but compaction.
+    /// Does nothing unless `revision` is newer.
+    pub fn mirror(
+        &mut self,
+        revision: Revision,
+        puts: Vec<KeyValue>,
+        deletes: &[String],
+    ) -> Result<(), Error<V::Error>> {
+        if revision <= self.meta.revision {
+            return Ok(());
+        }
+        self.meta.revision = revision - 1;
+        for key in deletes {
+            if let Some(prev) = crate::get(&self.overlay, key)? {
+                self.remove(prev);
+            }
+        }
+        for kv in puts {
+            let prev = crate::get(&self.overlay, &kv.key)?;
+            if prev.as_ref() != Some(&kv) {
+                self.record(Event { kind: crate::EventKind::Put, kv, prev });
+            }
+        }
+        self.meta.revision = revision;
+        if !self.events.is_empty() {
+            self.commits.push(Commit { revision, events: std::mem::take(&mut self.events) });
+        }
+        Ok(())
+    }
+
     /// Returns the metadata as of the last applied command.
     pub fn meta(&self) -> Meta {
         self.meta

@@ -125,6 +125,10 @@ pub struct Cluster {
     pub token_file: Option<PathBuf>,
     /// The role to request when joining.
     pub role: NodeRole,
+    /// Whether `cluster.workers` is `restricted`.
+    pub restricts_workers: bool,
+    /// Whether a restricted worker keeps the key of its secrets on disk.
+    pub keep_secrets: bool,
     /// How long to retry unresponsive members before joining fails.
     pub join_timeout: Duration,
     /// Interval between the leader's heartbeats.
@@ -418,6 +422,8 @@ impl Config {
                     "worker" => NodeRole::Worker,
                     _ => NodeRole::Voter,
                 },
+                restricts_workers: s.text("cluster.workers") == "restricted",
+                keep_secrets: s.bool("cluster.keep_secrets"),
                 join_timeout: s.duration("cluster.join_timeout"),
                 heartbeat: s.duration("cluster.heartbeat"),
                 election_timeout: s.duration("cluster.election_timeout"),

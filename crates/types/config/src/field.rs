@@ -156,6 +156,20 @@ pub(crate) const FIELDS: &[Field] = &[
         example: "\"worker\"",
     },
     Field {
+        key: "cluster.workers",
+        kind: Kind::Choice(&["trusted", "restricted"]),
+        default: Default::Literal("\"trusted\""),
+        doc: "With `restricted`, a manager restricts the workers of its cluster to what they run, and a worker refuses to join with more. `trusted` leaves that to `smrctl cluster settings`.",
+        example: "\"restricted\"",
+    },
+    Field {
+        key: "cluster.keep_secrets",
+        kind: Kind::Bool,
+        default: Default::Literal("false"),
+        doc: "On a restricted worker: keep the key of its secrets on disk, so that all its replicas start after a reboot without a manager.",
+        example: "true",
+    },
+    Field {
         key: "cluster.join_timeout",
         kind: Kind::Duration { min: millis(100), max: seconds(3600) },
         default: Default::Literal("\"1m\""),

@@ -194,6 +194,9 @@ pub struct Member {
     /// Whether the node is eligible to vote.
     #[serde(default)]
     pub role: NodeRole,
+    /// Whether it is a restricted worker, which gets only what its own replicas need.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restricted: bool,
     /// Hex SHA-256 of the node's public key. A different key means a different machine.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_id: String,
@@ -216,12 +219,25 @@ pub struct NodeSettings {
     /// too. Older versions, which lack this field, always stop them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stops_all: bool,
+    /// Whether a restricted worker has drained itself. It may undo only such a drain.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drained_itself: bool,
     /// Labels that extend or override those in the node's configuration.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// How administrators reach the node's machine, if `smrctl machine` added it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineAccess>,
+}
+
+impl NodeSettings {
+    /// The label that lets a restricted worker serve routes itself, with their keys and passwords.
+    pub const EDGE_LABEL: &str = "io.smr.edge";
+
+    /// Returns whether the node has [`EDGE_LABEL`](Self::EDGE_LABEL).
+    pub fn is_edge(&self) -> bool {
+        self.labels.get(Self::EDGE_LABEL).is_some_and(|it| it == "true")
+    }
 }
 
 /// How to reach the machine of a node over SSH. Contains no secrets.

@@ -43,6 +43,7 @@ features! {
     Failover: Level(8), "failover rules and HTTPS backends";
     MountedSocket: Level(9), "roles for a mounted Docker socket";
     NetworkOptions: Level(10), "the options of a container on a network";
+    RestrictedWorkers: Level(11), "restricted workers and a new data key";
 }
 
 /// The feature level of this binary.

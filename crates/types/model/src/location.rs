@@ -53,7 +53,7 @@ pub enum VolumeOrigin {
 }
 
 /// A claim on a volume, made before a replica writes to it on a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeClaim {
     /// The volume on the claiming node.
     pub volume: LocatedVolume,

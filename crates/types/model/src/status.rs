@@ -589,4 +589,21 @@ pub struct NodeStatus {
     /// `0.0.0.0` or `[::]` if the node knows no name or address of its own.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub dashboard: String,
+    /// Whether its configuration has `cluster.workers = "restricted"`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restricts_workers: bool,
+}
+
+impl NodeStatus {
+    /// Returns the status as a restricted worker may report it. Its own labels count as those of its
+    /// engine, because labels of the node would attract replicas and their secrets.
+    #[must_use]
+    pub fn of_restricted_worker(mut self) -> Self {
+        self.engine_labels.append(&mut self.labels);
+        // A lower level would turn features off for the whole cluster.
+        self.definitions = self.definitions.max(crate::Feature::RestrictedWorkers.level());
+        (self.rolls_restarts, self.encrypts_variables, self.lists_volumes) = (true, true, true);
+        (self.pack_keys, self.dashboard, self.restricts_workers) = Default::default();
+        self
+    }
 }

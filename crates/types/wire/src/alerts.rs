@@ -95,6 +95,9 @@ pub struct AlertList {
     pub items: Vec<Alert>,
     /// The receivers configured on the leader.
     pub receivers: Vec<AlertReceiver>,
+    /// What an administrator should know about the cluster's protection. None of it is an error.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// The result of sending a test message.

@@ -1,5 +1,7 @@
 //! The cluster: its members, joining it, join tokens, settings.
 
+use std::collections::BTreeMap;
+
 use std::net::IpAddr;
 
 use jiff::Timestamp;
@@ -33,6 +35,9 @@ pub struct ClusterStatus {
     pub members: Vec<MemberInfo>,
     /// The current cluster settings.
     pub settings: ClusterSettings,
+    /// What an administrator should know about the cluster's protection. None of it is an error.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// A member in [`ClusterStatus`].
@@ -78,6 +83,11 @@ pub struct JoinRequirements {
     /// The overlay's range, which must not overlap the host's networks. Empty without an overlay.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub overlay_cidr: String,
+    /// The role that the caller's token assigns, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<NodeRole>,
+    /// See [`ClusterSettings::workers`].
+    pub workers: WorkerTrust,
 }
 
 /// A node's request to join the cluster.
@@ -126,7 +136,7 @@ pub struct JoinResponse {
     pub certificate: String,
     /// The CAs to trust, PEM, with the issuer first.
     pub authorities: String,
-    /// The data key of the cluster, base64.
+    /// The data keys of the cluster, base64. Empty for a restricted worker.
     pub data_key: Secret,
     /// Every member, itself included.
     pub members: Vec<Member>,
@@ -149,6 +159,9 @@ pub struct TokenCreate {
     /// members.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<String>,
+    /// Labels that the nodes get when they join, as if an administrator had set them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
 }
 
 impl Default for TokenCreate {
@@ -160,6 +173,7 @@ impl Default for TokenCreate {
             ttl_seconds: 3600,
             description: String::new(),
             endpoints: Vec::new(),
+            labels: BTreeMap::new(),
         }
     }
 }
@@ -270,11 +284,47 @@ pub struct ClusterSettings {
     /// Overrides `cluster.down_after` in the leader's configuration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub down_after_millis: Option<u64>,
+    /// What the nodes with the role `worker` hold and may do.
+    pub workers: WorkerTrust,
+}
+
+/// What the nodes with the role `worker` hold and may do.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum WorkerTrust {
+    /// They have a copy of everything, like managers, and only do not vote.
+    #[default]
+    Trusted,
+    /// They get only what their own replicas need, and can change nothing else.
+    Restricted,
+}
+
+impl WorkerTrust {
+    /// Returns the serialized name.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Trusted => "trusted",
+            Self::Restricted => "restricted",
+        }
+    }
+}
+
+impl ClusterSettings {
+    /// Returns whether a member with this role is a restricted worker.
+    pub fn restricts(&self, role: NodeRole) -> bool {
+        role == NodeRole::Worker && self.workers == WorkerTrust::Restricted
+    }
 }
 
 impl Default for ClusterSettings {
     fn default() -> Self {
-        Self { voters: 5, rebalance: Rebalance::Off, moves_per_minute: 10, down_after_millis: None }
+        Self {
+            voters: 5,
+            rebalance: Rebalance::Off,
+            moves_per_minute: 10,
+            down_after_millis: None,
+            workers: WorkerTrust::Trusted,
+        }
     }
 }
 
@@ -294,6 +344,34 @@ pub struct ClusterSettingsPatch {
     /// See [`ClusterSettings::down_after_millis`]; 0 removes the override.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub down_after_millis: Option<u64>,
+    /// See [`ClusterSettings::workers`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workers: Option<WorkerTrust>,
+}
+
+/// The key that encrypts confidential values, and the progress of its replacement.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DataKeyInfo {
+    /// Identifies the key in use. It reveals nothing about it.
+    pub id: String,
+    /// The step of the rotation.
+    pub state: DataKeyState,
+    /// The managers that this step waits for.
+    pub waits_for: Vec<String>,
+}
+
+/// The step of a rotation of the data key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum DataKeyState {
+    /// Everything is encrypted with the key in use.
+    #[default]
+    Stable,
+    /// The managers are fetching the new key.
+    Distributing,
+    /// The new key is in use, and the stored records are being encrypted with it.
+    Reencrypting,
 }
 
 #[cfg(test)]

@@ -285,6 +285,16 @@ endpoints! {
         access: Admin, since: Base, stale: false, timeout: true,
         query: (), body: Json<RotateRequest>, response: Json<AuthoritiesInfo>;
 
+    /// Show the data key's id and the progress of its rotation.
+    GET_DATA_KEY: Get "/api/v1/cluster/data-key",
+        access: Viewer, since: RestrictedWorkers, stale: true, timeout: true,
+        query: (), body: (), response: Json<DataKeyInfo>;
+
+    /// Start replacing the data key.
+    ROTATE_DATA_KEY: Post "/api/v1/cluster/data-key",
+        access: Admin, since: RestrictedWorkers, stale: false, timeout: true,
+        query: (), body: (), response: Json<DataKeyInfo>;
+
     // HTTP routes
 
     /// List HTTP routes with their ready replicas and certificates.

@@ -16,6 +16,8 @@ pub enum Code {
     Unauthenticated,
     /// The role does not allow it. 403.
     Forbidden,
+    /// The node is a restricted worker, and only a manager can answer. 403.
+    NotAManager,
     /// No such object, replica or route. 404.
     NotFound,
     /// The method does not exist on this path. 405.
@@ -50,7 +52,7 @@ impl Code {
         match self {
             Self::BadRequest => 400,
             Self::Unauthenticated => 401,
-            Self::Forbidden => 403,
+            Self::Forbidden | Self::NotAManager => 403,
             Self::NotFound => 404,
             Self::MethodNotAllowed => 405,
             Self::Conflict => 409,

@@ -40,9 +40,9 @@ pub use certificates::{
     TrustInfo, UserCreate, UserCreated,
 };
 pub use cluster::{
-    ClusterSettings, ClusterSettingsPatch, ClusterStatus, JoinRequest, JoinRequirements,
-    JoinResponse, MemberInfo, Rebalance, TokenCreate, TokenCreated, TokenInfo, TokenList,
-    TokenState, TransferRequest,
+    ClusterSettings, ClusterSettingsPatch, ClusterStatus, DataKeyInfo, DataKeyState, JoinRequest,
+    JoinRequirements, JoinResponse, MemberInfo, Rebalance, TokenCreate, TokenCreated, TokenInfo,
+    TokenList, TokenState, TransferRequest, WorkerTrust,
 };
 pub use dashboard::{DashboardLink, DashboardLinkCreate};
 pub use endpoint::{Endpoint, Method, Route};

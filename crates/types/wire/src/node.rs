@@ -161,6 +161,9 @@ pub struct NodeRemoved {
     /// The local admin certificate used for this request, which remains valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<CertificateInfo>,
+    /// Only for a restricted worker: the confidential objects that its replicas used last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<Vec<String>>,
 }
 
 /// Health of one component of the node.
@@ -185,6 +188,9 @@ pub struct Health {
     pub checks: Vec<HealthCheck>,
     /// The store.
     pub store: StoreInfo,
+    /// What an administrator should know about the cluster's protection. None of it is an error.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// Status of the replicated store.

@@ -37,5 +37,5 @@ fn run(step: &mut NodeStep) -> Result<()> {
         step.hosts.upgrade(host)?;
         step.hosts.wait_ready()?;
     }
-    Ok(())
+    step.hosts.restrict_workers()
 }

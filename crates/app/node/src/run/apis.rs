@@ -15,12 +15,14 @@ use super::{
 };
 use crate::{
     dashboard::DashboardServer, identity::Identity, listen::bind_addresses, repository, swarm,
-    telemetry, web_certificate::CertificateFiles,
+    telemetry, web_certificate::CertificateFiles, worker::LocalApi,
 };
 
 /// The running listeners.
 pub(super) struct Apis {
     pub(super) server: Server,
+    /// The credentials of the control API on a restricted worker.
+    pub(super) local: Option<Arc<LocalApi>>,
     pub(super) pages: Option<DashboardServer>,
     /// The requests of `docker swarm init`, `join` and `leave`.
     pub(super) membership_requests: mpsc::Receiver<MembershipRequest>,
@@ -43,6 +45,8 @@ impl Apis {
         certificate: Option<Arc<CertificateFiles>>,
         (socket, mounted): (&mut Socket, Listeners),
     ) -> anyhow::Result<Self> {
+        let local = identity.record.worker.then(|| LocalApi::open(config, identity).map(Arc::new));
+        let local = local.transpose()?;
         let (requests, membership_requests) = mpsc::channel(1);
         let host = swarm::host(config, requests);
         let docker =
@@ -70,7 +74,10 @@ impl Apis {
             authority_lifetime: config.certificates.authority,
             ..ServerConfig::new(bind_addresses(&config.api.listen))
         };
-        let tls = identity.tls.server_config()?;
+        let tls = match &local {
+            Some(local) => local.server_config()?,
+            None => identity.tls.server_config()?,
+        };
         let server =
             Server::start(server_config, tls, control.clone(), runtime.clone(), relays).await?;
         let bound = server.addresses().to_vec();
@@ -95,8 +102,12 @@ impl Apis {
                 telemetry.push(started);
             }
         }
-        identity.ensure_local_context(control, &bound)?;
+        match &local {
+            Some(local) => local.listens_on(&bound)?,
+            None => identity.ensure_local_context(control, &bound)?,
+        }
         Ok(Self {
+            local,
             server,
             pages: dashboard_server,
             membership_requests,

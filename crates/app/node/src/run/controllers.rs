@@ -11,6 +11,7 @@ use smr_leader::Leader;
 
 use crate::{
     cluster::{self, PeerNetwork},
+    key_rotation,
     probe::Pings,
     repository, route_certificates,
 };
@@ -63,17 +64,23 @@ impl Controllers {
             let control = handle.clone();
             Box::pin(async move { control.admin().run_expiry(EXPIRY_INTERVAL).await })
         });
+        let handle = control.clone();
+        let workers: smr_leader::Controller =
+            Arc::new(move |term| Box::pin(key_rotation::lead(handle.clone(), term)));
         Leader::start(smr_leader::Options {
             controllers: vec![
                 ("gitops", controller),
                 ("alerts", alerts),
                 ("certificates", certificates),
                 ("expiry", expiry),
+                ("workers", workers),
             ],
             control: control.clone(),
             pings: Arc::new(Pings {
                 peers: peer_network.peers.clone(),
                 store: control.store().clone(),
+                dispatcher: peer_network.dispatcher.clone(),
+                workers: Arc::default(),
             }),
             settings: cluster::leader_settings(config),
         })

@@ -11,7 +11,7 @@ use smr_network::{Network, has_own_network};
 use smr_runtime::{EngineRegistries, OwnImages, PeerImages};
 
 use super::container_sockets::{self, Listeners};
-use crate::{cluster::PeerNetwork, node_status};
+use crate::{cluster::PeerNetwork, node_status, worker::OwnWorkers};
 
 /// How long an unresponsive engine can delay the node's readiness.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,6 +62,9 @@ impl Workloads {
             &peer_network.dns_revisions,
             own_network,
         );
+        if let Some(applied) = peer_network.dns_revisions.get() {
+            applied.set_workers(Arc::new(OwnWorkers(peer_network.dispatcher.clone())));
+        }
         let past_logs = PastLogs::open(config.data.dir.join("logs"))
             .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
         let volume_seeds = VolumeSeeds::open(config.data.dir.join("seeds"))

@@ -135,6 +135,9 @@ async fn leave(base: &Config, control: &Control, force: bool, actor: &Actor) -> 
 }
 
 async fn remove_self(control: &Control, actor: &Actor) -> anyhow::Result<()> {
+    if let Some(manager) = control.manager() {
+        return Ok(manager.leave().await?);
+    }
     let (admin, id, name) = (control.admin(), control.node_id(), control.node_name());
     // If `smrctl` formed the cluster, it has no swarm record. Create one, so that the swarm stays
     // active when only one member remains.

@@ -27,7 +27,8 @@ pub(super) const STAGING: &str = "next";
 const READY: &str = "next.ready";
 const MOVING: &str = "next.moving";
 /// The entries that belong to an identity. Other entries, such as the lock and the log, stay.
-const STATE: [&str; 11] = [
+const STATE: [&str; 12] = [
+    crate::worker::MIRROR,
     "node.json",
     "pki",
     "store",

@@ -37,7 +37,7 @@ impl Control {
         image_volumes: &[String],
     ) -> Result<Vec<Warning>, Error> {
         let mut notes = Vec::new();
-        if self.members()?.len() < 2 {
+        if self.with_nodes(|nodes| nodes.members.len())? < 2 {
             return Ok(Vec::new());
         }
         let stored = self.scan(OBJECTS.of_kind(Kind::Volume).query())?.kvs;

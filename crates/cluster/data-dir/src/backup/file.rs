@@ -76,7 +76,7 @@ pub(crate) struct CheckedBackup {
 impl CheckedBackup {
     /// Returns whether the file was written with this data key and has not been modified.
     pub(crate) fn is_authentic(&self, key: &DataKey) -> bool {
-        self.origin.is_some() && key.fingerprint(MAC_LABEL, &self.hash).as_bytes() == self.mac
+        self.origin.is_some() && key.verifies(MAC_LABEL, &self.hash, &self.mac)
     }
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn finish(path: &Path, origin: &BackupOrigin, key: &DataKey) -> anyho
     hash.update(&text);
     hash.update(&size);
     let hash = hash.finish();
-    let mac = key.fingerprint(MAC_LABEL, hash.as_ref());
+    let mac = key.sign(MAC_LABEL, hash.as_ref());
     let end = [&text, &size[..], hash.as_ref(), mac.as_bytes(), MAGIC].concat();
     file.write_all(&end).and_then(|()| file.sync_all()).with_context(failed)
 }

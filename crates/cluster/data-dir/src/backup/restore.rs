@@ -80,6 +80,8 @@ pub fn restore_backup(
             swap.put_aside(&pki)?;
             ensure_private_dir(&pki)?;
             swap.record_created(&pki);
+        }
+        if let Some(key) = &key {
             key.save(&data_key_path(config))?;
         }
         swap.put_aside(&data.join(record::RECORD_FILE))?;
@@ -132,11 +134,10 @@ fn require_authentic(
     )
 }
 
-/// Returns whether `key` is the node's current data key.
+/// Returns whether `key` and the node's data key are those of one cluster.
 fn is_current_data_key(key: &DataKey, config: &Config) -> anyhow::Result<bool> {
-    let digest = |key: &DataKey| key.fingerprint("same", b"");
-    Ok(DataKey::load(&data_key_path(config))?
-        .is_some_and(|current| digest(&current) == digest(key)))
+    let current = DataKey::load(&data_key_path(config))?;
+    Ok(current.is_some_and(|current| current.has(&key.id()) || key.has(&current.id())))
 }
 
 /// Builds the restored node's record. A member of the same cluster keeps its ID. Any other node
@@ -163,6 +164,7 @@ fn restored_record(
         joined: false,
         epoch: previous.map_or(0, |it| it.epoch).max(origin.map_or(0, |it| it.epoch)),
         alone: true,
+        worker: false,
         members: std::collections::BTreeMap::new(),
     }
 }

@@ -136,6 +136,9 @@ impl WatchStream {
         };
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
         let target = self.shared.target(key, &request.range_end);
+        if let Err(denied) = self.shared.check_views(&target) {
+            return self.refuse(NO_WATCH, denied.message()).await;
+        }
         let opened = match open(&self.shared, &target, request.start_revision) {
             Ok(opened) => opened,
             Err(error) => return self.end(status::from_store_error(error)).await,

@@ -22,7 +22,7 @@ use super::{
     handler::{PeerClient, handle},
 };
 use crate::{
-    Body, caller,
+    Body, Membership, caller,
     connection::{BULK_SEND_BUFFER_BYTES, CONNECTION_WINDOW, SEND_BUFFER_BYTES, STREAM_WINDOW},
     protocol::{H1, H2, H2_BULK},
 };
@@ -78,8 +78,9 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
         Ok(caller) => ClientId::Named(caller.id.to_string()),
         Err(_) => ClientId::Address(connection.address.ip()),
     };
-    let is_rejected =
-        caller.as_ref().is_ok_and(|it| shared.service.membership(it, None).is_excluded());
+    let membership = caller.as_ref().ok().map(|it| shared.service.membership(it, None));
+    let is_rejected = membership.as_ref().is_some_and(Membership::is_excluded);
+    let is_manager = membership == Some(Membership::Member);
     let client = Arc::new(PeerClient { caller, is_known: AtomicBool::new(false) });
     if is_rejected {
         // Serve it briefly, so that it learns why it is rejected, under the limits for
@@ -90,7 +91,7 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
             .await;
         return;
     }
-    let pass = connection.admit(id, Priority::Normal);
+    let pass = connection.admit(id, if is_manager { Priority::High } else { Priority::Normal });
     let Some(_pass) = pass.filter(|pass| pass.refusal().is_none()) else {
         tracing::warn!(peer.address = %connection.address, "too many connections from other nodes");
         return;

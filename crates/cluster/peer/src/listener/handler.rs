@@ -20,6 +20,8 @@ use crate::{
 
 /// Maximum size of a message other than a store RPC.
 const MAX_MESSAGE_BYTES: usize = 256 << 10;
+/// Maximum size of a worker's request: the largest transaction, with room for its encoding.
+const MAX_WORKER_REQUEST_BYTES: usize = 4 << 20;
 
 /// A rejection with its explanation.
 struct Refused(Refusal, String);
@@ -57,7 +59,10 @@ pub(super) async fn handle(
     request: Request<Incoming>,
 ) -> Response<Body> {
     let result = match admit(shared, &client.caller, &request) {
-        Ok(caller) => {
+        Ok((caller, delay)) => {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
             if client.is_known.swap(true, Relaxed) {
                 shared.peers.record_contact(caller.id);
             } else {
@@ -85,12 +90,13 @@ pub(super) async fn handle(
     }
 }
 
-/// Checks the headers and the caller's membership, and returns the caller if it is admitted.
+/// Checks the headers and the caller's membership, and returns the caller if it is admitted, with
+/// the time for which its request must wait.
 fn admit<'a>(
     shared: &Shared,
     caller: &'a Result<Caller, String>,
     request: &Request<Incoming>,
-) -> Result<&'a Caller, Refused> {
+) -> Result<(&'a Caller, Duration), Refused> {
     let caller = caller.as_ref().map_err(|text| Refused(Refusal::Role, text.clone()))?;
     let headers = request.headers();
     let (major, minor) = protocol::PROTOCOL;
@@ -126,7 +132,9 @@ fn admit<'a>(
         return Err(Refused(Refusal::Node, text));
     }
     let run = Run::parse(header_text(headers, &protocol::RUN));
-    require_member(shared, caller, shared.service.membership(caller, run.as_ref()))?;
+    let membership = shared.service.membership(caller, run.as_ref());
+    let is_worker = membership == Membership::Worker || !caller.identity.role.is_node();
+    require_member(shared, caller, membership)?;
     if request.uri().path() != protocol::ENROL && caller.is_expired() {
         let text = format!(
             "the certificate of node `{}` expired at {}; the node must request a new one",
@@ -134,13 +142,24 @@ fn admit<'a>(
         );
         return Err(Refused(Refusal::Expired, text));
     }
-    Ok(caller)
+    if !is_worker {
+        return Ok((caller, Duration::ZERO));
+    }
+    if !protocol::is_for_workers(request.uri().path()) {
+        let text =
+            format!("node `{}` is a restricted worker; only managers may do this", caller.id);
+        return Err(Refused(Refusal::Role, text));
+    }
+    let delay = shared.worker_rates.delay(caller.id).ok_or_else(|| {
+        Refused(Refusal::Message, format!("node `{}` sends too many requests", caller.id))
+    })?;
+    Ok((caller, delay))
 }
 
 /// Rejects a caller that is not a member.
 fn require_member(shared: &Shared, caller: &Caller, membership: Membership) -> Result<(), Refused> {
     match membership {
-        Membership::Member => Ok(()),
+        Membership::Member | Membership::Worker => Ok(()),
         Membership::Removed(text) => Err(Refused(Refusal::Removed, text)),
         Membership::Outlived(text) => Err(Refused(Refusal::Outlived, text)),
         Membership::Revoked(text) => Err(Refused(Refusal::Revoked, text)),
@@ -197,6 +216,14 @@ async fn route(
         protocol::REQUESTS => {
             let replica = parse(request, limits.message_timeout).await?;
             json(&shared.service.wait_for_requests(caller.id, replica).await)
+        }
+        protocol::WORKER_REQUEST => {
+            let body = read(request, MAX_WORKER_REQUEST_BYTES, limits.message_timeout).await?;
+            Ok(Response::new(body::full(shared.service.worker_request(caller, body).await?)))
+        }
+        protocol::WORKER_FEED => {
+            let body = read(request, MAX_MESSAGE_BYTES, limits.message_timeout).await?;
+            Ok(Response::new(body::from_stream(shared.service.worker_feed(caller, body).await?)))
         }
         protocol::ALIVE => Ok(Response::new(body::empty())),
         protocol::REGISTER => {

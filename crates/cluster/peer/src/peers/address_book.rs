@@ -54,6 +54,10 @@ impl AddressBook {
         peers.get(&target).cloned().ok_or(PeerError::NoAddress { target })
     }
 
+    pub(super) fn is_worker(&self, id: u64) -> bool {
+        self.revoked.get().is_some_and(|it| it.is_worker(id))
+    }
+
     /// Returns all nodes.
     pub(super) fn all(&self) -> Vec<Arc<Peer>> {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);

@@ -40,13 +40,23 @@ impl Peers {
         target: u64,
         request: &ImageRequest,
     ) -> Result<ImageStream, PeerError> {
+        self.open_stream(target, protocol::IMAGE, encode(request), FIRST_BYTE_TIMEOUT).await
+    }
+
+    /// Sends a request whose response is a stream, and waits up to `limit` for it to begin.
+    pub(super) async fn open_stream(
+        &self,
+        target: u64,
+        path: &str,
+        body: Vec<u8>,
+        limit: Duration,
+    ) -> Result<ImageStream, PeerError> {
         let peer = self.inner.book.find(target)?;
-        let request = self.inner.request(target, uri(protocol::IMAGE), body::full(encode(request)));
-        let sent =
-            tokio::time::timeout(FIRST_BYTE_TIMEOUT, peer.api.send(&peer.target, request)).await;
+        let request = self.inner.request(target, uri(path), body::full(body));
+        let sent = tokio::time::timeout(limit, peer.api.send(&peer.target, request)).await;
         let response = match sent {
             Ok(response) => response,
-            Err(_) => Err(PeerError::TimedOut { target, after: FIRST_BYTE_TIMEOUT }),
+            Err(_) => Err(PeerError::TimedOut { target, after: limit }),
         };
         match &response {
             Ok(_) => peer.counters.record_response(None),
@@ -55,7 +65,7 @@ impl Peers {
         let response = response?;
         if response.status() != StatusCode::OK {
             self.inner.receive(target, response).await?;
-            return Err(PeerError::BadResponse { target, expected: "an image" });
+            return Err(PeerError::BadResponse { target, expected: "a stream" });
         }
         Ok(BodyDataStream::new(response.into_body()).map_err(io::Error::other).boxed())
     }

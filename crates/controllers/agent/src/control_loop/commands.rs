@@ -78,6 +78,7 @@ impl ControlLoop {
         let used = self.controller.needed_volumes();
         let mut desired =
             Desired::from_definitions(definitions, unreadable, used, &self.deps.network.borrow());
+        desired.keep_volumes(self.controller.outlines());
         desired.revision = self.controller.infrastructure_revision();
         self.controller.networks_lost(&desired.lost_bridges);
         self.deps.desired.send_if_modified(|current| {

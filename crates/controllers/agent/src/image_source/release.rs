@@ -172,7 +172,7 @@ impl ImageSource {
     /// Records what [`record_running`](Self::record_running) found for a replica, if that is pending.
     async fn record_containers(&self, replica: &ReplicaKey) {
         let unrecorded = || self.unrecorded.lock().unwrap_or_else(PoisonError::into_inner);
-        let containers = unrecorded().get(replica).filter(|_| self.has_leader()).cloned();
+        let containers = unrecorded().get(replica).filter(|_| self.can_record()).cloned();
         for container in containers.iter().flatten() {
             self.record_container(container).await;
         }
@@ -230,7 +230,7 @@ impl ImageSource {
         let Some(object) = object.filter(|it| records(it, tag)) else { return Ok(None) };
         let images = match object.inputs.recorded.0.get(tag) {
             Some(images) => images.clone(),
-            None if !self.has_leader() => TagImages::default(),
+            None if !self.can_record() => TagImages::default(),
             None => {
                 self.control.record_image(&key, generation, tag, |_| ()).await.unwrap_or_default()
             }
@@ -241,7 +241,7 @@ impl ImageSource {
     /// Records `image`, unless another node was faster. Containers must also start without a quorum,
     /// so a failure only leaves the tag unrecorded.
     async fn record(&self, release: &mut ReleaseTag<'_>, image: &RecordedImage) {
-        if !self.has_leader() {
+        if !self.can_record() {
             return;
         }
         let image = &RecordedImage { time: Some(jiff::Timestamp::now()), ..image.clone() };
@@ -404,8 +404,10 @@ impl ImageSource {
         Ok(platform_arch(self.machine.get_or_try_init(machine).await?))
     }
 
-    fn has_leader(&self) -> bool {
-        self.control.store().leadership().borrow().leader.is_some()
+    /// A restricted worker records nothing: it would choose the image of other nodes' replicas.
+    fn can_record(&self) -> bool {
+        let has_leader = self.control.store().leadership().borrow().leader.is_some();
+        has_leader && !self.control.is_restricted_worker()
     }
 }
 

@@ -169,6 +169,7 @@ pub(crate) fn lead(control: &Control, net: &FakeNet) -> Leader {
 pub(crate) async fn admit(control: &Control, id: u64) {
     let now = Timestamp::now();
     let member = Member {
+        restricted: false,
         id,
         name: format!("node-{id}"),
         peer: format!("host-{id}:9212"),
@@ -185,6 +186,7 @@ pub(crate) async fn admit(control: &Control, id: u64) {
 /// Reports whether a node's engine is ready.
 pub(crate) async fn tell_engine(control: &Control, id: u64, engine_ready: bool) {
     let status = NodeStatus {
+        restricts_workers: false,
         id,
         name: format!("node-{id}"),
         addresses: Vec::new(),

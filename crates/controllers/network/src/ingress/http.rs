@@ -82,6 +82,11 @@ impl HttpServer {
         self.listening.keys().copied().collect()
     }
 
+    /// Returns the ports for routes.
+    pub(super) fn configured_ports(&self) -> impl Iterator<Item = HostPort> {
+        self.configured.keys().copied()
+    }
+
     pub(super) fn set_certificates(&mut self, served: &Served) {
         self.certificates.update(served, &self.proxy);
     }

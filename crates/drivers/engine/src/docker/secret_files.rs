@@ -46,7 +46,7 @@ fn create_own(dir: &Path, restrict: fn(u32) -> u32) -> io::Result<()> {
 }
 
 /// Returns whether the files in a directory exist only in memory.
-pub(super) fn is_in_memory(dir: &Path) -> io::Result<bool> {
+pub fn is_in_memory(dir: &Path) -> io::Result<bool> {
     Ok(MEMORY_FILE_SYSTEMS.contains(&(rustix::fs::statfs(dir)?.f_type as u32)))
 }
 

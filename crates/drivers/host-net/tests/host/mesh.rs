@@ -54,6 +54,7 @@ fn node() {
         for line in std::io::stdin().lock().lines() {
             let reports: Reports = serde_json::from_str(&line.unwrap()).unwrap();
             let view = PlanInput {
+                restricted: &Default::default(),
                 me: node.into(),
                 config: &config,
                 leases: &leases(),

@@ -70,7 +70,7 @@ async fn stall(store: &Store) -> mpsc::Sender<()> {
         let _ = begin.send(());
         let _ = released.recv();
     };
-    store.inner().wal.append([], Box::new(wait));
+    store.inner().unwrap().wal.append([], Box::new(wait));
     // Wait until the thread blocks: earlier requests could be batched with this one.
     begun.await.unwrap();
     release
@@ -119,7 +119,7 @@ async fn a_write_on_a_stalled_disk_is_soon_in_doubt_and_kept_if_replicated() {
     let [one, two, three] = three(dir.path(), &wires).await;
     let release = stall(&one).await;
     let doubtful = one.put("/a", "1").await;
-    let limit = one.inner().cluster.propose_timeout;
+    let limit = one.inner().unwrap().cluster.propose_timeout;
     let is_soon = matches!(doubtful, Err(Error::Unknown { after }) if after < limit);
     assert!(is_soon, "{doubtful:?}");
     until("another one leads", || two.is_leader() || three.is_leader()).await;

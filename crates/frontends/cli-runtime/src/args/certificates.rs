@@ -27,6 +27,18 @@ pub enum CertCommand {
         and routes;\nclients of private names then need the new `cert root`."
     )]
     RotateCa(RotateArgs),
+    /// Replace the key that encrypts secrets, variables and backups; no container restarts
+    RotateDataKey(RotateDataKeyArgs),
+}
+
+/// Arguments of `cert rotate-data-key`.
+#[derive(Debug, Args)]
+pub struct RotateDataKeyArgs {
+    /// How long to wait; the rotation continues afterwards
+    #[arg(long, value_name = "DURATION", default_value = "2m")]
+    pub timeout: Seconds,
+    #[command(flatten)]
+    pub output: OutputArg,
 }
 
 /// Arguments of `cert ls`.

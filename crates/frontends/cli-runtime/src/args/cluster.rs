@@ -119,7 +119,7 @@ pub enum ClusterCommand {
         after_help = "Examples:\n  smrctl cluster settings\n  smrctl cluster settings voters=3 \
         rebalance=on-join\n  smrctl cluster settings down_after=10s       # `default` uses the leader's \
         configuration\n\nSettings: voters (odd, 1 to 9), rebalance (off, on-join, continuous), moves_per_minute (1 to \
-        1000),\ndown_after (1s to 10m, or default)"
+        1000),\ndown_after (1s to 10m, or default), workers (trusted, restricted)"
     )]
     Settings(SettingsArgs),
 }
@@ -184,6 +184,9 @@ pub struct TokenCreateArgs {
     /// ready nodes
     #[arg(long = "endpoint", value_name = "URL")]
     pub endpoints: Vec<String>,
+    /// Label that the nodes get when they join; may be repeated
+    #[arg(long = "label", value_name = "KEY=VALUE")]
+    pub labels: Vec<String>,
     /// Print only the token
     #[arg(long, short)]
     pub quiet: bool,
@@ -197,6 +200,25 @@ pub struct TokenRmArgs {
     /// Id of the token, as shown by `token ls`
     #[arg(value_name = "ID")]
     pub id: String,
+}
+
+/// What workers hold and may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum WorkersArg {
+    /// As the cluster's settings say; by default, everything
+    Trusted,
+    /// Only what their own replicas need
+    Restricted,
+}
+
+impl WorkersArg {
+    /// Returns the value for `cluster.workers`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Trusted => "trusted",
+            Self::Restricted => "restricted",
+        }
+    }
 }
 
 /// The role of a joining node.

@@ -97,6 +97,9 @@ pub struct MachineSetupArgs {
     /// Label of the node; may be repeated
     #[arg(long = "label", value_name = "KEY=VALUE")]
     pub labels: Vec<String>,
+    /// What the cluster's workers hold and may do
+    #[arg(long, value_enum, value_name = "TRUST")]
+    pub workers: Option<super::WorkersArg>,
     /// Linux binary, release archive or release directory; needed if neither this binary nor a node
     /// suits the host
     #[arg(long, value_name = "FILE|DIR")]

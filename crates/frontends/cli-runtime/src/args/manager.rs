@@ -65,6 +65,9 @@ pub struct PrepareArgs {
     /// Role to join with
     #[arg(long, value_name = "ROLE", requires = "token_file")]
     pub role: Option<RoleArg>,
+    /// What the cluster's workers hold and may do
+    #[arg(long, value_enum, value_name = "TRUST", requires = "starts")]
+    pub workers: Option<super::WorkersArg>,
     /// Name of the node; the host name by default
     #[arg(long, value_name = "NAME", requires = "starts")]
     pub name: Option<String>,
@@ -208,6 +211,9 @@ pub struct ManagerStartArgs {
     /// File with a join token; alternatively, set SMR_JOIN_TOKEN
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
+    /// What the cluster's workers hold and may do
+    #[arg(long, value_enum, value_name = "TRUST")]
+    pub workers: Option<super::WorkersArg>,
     /// Additional flags as a single string, for old scripts
     #[arg(
         short = 'x',

@@ -71,6 +71,9 @@ pub struct OverrideArgs {
     /// Role to join with
     #[arg(long, value_enum, value_name = "ROLE")]
     pub role: Option<RoleArg>,
+    /// What the cluster's workers hold and may do
+    #[arg(long, value_enum, value_name = "TRUST")]
+    pub workers: Option<super::WorkersArg>,
     /// Address to listen on for other nodes; may be repeated
     #[arg(long, value_name = "IP:PORT")]
     pub cluster_listen: Vec<String>,

@@ -46,6 +46,7 @@ impl Error {
             }
             Self::Definitions { issues } | Self::Variables { issues } => issues.clone(),
             Self::WaitTimeout { missing: lines, .. }
+            | Self::DataKeyTimeout { nodes: lines, .. }
             | Self::CaRotationTimeout { nodes: lines, .. } => lines.clone(),
             Self::NetworkRangeInUse { reasons, .. } => reasons.clone(),
             Self::ReplicasFailed { failed }

@@ -289,6 +289,7 @@ mod tests {
 
     fn member(id: u64) -> Member {
         Member {
+            restricted: false,
             id,
             name: format!("node-{id}"),
             peer: format!("node-{id}.example.com:9212"),

@@ -174,7 +174,9 @@ fn summary(info: &AuthoritiesInfo) -> Vec<String> {
     }
     if !info.exposed_to.is_empty() {
         let nodes = info.exposed_to.join(", ");
-        lines.push(format!("removed nodes that have the key of the signing CA: {nodes}"));
+        lines.push(format!(
+            "removed or restricted nodes that had the key of the signing CA: {nodes}"
+        ));
     }
     lines
 }

@@ -23,7 +23,7 @@ pub async fn drain(
     let id = client.node(node).await?.status.id;
     // List the replicas first: after the drain, moved ones only show their new node.
     let query = ReplicaQuery::default();
-    let before = client.replicas(&query).await?.items;
+    let before = if wait.is_some() { client.replicas(&query).await?.items } else { Vec::new() };
     let change = NodePatch { availability: Some(Availability::Drain), ..NodePatch::default() };
     let changing = client.patch_node(node, &change);
     let mut view = with_progress_note(settings, "updating the node", changing).await?;

@@ -200,6 +200,7 @@ mod tests {
             node: node(2, "0.1.0", 10),
             program: program("old", "0.1.0"),
             cluster: ClusterStatus {
+                notes: Vec::new(),
                 leader: Some(1),
                 voters,
                 quorum: 2,

@@ -14,7 +14,7 @@ import { eventLine, isStep } from "./events.js";
 /** @param {import("../address.js").Address} address @param {Known} known */
 export function overview({ query }, known) {
   const all = [...lists.nodes.values()];
-  if (known.workloads.length === 0) return [h("h1", null, "Overview"), (known.needs.length > 0 || polled("alerts")?.problem) && problems(known), first(), cluster(all)];
+  if (known.workloads.length === 0) return [h("h1", null, "Overview"), (known.needs.length > 0 || polled("alerts")?.problem) && problems(known) || notes(), first(), cluster(all)];
   const sum = (/** @type {"ready" | "wanted"} */ what) => known.workloads.reduce((total, work) => total + work[what], 0);
   const trouble = known.needs.filter((need) => need.kind === "containers" && need.level === "bad").reduce((total, need) => total + need.count, 0);
   const up = all.filter((node) => nodeState(node).level === "good").length;
@@ -47,8 +47,11 @@ function problems(known, open) {
       : needs.length === 0 && h("p", { key: "calm", class: "calm" }, pill("good", "healthy"), " Everything is running normally."),
     needs.slice(0, 50).map((need) => needRow(need, known, open)),
     needs.length > 50 && h("p", null, `${needs.length - 50} more: `, link(`${to("workloads")}?state=bad`, "all failing workloads"), ", ", link(to("alerts"), "all alerts")),
+    notes(),
     alerts?.receivers?.length === 0 && h("p", { key: "receivers", class: "dim" }, "Alerts are not sent anywhere. ", link(to("alerts"), "Add a receiver")));
 }
+
+const notes = () => (polled("alerts")?.notes ?? []).map((note) => h("p", { key: note, class: "dim" }, `Note: ${note}`));
 
 /** @param {Need} need @param {Known} known @param {string} [open] */
 export function needRow(need, known, open) {

@@ -201,7 +201,7 @@ impl Cluster {
         let description = token_description(name);
         let ttl_seconds = TOKEN_LIFETIME.as_secs();
         let request =
-            TokenCreate { role, uses: 1, ttl_seconds, description, endpoints: Vec::new() };
+            TokenCreate { role, uses: 1, ttl_seconds, description, ..TokenCreate::default() };
         block_on(async { Ok(self.client()?.create_token(&request).await?) })
     }
 
@@ -215,17 +215,20 @@ impl Cluster {
         &self,
         settings: &Settings,
         connection: &Connection,
+        labels: &std::collections::BTreeMap<String, String>,
     ) -> Result<bool, Error> {
         let machine = connection.machine();
         let nodes = self.wait_until_ready(&machine.name)?;
         if let Ok(context) = settings.contexts.get(self.context.name()) {
             remember_nodes(&settings.contexts, &context, &nodes);
         }
-        let patch = NodePatch { machine: Some(machine.access()), ..NodePatch::default() };
-        if nodes
-            .iter()
-            .any(|node| node.status.name == machine.name && node.machine == patch.machine)
-        {
+        let node = nodes.iter().find(|node| node.status.name == machine.name);
+        // The labels in the configuration of a restricted worker count only as those of its engine.
+        let mut labels = labels.clone();
+        labels
+            .retain(|name, value| node.is_some_and(|it| it.status.labels.get(name) != Some(value)));
+        let patch = NodePatch { machine: Some(machine.access()), labels, ..NodePatch::default() };
+        if patch.labels.is_empty() && node.is_some_and(|node| node.machine == patch.machine) {
             return Ok(false);
         }
         match block_on(async { Ok(self.client()?.patch_node(&machine.name, &patch).await?) }) {

@@ -184,7 +184,7 @@ impl<'a> Setup<'a> {
                 } else {
                     self.join(cluster, &mut prepare, plan, &facts, &ssh_addresses)?
                 };
-                has_changed = cluster.finish(self.settings, connection)?;
+                has_changed = cluster.finish(self.settings, connection, &self.request.labels)?;
                 facts
             }
             None => {
@@ -210,7 +210,11 @@ impl<'a> Setup<'a> {
                 connection.note(&format!("the active context is now `{}`", context.name()));
                 machine.context = Some(context.name().to_owned());
                 machines.save(&machine)?;
-                Cluster::new(self.settings, context)?.finish(self.settings, connection)?;
+                Cluster::new(self.settings, context)?.finish(
+                    self.settings,
+                    connection,
+                    &self.request.labels,
+                )?;
                 has_changed = true;
             }
             Target::Standalone => {
@@ -239,6 +243,7 @@ impl<'a> Setup<'a> {
             name: machine.name.clone(),
             cluster: self.target.cluster().map(|cluster| cluster.id.clone()).unwrap_or_default(),
             worker: *role == NodeRole::Worker,
+            restricts_workers: setup.workers == Some(smr_cli_runtime::args::WorkersArg::Restricted),
             labels: labels.clone(),
             user: self.host.user.clone(),
             // Membership of the group `docker` is equivalent to passwordless root. If the user's

@@ -1,6 +1,7 @@
 //! Alerts and test notifications.
 
 use axum::extract::State;
+use smr_cluster_admin::ControlExt as _;
 use smr_wire::{AlertList, AlertTest};
 
 use crate::{
@@ -10,7 +11,8 @@ use crate::{
 };
 
 pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<AlertList>, Failure> {
-    Ok(Json(control.alerts().await?))
+    let list = control.alerts().await?;
+    Ok(Json(AlertList { notes: control.admin().notes(), ..list }))
 }
 
 pub(super) async fn test(State(api): State<Api>) -> Result<Json<AlertTest>, Failure> {

@@ -5,9 +5,9 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use smr_cluster_admin::ControlExt as _;
 use smr_wire::{
-    AuthoritiesInfo, CertificateAnswer, CertificateList, CertificateRequest, RevokeRequest,
-    RevokeResponse, RotateRequest, TokenCreate, TokenCreated, TokenInfo, TokenList, UserCreate,
-    UserCreated,
+    AuthoritiesInfo, CertificateAnswer, CertificateList, CertificateRequest, DataKeyInfo,
+    RevokeRequest, RevokeResponse, RotateRequest, TokenCreate, TokenCreated, TokenInfo, TokenList,
+    UserCreate, UserCreated,
 };
 
 use crate::{
@@ -109,4 +109,18 @@ pub(super) async fn rotate(
         smr_certificates::replace_route_keys(&api.control, &actor).await?;
     }
     Ok(Json(info))
+}
+
+pub(super) async fn data_key(
+    ReadControl(control): ReadControl,
+) -> Result<Json<DataKeyInfo>, Failure> {
+    Ok(Json(control.admin().data_key_info().await?))
+}
+
+pub(super) async fn rotate_data_key(
+    State(api): State<Api>,
+    caller: Caller,
+) -> Result<Json<DataKeyInfo>, Failure> {
+    api.control.admin().rotate_data_key(&caller.actor()).await?;
+    Ok(Json(api.control.admin().data_key_info().await?))
 }

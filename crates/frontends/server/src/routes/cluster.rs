@@ -28,6 +28,7 @@ pub(super) async fn status(
     ReadControl(control): ReadControl,
 ) -> Result<Json<ClusterStatus>, Failure> {
     let mut status = control.cluster_status().await?;
+    status.notes = control.admin().notes();
     if let Some(reachability) = Reachability::probe(&api, &control).await {
         reachability.set_member_health(&mut status);
     }
@@ -132,7 +133,10 @@ pub(super) async fn remove_node(
     let node = api.control.node(&path.node).await?;
     let (actor, now) = (caller.actor(), Timestamp::now());
     let own = Some(caller.identity());
+    let is_restricted = api.control.member(node.status.id)?.is_some_and(|it| it.restricted);
+    let held = is_restricted.then(|| api.control.secrets_of_node(node.status.id)).transpose()?;
+    let held = held.map(|keys| keys.iter().map(ToString::to_string).collect());
     let RemovedNode { revoked, kept, .. } =
         api.control.admin().remove_node(&path.node, query.force, &actor, now, own).await?;
-    Ok(Json(NodeRemoved { node, revoked, kept }))
+    Ok(Json(NodeRemoved { node, revoked, kept, held }))
 }

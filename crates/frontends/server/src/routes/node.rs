@@ -4,6 +4,7 @@ use axum::{body::Body, extract::State, response::Response};
 use futures_util::StreamExt as _;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde::Deserialize;
+use smr_cluster_admin::ControlExt as _;
 use smr_wire::{ApiError, Code, Health, NetworkStatus, NetworkTrace, Version, routes};
 use tokio_util::io::ReaderStream;
 
@@ -15,7 +16,7 @@ use crate::{
 };
 
 pub(super) async fn health(State(api): State<Api>) -> (StatusCode, Json<Health>) {
-    let health = api.runtime.node.health().await;
+    let health = Health { notes: api.control.admin().notes(), ..api.runtime.node.health().await };
     let status = if health.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(health))
 }

@@ -92,7 +92,12 @@ impl World {
     fn write(&mut self, node: u64, verdict: Health, cause: Option<DownCause>) {
         self.detector.health_written(node, verdict, cause);
         let down_by_engine = cause == Some(DownCause::Engine);
-        let standing = MemberState { health: Some(verdict), down_by_engine, engine_down: false };
+        let standing = MemberState {
+            is_restricted: false,
+            health: Some(verdict),
+            down_by_engine,
+            engine_down: false,
+        };
         self.nodes.insert(node, standing);
     }
 

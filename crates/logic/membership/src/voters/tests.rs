@@ -10,6 +10,7 @@ fn now() -> Timestamp {
 
 fn member(id: u64, role: NodeRole) -> Member {
     Member {
+        restricted: false,
         id,
         name: format!("node-{id}"),
         peer: format!("host-{id}:9212"),

@@ -21,6 +21,7 @@ impl Net {
 
     fn view(&self, me: u64) -> PlanInput<'_> {
         PlanInput {
+            restricted: &NONE,
             me,
             config: &self.config,
             leases: &self.leases,
@@ -43,6 +44,8 @@ impl Net {
         self.leases.insert(subnet(node), lease);
     }
 }
+
+static NONE: BTreeSet<u64> = BTreeSet::new();
 
 fn key(node: u8) -> PublicKey {
     PublicKey([node; 32])
@@ -205,6 +208,7 @@ fn vxlan_peers_come_from_their_leases() {
     let mut net = Net::new(1);
     net.leases.insert(subnet(2), Lease::vxlan(2, [10, 77, 0, 2].into(), 1, [2, 0, 0, 0, 0, 2]));
     let view = PlanInput {
+        restricted: &NONE,
         me: 1,
         config: &net.config,
         leases: &net.leases,
@@ -235,6 +239,7 @@ fn gateways_are_peer_addresses_and_other_backends_are_reported() {
     let isolated = Lease::host_gw(2, [10, 77, 0, 2].into()).for_network("back");
     net.leases.extend([(subnet(128), isolated), (subnet(129), other.for_network("back"))]);
     let view = PlanInput {
+        restricted: &NONE,
         me: 1,
         config: &net.config,
         leases: &net.leases,

@@ -92,7 +92,7 @@ proptest! {
         }
         let (reports, down) = (Reports::new(), BTreeSet::new());
         for me in 1..7 {
-            let view = PlanInput { me, config: &config, leases: &leases, reports: &reports, down: &down };
+            let view = PlanInput { restricted: &Default::default(), me, config: &config, leases: &leases, reports: &reports, down: &down };
             let plan = plan(&view);
             prop_assert_eq!(plan.problems.len(), 0);
             for (subnet, lease) in leases.iter().filter(|(_, it)| it.node() != Some(me)) {

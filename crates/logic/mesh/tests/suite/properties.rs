@@ -51,7 +51,19 @@ fn plans(
     let config = config();
     nodes
         .iter()
-        .map(|me| (*me, plan(&PlanInput { me: *me, config: &config, leases, reports, down })))
+        .map(|me| {
+            (
+                *me,
+                plan(&PlanInput {
+                    restricted: &Default::default(),
+                    me: *me,
+                    config: &config,
+                    leases,
+                    reports,
+                    down,
+                }),
+            )
+        })
         .collect()
 }
 

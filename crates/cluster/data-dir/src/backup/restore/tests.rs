@@ -91,6 +91,7 @@ async fn on_a_fresh_machine_the_file_and_its_passphrase_are_enough() {
         joined: false,
         epoch: 7,
         alone: true,
+        worker: false,
         members: std::collections::BTreeMap::new(),
     };
     assert_eq!(record, expected);
@@ -120,6 +121,7 @@ async fn existing_data_is_moved_aside_and_a_member_keeps_its_identity() {
         joined: true,
         epoch: 9,
         alone: false,
+        worker: false,
         members: std::collections::BTreeMap::new(),
     };
     of("another").save(data).unwrap();

@@ -220,7 +220,14 @@ impl Node {
         let leases: Leases = (1..=3).map(|id| (subnet(id), lease(id))).collect();
         let config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, self.backend);
         let (id, me, down) = (self.id, self.id.into(), BTreeSet::new());
-        let view = PlanInput { me, config: &config, leases: &leases, reports, down: &down };
+        let view = PlanInput {
+            restricted: &Default::default(),
+            me,
+            config: &config,
+            leases: &leases,
+            reports,
+            down: &down,
+        };
         let mut host = HostPlan {
             device: "smr0".into(),
             addresses: subnet(id).device_addresses(),

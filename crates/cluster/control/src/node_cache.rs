@@ -1,0 +1,93 @@
+//! The names and features of all nodes. Every apply needs them, and decoding each node's rows every
+//! time would make it slower with every node.
+
+use std::{collections::BTreeMap, sync::PoisonError};
+
+use futures_util::FutureExt as _;
+use serde::Deserialize;
+use smr_keyspace::{MEMBERS, NODES, decode};
+use smr_model::Support;
+use smr_state::{EventKind, KeyValue};
+use smr_store::Watch;
+
+use crate::{Control, Error};
+
+#[derive(Default)]
+pub(crate) struct KnownNodes {
+    pub(crate) support: Support,
+    /// The names in the nodes' statuses.
+    pub(crate) reported: BTreeMap<u64, String>,
+    /// The names in the member records.
+    pub(crate) members: BTreeMap<u64, String>,
+}
+
+/// The nodes, and the changes that they lack yet. A watch has a change before any write or read
+/// barrier returns for it.
+pub(crate) struct NodeCache {
+    nodes: KnownNodes,
+    changes: Vec<Watch>,
+}
+
+impl KnownNodes {
+    fn set(&mut self, kv: &KeyValue, exists: bool) {
+        #[derive(Deserialize)]
+        struct Named {
+            name: String,
+        }
+        let (names, id) = match (NODES.key_of(kv), MEMBERS.key_of(kv)) {
+            (Some(id), _) => {
+                self.support.set(id, exists.then(|| decode(kv).unwrap_or_default()));
+                (&mut self.reported, id)
+            }
+            (None, Some(id)) => (&mut self.members, id),
+            (None, None) => return,
+        };
+        names.remove(&id);
+        names.extend(
+            exists.then(|| {
+                (id, decode(kv).map_or_else(|_| format!("node-{id}"), |it: Named| it.name))
+            }),
+        );
+    }
+}
+
+impl NodeCache {
+    /// Returns `None` if a watch has ended.
+    fn updated(mut self) -> Option<Self> {
+        for watch in &mut self.changes {
+            while let Some(next) = watch.next().now_or_never() {
+                next?
+                    .ok()?
+                    .events
+                    .iter()
+                    .for_each(|it| self.nodes.set(&it.kv, it.kind == EventKind::Put));
+            }
+        }
+        Some(self)
+    }
+}
+
+impl Control {
+    /// Calls `read` with the nodes of the local copy.
+    pub(crate) fn with_nodes<T>(&self, read: impl FnOnce(&KnownNodes) -> T) -> Result<T, Error> {
+        if self.pinned.is_some() {
+            return Ok(read(&self.read_nodes()?.nodes));
+        }
+        let mut cache = self.inner.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let current =
+            cache.take().and_then(NodeCache::updated).map_or_else(|| self.read_nodes(), Ok)?;
+        Ok(read(&cache.insert(current).nodes))
+    }
+
+    fn read_nodes(&self) -> Result<NodeCache, Error> {
+        let mut cache = NodeCache { nodes: KnownNodes::default(), changes: Vec::new() };
+        for query in [NODES.query(), MEMBERS.query()] {
+            let (range, found) = (query.range.clone(), self.scan(query)?);
+            found.kvs.iter().for_each(|kv| cache.nodes.set(kv, true));
+            if self.pinned.is_none() {
+                cache.changes.push(self.store().watch(range, Some(found.revision + 1))?);
+            }
+        }
+        Ok(cache)
+    }
+}

@@ -1,0 +1,123 @@
+//! What a manager works out for a restricted worker, and what the worker leaves to its manager.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use futures_util::future::BoxFuture;
+use smr_keyspace::{ASSIGNMENTS, IMAGES, NODE_SETTINGS, OBJECTS, PULLED_IMAGES, STATUSES};
+use smr_model::{
+    Feature, ObjectKey, ReplicaKey, VolumeClaim, confidential, full_image_name, registry_login,
+    registry_of,
+};
+use smr_reconcile::NodeFacts;
+
+use crate::{ClaimError, Control, Error, Options, digests::images};
+
+/// The requests of a restricted worker that need rows which it does not have.
+pub trait Manager: Send + Sync + 'static {
+    /// Has the manager run [`Control::claim_volumes`], and returns once the mirror has the result.
+    fn claim_volumes<'a>(
+        &'a self,
+        replica: &'a ReplicaKey,
+        claims: &'a [VolumeClaim],
+    ) -> BoxFuture<'a, Result<(), ClaimError>>;
+
+    /// Has the manager remove this worker from the cluster.
+    fn leave(&self) -> BoxFuture<'_, Result<(), Error>>;
+}
+
+impl Control {
+    /// Returns whether this node is a restricted worker, and so has only a part of the keyspace.
+    pub fn is_restricted_worker(&self) -> bool {
+        self.store().is_mirror()
+    }
+
+    /// Returns whether this node gets the keys and passwords of routes, and `custom` objects.
+    pub fn is_manager_or_edge(&self) -> bool {
+        let settings = || self.row(&NODE_SETTINGS.key(self.node_id())).ok().flatten();
+        !self.is_restricted_worker() || settings().is_some_and(|it| it.is_edge())
+    }
+
+    /// Sets the manager of this restricted worker. Only the first call has an effect.
+    pub fn set_manager(&self, manager: Arc<dyn Manager>) {
+        let _ = self.inner.manager.set(manager);
+    }
+
+    /// Returns the manager, if this node is a restricted worker.
+    pub fn manager(&self) -> Option<&dyn Manager> {
+        self.inner.manager.get().map(|it| &**it)
+    }
+
+    /// Returns a handle that acts as another node.
+    #[must_use]
+    pub fn acting_as(&self, node: Options) -> Self {
+        Self::new(self.store().clone(), Arc::clone(&self.inner.data_key), node)
+    }
+
+    /// Fails if a member lacks a feature that concerns the whole cluster.
+    pub fn require_feature(&self, feature: Feature) -> Result<(), Error> {
+        self.older_node(feature)?.map_or(Ok(()), |node| Err(Error::OlderMember { feature, node }))
+    }
+
+    /// Returns the keys of the rows from which a node builds a replica at a generation, whether they
+    /// exist or not.
+    pub fn references_of(
+        &self,
+        replica: &ReplicaKey,
+        generation: u64,
+        node: u64,
+    ) -> Result<BTreeSet<String>, Error> {
+        let Some(object) = self.generation(&replica.object(), generation)? else {
+            return Ok(BTreeSet::new());
+        };
+        let name = self.member(node)?.map(|it| it.name).unwrap_or_default();
+        let node = NodeFacts { name, is_origin: object.home == node };
+        let object = object.into_runnable();
+        let mut keys = self.rendered_from(&object, replica.index, &node)?;
+        for image in images(&object.definition) {
+            keys.extend([IMAGES, PULLED_IMAGES].map(|it| it.path(full_image_name(&image))));
+            keys.extend(registry_login(registry_of(&image)).map(|it| OBJECTS.path(&it)));
+        }
+        Ok(keys)
+    }
+
+    /// Returns the confidential objects that a node's replicas use, or used when it last reported.
+    pub fn secrets_of_node(&self, node: u64) -> Result<BTreeSet<ObjectKey>, Error> {
+        let (assigned, reported) =
+            (self.scan(ASSIGNMENTS.query())?.kvs, self.scan(STATUSES.query())?.kvs);
+        let assigned = ASSIGNMENTS.readable(&assigned).filter(|(_, it, _)| it.node == Some(node));
+        let reported = STATUSES.readable(&reported).filter(|((_, of), ..)| *of == node);
+        let replicas = assigned.map(|(key, it, _)| (key, it.generation));
+        let mut secrets = BTreeSet::new();
+        for (replica, generation) in
+            replicas.chain(reported.map(|((key, _), it, _)| (key, it.generation)))
+        {
+            for key in self.references_of(&replica, generation, node).unwrap_or_default() {
+                let object = OBJECTS.parse(&key).filter(|it| !confidential(it.kind).is_empty());
+                secrets.extend(object.filter(|it| self.has_row(&OBJECTS.key(it)).unwrap_or(true)));
+            }
+        }
+        Ok(secrets)
+    }
+
+    /// Returns the images of the replicas that are assigned to a node: each tag, and the tag with
+    /// each digest that it may stand for.
+    pub fn images_of_node(&self, node: u64) -> Result<BTreeSet<String>, Error> {
+        let rows = self.scan(ASSIGNMENTS.query())?.kvs;
+        let assigned = ASSIGNMENTS.readable(&rows).filter(|(_, it, _)| it.node == Some(node));
+        let assigned: BTreeSet<_> =
+            assigned.map(|(key, it, _)| (key.object(), it.generation)).collect();
+        let mut all = BTreeSet::new();
+        for (key, generation) in assigned {
+            let Ok(Some(object)) = self.generation(&key, generation) else { continue };
+            for image in images(&object.definition) {
+                let recorded =
+                    object.inputs.recorded.0.get(&image).into_iter().flat_map(|it| &it.0);
+                let digests = recorded.map(|it| it.identity());
+                let digests = digests.chain(object.inputs.images.get(&image).map(String::as_str));
+                all.extend(digests.map(|digest| format!("{image}@{digest}")));
+                all.insert(image);
+            }
+        }
+        Ok(all)
+    }
+}
