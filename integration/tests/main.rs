@@ -41,6 +41,7 @@ mod image_copies;
 mod images;
 mod ingress;
 mod install;
+mod jobs;
 mod kernel_wireguard;
 mod lab;
 mod machines;

@@ -3,6 +3,7 @@
 mod conversion;
 mod failures;
 mod isolation;
+mod mirror_file;
 mod running;
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
@@ -25,7 +26,7 @@ fn form<'rig>(rig: &'rig Rig, managers: u32, extra: &str) -> Result<Cluster<'rig
 }
 
 /// Starts the prepared nodes, all but the first `managers` as workers.
-fn join(cluster: &mut Cluster<'_>, managers: u32) -> Result<()> {
+pub(crate) fn join(cluster: &mut Cluster<'_>, managers: u32) -> Result<()> {
     cluster.bootstrap()?;
     let token =
         cluster[1].ok(&["token", "create", "--role", "worker", "--uses", "9", "--quiet"])?;
@@ -100,9 +101,10 @@ fn files(dir: &Path) -> Vec<(String, Vec<u8>)> {
 fn wait_restricted(node: &Node, is_restricted: bool) -> Result<()> {
     wait("the node's new role", LIMIT, || {
         let listed = node.smrctl(&["list"]).unwrap();
-        let has_role = match is_restricted {
-            true => listed.stderr.contains("is a restricted worker, not a manager"),
-            false => listed.code == 0,
+        let has_role = if is_restricted {
+            listed.stderr.contains("is a restricted worker, not a manager")
+        } else {
+            listed.code == 0
         };
         let has_key = node.data_dir().join("pki/data.key").exists();
         if has_role && has_key != is_restricted { Ok(()) } else { Err(listed.stderr) }

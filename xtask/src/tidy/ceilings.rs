@@ -70,8 +70,8 @@ const PATTERNS: &[Pattern] = &[
     },
 ];
 
-/// Crates that implement or test the untyped store, and are not counted.
-const UNTYPED: &[&str] = &["state", "store", "etcd", "sim"];
+/// Crates that implement, mirror or test the untyped store, and are not counted.
+const UNTYPED: &[&str] = &["state", "store", "etcd", "projection", "workers", "sim"];
 
 const METHODS_IN_CLIENTS: usize = 0;
 const TEST_BINARIES: usize = 100;

@@ -211,7 +211,8 @@ impl Identity {
         let store = control.store().clone();
         let mut changes = Reflector::new(&store, [AUTHORITIES.range()]);
         loop {
-            if let Err(error) = self.renew(&control, &bound).await {
+            let outcome = self.renew(&control, &bound).await;
+            if let Err(error) = &outcome {
                 tracing::error!(error = format!("{error:#}"), "failed to renew certificates");
             }
             let is_due = || self.renew_at() <= Timestamp::now();
@@ -221,7 +222,9 @@ impl Identity {
                 tokio::select! {
                     () = stop.cancelled() => return,
                     () = tokio::time::sleep(CLOCK_POLL_INTERVAL) => {
-                        if is_due() && Instant::now() >= not_before {
+                        // A rotation of the CA waits for the report that may have failed.
+                        let retries = outcome.is_err() && control.leader().is_some();
+                        if (retries || is_due()) && Instant::now() >= not_before {
                             break;
                         }
                     }

@@ -50,7 +50,11 @@ pub(crate) async fn lead(control: Control, term: u64) {
         [CLUSTER_SETTINGS.range(), MEMBERS.range(), DATA_KEY.range(), DATA_KEY_REPORTS.range()];
     repeat("convert workers or rotate the data key", control.reflector(ranges), async move || {
         let has_voter = control.admin().convert_workers(Timestamp::now()).await?;
-        control.admin().advance_data_key(term).await?;
+        let reencrypt = async {
+            while smr_workers::reencrypt(&control, term).await? {}
+            Ok(())
+        };
+        control.admin().advance_data_key(reencrypt).await?;
         Ok(!has_voter)
     })
     .await;

@@ -49,11 +49,13 @@ pub enum Bug {
     HideOtherVolumes,
     /// The leader judges workers only by the heartbeats that their managers report.
     TrustSummaries,
+    /// A leader stores its decision about a schedule although another has stored one since it read.
+    RunTwice,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::SkipSync,
         Self::StaleView,
         Self::NoFence,
@@ -76,5 +78,6 @@ impl Bug {
         Self::TrustWorkers,
         Self::HideOtherVolumes,
         Self::TrustSummaries,
+        Self::RunTwice,
     ];
 }

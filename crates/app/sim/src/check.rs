@@ -69,6 +69,8 @@ pub enum Check {
     VolumesStayInView,
     /// A worker that reaches the remaining managers is not marked down.
     WorkersStayReady,
+    /// A due time of a schedule starts at most one run.
+    RunOnce,
 }
 
 /// A violated invariant.

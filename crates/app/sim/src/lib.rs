@@ -21,6 +21,7 @@ mod engine;
 mod faults;
 mod ingress;
 mod invariants;
+mod jobs;
 mod leader;
 pub mod linearizability;
 mod log;
@@ -43,6 +44,7 @@ mod world;
 pub use bug::Bug;
 pub use check::{Check, Failure};
 pub use ingress::ConnectionCounts;
+pub use jobs::scheduled_job;
 pub use scenarios::{lost_link, lost_links, power_cut, stale_read};
 pub use workers::{lost_manager, restricted_workers};
 

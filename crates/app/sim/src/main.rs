@@ -58,10 +58,11 @@ fn main() -> ExitCode {
     for (done, seed) in (1..).zip(first..first + seeds) {
         let report = run(Options { seed, ..options.clone() });
         let of_seed = Options { seed, ..options.clone() };
-        if let Err(failure) =
-            smr_sim::restricted_workers(&of_seed).and(smr_sim::lost_manager(&of_seed))
+        if let Err(failure) = smr_sim::restricted_workers(&of_seed)
+            .and(smr_sim::lost_manager(&of_seed))
+            .and(smr_sim::scheduled_job(&of_seed))
         {
-            println!("seed {seed}, restricted workers: {failure}");
+            println!("seed {seed}, workers and jobs: {failure}");
             return ExitCode::FAILURE;
         }
         events += report.events;

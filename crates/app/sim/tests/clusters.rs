@@ -2,6 +2,10 @@
 //! caught by its intended check. For thousands of seeds, run `cargo xtask sim --seeds 2000 --steps
 //! 2000`.
 
+#[path = "clusters/jobs.rs"]
+#[cfg(test)]
+mod jobs;
+
 use smr_sim::{Bug, Check, Options, Report, lost_link, lost_links, power_cut, run, stale_read};
 
 #[track_caller]
@@ -209,4 +213,16 @@ fn each_bug_around_restricted_workers_is_caught() {
         };
         assert_eq!((0..10).find_map(found).map(|it| it.check), Some(check), "{bug:?}");
     }
+}
+
+#[test]
+fn a_due_time_runs_once_and_running_it_twice_is_caught() {
+    let of = |seed, bug| {
+        smr_sim::scheduled_job(&Options { seed, steps: 2000, bug, ..Options::default() })
+    };
+    (0..20).for_each(|seed| assert!(of(seed, None).unwrap() > 30));
+    assert_eq!(
+        (0..10).find_map(|seed| of(seed, Some(Bug::RunTwice)).err()).map(|it| it.check),
+        Some(Check::RunOnce)
+    );
 }

@@ -197,6 +197,31 @@ impl Client {
         self.call(&endpoints::ROTATE_DATA_KEY, [], &(), ()).await
     }
 
+    /// Lists the scheduled jobs.
+    pub async fn jobs(&self) -> Result<smr_wire::JobList, Error> {
+        self.call(&endpoints::LIST_JOBS, [], &(), ()).await
+    }
+
+    /// Returns a job with its runs.
+    pub async fn job(&self, key: &smr_model::JobKey) -> Result<smr_wire::JobHistory, Error> {
+        self.call(&endpoints::GET_JOB, [&key.group, &key.name, &key.job], &(), ()).await
+    }
+
+    /// Runs, pauses, resumes or cancels a job.
+    pub async fn change_job(
+        &self,
+        key: &smr_model::JobKey,
+        action: smr_wire::JobAction,
+    ) -> Result<smr_wire::JobResponse, Error> {
+        self.call(
+            &endpoints::CHANGE_JOB,
+            [&key.group, &key.name, &key.job],
+            &(),
+            &smr_wire::JobRequest { action },
+        )
+        .await
+    }
+
     /// Returns the rollout state and history of a `containers` object.
     pub async fn rollout(&self, group: &str, name: &str) -> Result<RolloutView, Error> {
         self.call(&endpoints::GET_ROLLOUT, [group, name], &(), ()).await

@@ -123,9 +123,13 @@ impl ClusterAdmin<'_> {
         Ok(true)
     }
 
-    /// Takes the next step of a rotation as the leader of `term`, if every manager is ready for it.
+    /// Takes the next step of a rotation as the leader, if every manager is ready for it.
+    /// `reencrypt` encrypts all rows with the key in use.
     /// Call it whenever the record, a report or a member changes.
-    pub async fn advance_data_key(self, term: u64) -> Result<(), Error> {
+    pub async fn advance_data_key(
+        self,
+        reencrypt: impl Future<Output = Result<(), Error>>,
+    ) -> Result<(), Error> {
         let Some((record, seen)) = self.control.row_with_revision(&RECORD)? else { return Ok(()) };
         let (store, actor) = (self.control.store(), Actor::node(self.control.node_name()));
         if record.is_exposed {
@@ -148,7 +152,7 @@ impl ClusterAdmin<'_> {
                 "switched",
             )
         } else if record.is_reencrypting {
-            while self.control.reencrypt(term).await? {}
+            reencrypt.await?;
             // The history has the rows as they were before.
             match store.compact(self.control.revision()).await {
                 Ok(()) | Err(smr_store::Error::Compacted { .. }) => store.snapshot().await?,

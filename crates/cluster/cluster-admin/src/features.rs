@@ -31,6 +31,7 @@ impl ClusterAdmin<'_> {
                 return Ok(is_used.then(|| "the cluster".to_owned()));
             }
             Feature::NewFields
+            | Feature::Schedules
             | Feature::Ingress
             | Feature::DockerApi
             | Feature::Failover

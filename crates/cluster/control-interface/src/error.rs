@@ -31,6 +31,12 @@ pub enum Error {
         /// Description of the valid values.
         allowed: String,
     },
+    /// No such job.
+    #[error("job `{key}` does not exist")]
+    NoJob {
+        /// The job.
+        key: smr_model::JobKey,
+    },
     /// No such object.
     #[error("object `{key}` does not exist")]
     NoObject {
@@ -272,6 +278,7 @@ impl Error {
             Self::Invalid { .. } => Code::Invalid,
             Self::NoDocuments | Self::Parameter { .. } => Code::BadRequest,
             Self::NoObject { .. }
+            | Self::NoJob { .. }
             | Self::NoReplica { .. }
             | Self::NoRollout { .. }
             | Self::NoGeneration { .. } => Code::NotFound,
@@ -321,6 +328,7 @@ impl Error {
                 Some("send YAML or JSON documents with `kind`, `meta` and `spec`".into())
             }
             Self::Parameter { allowed, .. } => Some(format!("use {allowed}")),
+            Self::NoJob { .. } => Some("`smrctl job ls` lists the jobs".to_owned()),
             Self::NoObject { key } => {
                 Some(format!("`smrctl list {}` lists the existing objects", key.kind))
             }

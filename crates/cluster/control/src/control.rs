@@ -231,6 +231,7 @@ impl std::fmt::Debug for Control {
     }
 }
 
-pub(crate) fn now() -> Timestamp {
+/// Returns the current time.
+pub fn now() -> Timestamp {
     Timestamp::now()
 }

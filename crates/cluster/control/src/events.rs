@@ -69,7 +69,7 @@ impl Control {
     }
 
     /// Creates an event for a change that `actor` made to an object.
-    pub(crate) fn event(&self, kind: &str, object: ObjectKey, verb: &str, actor: &Actor) -> Event {
+    pub fn event(&self, kind: &str, object: ObjectKey, verb: &str, actor: &Actor) -> Event {
         Event {
             revision: 0,
             kind: kind.to_owned(),

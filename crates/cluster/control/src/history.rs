@@ -31,7 +31,8 @@ impl Control {
         self.generation(key, generation)
     }
 
-    pub(crate) fn generation(
+    /// Returns an object as it was at a generation, from the local copy.
+    pub fn generation(
         &self,
         key: &ObjectKey,
         generation: u64,

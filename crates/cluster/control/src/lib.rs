@@ -65,7 +65,6 @@ mod projects;
 mod propose;
 mod pushed_images;
 mod record;
-mod reencryption;
 mod reflector;
 mod registries;
 mod release;
@@ -82,11 +81,11 @@ mod stops;
 mod stream;
 mod templates;
 mod update;
-mod volume_placement;
 mod volumes;
 mod watch;
 mod workers;
 
+pub use control::now;
 pub use control::{Control, ObjectSnapshot, Options};
 pub use explain::ClusterView;
 pub use generation_inputs::GenerationInputs;
@@ -116,4 +115,5 @@ pub use smr_placement::{
 pub use smr_scheduler::{platform_arch, runs_natively};
 pub use update::Transaction;
 pub use volumes::ClaimError;
+pub use volumes::{put_or_delete as store_volumes, view as volume_view};
 pub use workers::Manager;

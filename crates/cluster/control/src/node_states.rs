@@ -31,7 +31,7 @@ impl Control {
     }
 
     /// Returns the names of all known nodes.
-    pub(crate) fn node_names(&self) -> Result<BTreeMap<u64, String>, Error> {
+    pub fn node_names(&self) -> Result<BTreeMap<u64, String>, Error> {
         self.with_nodes(|nodes| {
             nodes
                 .reported
@@ -59,7 +59,8 @@ impl NodeStates {
         mut status: ReplicaStatus,
         why: Option<&Reason>,
     ) -> ReplicaStatus {
-        let inactive = status.state.is_inactive();
+        let inactive =
+            status.state.is_inactive() && status.state != smr_model::ReplicaState::Scheduled;
         let Some(cause) = self.down.get(&status.node_id).filter(|_| !inactive) else {
             return status;
         };

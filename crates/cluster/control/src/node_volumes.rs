@@ -73,7 +73,7 @@ impl Control {
     }
 
     /// Adds to `tx` the operations that set or clear the forgotten mark of `volumes`.
-    pub(crate) fn set_forgotten(
+    pub fn set_forgotten(
         &self,
         tx: &mut Transaction,
         volumes: &[LocatedVolume],

@@ -277,11 +277,12 @@ impl Control {
 }
 
 /// Returns the operation that stores the record, or deletes it if it is empty.
-pub(crate) fn put_or_delete(key: &RowKey<ReplicaVolumes>, known: &ReplicaVolumes) -> Op {
+pub fn put_or_delete(key: &RowKey<ReplicaVolumes>, known: &ReplicaVolumes) -> Op {
     if known.is_empty() { key.delete() } else { key.put(known) }
 }
 
-pub(crate) fn view(
+/// Returns a volume as users see it.
+pub fn view(
     replica: &ReplicaKey,
     volume: &LocatedVolume,
     names: &BTreeMap<u64, String>,

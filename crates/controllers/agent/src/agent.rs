@@ -134,6 +134,7 @@ impl Agent {
         );
         let monitor_disk =
             stop.clone().run_until_cancelled_owned(Arc::clone(&images).monitor_disk());
+        let (jobs_control, logs) = (control.clone(), past_logs.clone());
         let deps = LoopDependencies {
             control,
             engine: Arc::clone(&engine),
@@ -155,6 +156,14 @@ impl Agent {
             volume_seeds,
         };
         let control_loop = ControlLoop::new(controller, deps);
+        let jobs = crate::jobs::Jobs {
+            control: jobs_control,
+            runner: control_loop.runner(),
+            engine: Arc::clone(&engine),
+            messages: messages.clone(),
+            logs,
+        };
+        let jobs = stop.clone().run_until_cancelled_owned(jobs.run(engine_status.clone()));
         let one_offs = OneOffs(messages.clone());
         let (all_networks_tx, all_networks) = watch::channel(Networks::new());
         let follow_networks = stop.clone().run_until_cancelled_owned(crate::all_networks::run(
@@ -166,6 +175,7 @@ impl Agent {
         ));
         let tasks = vec![
             tokio::spawn(async { follow_networks.await.unwrap_or_default() }),
+            tokio::spawn(async { jobs.await.unwrap_or_default() }),
             tokio::spawn(async { monitor_disk.await.unwrap_or_default() }),
             tokio::spawn(monitor::run(engine, messages, stop.clone())),
             tokio::spawn(reconciler.run(desired_rx, stop.clone())),

@@ -296,6 +296,9 @@ impl ControlLoop {
                 self.controller.secrets_rewritten(Timestamp::now(), &key, error);
             }
             Message::OneOff(request) => self.run_one_off(*request),
+            Message::PrepareRun { key, reply } => {
+                drop(reply.send(self.controller.one_off(&key)));
+            }
             Message::OneOffAddresses { key, id, addresses } => {
                 self.controller.one_off_addresses(&key, &id, addresses);
             }

@@ -20,6 +20,7 @@ mod host;
 mod image_digests;
 mod image_source;
 mod infrastructure;
+mod jobs;
 mod kept_files;
 mod log_filter;
 mod message;

@@ -33,6 +33,11 @@ pub(crate) enum Message {
     PullProgress { key: ReplicaKey, progress: String },
     /// A user's request for a one-off container.
     OneOff(Box<OneOffRequest>),
+    /// Asks for what the run of a job needs of its replica.
+    PrepareRun {
+        key: ReplicaKey,
+        reply: oneshot::Sender<Result<smr_reconcile::OneOff, smr_model::Reason>>,
+    },
     /// The addresses of a one-off container; `None` once it is removed.
     OneOffAddresses { key: ReplicaKey, id: String, addresses: Option<BTreeMap<String, String>> },
     /// An action finished.

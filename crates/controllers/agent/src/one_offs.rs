@@ -104,12 +104,23 @@ impl Runner {
             spec.user.clone_from(user);
         }
         (spec.options.tty, spec.options.stdin_open) = (command.tty, command.stdin);
+        self.create_from(key, one_off, &spec, &PROCESS_TOKEN).await
+    }
+
+    /// Creates a container with `token` as its digest, and fetches its image if that is missing.
+    pub(crate) async fn create_from(
+        &self,
+        key: &ReplicaKey,
+        one_off: &OneOff,
+        spec: &smr_model::EngineSpec,
+        token: &str,
+    ) -> Result<ObservedContainer, ActionError> {
         let create = || {
             self.executor.create(
                 key,
                 Role::OneOff,
                 spec.clone(),
-                PROCESS_TOKEN.clone(),
+                token.to_owned(),
                 one_off.generation,
                 "",
             )
@@ -138,10 +149,7 @@ impl Runner {
         container: &ObservedContainer,
     ) -> Result<ExecSession, ActionError> {
         let (key, id) = (&request.key, &container.id);
-        let claims = one_off.claims(Timestamp::now(), container);
-        if !claims.is_empty() {
-            self.run_action(key, Action::Claim { claims }).await?;
-        }
+        self.claim_volumes(key, one_off, container).await?;
         let session =
             self.engine.attach(id, request.command.stdin).await.map_err(|it| action_error(&it))?;
         // Do not start if the user gave up, for example during a long pull: they assume the command
@@ -150,18 +158,38 @@ impl Runner {
             return Err(cancelled());
         }
         self.engine.start(id).await.map_err(|it| action_error(&it))?;
-        if let Some(started) = self.executor.inspect(id).await {
-            let addresses =
-                started.addresses.iter().map(|(network, ip)| (network.clone(), ip.to_string()));
-            let (key, id, addresses) = (key.clone(), id.clone(), Some(addresses.collect()));
-            let _ = self.messages.send(Message::OneOffAddresses { key, id, addresses });
-            self.routes.started(&started).await;
-        }
+        self.announce(key, id).await;
         if let Some(size) = request.command.size.filter(|_| request.command.tty) {
             // The command may have exited already.
             let _ = session.control.resize(size).await;
         }
         Ok(session)
+    }
+
+    /// Records where the replica's volumes are, before the container writes to them.
+    pub(crate) async fn claim_volumes(
+        &self,
+        key: &ReplicaKey,
+        one_off: &OneOff,
+        container: &ObservedContainer,
+    ) -> Result<(), ActionError> {
+        let claims = one_off.claims(Timestamp::now(), container);
+        if claims.is_empty() {
+            Ok(())
+        } else {
+            self.run_action(key, Action::Claim { claims }).await
+        }
+    }
+
+    /// Gives a container that has started the routes and names of its replica.
+    pub(crate) async fn announce(&self, key: &ReplicaKey, id: &str) {
+        if let Some(started) = self.executor.inspect(id).await {
+            let addresses =
+                started.addresses.iter().map(|(network, ip)| (network.clone(), ip.to_string()));
+            let (key, id, addresses) = (key.clone(), id.to_owned(), Some(addresses.collect()));
+            let _ = self.messages.send(Message::OneOffAddresses { key, id, addresses });
+            self.routes.started(&started).await;
+        }
     }
 
     async fn run_action(&self, key: &ReplicaKey, action: Action) -> Result<(), ActionError> {
@@ -176,9 +204,11 @@ impl Runner {
 /// gone.
 pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[Container]) {
     let is_leftover = |it: &&Container| {
-        it.ownership
-            .as_ref()
-            .is_some_and(|owner| owner.role == Role::OneOff && owner.spec_hash != *PROCESS_TOKEN)
+        it.ownership.as_ref().is_some_and(|owner| {
+            owner.role == Role::OneOff
+                && owner.spec_hash != *PROCESS_TOKEN
+                && crate::jobs::RunKey::of_container(owner).is_none()
+        })
     };
     for container in containers.iter().filter(is_leftover) {
         let (engine, id) = (Arc::clone(engine), container.id.clone());
@@ -186,7 +216,7 @@ pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[
     }
 }
 
-async fn remove(engine: &dyn ContainerEngine, id: &str, timeout: Duration) {
+pub(crate) async fn remove(engine: &dyn ContainerEngine, id: &str, timeout: Duration) {
     let removed = async {
         engine.stop(id, None, timeout).await?;
         engine.remove_with_volumes(id).await

@@ -23,6 +23,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub struct PastLogs {
     files: ReplicaFiles,
+    /// The directory for the logs of scheduled runs.
+    runs: Option<PathBuf>,
 }
 
 impl PastLogs {
@@ -31,7 +33,8 @@ impl PastLogs {
     /// # Errors
     /// Fails if the directory cannot be created.
     pub fn open(directory: PathBuf) -> io::Result<Self> {
-        Ok(Self { files: ReplicaFiles::open(directory)? })
+        let runs = Some(directory.with_added_extension("runs"));
+        Ok(Self { files: ReplicaFiles::open(directory)?, runs })
     }
 
     /// Saves the log of a replica's main container if it has run. Errors are only logged, so that
@@ -43,32 +46,21 @@ impl PastLogs {
         if !is_main || container.state == EngineState::Created {
             return;
         }
-        let request =
-            LogRequest { tail: Some(MAX_LINES), timestamps: true, ..LogRequest::default() };
-        let read = async {
-            let mut chunks = engine.logs(id, request).await?;
-            let (mut kept, mut size) = (VecDeque::new(), 0);
-            while let Some(chunk) = chunks.next().await {
-                let chunk = chunk?;
-                size += chunk.bytes.len();
-                kept.push_back(chunk);
-                while size > MAX_BYTES
-                    && let Some(first) = kept.pop_front()
-                {
-                    size -= first.bytes.len();
-                }
+        save_container(engine, id, &path).await;
+    }
+
+    /// Returns the file for the log of a scheduled run.
+    pub(crate) fn run_path(&self, name: &str) -> Option<PathBuf> {
+        Some(self.runs.as_ref()?.join(name))
+    }
+
+    /// Deletes the logs of all runs except these.
+    pub(crate) fn retain_runs(&self, names: &std::collections::BTreeSet<String>) {
+        for entry in self.runs.iter().flat_map(std::fs::read_dir).flatten().flatten() {
+            if !entry.file_name().to_str().is_some_and(|it| names.contains(it)) {
+                let _ = std::fs::remove_file(entry.path());
             }
-            Ok::<_, smr_engine::Error>(kept)
-        };
-        let why = match tokio::time::timeout(READ_TIMEOUT, read).await {
-            Ok(Ok(kept)) => match tokio::fs::write(&path, encode(&kept)).await {
-                Ok(()) => return,
-                Err(error) => error.to_string(),
-            },
-            Ok(Err(error)) => error_chain(&error),
-            Err(_) => "the engine timed out".to_owned(),
-        };
-        tracing::debug!(%replica, why, "failed to save the container's logs");
+        }
     }
 
     /// Reads the log of the previous container, or returns `None` if there is none. Ignores
@@ -81,12 +73,7 @@ impl PastLogs {
         replica: &ReplicaKey,
         request: &LogRequest,
     ) -> io::Result<Option<Vec<Chunk>>> {
-        let Some(path) = self.files.path(replica) else { return Ok(None) };
-        match tokio::fs::read(&path).await {
-            Ok(bytes) => Ok(Some(select(decode(bytes.into()), request))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        read(self.files.path(replica), request).await
     }
 
     /// Deletes a replica's saved log.
@@ -97,6 +84,65 @@ impl PastLogs {
     /// Deletes the saved logs of all replicas except these.
     pub(crate) fn retain<'a>(&self, replicas: impl Iterator<Item = &'a ReplicaKey>) {
         self.files.retain(replicas);
+    }
+}
+
+/// The end of a log, up to the limit.
+#[derive(Default)]
+pub(crate) struct Tail {
+    chunks: VecDeque<Chunk>,
+    bytes: usize,
+}
+
+impl Tail {
+    /// Adds a line that starts with its time.
+    pub(crate) fn push(&mut self, chunk: Chunk) {
+        self.bytes += chunk.bytes.len();
+        self.chunks.push_back(chunk);
+        while self.bytes > MAX_BYTES
+            && let Some(first) = self.chunks.pop_front()
+        {
+            self.bytes -= first.bytes.len();
+        }
+    }
+
+    pub(crate) async fn save(&self, path: &std::path::Path) -> io::Result<()> {
+        tokio::fs::create_dir_all(path.parent().unwrap_or(path)).await?;
+        tokio::fs::write(path, encode(&self.chunks)).await
+    }
+}
+
+/// Saves the log of a container. Errors are only logged, so that they do not block its removal.
+pub(crate) async fn save_container(engine: &dyn ContainerEngine, id: &str, path: &std::path::Path) {
+    let request = LogRequest { tail: Some(MAX_LINES), timestamps: true, ..LogRequest::default() };
+    let read = async {
+        let (mut chunks, mut tail) = (engine.logs(id, request).await?, Tail::default());
+        while let Some(chunk) = chunks.next().await {
+            tail.push(chunk?);
+        }
+        Ok::<_, smr_engine::Error>(tail)
+    };
+    let why = match tokio::time::timeout(READ_TIMEOUT, read).await {
+        Ok(Ok(tail)) => match tail.save(path).await {
+            Ok(()) => return,
+            Err(error) => error.to_string(),
+        },
+        Ok(Err(error)) => error_chain(&error),
+        Err(_) => "the engine timed out".to_owned(),
+    };
+    tracing::debug!(container = id, why, "failed to save the container's logs");
+}
+
+/// Reads a saved log, or returns `None` if there is none.
+pub(crate) async fn read(
+    path: Option<PathBuf>,
+    request: &LogRequest,
+) -> io::Result<Option<Vec<Chunk>>> {
+    let Some(path) = path else { return Ok(None) };
+    match tokio::fs::read(&path).await {
+        Ok(bytes) => Ok(Some(select(decode(bytes.into()), request))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

@@ -80,6 +80,29 @@ impl LocalReplicas {
         }
     }
 
+    /// Returns the log of a scheduled run: from its container, or else the saved one.
+    async fn run_logs(
+        &self,
+        run: &crate::jobs::RunKey,
+        request: LogRequest,
+    ) -> Result<BoxStream<'static, Result<smr_engine::Chunk, smr_engine::Error>>, ApiError> {
+        // Only the name of a stored run may become a path.
+        let is_known = self.control.has_row(&run.row())?;
+        if is_known && let Ok(id) = self.container(&run.container_name()).await {
+            return self.engine.logs(&id, request).await.map_err(|e| engine_error(&e));
+        }
+        let path = self.past_logs.run_path(&run.container_name()).filter(|_| is_known);
+        let saved = crate::past_logs::read(path, &request).await;
+        let saved = saved.map_err(|error| {
+            ApiError::new(Code::Internal, format!("cannot read the log: {error}"))
+        })?;
+        let chunks = saved.ok_or_else(|| {
+            ApiError::new(Code::NotFound, format!("run {} has no log", run.number))
+                .hint("a command with `in: replica` has one once it has ended")
+        })?;
+        Ok(stream::iter(chunks.into_iter().map(Ok)).boxed())
+    }
+
     /// Returns the log of the replica's last exited container. A crashed container that awaits
     /// replacement is read directly; otherwise the saved log is used.
     async fn previous_logs(
@@ -138,7 +161,11 @@ impl ReplicaStreams for LocalReplicas {
         };
         let find = query.find.as_deref().filter(|find| !find.is_empty());
         let filter = find.map(|find| LogFilter::new(find, query.timestamps)).transpose()?;
-        let chunks = if query.previous {
+        let chunks = if let Some(number) = query.run {
+            let job = query.job.clone().unwrap_or_else(|| smr_model::OWN_JOB.to_owned());
+            self.run_logs(&crate::jobs::RunKey { replica: replica.clone(), number, job }, request)
+                .await?
+        } else if query.previous {
             self.previous_logs(replica, request).await?
         } else {
             let id = self.container(&name).await?;

@@ -34,6 +34,7 @@ pub(crate) struct ClusterView {
     pub(crate) nodes: Vec<NodeView>,
     pub(crate) rollouts: Rollouts,
     pub(crate) gitops: Vec<GitopsView>,
+    pub(crate) jobs: Vec<smr_wire::JobView>,
     pub(crate) certificates: Vec<CertificateInfo>,
     pub(crate) authorities: Vec<AuthorityInfo>,
     /// The certificates of routes, by host.
@@ -82,6 +83,7 @@ impl ClusterView {
             .conditions
             .extend(self.nodes.iter().filter_map(|node| disk_condition(node, now)));
         evaluation.conditions.extend(self.rollouts());
+        evaluation.conditions.extend(self.jobs.iter().filter_map(job_condition));
         evaluation.conditions.extend(self.certificates(now));
         self.evaluate_replicas(&mut evaluation, active, now);
         for (host, certificate) in &self.routes {
@@ -177,6 +179,7 @@ impl ClusterView {
             .chain(self.rollouts.keys().map(|(group, name)| rollout_name(group, name)))
             .chain(self.gitops.iter().map(|view| view.key.to_string()))
             .chain(self.routes.keys().map(|host| routes::alert_name(host)))
+            .chain(self.jobs.iter().map(job_name))
             .chain([CA_ALERT.to_owned()]);
         let mut removed = objects.clone();
         while !removed.is_empty()
@@ -298,6 +301,23 @@ pub(crate) fn format_minute(time: Timestamp) -> String {
 
 fn is_down(node: &NodeView) -> bool {
     node.health.as_ref().is_some_and(|health| health.state == Health::Down)
+}
+
+fn job_name(job: &smr_wire::JobView) -> String {
+    format!("job/{}", job.key)
+}
+
+fn job_condition(job: &smr_wire::JobView) -> Option<(String, Condition)> {
+    let run = job.state.problem.as_ref()?;
+    let condition = Condition {
+        is_waiting: false,
+        node: run.progress.node.clone(),
+        state: run.progress.state.as_str().to_owned(),
+        reason: run.outcome(),
+        help: format!("smrctl job history {}", job.key),
+        since: run.progress.finished.unwrap_or(run.due),
+    };
+    Some((job_name(job), condition))
 }
 
 fn rollout_name(group: &str, name: &str) -> String {

@@ -42,9 +42,10 @@ impl OtherNodes {
         };
         let options = smr_client::Options::default();
         let credentials = (self.credentials)();
-        let client = match member.restricted {
-            true => Client::for_worker((&member.api, node), &credentials, options),
-            false => Client::with_credentials(&member.api, &credentials, options),
+        let client = if member.restricted {
+            Client::for_worker((&member.api, node), &credentials, options)
+        } else {
+            Client::with_credentials(&member.api, &credentials, options)
         };
         let client = client.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
         Ok((client, member))

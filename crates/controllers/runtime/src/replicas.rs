@@ -45,7 +45,17 @@ impl ReplicaStreams for AllReplicas {
         is_forwarded: bool,
     ) -> Result<BoxStream<'static, Result<LogChunk, ApiError>>, ApiError> {
         let need = if query.previous { Need::Status } else { Need::Container };
-        match self.node_of(replica, need, is_forwarded)? {
+        let control = &self.others.control;
+        let node = match smr_operations::Operations(control)
+            .logged_run(replica, query)?
+            .and_then(|run| run.progress.node_id)
+        {
+            // The replica may have moved since.
+            Some(id) if id != control.node_id() && !is_forwarded => Some(self.others.client(id)?.0),
+            Some(_) => None,
+            None => self.node_of(replica, need, is_forwarded)?,
+        };
+        match node {
             Some(node) => logs(&node, replica, query).await,
             None => self.local.logs(replica, query, true).await,
         }

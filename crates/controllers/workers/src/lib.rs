@@ -15,8 +15,10 @@ mod keys;
 mod link;
 mod mirror_file;
 mod protocol;
+mod reencryption;
 
 pub use dispatcher::Dispatcher;
 pub use keys::MirrorKeys;
 pub use link::{Link, LinkOptions, fetch_data_keys};
 pub use mirror_file::MirrorFile;
+pub use reencryption::reencrypt;

@@ -47,7 +47,7 @@ impl MirrorFile {
 
     /// Fills a mirror, and returns the id of the key that its secrets are encrypted with. A damaged
     /// file leaves the mirror empty.
-    pub(crate) fn load(&self, mirror: &Mirror) -> Option<String> {
+    pub fn load(&self, mirror: &Mirror) -> Option<String> {
         let bytes = fs::read(&self.path).ok()?;
         let Some((key_id, frames)) = parse(&bytes) else {
             tracing::warn!(path = %self.path.display(), "the mirror is damaged; waiting for a manager");
@@ -60,7 +60,7 @@ impl MirrorFile {
     }
 
     /// Syncs a frame that `mirror` has yet to apply. `is_first` starts a new file. Blocks.
-    pub(crate) fn append(&mut self, frame: &Frame, mirror: &Mirror, key_id: &str, is_first: bool) {
+    pub fn append(&mut self, frame: &Frame, mirror: &Mirror, key_id: &str, is_first: bool) {
         let record = record(frame);
         let log = self.log.take().filter(|(_, room)| !is_first && *room >= record.len());
         let written = match log {
@@ -112,50 +112,4 @@ fn parse(bytes: &[u8]) -> Option<(String, Vec<Frame>)> {
         rest = after;
     }
     Some((String::from_utf8_lossy(key_id).into_owned(), frames))
-}
-
-#[cfg(test)]
-mod tests {
-    use smr_state::KeyValue;
-
-    use super::*;
-
-    const KEY_ID: &str = "0123456789abcdef";
-
-    fn put(file: &mut MirrorFile, mirror: &Mirror, revision: u64, bytes: usize) {
-        let (key, value) = (format!("/k{}", revision % 3), vec![7; bytes]);
-        let puts = vec![KeyValue { key, value, mod_revision: revision, ..KeyValue::default() }];
-        let frame = Frame { revision, puts, ..Frame::default() };
-        file.append(&frame, mirror, KEY_ID, false);
-        mirror.apply(revision, frame.puts, &[]);
-    }
-
-    #[test]
-    fn the_file_restores_the_mirror_and_stays_small() {
-        let dir = tempfile::tempdir().unwrap();
-        let (mut file, mirror) = (MirrorFile::open(dir.path()).unwrap(), Mirror::new(1));
-        assert!(MirrorFile::open(dir.path()).is_err(), "it is locked");
-        for revision in 1..=40 {
-            put(&mut file, &mirror, revision, 100_000);
-            let loaded = Mirror::new(1);
-            assert_eq!(file.load(&loaded).as_deref(), Some(KEY_ID));
-            assert_eq!(loaded.rows(), mirror.rows());
-        }
-        assert!(fs::metadata(&file.path).unwrap().len() < 1_500_000);
-    }
-
-    #[test]
-    fn any_damaged_byte_of_a_frame_leaves_the_mirror_empty() {
-        let dir = tempfile::tempdir().unwrap();
-        let (mut file, mirror) = (MirrorFile::open(dir.path()).unwrap(), Mirror::new(1));
-        (1..=3).for_each(|revision| put(&mut file, &mirror, revision, 5));
-        let intact = fs::read(&file.path).unwrap();
-        for position in MAGIC.len() + KEY_ID_BYTES..intact.len() {
-            let mut bytes = intact.clone();
-            bytes[position] ^= 0x40;
-            fs::write(&file.path, bytes).unwrap();
-            let loaded = Mirror::new(1);
-            assert_eq!((file.load(&loaded), loaded.rows().revision), (None, 0), "{position}");
-        }
-    }
 }

@@ -12,7 +12,14 @@ use std::{
 use smr_state::{Commit, Event, KeyRange, KeyValue, Revision};
 use tokio::sync::Notify;
 
-use crate::watch::WatchBatch;
+/// The changes of one revision in the watched range.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WatchBatch {
+    /// The revision.
+    pub revision: Revision,
+    /// Its events that fall into the watched range, in order; never empty. Shared between watches.
+    pub events: Arc<[smr_state::Event]>,
+}
 
 /// Maximum queued batches before a watch falls back to history.
 const QUEUE_BATCHES: usize = 256;

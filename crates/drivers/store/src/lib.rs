@@ -73,6 +73,7 @@ mod watch;
 
 pub use backup::{BackupInfo, restore_backup, restore_backup_as, verify_backup};
 pub use error::{BackupError, Error, OpenError};
+pub use hub::WatchBatch;
 pub use leadership::{Leadership, MemberStatus, SnapshotProgress};
 pub use mirror::{Mirror, Upstream};
 pub use options::Options;
@@ -85,7 +86,7 @@ pub use smr_state::{
 pub use status::StoreStatus;
 pub use store::Store;
 pub use transport::{Member, NoPeers, NotSent, Rpc, RpcKind, Transport, TransportError};
-pub use watch::{Watch, WatchBatch};
+pub use watch::Watch;
 
 /// The ID of a cluster member: small, stable and never reused.
 pub type NodeId = u64;

@@ -2,25 +2,16 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use smr_state::{Event, KeyRange, Revision, history};
+use smr_state::{KeyRange, Revision, history};
 
 use crate::{
     Error,
-    hub::{Hub, Queue, QueuePoll},
+    hub::{Hub, Queue, QueuePoll, WatchBatch},
     local_copy::{LocalCopy, read},
 };
 
 /// Bytes of history read per page.
 const REPLAY_BYTES: usize = 256 * 1024;
-
-/// The changes of one revision in the watched range.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WatchBatch {
-    /// The revision.
-    pub revision: Revision,
-    /// Its events that fall into the watched range, in order; never empty. Shared between watches.
-    pub events: Arc<[Event]>,
-}
 
 /// A stream of changes to a range of keys. Drop it to cancel the watch.
 pub struct Watch {

@@ -119,7 +119,9 @@ async fn change_settings(settings: &Settings, args: &SettingsArgs) -> Outcome {
             let changing = client.patch_settings(&patch);
             let changed = with_progress_note(settings, "changing the settings", changing).await;
             let changed = changed.map_err(|err| with_typed_names(err, &patch))?;
-            notes.iter().for_each(|note| settings.printer.note(note));
+            for note in notes {
+                settings.printer.note(note);
+            }
             changed
         }
     };

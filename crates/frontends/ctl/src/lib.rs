@@ -26,6 +26,7 @@ mod image;
 mod import;
 mod inspect;
 mod inventory;
+mod job;
 pub mod lifecycle;
 mod list;
 mod logs;
@@ -75,6 +76,7 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::Explain(args) => explain::explain(settings, &args.path),
         ClientCommand::Pack(args) => block_on(pack::run(settings, args)),
         ClientCommand::Plan(args) => block_on(placement::plan(settings, args)),
+        ClientCommand::Job(command) => block_on(job::run(settings, command)),
         ClientCommand::Rollout(command) => block_on(rollout::run(settings, command)),
         ClientCommand::Rollback(args) => block_on(rollback::run(settings, &args)),
         ClientCommand::Cert(command) => block_on(cert::run(settings, command)),

@@ -22,6 +22,8 @@ const MAX_CHUNKS_PER_WRITE: usize = 4096;
 /// Prints a container's log, keeping standard output and standard error separate.
 pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
     let query = LogQuery {
+        run: None,
+        job: None,
         container: container_param(args.container),
         previous: args.previous,
         follow: args.follow,
@@ -41,6 +43,14 @@ pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
             return merged::print(settings, &replicas, &query).await;
         }
     };
+    print(settings, log).await
+}
+
+/// Prints a log until it ends.
+pub(crate) async fn print(
+    settings: &Settings,
+    log: impl futures_util::Stream<Item = Result<smr_client::LogChunk, smr_client::Error>> + Unpin,
+) -> Outcome {
     // Batch the chunks that are already available into one write.
     let mut log = log.ready_chunks(MAX_CHUNKS_PER_WRITE);
     while let Some(chunks) = log.next().await {

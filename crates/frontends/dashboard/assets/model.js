@@ -27,7 +27,7 @@ export const worst = (levels) => levels.reduce((one, other) => (ORDER[other] < O
 /** @param {Api.ReplicaStatus} status @param {number} now @returns {Level} */
 export function levelOf(status, now) {
   if (TROUBLE.includes(status.state) || status.nodeDown || ["CrashLoop", "Unhealthy"].includes(status.reason?.code ?? "")) return "bad";
-  if (status.state === "completed" || status.state === "stopped") return "good";
+  if (["completed", "stopped", "scheduled"].includes(status.state)) return "good";
   if (status.state === "running") return status.ready ? "good" : "busy";
   if ((status.restarts ?? 0) > 0 && (status.quickDeaths ?? 0) > 1) return "bad";
   return now - Date.parse(status.since) > PATIENCE ? "bad" : "busy";
@@ -227,7 +227,7 @@ export const worstFirst = (one, other) => ORDER[one.level] - ORDER[other.level] 
 export function workloadState(work, isCertain, now) {
   if (work.need) return { state: work.need.state, text: work.need.kind === "routes" ? `${work.need.name}: ${work.need.text}` : work.need.text };
   if (work.level === "good") {
-    const ended = ["stopped", "completed"].find((state) => work.replicas.length > 0 && work.replicas.every((status) => status.state === state));
+    const ended = ["stopped", "completed", "scheduled"].find((state) => work.replicas.length > 0 && work.replicas.every((status) => status.state === state));
     return { state: ended ?? (isCertain ? "healthy" : "ready"), text: "" };
   }
   const status = work.replicas.find((status) => levelOf(status, now) === "bad") ?? work.replicas.find((status) => levelOf(status, now) !== "good");

@@ -249,6 +249,7 @@ impl Reader {
             until: None,
             find: self.filter.as_ref().map(|find| find.expression.clone()),
             timestamps: true,
+            ..LogQuery::default()
         }
     }
 

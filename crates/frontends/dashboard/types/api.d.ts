@@ -37,6 +37,7 @@ declare namespace Api {
   }
   interface AlertList {
     items: Array<Alert>;
+    notes?: Array<string>;
     receivers: Array<AlertReceiver>;
     revision: number;
     stale?: boolean;
@@ -121,12 +122,14 @@ declare namespace Api {
     movesPerMinute?: number;
     rebalance?: Rebalance;
     voters?: number;
+    workers?: WorkerTrust;
   }
   interface ClusterSettingsPatch {
     downAfterMillis?: number | null;
     movesPerMinute?: number | null;
     rebalance?: Rebalance | null;
     voters?: number | null;
+    workers?: WorkerTrust | null;
   }
   interface ClusterStatus {
     id: string;
@@ -134,13 +137,14 @@ declare namespace Api {
     learners: Array<number>;
     members: Array<MemberInfo>;
     node: number;
+    notes?: Array<string>;
     quorum: number;
     revision: number;
     settings: ClusterSettings;
     term: number;
     voters: Array<number>;
   }
-  type Code = "bad_request" | "unauthenticated" | "forbidden" | "not_found" | "method_not_allowed" | "conflict" | "compacted" | "too_large" | "invalid" | "internal" | "unavailable" | "no_quorum" | "no_leader" | "engine_unavailable" | "timeout" | "outcome_unknown";
+  type Code = "bad_request" | "unauthenticated" | "forbidden" | "not_a_manager" | "not_found" | "method_not_allowed" | "conflict" | "compacted" | "too_large" | "invalid" | "internal" | "unavailable" | "no_quorum" | "no_leader" | "engine_unavailable" | "timeout" | "outcome_unknown";
   type ContainerEnd = "stopped" | "completed" | "failed" | "rejected";
   interface ContainerFacts {
     finishedAt?: string | null;
@@ -162,6 +166,12 @@ declare namespace Api {
     role?: string;
     ttlSeconds?: number;
   }
+  interface DataKeyInfo {
+    id?: string;
+    state?: DataKeyState;
+    waitsFor?: Array<string>;
+  }
+  type DataKeyState = "stable" | "distributing" | "reencrypting";
   interface DeleteResponse {
     deleted: Array<ObjectKey>;
     missing?: Array<ObjectKey>;
@@ -293,6 +303,7 @@ declare namespace Api {
   type Health = "ready" | "down";
   interface Health2 {
     checks: Array<HealthCheck>;
+    notes?: Array<string>;
     ok: boolean;
     store: StoreInfo;
   }
@@ -347,6 +358,54 @@ declare namespace Api {
     items?: Array<Made>;
     revision?: number;
   }
+  type JobAction = "run" | "pause" | "resume" | "cancel";
+  interface JobHistory {
+    job: JobView;
+    runs: Array<JobRun>;
+  }
+  interface JobList {
+    items: Array<JobView>;
+  }
+  interface JobRequest {
+    action: JobAction;
+  }
+  interface JobResponse {
+    numbers: Array<number>;
+  }
+  interface JobRun {
+    attempt?: number;
+    cancelled?: boolean;
+    due?: string;
+    exitCode?: number | null;
+    finished?: string | null;
+    held?: boolean;
+    index?: number;
+    manual?: boolean;
+    message?: string;
+    node?: string;
+    nodeId?: number | null;
+    number?: number;
+    settled?: boolean;
+    started?: string | null;
+    state?: JobRunState;
+    timeout?: Duration | null;
+  }
+  type JobRunState = "waiting" | "running" | "completed" | "failed" | "lost" | "missed" | "skipped";
+  interface JobView {
+    cron?: string;
+    group: string;
+    job: string;
+    last?: JobRun | null;
+    lastNumber?: number;
+    lastSuccess?: string | null;
+    name: string;
+    next?: string | null;
+    paused?: boolean;
+    problem?: JobRun | null;
+    requested?: Array<number>;
+    timeZone?: string;
+    until?: string;
+  }
   interface JoinRequest {
     api?: string;
     domains?: Array<string>;
@@ -363,6 +422,8 @@ declare namespace Api {
     leader?: string;
     overlayCidr?: string;
     peer?: string;
+    role?: NodeRole | null;
+    workers?: WorkerTrust;
   }
   interface JoinResponse {
     authorities: string;
@@ -402,6 +463,7 @@ declare namespace Api {
     keyId?: string;
     name: string;
     peer: string;
+    restricted?: boolean;
     role?: NodeRole;
   }
   interface MemberInfo {
@@ -416,6 +478,7 @@ declare namespace Api {
     name: string;
     peer: string;
     raft?: RaftRole | null;
+    restricted?: boolean;
     role?: NodeRole;
   }
   interface MountedPath {
@@ -560,6 +623,7 @@ declare namespace Api {
     engineReady: boolean;
     externalNetworks?: Array<string>;
     health?: NodeHealth | null;
+    held?: any | null;
     id: number;
     inventory?: Inventory | null;
     kept?: CertificateInfo | null;
@@ -581,6 +645,7 @@ declare namespace Api {
     requestedMemory?: number;
     reservedCpuMillis?: number;
     reservedMemory?: number;
+    restrictsWorkers?: boolean;
     revoked?: Array<CertificateInfo>;
     rollsRestarts?: boolean;
     startedAt: string;
@@ -643,6 +708,7 @@ declare namespace Api {
     requestedMemory?: number;
     reservedCpuMillis?: number;
     reservedMemory?: number;
+    restrictsWorkers?: boolean;
     rollsRestarts?: boolean;
     startedAt: string;
     staying?: number;
@@ -800,7 +866,7 @@ declare namespace Api {
     serviceAddresses?: Record<string, Record<string, string>>;
     stale?: boolean;
   }
-  type ReplicaState = "created" | "restarting" | "clean" | "prepare" | "pending" | "transfering" | "depends_checking" | "depends_solved" | "depends_failed" | "init" | "init_failed" | "start" | "readiness_check" | "readiness_ready" | "readiness_failed" | "running" | "kill" | "dead" | "backoff" | "daemon_failure" | "completed" | "failed" | "stopped" | "delete";
+  type ReplicaState = "created" | "restarting" | "clean" | "prepare" | "pending" | "transfering" | "depends_checking" | "depends_solved" | "depends_failed" | "init" | "init_failed" | "start" | "readiness_check" | "readiness_ready" | "readiness_failed" | "running" | "kill" | "dead" | "backoff" | "daemon_failure" | "completed" | "failed" | "stopped" | "delete" | "scheduled";
   interface ReplicaStatus {
     addresses?: Record<string, string>;
     awaitsPeers?: boolean;
@@ -1015,6 +1081,7 @@ declare namespace Api {
   interface TokenCreate {
     description?: string;
     endpoints?: Array<string>;
+    labels?: Record<string, string>;
     role?: NodeRole;
     ttlSeconds?: number;
     uses?: number;
@@ -1148,4 +1215,5 @@ declare namespace Api {
     certificate: string;
     notAfter: string;
   }
+  type WorkerTrust = "trusted" | "restricted";
 }

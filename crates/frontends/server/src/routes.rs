@@ -8,6 +8,7 @@ mod exec;
 mod gitops;
 mod http_routes;
 mod images;
+mod jobs;
 mod network;
 mod node;
 mod objects;
@@ -86,6 +87,9 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::GET_WEB_ROOT, http_routes::web_root),
         bind(&endpoints::GET_ACME, http_routes::settings),
         bind(&endpoints::PATCH_ACME, http_routes::patch_settings),
+        bind(&endpoints::LIST_JOBS, jobs::list),
+        bind(&endpoints::GET_JOB, jobs::get),
+        bind(&endpoints::CHANGE_JOB, jobs::change),
         bind(&endpoints::GET_ROLLOUT, placement::rollout),
         bind(&endpoints::CHANGE_ROLLOUT, placement::change_rollout),
         bind(&endpoints::ROLL_BACK, placement::roll_back),

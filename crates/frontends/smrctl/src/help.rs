@@ -7,7 +7,7 @@ pub type Group = (&'static str, &'static str);
 
 const GROUPS: &[Group] = &[
     ("Set up", "machine context env registry completion"),
-    ("Deploy", "apply diff plan edit remove rollout rollback gitops image"),
+    ("Deploy", "apply diff plan edit remove rollout rollback job gitops image"),
     ("Inspect", "ps list get inspect logs events top trace alerts dashboard"),
     ("Control containers", "start stop restart scale exec run cp port-forward"),
     ("Manage the cluster", "node cluster health net volume token cert acme upgrade version"),

@@ -13,6 +13,7 @@ mod ports;
 mod process;
 mod proxies;
 mod routes;
+mod schedules;
 mod templates;
 mod unsupported;
 
@@ -215,6 +216,7 @@ impl Converter<'_> {
         let uncloud = self.uncloud_ports(name, service);
         self.ports(name, service, &uncloud.ports, &mut spec);
         self.routes(name, service, &uncloud.routes, &mut spec);
+        self.schedules(name, service, &mut spec);
         self.mounts(name, service, &mut spec);
         self.dependencies(name, service, &mut spec);
         self.health(name, service, &mut spec);

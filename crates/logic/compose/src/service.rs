@@ -132,8 +132,10 @@ named_fields! {
         volumes: List<Mount>,
         volumes_from: List<String>,
         working_dir: String,
+        x_jobs as "x-jobs": RawValue,
         x_ports as "x-ports": RawValue,
         x_routes as "x-routes": List<RouteEntry>,
+        x_schedule as "x-schedule": RawValue,
         x_smr as "x-smr": RawValue,
     }
 }

@@ -81,6 +81,16 @@ tables! {
         writers: &[User], worker: Own, encrypted: &[],
         removed_with: Some(Kind::Containers), since: Feature::DockerApi,
     }
+    /// How far each schedule of an object has got, by the name of its job.
+    SCHEDULES[(Service, Text)]: smr_model::JobState = "/smr/schedule/" {
+        writers: &[Leader, User], worker: Nothing, encrypted: &[],
+        removed_with: Some(Kind::Containers), since: Feature::Schedules,
+    }
+    /// The runs of a replica, by number and job. A node claims one before it starts it.
+    JOB_RUNS[(ReplicaKey, (Padded<10>, Text))]: smr_model::JobRun = "/smr/job-run/" {
+        writers: &[Leader, User, AnyNode], worker: Own, encrypted: &[],
+        removed_with: Some(Kind::Containers), since: Feature::Schedules,
+    }
     /// Uids by name of the objects that must be removed before this one writes to their volume.
     HOLDS[Service]: BTreeMap<String, String> = "/smr/replica-hold/" {
         writers: &[User], worker: Own, encrypted: &[],

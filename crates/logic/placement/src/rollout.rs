@@ -108,7 +108,10 @@ pub(crate) struct RolloutReplicaStatus {
 impl RolloutReplicaStatus {
     /// Returns whether the replica has finished or was stopped, and so will not become ready.
     fn has_ended(&self) -> bool {
-        matches!(self.state, ReplicaState::Completed | ReplicaState::Stopped)
+        matches!(
+            self.state,
+            ReplicaState::Completed | ReplicaState::Stopped | ReplicaState::Scheduled
+        )
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use smr_keyspace::{
-    EVENTS, INVENTORIES, KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, LOCATIONS, MEMBERS,
+    EVENTS, INVENTORIES, JOB_RUNS, KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, LOCATIONS, MEMBERS,
     NODE_SETTINGS, NODES, RowKey, STATUSES, SUBNETS, TRUST, VOLUMES, WorkerView, decode, table_of,
 };
 use smr_mesh::{LinkReport, Pools};
@@ -124,6 +124,13 @@ impl Worker<'_> {
             VOLUMES.key(self.id).put(&parse::<NodeVolumes>(key, value)?)
         } else if value.len() > MAX_VALUE_BYTES {
             return Err(refused(&format!("more than {MAX_VALUE_BYTES} bytes to `{key:.200}`")));
+        } else if let Some((replica, (number, job))) = JOB_RUNS.parse(key) {
+            self.admit_run(
+                &replica,
+                &JOB_RUNS.key((&replica, (number, &job))),
+                parse(key, value)?,
+                txn,
+            )?
         } else if is_own(NODES.parse(key)) {
             let (id, name) = (self.id, self.name.to_owned());
             NODES.key(id).put(&NodeStatus { id, name, ..parse(key, value)? }.of_restricted_worker())
@@ -153,7 +160,7 @@ impl Worker<'_> {
         let is_allowed = match availability {
             Availability::Drain => true,
             Availability::Active => is_its_choice,
-            _ => false,
+            Availability::Pause => false,
         };
         if !is_allowed || (&wanted.labels, &wanted.machine) != (&stored.labels, &stored.machine) {
             let text = "it may only drain itself and undo that; run this command on a manager";

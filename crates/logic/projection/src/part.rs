@@ -6,7 +6,7 @@ use std::{
 };
 
 use smr_keyspace::{
-    HISTORY, HOLDS, KEPT_FILES, LOCATIONS, OBJECTS, RESTARTS, RUNS, service_object,
+    HISTORY, HOLDS, JOB_RUNS, KEPT_FILES, LOCATIONS, OBJECTS, RESTARTS, RUNS, service_object,
 };
 use smr_model::{Kind, ReplicaKey};
 use smr_state::KeyRange;
@@ -81,6 +81,7 @@ impl Part {
         }
         let mut ranges = vec![
             HOLDS.key((group, name)).range(),
+            JOB_RUNS.of_service(group, name).range(),
             LOCATIONS.of_service(group, name).range(),
             RESTARTS.of_service(group, name).range(),
             RUNS.of_service(group, name).range(),

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use smr_keyspace::{
-    ASSIGNMENTS, AUTHORITIES, EVENTS, HISTORY, HOLDS, IMAGES, INSTANCES, INVENTORIES, KEPT_FILES,
-    KEY_REQUESTS, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, PULLED_IMAGES, RESTARTS, RUNS, Raw,
-    SERVICE_ADDRESSES, SITES, STATUSES, STOPS, TRUST, Table, VOLUMES, WorkerView, service_of,
-    table_of,
+    ASSIGNMENTS, AUTHORITIES, EVENTS, HISTORY, HOLDS, IMAGES, INSTANCES, INVENTORIES, JOB_RUNS,
+    KEPT_FILES, KEY_REQUESTS, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, PULLED_IMAGES, RESTARTS,
+    RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS, TRUST, Table, VOLUMES, WorkerView,
+    service_of, table_of,
 };
 use smr_model::{Kind, ObjectKey, ReplicaKey};
 
@@ -68,7 +68,13 @@ impl Place {
             return Self { referred_as: Some(OBJECTS.path(&object)), ..none };
         }
         let outlined = || STOPS.parse(key).or_else(|| SERVICE_ADDRESSES.parse(key)).map(Arc::new);
-        let replica = || RESTARTS.parse(key).or_else(|| RUNS.parse(key)).or(LOCATIONS.parse(key));
+        let replica = || {
+            RESTARTS
+                .parse(key)
+                .or_else(|| RUNS.parse(key))
+                .or(LOCATIONS.parse(key))
+                .or_else(|| Some(JOB_RUNS.parse(key)?.0))
+        };
         let object = || HOLDS.parse(key).or_else(|| Some(KEPT_FILES.parse(key)?.0)).map(Arc::new);
         let node = || NODE_TABLES.iter().find_map(|table| table.parse(key));
         Self {

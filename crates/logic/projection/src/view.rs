@@ -111,9 +111,10 @@ impl View {
         }
         for service in uncertain {
             let entry = catalog.services.get(service);
-            let has_flipped = match entry.is_some_and(|entry| self.sees(service, entry)) {
-                true => self.outlined.insert(Arc::clone(service)),
-                false => self.outlined.remove(service),
+            let has_flipped = if entry.is_some_and(|entry| self.sees(service, entry)) {
+                self.outlined.insert(Arc::clone(service))
+            } else {
+                self.outlined.remove(service)
             };
             if let Some(entry) = entry.filter(|_| has_flipped) {
                 keys.extend(entry.outline.keys().cloned());

@@ -153,6 +153,8 @@ fn progress(peer: &Peer, condition: Condition) -> DependencyProgress {
     let Some(status) = peer.status else { return DependencyProgress::Waits };
     let is_current = status.generation >= peer.generation;
     match (condition, status.state) {
+        // It may not run for days.
+        (_, ReplicaState::Scheduled) => DependencyProgress::Ready,
         (Condition::Ready, _) => readiness_progress(peer, status),
         (_, ReplicaState::Completed) if is_current => DependencyProgress::Ready,
         (_, ReplicaState::Failed) if is_current => DependencyProgress::Failed,

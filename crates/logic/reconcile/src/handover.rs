@@ -94,7 +94,10 @@ pub fn handover(
     let successor = others.iter().find(|other| other.node == node && !other.down);
     let done = successor.is_some_and(|other| {
         (other.status.ready && other.status.generation == assignment.generation)
-            || matches!(other.status.state, ReplicaState::Completed | ReplicaState::Stopped)
+            || matches!(
+                other.status.state,
+                ReplicaState::Completed | ReplicaState::Stopped | ReplicaState::Scheduled
+            )
     });
     // With stop-first, never risk two containers: a node that is down may have started one.
     let must_stop = |other: &OtherNode| {

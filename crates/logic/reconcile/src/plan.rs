@@ -12,6 +12,7 @@ mod outcome;
 mod past;
 mod replace;
 mod replica;
+mod scheduled;
 mod steps;
 mod stop;
 mod successor;
@@ -301,6 +302,9 @@ impl Planner<'_> {
 
     fn converge(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
         self.forget_failures_of_other(target);
+        if target.rendered.is_scheduled {
+            return self.await_runs(desired, target);
+        }
         if self.plan_previous(desired, target) {
             return;
         }

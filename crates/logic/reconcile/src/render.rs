@@ -101,6 +101,8 @@ pub struct Rendered {
     pub restart_delay: Option<Duration>,
     /// Whether an uninterrupted exit with code 0 completes the replica even under [`RestartPolicy::Always`].
     pub complete_on_success: bool,
+    /// Whether the replica has no main container, and only runs on its schedule.
+    pub is_scheduled: bool,
     /// Grace period for stopping.
     pub stop_timeout: Duration,
     /// Port mappings, for the status.
@@ -243,6 +245,7 @@ fn rendered(
         restart_window: spec.restart_window.map(|it| it.0),
         restart_delay: spec.restart_delay.map(|it| it.0),
         complete_on_success: spec.complete_on_success,
+        is_scheduled: spec.schedule.is_some(),
         stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, |t| t.0),
         ports: smr_model::port_mappings(spec),
         route_ports: smr_model::route_ports(spec),

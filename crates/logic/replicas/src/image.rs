@@ -121,6 +121,7 @@ mod tests {
             restart_window: None,
             restart_delay: None,
             complete_on_success: false,
+            is_scheduled: false,
             stop_timeout: std::time::Duration::ZERO,
             ports: Vec::new(),
             route_ports: std::collections::BTreeMap::new(),

@@ -140,6 +140,7 @@ impl<'a> Conversion<'a> {
         this.read_networks();
         this.read_ports();
         this.read_routes();
+        this.read_schedules();
         Ok(this)
     }
 
@@ -163,6 +164,21 @@ impl<'a> Conversion<'a> {
             Ok((routes, warnings)) => {
                 self.spec.routes = routes;
                 self.warnings.extend(warnings);
+            }
+            Err(message) => self.refuse(message),
+        }
+    }
+
+    /// Reads the schedules in the labels of the containers and, with precedence, of the service.
+    fn read_schedules(&mut self) {
+        let labels = [&self.task()["ContainerSpec"]["Labels"], &self.request["Labels"]];
+        let labels = labels.into_iter().filter_map(Value::as_object).flatten();
+        match smr_jobs::schedules_in_labels(
+            labels.filter_map(|(name, it)| Some((name.as_str(), it.as_str()?))),
+        ) {
+            Ok(found) => {
+                (self.spec.schedule, self.spec.jobs) = (found.schedule, found.jobs);
+                self.warnings.extend(found.warnings);
             }
             Err(message) => self.refuse(message),
         }

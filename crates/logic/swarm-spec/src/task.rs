@@ -256,6 +256,8 @@ impl<'a> Task<'a> {
             S::Dead | S::Backoff if !has_exited => (T::Ready, T::Ready),
             S::Dead | S::Backoff if status.exit_code == Some(0) => (T::Complete, T::Shutdown),
             S::Dead | S::Backoff | S::Failed => (T::Failed, T::Shutdown),
+            // Docker's client waits until a task is running.
+            S::Scheduled => (T::Running, T::Running),
             S::Completed => (T::Complete, T::Shutdown),
             S::InitFailed => (T::Failed, T::Running),
             S::DaemonFailure => (T::Rejected, T::Running),

@@ -44,6 +44,7 @@ features! {
     MountedSocket: Level(9), "roles for a mounted Docker socket";
     NetworkOptions: Level(10), "the options of a container on a network";
     RestrictedWorkers: Level(11), "restricted workers and a new data key";
+    Schedules: Level(12), "scheduled jobs";
 }
 
 /// The feature level of this binary.
@@ -92,6 +93,20 @@ impl NodeFeatures {
             Since::Level(level) => self.definitions >= level,
             Since::Flag(is_set) => is_set(self),
         }
+    }
+}
+
+impl crate::NodeStatus {
+    /// Returns the status as a restricted worker may report it. Its own labels count as those of its
+    /// engine, because labels of the node would attract replicas and their secrets.
+    #[must_use]
+    pub fn of_restricted_worker(mut self) -> Self {
+        self.engine_labels.append(&mut self.labels);
+        // A lower level would turn features off for the whole cluster.
+        self.definitions = self.definitions.max(Feature::RestrictedWorkers.level());
+        (self.rolls_restarts, self.encrypts_variables, self.lists_volumes) = (true, true, true);
+        (self.pack_keys, self.dashboard, self.restricts_workers) = Default::default();
+        self
     }
 }
 

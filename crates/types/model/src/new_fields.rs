@@ -56,6 +56,13 @@ impl Definition {
                 let fields = match feature {
                     Feature::Ingress => spec.ingress_fields(),
                     Feature::Failover => spec.failover_fields(),
+                    Feature::Schedules => {
+                        let used = [
+                            ("schedule", spec.schedule.is_some()),
+                            ("jobs", !spec.jobs.is_empty()),
+                        ];
+                        used.iter().filter(|it| it.1).map(|it| it.0.to_owned()).collect()
+                    }
                     _ => Vec::new(),
                 };
                 let mut found = fields.iter().map(|it| format!("spec.{it}")).collect();

@@ -110,6 +110,9 @@ fn schema(shape: &Shape) -> Value {
             let short = json!({"type": "string", "examples": ["shop.example.com"]});
             json!({"anyOf": [short, object(inner)]})
         }
+        Shape::Object(inner) if inner.title == "Schedule" => {
+            json!({"anyOf": [{"type": "string", "examples": ["30 2 * * *"]}, object(inner)]})
+        }
         Shape::Object(inner) => object(inner),
         Shape::Any => json!({}),
     }

@@ -258,6 +258,8 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("NetworkRef", &["name"]),
     ("Port", &["container"]),
     ("Route", &["host"]),
+    ("Schedule", &["cron"]),
+    ("Job", &["name", "command", "cron"]),
     ("Volume", &["mountPoint"]),
     ("ObjectNameRef", &["group", "name"]),
     ("ResourceMount", &["group", "name", "key", "mountPoint"]),

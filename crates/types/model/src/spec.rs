@@ -29,3 +29,4 @@ pub use other::{
     VolumeSpec,
 };
 pub use placement::{FailureAction, Placement, Reschedule, Strategy, UpdateOrder, UpdatePolicy};
+pub use smr_schedule::{Calendar, CalendarError, Job, JobPlace, Missed, Overlap, Schedule};

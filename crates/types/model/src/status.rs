@@ -74,6 +74,8 @@ pub enum ReplicaState {
     Stopped,
     /// Being removed.
     Delete,
+    /// The replica of a job with a `schedule` is ready for its runs.
+    Scheduled,
 }
 
 impl ReplicaState {
@@ -101,6 +103,7 @@ impl ReplicaState {
             Self::Backoff => "backoff",
             Self::DaemonFailure => "daemon_failure",
             Self::Completed => "completed",
+            Self::Scheduled => "scheduled",
             Self::Failed => "failed",
             Self::Stopped => "stopped",
             Self::Delete => "delete",
@@ -110,12 +113,12 @@ impl ReplicaState {
     /// Returns whether a wait for the replica succeeds in this state: it is running and ready, has
     /// completed, or was stopped on purpose.
     pub fn is_done(self) -> bool {
-        matches!(self, Self::Running | Self::Completed | Self::Stopped)
+        matches!(self, Self::Running | Self::Completed | Self::Stopped | Self::Scheduled)
     }
 
-    /// Returns whether the replica is not running and will not run until a user acts.
+    /// Returns whether the replica is not running and will not run until a user or a schedule starts it.
     pub fn is_inactive(self) -> bool {
-        matches!(self, Self::Completed | Self::Failed | Self::Stopped)
+        matches!(self, Self::Completed | Self::Failed | Self::Stopped | Self::Scheduled)
     }
 
     /// Returns whether the container was started and has not passed its readiness checks.
@@ -592,18 +595,4 @@ pub struct NodeStatus {
     /// Whether its configuration has `cluster.workers = "restricted"`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restricts_workers: bool,
-}
-
-impl NodeStatus {
-    /// Returns the status as a restricted worker may report it. Its own labels count as those of its
-    /// engine, because labels of the node would attract replicas and their secrets.
-    #[must_use]
-    pub fn of_restricted_worker(mut self) -> Self {
-        self.engine_labels.append(&mut self.labels);
-        // A lower level would turn features off for the whole cluster.
-        self.definitions = self.definitions.max(crate::Feature::RestrictedWorkers.level());
-        (self.rolls_restarts, self.encrypts_variables, self.lists_volumes) = (true, true, true);
-        (self.pack_keys, self.dashboard, self.restricts_workers) = Default::default();
-        self
-    }
 }

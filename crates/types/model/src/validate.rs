@@ -13,6 +13,7 @@ mod ports;
 mod probes;
 mod process;
 mod routes;
+mod schedules;
 
 pub use self::budget::RequestBudget;
 use crate::{
@@ -37,6 +38,13 @@ pub fn validate_within(definition: &Definition, budget: &mut RequestBudget) -> V
             budget.charge(spec, "spec", &mut problems);
             containers::spec(&definition.meta, spec, "spec", &mut problems);
             mounts::socket_labels(definition, &mut problems);
+            if init.is_some() && spec.schedule.is_some() {
+                problems.error(
+                    "initContainer",
+                    "cannot be combined with `schedule`",
+                    "make its command part of the job",
+                );
+            }
             if let Some(init) = init {
                 budget.charge(init, "initContainer", &mut problems);
                 containers::init(&definition.meta, init, &mut problems);

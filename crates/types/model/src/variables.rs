@@ -15,8 +15,8 @@ use crate::{
 /// The specifications in a `containers` definition and, below, their fields that [`mask_variables`]
 /// may change.
 const SPECS: [&str; 2] = ["spec", "initContainer"];
-const MASKED_FIELDS: [&str; 7] =
-    ["envs", "configuration", "entrypoint", "args", "healthcheck", "readiness", "liveness"];
+const MASKED_FIELDS: [&str; 8] =
+    ["envs", "configuration", "entrypoint", "args", "healthcheck", "readiness", "liveness", "jobs"];
 
 /// The request of a Docker client, which contains the same inputs.
 const REQUEST_POINTER: &str = "/meta/annotations/io.smr.docker.request";
@@ -79,7 +79,7 @@ fn mask_spec(spec: &mut Value) {
         match (name.as_str(), value) {
             ("envs", Value::Array(variables)) => variables.iter_mut().for_each(mask_variable),
             ("healthcheck", check) => mask_check(check),
-            ("readiness" | "liveness", Value::Array(checks)) => {
+            ("readiness" | "liveness" | "jobs", Value::Array(checks)) => {
                 checks.iter_mut().for_each(mask_check);
             }
             (name, value) if MASKED_FIELDS.contains(&name) => mask(value),
@@ -146,6 +146,10 @@ fn restore_field(field: &str, new: &mut Value, old: Option<&Value>, path: &str) 
         "readiness" | "liveness" => {
             listed(new, &|index, check| restore_check(index, check, stored))
         }
+        "jobs" => listed(new, &|_, job| {
+            let old = stored.iter().find(|old| old["name"] == job["name"]);
+            job.get_mut("command").is_none_or(|it| restore_list(it, old.map(|old| &old["command"])))
+        }),
         "healthcheck" => {
             let command = new.get_mut("command")?;
             let stored = old.and_then(|old| old.get("command"));
@@ -222,6 +226,7 @@ impl ContainersSpec {
             || self.configuration.values().any(|value| value == MASK)
             || all(&self.entrypoint)
             || all(&self.args)
+            || self.jobs.iter().any(|job| all(&job.command))
             || self.healthcheck.as_ref().is_some_and(|check| all(&check.command))
             || self.readiness.iter().chain(&self.liveness).any(Probe::is_masked)
     }

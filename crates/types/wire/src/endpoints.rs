@@ -334,6 +334,21 @@ endpoints! {
         access: Operator, since: Base, stale: false, timeout: true,
         query: RolloutQuery, body: (), response: Json<RolloutResponse>;
 
+    /// List scheduled jobs with their next and last runs.
+    LIST_JOBS: Get "/api/v1/jobs",
+        access: Viewer, since: Schedules, stale: true, timeout: true,
+        query: (), body: (), response: Json<JobList>;
+
+    /// List the runs of a job; `-` names an object's own schedule.
+    GET_JOB: Get "/api/v1/jobs/{group}/{name}/{job}",
+        access: Viewer, since: Schedules, stale: true, timeout: true,
+        query: (), body: (), response: Json<JobHistory>;
+
+    /// Run, pause, resume or cancel a job.
+    CHANGE_JOB: Post "/api/v1/jobs/{group}/{name}/{job}",
+        access: Operator, since: Schedules, stale: false, timeout: true,
+        query: (), body: Json<JobRequest>, response: Json<JobResponse>;
+
     /// Return objects or projects to their last good release.
     ROLL_BACK: Post "/api/v1/rollback",
         access: Operator, since: Releases, stale: false, timeout: true,

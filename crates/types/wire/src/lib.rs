@@ -16,6 +16,7 @@ mod exec;
 mod gitops;
 mod http_routes;
 mod images;
+mod jobs;
 mod network;
 mod node;
 mod objects;
@@ -61,6 +62,7 @@ pub use images::{
     ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed,
     StoredImage, StoredImageList,
 };
+pub use jobs::{JobAction, JobHistory, JobList, JobRequest, JobResponse, JobView};
 pub use network::{
     KeyRotation, KeyRotationRequest, NetworkChange, NetworkChanged, NetworkDns, NetworkFit,
     NetworkLease, NetworkPeer, NetworkPort, NetworkRange, NetworkService, NetworkStatus,

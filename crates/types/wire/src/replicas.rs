@@ -81,6 +81,12 @@ pub struct LogQuery {
     /// Prefix each line with a timestamp.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub timestamps: bool,
+    /// Read the log of the scheduled run with this number instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run: Option<u64>,
+    /// The job of that run; the object's own schedule by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
 }
 
 /// Parameters of a request for files.

@@ -37,7 +37,7 @@ pub(super) fn random_replica(random: &mut Random) -> ReplicaKey {
 }
 
 fn secret(number: u64) -> ObjectKey {
-    ObjectKey::new(Kind::Secret, "vault", &format!("k{number}"))
+    ObjectKey::new(Kind::Secret, "vault", format!("k{number}"))
 }
 
 /// Returns the key of the subnet `10.10.NUMBER.0/24`.
@@ -111,7 +111,7 @@ impl Keyspace {
         let (replica, node) = (random_replica(random), random.between(3, *WORKERS.end()));
         let (object, next) = (replica.object(), self.state.revision() + 1);
         let record = self.now().value(&OBJECTS.path(&object));
-        let volume = OBJECTS.path(ObjectKey::new(Kind::Volume, "data", &format!("v{node}")));
+        let volume = OBJECTS.path(ObjectKey::new(Kind::Volume, "data", format!("v{node}")));
         let sealed = json!({"uid": "u", "definition": {}, "sealed": format!("{MARK}{next}")});
         let (key, value) = match random.below(12) {
             0..=2 => {

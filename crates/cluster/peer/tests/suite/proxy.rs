@@ -178,7 +178,7 @@ async fn a_user_connection_is_spliced_to_the_other_node() {
 async fn only_the_certificate_of_a_node_reaches_the_api() {
     let cluster = Cluster::new();
     let node = node(&cluster);
-    for role in Role::ALL.into_iter().filter(|role| !role.is_node()) {
+    for role in Role::ALL.into_iter().filter(|role| !role.is_member()) {
         let subject = smr_pki::Subject::user("kim", role).unwrap();
         let material = cluster.material(&subject, jiff::Timestamp::now());
         let timeouts = smr_peer::Timeouts::default();

@@ -184,18 +184,19 @@ impl ControlLoop {
     /// Runs a one-off container in the background.
     pub(super) fn run_one_off(&self, request: OneOffRequest) {
         match self.controller.one_off(&request.key) {
-            Ok(one_off) => {
-                let runner = one_offs::Runner {
-                    executor: Arc::clone(&self.executor),
-                    engine: Arc::clone(&self.deps.engine),
-                    routes: Arc::clone(&self.deps.routes),
-                    messages: self.deps.messages.clone(),
-                };
-                tokio::spawn(runner.run(one_off, request));
-            }
+            Ok(one_off) => drop(tokio::spawn(self.runner().run(one_off, request))),
             Err(Reason { code, message }) => {
                 request.refuse(ActionError { kind: ActionErrorKind::Refused, code, message });
             }
+        }
+    }
+
+    pub(crate) fn runner(&self) -> one_offs::Runner {
+        one_offs::Runner {
+            executor: Arc::clone(&self.executor),
+            engine: Arc::clone(&self.deps.engine),
+            routes: Arc::clone(&self.deps.routes),
+            messages: self.deps.messages.clone(),
         }
     }
 

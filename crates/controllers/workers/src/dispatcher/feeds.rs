@@ -230,9 +230,12 @@ impl Feed {
     }
 
     fn encrypt(&self, control: &Control, rows: &[Arc<Row>]) -> Vec<KeyValue> {
-        let encrypt = |row: &Arc<Row>| match row.is_whole() {
-            true => control.encrypted_for(&row.kv, self.keys.for_row(&row.kv)),
-            false => row.kv.clone(),
+        let encrypt = |row: &Arc<Row>| {
+            if row.is_whole() {
+                crate::reencryption::encrypted_for(control, &row.kv, self.keys.for_row(&row.kv))
+            } else {
+                row.kv.clone()
+            }
         };
         rows.iter().map(encrypt).collect()
     }

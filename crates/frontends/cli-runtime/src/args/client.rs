@@ -38,6 +38,9 @@ pub enum ClientCommand {
     /// Show, pause and undo rollouts
     #[command(subcommand)]
     Rollout(RolloutCommand),
+    /// List, run and pause scheduled jobs
+    #[command(subcommand)]
+    Job(super::JobCommand),
     /// Return objects or a project to the last good release
     Rollback(super::RollbackArgs),
     /// Show Git repositories and their sync status

@@ -97,8 +97,8 @@ pub struct MachineSetupArgs {
     /// Label of the node; may be repeated
     #[arg(long = "label", value_name = "KEY=VALUE")]
     pub labels: Vec<String>,
-    /// What the cluster's workers hold and may do
-    #[arg(long, value_enum, value_name = "TRUST")]
+    /// With `restricted`, workers get only what they run; `trusted` changes nothing
+    #[arg(long, value_enum, value_name = "TRUST", hide_possible_values = true)]
     pub workers: Option<super::WorkersArg>,
     /// Linux binary, release archive or release directory; needed if neither this binary nor a node
     /// suits the host

@@ -65,8 +65,14 @@ pub struct PrepareArgs {
     /// Role to join with
     #[arg(long, value_name = "ROLE", requires = "token_file")]
     pub role: Option<RoleArg>,
-    /// What the cluster's workers hold and may do
-    #[arg(long, value_enum, value_name = "TRUST", requires = "starts")]
+    /// With `restricted`, workers get only what they run; `trusted` changes nothing
+    #[arg(
+        long,
+        value_enum,
+        value_name = "TRUST",
+        hide_possible_values = true,
+        requires = "starts"
+    )]
     pub workers: Option<super::WorkersArg>,
     /// Name of the node; the host name by default
     #[arg(long, value_name = "NAME", requires = "starts")]
@@ -211,8 +217,8 @@ pub struct ManagerStartArgs {
     /// File with a join token; alternatively, set SMR_JOIN_TOKEN
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// What the cluster's workers hold and may do
-    #[arg(long, value_enum, value_name = "TRUST")]
+    /// With `restricted`, workers get only what they run; `trusted` changes nothing
+    #[arg(long, value_enum, value_name = "TRUST", hide_possible_values = true)]
     pub workers: Option<super::WorkersArg>,
     /// Additional flags as a single string, for old scripts
     #[arg(

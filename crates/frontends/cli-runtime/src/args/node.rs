@@ -71,8 +71,8 @@ pub struct OverrideArgs {
     /// Role to join with
     #[arg(long, value_enum, value_name = "ROLE")]
     pub role: Option<RoleArg>,
-    /// What the cluster's workers hold and may do
-    #[arg(long, value_enum, value_name = "TRUST")]
+    /// With `restricted`, workers get only what they run; `trusted` changes nothing
+    #[arg(long, value_enum, value_name = "TRUST", hide_possible_values = true)]
     pub workers: Option<super::WorkersArg>,
     /// Address to listen on for other nodes; may be repeated
     #[arg(long, value_name = "IP:PORT")]

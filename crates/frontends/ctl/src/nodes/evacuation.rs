@@ -80,7 +80,9 @@ impl Evacuation {
     pub(super) fn staying(&self) -> Vec<String> {
         let stays = |replica: &&ReplicaStatus| {
             replica.node_id == self.node
-                && (!replica.state.is_inactive() || replica.is_left_behind())
+                && (!replica.state.is_inactive()
+                    || replica.state == smr_model::ReplicaState::Scheduled
+                    || replica.is_left_behind())
         };
         self.replicas.values().filter(stays).map(line).collect()
     }

@@ -90,7 +90,8 @@ pub(super) async fn logs(
     query: &LogQuery,
 ) -> Option<Response> {
     let is_init = query.container.as_deref() == Some("init");
-    if query.previous || query.find.is_some() || is_init || status.node_down {
+    if query.previous || query.run.is_some() || query.find.is_some() || is_init || status.node_down
+    {
         return None;
     }
     let target = Target { api, actor: caller.actor(), status };

@@ -28,7 +28,8 @@ pub(super) async fn place(
     Json(request): Json<VolumePlace>,
 ) -> Result<Json<VolumePlaced>, Failure> {
     let actor = caller.actor();
-    let done = api.control.place_volume(&request.volume, &request.node, &actor);
+    let operations = smr_operations::Operations(&api.control);
+    let done = operations.place_volume(&request.volume, &request.node, &actor);
     Ok(Json(done.await?))
 }
 

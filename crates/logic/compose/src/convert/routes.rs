@@ -259,7 +259,7 @@ fn flow(value: &Value) -> String {
     }
 }
 
-fn yaml(value: &Value) -> Yaml {
+pub(super) fn yaml(value: &Value) -> Yaml {
     match value {
         Value::String(text) => text.as_str().into(),
         Value::Array(items) => Yaml::List(items.iter().map(|item| (yaml(item), None)).collect()),

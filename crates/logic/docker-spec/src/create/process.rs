@@ -37,20 +37,26 @@ impl ContainerRequest {
                 self.spec.labels.insert(key, escape_template(&value));
             }
         }
-        self.read_routes()?;
+        self.read_own_labels()?;
         self.read_rules(&rules)
     }
 
-    fn read_routes(&mut self) -> Result {
+    fn read_own_labels(&mut self) -> Result {
         let label = |name: &str| self.spec.labels.get(name).map_or("", String::as_str);
-        // A container of `docker compose run` has its service's labels, but must not get its clients.
+        // A container of `docker compose run` has its service's labels, but must not get its clients or jobs.
         if label("com.docker.compose.oneoff") == "True" {
             return Ok(());
         }
         let (routes, warnings) =
             smr_model::routes_in_label(label(smr_model::ROUTES_LABEL)).or_else(invalid)?;
         self.spec.routes = routes;
-        self.warnings.extend(warnings);
+        let labels = self.spec.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let found = smr_jobs::schedules_in_labels(labels).or_else(invalid)?;
+        if found.schedule.is_some() {
+            return invalid("the label `io.smr.schedule` needs a service, a stack or `smrctl apply`; a container can have `io.smr.jobs.NAME.cron` and `.command`".to_owned());
+        }
+        self.spec.jobs = found.jobs;
+        self.warnings.extend(warnings.into_iter().chain(found.warnings));
         Ok(())
     }
 

@@ -3,15 +3,17 @@
 use std::net::IpAddr;
 
 use serde::Deserialize;
+use smr_keyspace::RowKey;
 use smr_keyspace::{
     ASSIGNMENTS, EVENTS, HISTORY, LOCATIONS, OBJECTS, STATUSES, SUBNETS, WORKER_EVENT_SLOTS,
     decode, encode,
 };
 use smr_mesh::{Lease, NetworkConfig, SubnetKey};
 use smr_model::{Event, Exposure, Kind, ReplicaKey, ReplicaStatus, spec::ContainersSpec};
-use smr_state::{KeyValue, Op};
+use smr_model::{JobProgress, JobRun, JobRunState};
+use smr_state::{KeyValue, Op, Txn};
 
-use super::{MAX_VALUE_BYTES, Worker, parse};
+use super::{MAX_VALUE_BYTES, Worker, parse, refused_key};
 use crate::Error;
 
 /// The most bytes of events that one write stores.
@@ -81,6 +83,31 @@ impl Worker<'_> {
             }
         }
         Ok((!kept.is_empty()).then(|| EVENTS.key((self.id, slot % WORKER_EVENT_SLOTS)).put(&kept)))
+    }
+
+    /// A worker may claim the run of a replica that is assigned to it, and report what became of it.
+    pub(super) fn admit_run(
+        self,
+        replica: &ReplicaKey,
+        key: &RowKey<JobRun>,
+        run: JobRun,
+        txn: &mut Txn,
+    ) -> Result<Op, Error> {
+        let assignment =
+            self.raw(&ASSIGNMENTS.key(replica))?.and_then(|kv| ASSIGNMENTS.decode(&kv).ok());
+        let is_assigned = assignment.is_some_and(|it| it.node == Some(self.id));
+        let stored = self
+            .guarded(key, txn)?
+            .filter(|it| (it.is_open() && is_assigned) || it.is_owed_by(self.id));
+        let stored = stored
+            .filter(|_| run.progress.state != JobRunState::Waiting)
+            .ok_or_else(|| refused_key(key))?;
+        let (node_id, node) = (Some(self.id), self.name.to_owned());
+        let message = run.progress.message.chars().take(1000).collect();
+        Ok(key.put(&JobRun {
+            progress: JobProgress { node_id, node, message, ..run.progress },
+            ..stored
+        }))
     }
 
     /// Returns whether the replica is assigned to this worker, or has yet to leave it.

@@ -290,7 +290,7 @@ impl<'a> Planner<'a> {
         self.wait_in(ReplicaState::Pending, reason);
     }
 
-    fn wait_in(&mut self, state: ReplicaState, reason: &Reason) {
+    pub(super) fn wait_in(&mut self, state: ReplicaState, reason: &Reason) {
         if self.replica.status.state != state {
             self.advance_to(ReplicaState::Prepare);
         }

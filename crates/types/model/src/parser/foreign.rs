@@ -45,7 +45,14 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
             let entry = Entry { value: node.clone(), ..entry(node, "permissions", "") };
             Rewritten::To(with_content(node, Content::Map(vec![entry])))
         }
+        ("ContainersSpec", "schedule", Content::Scalar { text, .. }) => {
+            Rewritten::To(with_content(node, Content::Map(vec![entry(node, "cron", text)])))
+        }
         // As in Compose, a single string is a shell command.
+        ("Job", "command", Content::Scalar { text, .. }) => {
+            let items = ["sh", "-c", text].map(|text| Node::text(node.position, text));
+            Rewritten::To(with_content(node, Content::List(items.to_vec())))
+        }
         ("Healthcheck", "command", Content::Scalar { text, .. }) => {
             let items = ["CMD-SHELL", text].map(|text| Node::text(node.position, text));
             Rewritten::To(with_content(node, Content::List(items.to_vec())))

@@ -168,6 +168,13 @@ pub struct ContainersSpec {
     /// the order of their indexes. All run at once when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_concurrent: Option<u32>,
+    /// Makes the object a job that runs only at these times, in each replica: a cron expression, or a
+    /// mapping with options.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<super::Schedule>,
+    /// Commands that run on a schedule, in or beside the first replica.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<super::Job>,
     /// Restarts the same container instead of recreating it, so that the files it wrote survive.
     /// Changes of its name, networks, `cpus`, `memory` and `pidsLimit` are applied in place.
     #[serde(skip_serializing_if = "is_default")]
@@ -225,6 +232,12 @@ pub struct ContainersSpec {
 }
 
 impl ContainersSpec {
+    /// Returns the schedules by the names of their jobs.
+    pub fn schedules(&self) -> impl Iterator<Item = (&str, &super::Schedule)> {
+        let own = self.schedule.iter().map(|it| (crate::OWN_JOB, it));
+        own.chain(self.jobs.iter().map(|it| (it.name.as_str(), &it.schedule)))
+    }
+
     /// Returns the number of replicas, 1 by default.
     pub fn replica_count(&self) -> u32 {
         self.replicas.unwrap_or(1)
@@ -274,6 +287,7 @@ impl fmt::Debug for ContainersSpec {
             let name = env.split('=').next().unwrap_or_default();
             *env = format!("{name}=...");
         }
+        redacted.jobs.iter_mut().flat_map(|job| &mut job.command).for_each(hide);
         redacted.configuration.values_mut().for_each(hide);
         f.write_str("ContainersSpec ")?;
         f.write_str(&crate::digest::canonical_json(&redacted))

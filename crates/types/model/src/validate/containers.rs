@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
     Problems, engine_options, image, is_host_name, lifecycle, mounts, names, placement, ports,
-    probes, process, routes,
+    probes, process, routes, schedules,
 };
 use crate::{
     annotations::DOCKER_ID,
@@ -41,6 +41,7 @@ pub(super) fn spec(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mu
     placement::all(spec, root, problems);
     liveness(spec, root, problems);
     lifecycle::all(spec, root, problems);
+    schedules::all(spec, root, problems);
     engine_options::all(&spec.engine, root, problems);
     names::labels(&spec.labels, &format!("{root}.labels"), problems);
 }
@@ -70,6 +71,16 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
         if is_set {
             let path = format!("initContainer.{field}");
             problems.warning(path, "has no effect on an init container", "");
+        }
+    }
+    for (field, is_set) in [("schedule", init.schedule.is_some()), ("jobs", !init.jobs.is_empty())]
+    {
+        if is_set {
+            problems.error(
+                format!("initContainer.{field}"),
+                "an init container runs before its replica",
+                "move it to `spec`",
+            );
         }
     }
     for field in init.ingress_fields() {

@@ -17,3 +17,4 @@ mod properties;
 mod routes;
 mod run_state;
 mod samples;
+mod schedule;

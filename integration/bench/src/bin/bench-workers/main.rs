@@ -1,6 +1,8 @@
 //! Measures what restricted workers cost the managers, how soon they get an assignment, and how soon
 //! they resume after losing their manager. The peer is the same cluster without workers.
 
+#![allow(clippy::print_stdout, reason = "it prints a table")]
+
 mod nodes;
 mod simulated;
 
@@ -85,7 +87,7 @@ async fn measure(
 
     let mut delays = Vec::new();
     for (number, worker) in workers.iter().cycle().step_by(7).take(ASSIGNMENT_SAMPLES).enumerate() {
-        let replica = ReplicaKey::new("assigned", &format!("s{number}"), 1);
+        let replica = ReplicaKey::new("assigned", format!("s{number}"), 1);
         let arrival = worker.arrival(ASSIGNMENTS.key(&replica).range())?;
         let placement = format!("spread: {{spread: specific, agents: [{}]}}", worker.id);
         delays.push(timed(cluster.apply(&replica, &placement), [arrival]).await?);

@@ -1,0 +1,135 @@
+//! Reads scheduled jobs, and stores what users ask of them. The leader acts on that.
+
+use smr_keyspace::{JOB_RUNS, OBJECTS, RowKey, SCHEDULES};
+use smr_model::{JobKey, JobRun, JobState, Kind, OWN_JOB, ObjectKey, ReplicaKey, Spec};
+use smr_state::Revision;
+use smr_wire::{JobAction, JobHistory, JobList, JobResponse, JobView, LogQuery};
+
+use smr_control::{Actor, Error};
+
+use crate::Operations;
+
+/// The most manual runs that wait for the leader.
+const MAX_REQUESTS: usize = 8;
+
+/// Returns the key of a job's state.
+pub fn job_state_key(job: &JobKey) -> RowKey<JobState> {
+    SCHEDULES.key(((&job.group, &job.name), &job.job))
+}
+
+/// Returns the key of a job's run.
+pub fn job_run_key(job: &JobKey, run: &JobRun) -> RowKey<JobRun> {
+    JOB_RUNS.key((ReplicaKey::new(&job.group, &job.name, run.index), (run.number, &job.job)))
+}
+
+impl Operations<'_> {
+    /// Lists all jobs.
+    pub async fn jobs(&self) -> Result<JobList, Error> {
+        self.barrier().await?;
+        let rows = self.scan(SCHEDULES.query())?.kvs;
+        let view =
+            |(((group, name), job), state, _)| JobView { key: JobKey { group, name, job }, state };
+        Ok(JobList { items: SCHEDULES.readable(&rows).map(view).collect() })
+    }
+
+    /// Returns a job with its runs.
+    pub async fn job_history(&self, key: &JobKey) -> Result<JobHistory, Error> {
+        self.barrier().await?;
+        let state = self.job_state(key)?;
+        let mut runs: Vec<JobRun> = self.job_runs(key)?.into_iter().map(|(run, _)| run).collect();
+        runs.sort_by_key(|run| (run.number, run.index));
+        Ok(JobHistory { job: JobView { key: key.clone(), state }, runs })
+    }
+
+    /// Returns the runs of a job in the local copy, with their revisions.
+    pub fn job_runs(&self, key: &JobKey) -> Result<Vec<(JobRun, Revision)>, Error> {
+        let rows = self.scan(JOB_RUNS.of_service(&key.group, &key.name).query())?.kvs;
+        let own = JOB_RUNS.readable(&rows).filter(|((_, (_, job)), ..)| *job == key.job);
+        Ok(own.map(|(_, run, revision)| (run, revision)).collect())
+    }
+
+    /// Returns the run whose log a query asks for, if it is kept.
+    pub fn logged_run(
+        &self,
+        replica: &ReplicaKey,
+        query: &LogQuery,
+    ) -> Result<Option<JobRun>, Error> {
+        let job = query.job.as_deref().unwrap_or(OWN_JOB);
+        query.run.map_or(Ok(None), |number| self.row(&JOB_RUNS.key((replica, (number, job)))))
+    }
+
+    /// Runs, pauses, resumes or cancels a job.
+    pub async fn change_job(
+        &self,
+        key: &JobKey,
+        action: JobAction,
+        actor: &Actor,
+    ) -> Result<JobResponse, Error> {
+        let object = ObjectKey::new(Kind::Containers, &key.group, &key.name);
+        self.update(&format!("job {key}"), async |tx| {
+            // A record that outlived its object would apply to the next object of that name.
+            tx.get_raw(&OBJECTS.key(&object))?;
+            tx.get_raw(&job_state_key(key))?;
+            let (mut state, mut numbers) = (self.job_state(key)?, Vec::new());
+            let verb = match action {
+                JobAction::Run if state.requested.len() >= MAX_REQUESTS => {
+                    return Err(Error::Contended { key: format!("job {key}") });
+                }
+                JobAction::Run => {
+                    state.last_number += 1;
+                    state.requested.push(state.last_number);
+                    numbers.push(state.last_number);
+                    "requested"
+                }
+                JobAction::Pause => {
+                    (state.paused, state.next) = (true, None);
+                    "paused"
+                }
+                JobAction::Resume => {
+                    state.paused = false;
+                    "resumed"
+                }
+                JobAction::Cancel => {
+                    numbers.append(&mut state.requested);
+                    for (run, seen) in self
+                        .job_runs(key)?
+                        .into_iter()
+                        .filter(|(it, _)| it.progress.state.is_active())
+                    {
+                        let row = job_run_key(key, &run);
+                        numbers.push(run.number);
+                        tx.require(row.unchanged(seen));
+                        tx.put(&row, &JobRun { cancelled: true, ..run });
+                    }
+                    numbers.sort_unstable();
+                    numbers.dedup();
+                    "cancelled"
+                }
+            };
+            tx.put(&job_state_key(key), &state);
+            tx.event(self.event(
+                &format!("job_{verb}"),
+                object.clone(),
+                &format!("job `{key}` {verb}"),
+                actor,
+            ));
+            Ok(JobResponse { numbers })
+        })
+        .await
+    }
+
+    /// Returns a job's state. Just after an apply, the leader has not stored one yet.
+    fn job_state(&self, key: &JobKey) -> Result<JobState, Error> {
+        let object =
+            self.raw_row(&OBJECTS.key(ObjectKey::new(Kind::Containers, &key.group, &key.name)))?;
+        let object = object.map(|kv| self.decode(&kv)).transpose()?;
+        match object.map(|it| it.definition.spec) {
+            Some(Spec::Containers(spec, _))
+                if spec.schedules().any(|(name, _)| name == key.job) =>
+            {
+                Ok(self.row(&job_state_key(key))?.unwrap_or_default())
+            }
+            _ => Err(Error::NoJob { key: key.clone() }),
+        }
+    }
+}

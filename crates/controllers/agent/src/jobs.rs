@@ -1,0 +1,146 @@
+//! Carries out the runs of scheduled jobs that the leader has created for this node's replicas.
+//!
+//! A run is claimed in the keyspace before it starts, so it starts on one node, once. Its container
+//! is named after it, and outlives a restart of smr.
+
+mod run;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use smr_control::{Change, Control};
+use smr_engine::{ContainerEngine, Ownership, Role};
+use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, RowKey};
+use smr_model::{JobRun, ReplicaKey};
+use smr_store::KeyValue;
+use tokio::sync::{mpsc, watch};
+
+use crate::{EngineStatus, message::Message, past_logs::PastLogs};
+
+/// How often a run that cannot start yet looks at its replica again, and the delay after an error.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Identifies a run.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RunKey {
+    pub(crate) replica: ReplicaKey,
+    pub(crate) number: u64,
+    pub(crate) job: String,
+}
+
+impl RunKey {
+    fn of_row(kv: &KeyValue) -> Option<Self> {
+        JOB_RUNS.key_of(kv).map(|(replica, (number, job))| Self { replica, number, job })
+    }
+
+    pub(crate) fn of_container(owner: &Ownership) -> Option<Self> {
+        let (number, job) = owner.spec_hash.strip_prefix("job/")?.split_once('/')?;
+        let key = Self {
+            replica: owner.replica.clone(),
+            number: number.parse().ok()?,
+            job: job.to_owned(),
+        };
+        (owner.role == Role::OneOff).then_some(key)
+    }
+
+    /// Returns what takes the place of the digest in the labels of its container.
+    fn token(&self) -> String {
+        format!("job/{}/{}", self.number, self.job)
+    }
+
+    pub(crate) fn row(&self) -> RowKey<JobRun> {
+        JOB_RUNS.key((&self.replica, (self.number, &self.job)))
+    }
+
+    /// Returns the name of its container and of its log. The names in it have no dots.
+    pub(crate) fn container_name(&self) -> String {
+        let job =
+            if self.job == smr_model::OWN_JOB { String::new() } else { format!(".{}", self.job) };
+        format!("{}{job}.job-{}", self.replica.generated_name(), self.number)
+    }
+}
+
+pub(crate) struct Jobs {
+    pub(crate) control: Control,
+    pub(crate) engine: Arc<dyn ContainerEngine>,
+    pub(crate) messages: mpsc::UnboundedSender<Message>,
+    pub(crate) logs: PastLogs,
+    pub(crate) runner: crate::one_offs::Runner,
+}
+
+impl Jobs {
+    /// Never returns. Dropping it leaves the containers of runs alone.
+    pub(crate) async fn run(self, mut engine: watch::Receiver<EngineStatus>) {
+        // An outdated copy could take the container of a claimed run for a leftover.
+        while self.control.store().barrier().await.is_err() {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        let mut changes = self.control.reflector([JOB_RUNS.range(), ASSIGNMENTS.range()]);
+        // The runs that no node has claimed, and those that have a task here, with its wake-up call.
+        let (mut open, mut active) =
+            (BTreeSet::new(), BTreeMap::<RunKey, watch::Sender<()>>::new());
+        let (mut tasks, mut has_listed) = (FuturesUnordered::new(), false);
+        loop {
+            let mut wanted = BTreeSet::new();
+            tokio::select! {
+                change = changes.next() => for (key, run) in self.changed_runs(change, &mut open, &active) {
+                    active.get(&key).into_iter().for_each(|task| task.send_replace(()));
+                    open.remove(&key);
+                    match run {
+                        Some(run) if run.is_open() => drop(open.insert(key)),
+                        Some(run) if run.is_owed_by(self.control.node_id()) => drop(wanted.insert(key)),
+                        Some(_) => {}
+                        None => drop(self.logs.run_path(&key.container_name()).map(std::fs::remove_file)),
+                    }
+                },
+                Some(key) = tasks.next() => drop(active.remove(&key)),
+                // The containers of runs that have ended or were forgotten while smr was away.
+                Ok(()) = engine.changed(), if !has_listed => if let Ok(all) = self.engine.list().await {
+                    wanted.extend(all.iter().filter_map(|it| RunKey::of_container(it.ownership.as_ref()?)));
+                    has_listed = true;
+                },
+            }
+            wanted.extend(open.iter().filter(|it| self.assignment(&it.replica).is_some()).cloned());
+            for key in wanted.into_iter().filter(|it| !active.contains_key(it)).collect::<Vec<_>>()
+            {
+                let (sender, changed) = watch::channel(());
+                active.insert(key.clone(), sender);
+                tasks.push(run::Run { jobs: &self, key, changed }.carry_out().boxed());
+            }
+        }
+    }
+
+    /// Returns the runs that have changed, or are gone.
+    fn changed_runs(
+        &self,
+        change: Change,
+        open: &mut BTreeSet<RunKey>,
+        active: &BTreeMap<RunKey, watch::Sender<()>>,
+    ) -> Vec<(RunKey, Option<JobRun>)> {
+        let read = |kv: &KeyValue| Some((RunKey::of_row(kv)?, JOB_RUNS.decode(kv).ok()));
+        match change {
+            Change::One(batch) => batch.events.iter().filter_map(|it| read(&it.kv)).collect(),
+            Change::Everything => {
+                let Ok(rows) = self.control.scan(JOB_RUNS.query()) else { return Vec::new() };
+                let all: Vec<_> = rows.kvs.iter().filter_map(read).collect();
+                self.logs.retain_runs(&all.iter().map(|(key, _)| key.container_name()).collect());
+                for task in active.values() {
+                    task.send_replace(());
+                }
+                open.clear();
+                all
+            }
+        }
+    }
+
+    /// Returns the revision of a replica's assignment, if it is to this node.
+    fn assignment(&self, replica: &ReplicaKey) -> Option<u64> {
+        let (assignment, revision) =
+            self.control.row_with_revision(&ASSIGNMENTS.key(replica)).ok()??;
+        (assignment.node == Some(self.control.node_id())).then_some(revision)
+    }
+}

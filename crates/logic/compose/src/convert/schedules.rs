@@ -1,0 +1,35 @@
+//! The schedules of a service: `x-schedule`, `x-jobs`, and the labels that stand for them.
+
+use serde_json::json;
+use smr_jobs::schedules_in_labels;
+
+use super::{Converter, routes::yaml};
+use crate::{document::Map, location::Located, service::Service};
+
+impl Converter<'_> {
+    /// The extensions take precedence over labels. They are validated with the definition.
+    pub(super) fn schedules(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
+        let deployed = service.deploy.as_ref().and_then(|it| it.labels.as_ref());
+        let at = deployed.or(service.labels.as_ref()).map_or(&service.location, |it| &it.location);
+        let labels = service.labels.iter().chain(deployed).flat_map(|it| it.0.with_values());
+        let found = schedules_in_labels(labels.map(|(name, label)| (name, label.value)));
+        let found = found.unwrap_or_else(|message| {
+            self.error(name, "labels", at, &message, "");
+            Default::default()
+        });
+        for message in &found.warnings {
+            self.warning(name, "labels", at, message, "");
+        }
+        let jobs = (!found.jobs.is_empty()).then(|| json!(found.jobs));
+        for (field, written, labelled) in [
+            ("schedule", &service.x_schedule, found.schedule.map(|it| json!(it))),
+            ("jobs", &service.x_jobs, jobs),
+        ] {
+            match (written, labelled) {
+                (Some(written), _) => spec.put(field, yaml(&written.0), &written.location),
+                (None, Some(labelled)) => spec.put(field, yaml(&labelled), at),
+                (None, None) => {}
+            }
+        }
+    }
+}

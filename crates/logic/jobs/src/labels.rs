@@ -1,0 +1,96 @@
+//! The labels with which Docker's clients ask for `schedule` and `jobs`.
+
+use serde_json::{Map, Value, json};
+
+use smr_model::{
+    SourceName, Spec, parse,
+    spec::{Job, Schedule},
+};
+
+const SCHEDULE: &str = "io.smr.schedule";
+const JOBS: &str = "io.smr.jobs.";
+/// The labels by which other schedulers are told what to run, with our equivalents.
+const FOREIGN: [(&str, &str); 3] = [
+    ("swarm.cronjob.schedule", "`io.smr.schedule`"),
+    ("ofelia.job-exec.", "`io.smr.jobs.NAME.cron` and `.command`, with `.in=replica`"),
+    ("ofelia.job-run.", "`io.smr.jobs.NAME.cron` and `.command`"),
+];
+
+/// What the labels of a service or container say about schedules.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LabelledSchedules {
+    /// From `io.smr.schedule`.
+    pub schedule: Option<Schedule>,
+    /// From `io.smr.jobs`.
+    pub jobs: Vec<Job>,
+    /// Warnings about the labels of other schedulers.
+    pub warnings: Vec<String>,
+}
+
+/// Reads the labels. Of two with the same name, the later one counts.
+///
+/// # Errors
+/// A message that names the label with the first mistake.
+pub fn schedules_in_labels<'a>(
+    labels: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Result<LabelledSchedules, String> {
+    let (mut schedule, mut jobs, mut warnings) = (Map::new(), Map::new(), Vec::new());
+    for (label, text) in labels {
+        if let Some(rest) = label.strip_prefix(JOBS) {
+            let (name, field) = rest
+                .split_once('.')
+                .ok_or_else(|| format!("the label `{label}` lacks a field, such as `.cron`"))?;
+            jobs.entry(name).or_insert_with(|| json!({"name": name}))[camel_case(field)] =
+                value(field, text);
+        } else if let Some(rest) =
+            label.strip_prefix(SCHEDULE).filter(|it| it.is_empty() || it.starts_with('.'))
+        {
+            let field = rest.strip_prefix('.').unwrap_or("cron");
+            schedule.insert(camel_case(field), value(field, text));
+        } else if let Some((_, ours)) =
+            FOREIGN.iter().find(|it| label.starts_with(it.0) && label.ends_with(".schedule"))
+        {
+            warnings.push(format!(
+                "the label `{label}` needs its own scheduler; smr runs the job itself with {ours}"
+            ));
+        }
+    }
+    if schedule.is_empty() && jobs.is_empty() {
+        return Ok(LabelledSchedules { warnings, ..LabelledSchedules::default() });
+    }
+    let mut spec = json!({"image": "i", "tag": "t", "jobs": jobs.values().collect::<Vec<_>>()});
+    if !schedule.is_empty() {
+        spec["schedule"] = schedule.into();
+    }
+    let text = json!({"kind": "containers", "meta": {"group": "g", "name": "n"}, "spec": spec})
+        .to_string();
+    let parsed = parse(&text, &SourceName::new("labels"));
+    // An unknown field is only a warning in a file.
+    if let Some(error) = parsed.errors().chain(parsed.warnings()).next() {
+        let mut path = error.path.replacen("spec.", "io.smr.", 1).replace("timeZone", "time-zone");
+        for (index, name) in jobs.keys().enumerate() {
+            path = path.replace(&format!("[{index}]"), &format!(".{name}"));
+        }
+        let hint = if error.hint.is_empty() { String::new() } else { format!("; {}", error.hint) };
+        return Err(format!("the label `{path}`: {}{hint}", error.message));
+    }
+    match parsed.documents.into_iter().next().map(|it| it.definition.spec) {
+        Some(Spec::Containers(spec, _)) => {
+            Ok(LabelledSchedules { schedule: spec.schedule, jobs: spec.jobs, warnings })
+        }
+        _ => Err(format!("the labels `{SCHEDULE}` and `{JOBS}*` cannot be read")),
+    }
+}
+
+fn value(field: &str, text: &str) -> Value {
+    // A shell command may begin with a bracket too.
+    let is_typed = matches!(field, "command" | "retries" | "history");
+    let typed = serde_json::from_str(text)
+        .ok()
+        .filter(|it: &Value| is_typed && (it.is_array() || it.is_u64()));
+    typed.unwrap_or_else(|| text.into())
+}
+
+fn camel_case(field: &str) -> String {
+    field.replace("time-zone", "timeZone")
+}

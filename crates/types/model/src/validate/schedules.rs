@@ -1,0 +1,126 @@
+//! Validation of `schedule` and `jobs`.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+
+use super::{Problems, names};
+use crate::spec::{CalendarError, ContainersSpec, JobPlace, Overlap, RestartPolicy, Schedule};
+
+/// The runs of one due time are created in one transaction.
+const MAX_REPLICAS: u32 = 100;
+const MAX_JOBS: usize = 32;
+const MAX_CRON_BYTES: usize = 256;
+const MAX_RETRIES: u32 = 10;
+const MAX_HISTORY: u32 = 100;
+
+pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
+    if let Some(own) = &spec.schedule {
+        schedule(own, &format!("{root}.schedule"), problems);
+        for (field, is_set, hint) in [
+            (
+                "ports",
+                spec.ports.iter().any(|it| !it.host.is_empty()),
+                "a job receives no connections",
+            ),
+            ("routes", !spec.routes.is_empty(), "a job receives no connections"),
+            ("jobs", !spec.jobs.is_empty(), "`jobs` are commands of a service that keeps running"),
+            (
+                "keepContainer",
+                spec.keep_container,
+                "each run has a new container; use a service or `smrctl apply`",
+            ),
+            ("removeWhenDone", spec.remove_when_done, "a schedule is never done"),
+            ("maxConcurrent", spec.max_concurrent.is_some(), "all replicas run at each due time"),
+        ] {
+            if is_set {
+                problems.error(
+                    format!("{root}.{field}"),
+                    "cannot be combined with `schedule`",
+                    hint,
+                );
+            }
+        }
+        if spec.replica_count() > MAX_REPLICAS {
+            problems.error(
+                format!("{root}.replicas"),
+                "is too many with `schedule`",
+                &format!("allowed: 0 to {MAX_REPLICAS}"),
+            );
+        }
+        if spec.restart == RestartPolicy::OnFailure && own.retries == 0 {
+            let hint = "`retries` in `schedule` repeats a failed run";
+            problems.warning(format!("{root}.restart"), "has no effect with `schedule`", hint);
+        }
+    }
+    if spec.jobs.len() > MAX_JOBS {
+        return problems.error(
+            format!("{root}.jobs"),
+            format!("has more than {MAX_JOBS} jobs"),
+            "",
+        );
+    }
+    let mut seen = BTreeSet::new();
+    for (index, job) in spec.jobs.iter().enumerate() {
+        let path = format!("{root}.jobs[{index}]");
+        names::name(&job.name, &format!("{path}.name"), true, problems);
+        if !seen.insert(&job.name) {
+            problems.error(format!("{path}.name"), format!("`{}` is used twice", job.name), "");
+        }
+        if job.command.is_empty() {
+            problems.error(format!("{path}.command"), "is empty", "");
+        }
+        if job.place == JobPlace::Replica && job.schedule.overlap == Overlap::Replace {
+            let message =
+                "cannot be `replace` with `in: replica`, because Docker cannot stop such a command";
+            problems.error(format!("{path}.overlap"), message, "use `in: new`");
+        }
+        schedule(&job.schedule, &path, problems);
+    }
+}
+
+fn schedule(schedule: &Schedule, path: &str, problems: &mut Problems) {
+    let Schedule { cron, time_zone, .. } = schedule;
+    let (at, form) = (
+        format!("{path}.cron"),
+        "write minute, hour, day, month and weekday, such as `30 2 * * 1-5`, or `@daily`",
+    );
+    match (cron.len() <= MAX_CRON_BYTES).then(|| schedule.calendar()) {
+        None => problems.error(at, format!("is longer than {MAX_CRON_BYTES} bytes"), form),
+        Some(Err(CalendarError::Cron(_))) if cron.split_whitespace().count() == 6 => {
+            problems.error(at, format!("`{cron}` has six fields"), "leave out the seconds");
+        }
+        Some(Err(CalendarError::Cron(why))) => {
+            problems.error(at, format!("`{cron}` is not a schedule: {why}"), form)
+        }
+        Some(Err(CalendarError::TimeZone)) => {
+            let hint = "use a name such as `Europe/Berlin` or `UTC`";
+            problems.error(
+                format!("{path}.timeZone"),
+                format!("unknown time zone `{time_zone}`"),
+                hint,
+            );
+        }
+        Some(Ok(calendar)) if calendar.next_after(Timestamp::UNIX_EPOCH).is_none() => {
+            problems.error(at, format!("`{cron}` is never due"), "check the day and the month");
+        }
+        Some(Ok(_)) => {}
+    }
+    if schedule.retries > MAX_RETRIES {
+        problems.error(
+            format!("{path}.retries"),
+            "is too large",
+            &format!("allowed: 0 to {MAX_RETRIES}"),
+        );
+    }
+    if schedule.history.is_some_and(|it| !(1..=MAX_HISTORY).contains(&it)) {
+        problems.error(
+            format!("{path}.history"),
+            "is out of range",
+            &format!("allowed: 1 to {MAX_HISTORY}"),
+        );
+    }
+    if schedule.timeout.is_some_and(|it| it.0.is_zero()) {
+        problems.error(format!("{path}.timeout"), "must not be 0", "omit it for no limit");
+    }
+}

@@ -1,0 +1,42 @@
+//! Due times. A new version of the cron library must not move them.
+
+use smr_model::spec::Schedule;
+
+/// Returns the next three due times, as day and time in UTC.
+fn due(cron: &str, zone: &str, after: &str) -> String {
+    let schedule =
+        Schedule { cron: cron.to_owned(), time_zone: zone.to_owned(), ..Schedule::default() };
+    let calendar = schedule.calendar().unwrap();
+    let times = std::iter::successors(after.parse().ok(), |time| calendar.next_after(*time));
+    times
+        .skip(1)
+        .take(3)
+        .map(|it| it.strftime("%d %H:%M").to_string())
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+#[test]
+fn a_fixed_time_runs_once_across_a_clock_change_and_an_interval_follows_real_time() {
+    let (berlin, york, howe) = ("Europe/Berlin", "America/New_York", "Australia/Lord_Howe");
+    for (cron, zone, after, expected) in [
+        // 02:30 does not exist, so it runs when the gap ends.
+        ("30 2 * * *", berlin, "2026-03-28T00:00Z", "28 01:30, 29 01:00, 30 00:30"),
+        ("30 2 * * *", york, "2026-03-07T00:00Z", "07 07:30, 08 07:00, 09 06:30"),
+        ("15 2 * * *", howe, "2026-10-02T00:00Z", "02 15:45, 03 15:30, 04 15:15"),
+        // The time exists twice, and runs at the first.
+        ("30 2 * * *", berlin, "2026-10-24T00:00Z", "24 00:30, 25 00:30, 26 01:30"),
+        ("30 1 * * *", york, "2026-10-31T00:00Z", "31 05:30, 01 05:30, 02 06:30"),
+        ("45 1 * * *", howe, "2026-04-03T00:00Z", "03 14:45, 04 14:45, 05 15:15"),
+        // A leader that starts in the repeated hour does not run it again.
+        ("30 2 * * *", berlin, "2026-10-25T01:10Z", "26 01:30, 27 01:30, 28 01:30"),
+        ("*/30 * * * *", berlin, "2026-03-29T00:00Z", "29 00:30, 29 01:00, 29 01:30"),
+        ("*/30 * * * *", york, "2026-11-01T05:00Z", "01 05:30, 01 06:00, 01 06:30"),
+        ("*/15 * * * *", howe, "2026-04-04T14:30Z", "04 14:45, 04 15:00, 04 15:15"),
+        ("@weekly", "", "2026-01-01T00:00Z", "04 00:00, 11 00:00, 18 00:00"),
+        // As in cron, either of the day fields suffices.
+        ("0 0 13 * 5", "UTC", "2026-01-01T00:00:00.5Z", "02 00:00, 09 00:00, 13 00:00"),
+    ] {
+        assert_eq!(due(cron, zone, after), expected, "`{cron}` in {zone} after {after}");
+    }
+}

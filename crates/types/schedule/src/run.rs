@@ -1,0 +1,197 @@
+//! The records of scheduled jobs: how far a schedule has got, and its runs.
+
+use std::fmt;
+
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use smr_values::quantity::GoDuration;
+
+/// The name of an object's own `schedule` among its jobs. No job can have it.
+pub const OWN_JOB: &str = "-";
+
+/// Identifies a job.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct JobKey {
+    /// Group of its object.
+    pub group: String,
+    /// Name of its object.
+    pub name: String,
+    /// Its name in `jobs`, or `-` for the object's `schedule`.
+    pub job: String,
+}
+
+impl fmt::Display for JobKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.group, self.name)?;
+        if self.job == OWN_JOB { Ok(()) } else { write!(f, "/{}", self.job) }
+    }
+}
+
+/// How far a schedule has got.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct JobState {
+    /// The expression that `until` refers to.
+    pub cron: String,
+    /// Its time zone; UTC when empty.
+    pub time_zone: String,
+    /// All due times up to this one have been dealt with. It never goes back.
+    #[schemars(with = "String")]
+    pub until: Timestamp,
+    /// The next due time, unless the job is paused or has no replica.
+    #[schemars(with = "Option<String>")]
+    pub next: Option<Timestamp>,
+    /// Whether a user has paused it.
+    pub paused: bool,
+    /// The highest number that a run has got.
+    pub last_number: u64,
+    /// The numbers of runs that users have asked for, until the leader has created them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub requested: Vec<u64>,
+    /// The latest run, other than a skipped one.
+    pub last: Option<JobRun>,
+    /// The latest failed, lost or missed run, until a later one has succeeded.
+    pub problem: Option<JobRun>,
+    /// When the last successful run ended.
+    #[schemars(with = "Option<String>")]
+    pub last_success: Option<Timestamp>,
+}
+
+/// One run of a job in one replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct JobRun {
+    /// Counts the runs of the job.
+    pub number: u64,
+    /// The index of its replica.
+    pub index: u32,
+    /// When it was due, or asked for.
+    #[schemars(with = "String")]
+    pub due: Timestamp,
+    /// Whether a user asked for it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub manual: bool,
+    /// The number of earlier attempts for the same due time.
+    pub attempt: u32,
+    /// Its time limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<GoDuration>,
+    /// Whether it waits for the previous run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
+    /// Whether a user or a later run has asked it to stop.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cancelled: bool,
+    /// Whether the leader has dealt with its end.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub settled: bool,
+    /// What has become of it.
+    #[serde(flatten)]
+    pub progress: JobProgress,
+}
+
+/// The part of a [`JobRun`] that its node writes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct JobProgress {
+    /// Its state.
+    pub state: JobRunState,
+    /// Id of the node that has claimed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_id: Option<u64>,
+    /// Name of that node.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// When it started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub started: Option<Timestamp>,
+    /// When it ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub finished: Option<Timestamp>,
+    /// The exit code of its command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<i64>,
+    /// Why it did not succeed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+}
+
+/// The state of a [`JobRun`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum JobRunState {
+    /// No node has started it yet.
+    #[default]
+    Waiting,
+    /// A node has claimed it.
+    Running,
+    /// It exited with code 0.
+    Completed,
+    /// It exited with another code, could not start, or was stopped.
+    Failed,
+    /// Its node went down, so nobody knows how far it got.
+    Lost,
+    /// It could not start in time.
+    Missed,
+    /// It was left out on purpose.
+    Skipped,
+}
+
+impl JobRunState {
+    /// Returns the serialized name.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Running => "running",
+            Self::Completed => "completed",
+            Self::Failed => "failed",
+            Self::Lost => "lost",
+            Self::Missed => "missed",
+            Self::Skipped => "skipped",
+        }
+    }
+
+    /// Returns whether the run is waiting or running.
+    pub fn is_active(self) -> bool {
+        matches!(self, Self::Waiting | Self::Running)
+    }
+}
+
+impl JobRun {
+    /// Returns whether a node may claim it now.
+    pub fn is_open(&self) -> bool {
+        self.progress.state == JobRunState::Waiting && !self.held && !self.cancelled
+    }
+
+    /// Returns whether this node has started it and has not reported its end.
+    pub fn is_owed_by(&self, node: u64) -> bool {
+        let JobProgress { state, node_id, finished, .. } = self.progress;
+        node_id == Some(node)
+            && matches!(state, JobRunState::Running | JobRunState::Lost)
+            && finished.is_none()
+    }
+
+    /// Returns whether it has ended in a way that a user should hear of.
+    pub fn is_problem(&self) -> bool {
+        use JobRunState::{Failed, Lost, Missed};
+        matches!(self.progress.state, Failed | Lost | Missed) && !self.cancelled
+    }
+
+    /// Describes how it ended, or its state until then.
+    pub fn outcome(&self) -> String {
+        let JobProgress { state, exit_code, message, .. } = &self.progress;
+        let code =
+            exit_code.filter(|code| *code != 0).map(|code| format!(" with exit code {code}"));
+        let colon = if message.is_empty() { "" } else { ": " };
+        format!(
+            "run {} {}{}{colon}{message}",
+            self.number,
+            state.as_str(),
+            code.unwrap_or_default()
+        )
+    }
+}

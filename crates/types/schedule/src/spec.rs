@@ -1,0 +1,142 @@
+//! When a job runs.
+
+use croner::{
+    Cron,
+    parser::{CronParser, Seconds, Year},
+};
+use jiff::{
+    Timestamp,
+    tz::{TimeZone, TimeZoneDatabase},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use smr_values::quantity::GoDuration;
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// When a job runs, and what happens if a run is late, slow or fails.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Schedule {
+    /// Minute, hour, day of the month, month and weekday, such as `30 2 * * 1-5`; or `@hourly`,
+    /// `@daily`, `@weekly`, `@monthly` or `@yearly`.
+    pub cron: String,
+    /// Time zone of `cron`, such as `Europe/Berlin`; UTC when empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub time_zone: String,
+    /// What to do while the previous run is still going: `skip` (default), `wait`, `replace` or `allow`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub overlap: Overlap,
+    /// What to do about times that are more than a minute ago: `once` (default) or `skip`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub missed: Missed,
+    /// How many times a failed or lost run is repeated.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retries: u32,
+    /// How many finished runs are kept with their logs; 10 when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<u32>,
+    /// A run that takes longer is stopped and has failed. No limit when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<GoDuration>,
+}
+
+/// A command that a service runs on a schedule.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Job {
+    /// Name of the job within its object.
+    pub name: String,
+    /// The command and its arguments.
+    pub command: Vec<String>,
+    /// Where it runs: in a `new` container beside the first replica (default), or in that `replica`.
+    #[serde(rename = "in", skip_serializing_if = "is_default")]
+    pub place: JobPlace,
+    /// When it runs.
+    #[serde(flatten)]
+    pub schedule: Schedule,
+}
+
+/// What happens when a run is due while the previous one is still going.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Overlap {
+    /// The new run is skipped.
+    #[default]
+    Skip,
+    /// The new run waits, unless another one already does.
+    Wait,
+    /// The previous run is stopped.
+    Replace,
+    /// Both run.
+    Allow,
+}
+
+/// What happens to due times that have passed while the cluster could not start runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Missed {
+    /// The latest one runs.
+    #[default]
+    Once,
+    /// None runs.
+    Skip,
+}
+
+/// Where the command of a job runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum JobPlace {
+    /// In a new container with the replica's image, variables, files, volumes and networks.
+    #[default]
+    New,
+    /// In the replica's running container.
+    Replica,
+}
+
+/// The due times of a [`Schedule`].
+#[derive(Debug, Clone)]
+pub struct Calendar {
+    cron: Cron,
+    zone: TimeZone,
+}
+
+/// Why a [`Schedule`] has no [`Calendar`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CalendarError {
+    /// The expression is invalid, for this reason.
+    Cron(String),
+    /// The time zone is unknown.
+    TimeZone,
+}
+
+impl Schedule {
+    /// Parses the expression and looks up the time zone.
+    pub fn calendar(&self) -> Result<Calendar, CalendarError> {
+        let parser =
+            CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
+        let cron = parser.parse(&self.cron).map_err(|it| CalendarError::Cron(it.to_string()))?;
+        let zone = match self.time_zone.as_str() {
+            "" => TimeZone::UTC,
+            name => TimeZoneDatabase::bundled().get(name).map_err(|_| CalendarError::TimeZone)?,
+        };
+        Ok(Calendar { cron, zone })
+    }
+
+    /// Returns the number of finished runs to keep.
+    pub fn history_length(&self) -> usize {
+        self.history.unwrap_or(10) as usize
+    }
+}
+
+impl Calendar {
+    /// Returns the first due time after `time`.
+    pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
+        let whole = Timestamp::from_second(time.as_second()).ok()?.to_zoned(self.zone.clone());
+        let next = self.cron.find_next_occurrence(&whole, false).ok()?.timestamp();
+        Some(next).filter(|next| *next > time)
+    }
+}
