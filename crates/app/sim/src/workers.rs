@@ -30,7 +30,7 @@ struct Manager {
 #[derive(Default)]
 struct Worker {
     mirror: MemoryView,
-    /// The frames that are on their way.
+    /// The frames that were sent and are not yet applied.
     feed: VecDeque<Frame>,
 }
 

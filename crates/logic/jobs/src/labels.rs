@@ -9,7 +9,7 @@ use smr_model::{
 
 const SCHEDULE: &str = "io.smr.schedule";
 const JOBS: &str = "io.smr.jobs.";
-/// The labels by which other schedulers are told what to run, with our equivalents.
+/// The label prefixes of swarm-cronjob and Ofelia, with our equivalents.
 const FOREIGN: [(&str, &str); 3] = [
     ("swarm.cronjob.schedule", "`io.smr.schedule`"),
     ("ofelia.job-exec.", "`io.smr.jobs.NAME.cron` and `.command`, with `.in=replica`"),

@@ -89,7 +89,7 @@ impl Run<'_> {
             }
             return;
         }
-        // One from before a restart may have another generation.
+        // A container that was created before smr restarted may be outdated.
         self.remove_container().await;
         let (Prepared { one_off, job, .. }, runner) = (&prepared, &self.jobs.runner);
         let (replica, mut spec) = (&self.key.replica, one_off.spec.clone());

@@ -25,7 +25,7 @@ pub(super) async fn run(settings: &Settings, args: &RotateDataKeyArgs) -> Outcom
             return Err(Error::DataKeyTimeout { seconds, nodes });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        // The rotation goes on through an election.
+        // This request fails during a leader election, but the rotation continues.
         info = client.data_key().await.unwrap_or(info);
     }
     match args.output.output {
