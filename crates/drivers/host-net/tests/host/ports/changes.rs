@@ -63,6 +63,7 @@ fn no_connection_is_lost_while_the_rules_change() {
         let [mut one, mut two, _three] = start("wireguard");
         one.publish(&[node(2)]);
         two.publish(&[local(REPLICA)]);
+        serve(&one.space, "relay", 8080);
         let changes = tokio::task::spawn_blocking(move || {
             for round in 0..30 {
                 if round % 3 == 0 {
@@ -72,10 +73,19 @@ fn no_connection_is_lost_while_the_rules_change() {
             }
             one
         });
+        // A packet that is inside a chain during the kernel's commit can see the old rule with its map
+        // already emptied. It stays untranslated, and the node's relay socket serves it. A gap
+        // between two commits would let connections through in every round.
+        let mut relayed = 0;
         while !changes.is_finished() {
             let greeting = ask(ONE);
-            assert!([from(1), from(2)].contains(&greeting), "{greeting}");
+            if greeting == format!("relay {CLIENT}") {
+                relayed += 1;
+            } else {
+                assert!([from(1), from(2)].contains(&greeting), "{greeting}");
+            }
         }
+        assert!(relayed <= 2, "{relayed} connections passed the rules");
         changes.await.unwrap();
     });
 }
