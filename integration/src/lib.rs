@@ -8,6 +8,7 @@
 #![expect(clippy::print_stderr, reason = "the harness prints to the terminal")]
 
 mod arm_compiler;
+mod backup_server;
 pub mod browser;
 mod cache;
 mod client;
@@ -39,6 +40,7 @@ pub mod vm;
 mod wait;
 
 pub use arm_compiler::arm_compiler;
+pub use backup_server::BackupServer;
 pub use client::{Client, Output};
 pub use cluster::Cluster;
 pub use dashboard::Dashboard;

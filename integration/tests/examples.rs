@@ -17,7 +17,8 @@ fn every_definition_is_valid_and_every_image_can_be_built() {
     for SourceText { file, text, .. } in files {
         let parsed = smr_model::parse(&text, &SourceName::new(file.clone()));
         let (definitions, warnings) = parsed.into_result().unwrap();
-        assert!(warnings.is_empty(), "{warnings:?}");
+        // An example has no other machine for its backups.
+        assert!(warnings.iter().all(|it| it.path == "spec.url"), "{warnings:?}");
         for definition in definitions {
             if let Spec::Containers(spec, _) = &definition.spec {
                 let image = spec.image_reference();

@@ -12,6 +12,7 @@ mod adoption;
 mod alerts;
 mod api;
 mod backup;
+mod backups;
 mod bad_input;
 mod certs;
 mod cluster;

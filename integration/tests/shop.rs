@@ -6,8 +6,11 @@ use smr_integration::{Lab, Node, wait};
 
 #[test]
 fn the_shop_answers_through_all_its_parts() {
-    let Some(lab) = Lab::require() else { return };
-    for image in ["nginx", "app", "postgres", "redis"] {
+    if !Lab::is_supported(&[]) {
+        return;
+    }
+    let lab = Lab::with_private_mounts(&["/var/tmp"]).unwrap();
+    for image in ["nginx", "app", "postgres", "redis", "restic"] {
         lab.image(image).unwrap();
     }
     let node = Node::start(&lab, "").unwrap();
@@ -17,6 +20,9 @@ fn the_shop_answers_through_all_its_parts() {
     assert!(first.contains("STOCK\napples: 12\npears: 7\nplums: 30"), "{first}");
     let second = lab.curl(&["-f", "http://127.0.0.1:8090/stock"]).unwrap();
     assert_ne!(first.lines().next(), second.lines().next(), "the cache counts");
+    for verb in ["backup", "check"] {
+        node.ok(&["volume", verb, "shop/db", "--wait"]).unwrap();
+    }
 
     node.ok(&["remove", &example("shop"), "--wait"]).unwrap();
     assert_eq!(node.containers("shop-").unwrap(), []);

@@ -60,6 +60,7 @@ pub(crate) const TESTS: &[Tool] = &[
     ("pebble", "pebble"),
     ("lighttpd", "lighttpd"),
     ("haproxy", "haproxy"),
+    ("rclone", "rclone"),
     ("sshd", "openssh-server"),
     ("faketime", "faketime"),
     ("etcd", "etcd-server"),

@@ -2,6 +2,7 @@
 //! machine.
 
 mod api;
+mod backup;
 mod dashboard;
 mod deploy;
 mod dns;
@@ -41,7 +42,7 @@ const STORE: &[apt::Tool] = &[("etcd", "etcd-server"), ("strace", "strace")];
 
 /// The names of all benchmarks.
 const NAMES: &str = "deploy, restart, api, idle, store, raft, schedule, failover, spread, idle-cluster, \
-                     overlay, vip, ingress, http, dns, docker, services, gitops, workers and dashboard";
+                     overlay, vip, ingress, http, dns, docker, services, gitops, workers, backup and dashboard";
 
 /// Runs one benchmark. `rest` holds its arguments; `failover --alone` skips the comparison with
 /// Swarm.
@@ -75,6 +76,7 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "dashboard" => dashboard::dashboard(),
         "deploy" => deploy::deploy(&lab()?),
         "restart" => restart::restart(&lab()?),
+        "backup" => backup::backup(&lab()?),
         "api" => api::api(&lab()?),
         "idle" => idle::idle(&lab()?),
         "gitops" => gitops::gitops(&lab()?),

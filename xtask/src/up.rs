@@ -96,7 +96,7 @@ Node log: {}",
 fn image_names(set: &str) -> Result<&'static [&'static str]> {
     match set {
         "hello" => Ok(&["busybox"]),
-        "shop" => Ok(&["nginx", "app", "postgres", "redis"]),
+        "shop" => Ok(&["nginx", "app", "postgres", "redis", "restic"]),
         other => bail!("no example `{other}`; there are hello and shop"),
     }
 }

@@ -37,6 +37,10 @@ spec:
     - name: shop-data
       type: volume
       mountPoint: /var/lib/postgresql/data
+  backup:
+    to: shop/backups
+    check:
+      command: [psql, -U, shop, -c, select * from products]
   resources:
     - group: shop
       name: schema

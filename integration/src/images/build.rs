@@ -26,7 +26,12 @@ pub(super) fn build(recipe: &Recipe, packages: &Path, tar: &Path) -> Result<()> 
     for tree in [&image.from, &image.to] {
         make_merged_usr(tree)?;
     }
-    for package in download(Source::Machine, recipe.packages, packages, &work.0)? {
+    for package in download(
+        recipe.suite.map_or(Source::Machine, Source::Suite),
+        recipe.packages,
+        packages,
+        &work.0,
+    )? {
         unpack(&packages.join(package), &unpacked)?;
     }
     for pattern in recipe.files.iter().chain(&["bin/busybox"]) {

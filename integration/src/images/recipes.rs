@@ -5,6 +5,8 @@
 pub struct Recipe {
     /// Name of the image, without repository and tag.
     pub name: &'static str,
+    /// The Debian suite of its packages, if not the machine's.
+    pub suite: Option<&'static str>,
     /// Debian packages to unpack, with their dependencies.
     pub packages: &'static [&'static str],
     /// Files and directories to keep, relative to the root; `*` matches any part of a name. The
@@ -34,6 +36,7 @@ impl Recipe {
 pub const RECIPES: &[Recipe] = &[
     Recipe {
         name: "busybox",
+        suite: None,
         packages: &["busybox"],
         files: &[],
         links: &[],
@@ -42,6 +45,7 @@ pub const RECIPES: &[Recipe] = &[
     },
     Recipe {
         name: "nginx",
+        suite: None,
         packages: &["busybox", "nginx-light"],
         files: &["usr/sbin/nginx", "etc/nginx/mime.types", "etc/nginx/fastcgi_params"],
         links: &[],
@@ -60,6 +64,7 @@ pub const RECIPES: &[Recipe] = &[
     },
     Recipe {
         name: "redis",
+        suite: None,
         packages: &["busybox", "redis-server", "redis-tools"],
         files: &["usr/bin/redis-server", "usr/bin/redis-cli"],
         links: &[],
@@ -71,6 +76,7 @@ pub const RECIPES: &[Recipe] = &[
     },
     Recipe {
         name: "postgres",
+        suite: None,
         packages: &["busybox", "postgresql", "util-linux", "tzdata"],
         files: &[
             "usr/bin/setpriv",
@@ -78,6 +84,7 @@ pub const RECIPES: &[Recipe] = &[
             "usr/lib/postgresql/*/bin/initdb",
             "usr/lib/postgresql/*/bin/psql",
             "usr/lib/postgresql/*/bin/pg_isready",
+            "usr/lib/postgresql/*/bin/pg_dump",
             "usr/lib/postgresql/*/lib/plpgsql.so",
             "usr/lib/postgresql/*/lib/dict_snowball.so",
             "usr/share/postgresql",
@@ -100,6 +107,7 @@ pub const RECIPES: &[Recipe] = &[
     },
     Recipe {
         name: "app",
+        suite: None,
         packages: &["busybox", "postgresql-client", "redis-tools"],
         files: &["usr/lib/postgresql/*/bin/psql", "usr/bin/redis-cli"],
         links: &["usr/lib/postgresql/*/bin/psql"],
@@ -109,6 +117,33 @@ pub const RECIPES: &[Recipe] = &[
             "CMD [\"httpd\", \"-f\", \"-p\", \"8080\", \"-h\", \"/www\"]",
             "EXPOSE 8080",
         ],
+    },
+    Recipe {
+        name: "mariadb",
+        suite: None,
+        packages: &["busybox", "mariadb-server-core", "mariadb-client"],
+        files: &[
+            "usr/sbin/mariadbd",
+            "usr/bin/mariadb",
+            "usr/bin/mariadb-dump",
+            "usr/share/mysql/english",
+        ],
+        links: &[],
+        own: &[
+            ("run/mysqld/", false, ""),
+            ("var/lib/mysql/", false, ""),
+            ("start", true, include_str!("mariadb-start.sh")),
+        ],
+        changes: &[r#"CMD ["/start"]"#, "VOLUME /var/lib/mysql"],
+    },
+    Recipe {
+        name: "restic",
+        suite: Some("trixie"),
+        packages: &["busybox-static", "restic", "openssh-client"],
+        files: &["usr/bin/restic", "usr/bin/ssh"],
+        links: &[],
+        own: &[],
+        changes: &[r#"ENTRYPOINT ["restic"]"#],
     },
 ];
 

@@ -19,6 +19,7 @@ pub(crate) fn prepare() -> Result<()> {
     for recipe in images::RECIPES {
         images::prepare(recipe.name, &say)?;
     }
+    smr_integration::BackupServer::s3_program(&say);
     // Download concurrently, since each mostly waits for the mirror.
     thread::scope(|scope| {
         for version in DockerVersion::ALL {

@@ -146,7 +146,8 @@ pub(crate) fn connect_peers(
             )
         }
     });
-    let (dispatcher, feeds) = Dispatcher::new(control.clone(), peers.clone());
+    let (dispatcher, feeds) =
+        Dispatcher::new(control.clone(), peers.clone(), Arc::clone(&relay_target));
     let service = NodeService {
         dispatcher: dispatcher.clone(),
         link: worker.as_ref().map(|it| Arc::clone(&it.link)),

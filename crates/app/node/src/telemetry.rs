@@ -51,6 +51,7 @@ pub(crate) fn renderer(control: Control, network: Arc<NetworkShared>) -> RenderM
         let mut text = recorder.as_ref().map(|handle| handle.render()).unwrap_or_default();
         write_node_metrics(&control, &mut text);
         write_gitops_metrics(&control, &mut text);
+        write_job_metrics(&control, &mut text);
         write_network_metrics(&network, &mut text);
         text
     })
@@ -98,6 +99,33 @@ fn write_gitops_metrics(control: &Control, text: &mut String) {
                 Some(time) => writeln!(text, "{name}{{{label}}} {time}"),
                 None => Ok(()),
             };
+        }
+    }
+}
+
+/// Writes when each job last succeeded, and the age of each replica's backup.
+fn write_job_metrics(control: &Control, text: &mut String) {
+    let control = control.with_stale_reads(true);
+    let Some(Ok(list)) = smr_operations::Operations(&control).jobs().now_or_never() else { return };
+    let (mut jobs, mut backups, now) =
+        (String::new(), String::new(), jiff::Timestamp::now().as_second());
+    for smr_wire::JobView { key, state } in list.items.iter().filter(|it| !it.state.cron.is_empty())
+    {
+        let time = state.last_success.map_or(0, jiff::Timestamp::as_second);
+        let _ = writeln!(jobs, "smr_job_last_success_seconds{{name=\"{key}\"}} {time}");
+        for (index, time) in
+            state.successes.iter().filter(|_| key.job == smr_model::DataJob::Backup.name())
+        {
+            let labels = format!("object=\"{}/{}\",index=\"{index}\"", key.group, key.name);
+            let _ =
+                writeln!(backups, "smr_backup_age_seconds{{{labels}}} {}", now - time.as_second());
+        }
+    }
+    for (name, lines) in
+        [("smr_job_last_success_seconds", jobs), ("smr_backup_age_seconds", backups)]
+    {
+        if !lines.is_empty() {
+            let _ = write!(text, "# TYPE {name} gauge\n{lines}");
         }
     }
 }

@@ -30,7 +30,12 @@ pub fn scheduled_job(options: &Options) -> Result<usize, Failure> {
                 let now = Timestamp::from_second((second + skews[leader]).cast_signed())
                     .unwrap_or_default();
                 let is_down = random.chance(100);
-                let job = Job { schedule: &schedule, replicas: &replicas, is_down: &|_| is_down };
+                let job = Job {
+                    schedule: &schedule,
+                    replicas: &replicas,
+                    is_down: &|_| is_down,
+                    is_stranded: None,
+                };
                 decided[leader] = Some((revision, decide(now, job, state.clone(), runs.clone())));
             }
             (1, Some((seen, decision)))

@@ -202,6 +202,19 @@ impl Client {
         self.call(&endpoints::LIST_JOBS, [], &(), ()).await
     }
 
+    /// Lists the backups, checks and restores that are kept.
+    pub async fn operations(&self) -> Result<smr_wire::OperationList, Error> {
+        self.call(&endpoints::LIST_OPERATIONS, [], &(), ()).await
+    }
+
+    /// Starts a restore, or a listing of snapshots.
+    pub async fn start_operation(
+        &self,
+        request: &smr_wire::DataRequest,
+    ) -> Result<smr_wire::OperationView, Error> {
+        self.call(&endpoints::START_OPERATION, [], &(), request).await
+    }
+
     /// Returns a job with its runs.
     pub async fn job(&self, key: &smr_model::JobKey) -> Result<smr_wire::JobHistory, Error> {
         self.call(&endpoints::GET_JOB, [&key.group, &key.name, &key.job], &(), ()).await

@@ -328,7 +328,8 @@ impl Error {
                 Some("send YAML or JSON documents with `kind`, `meta` and `spec`".into())
             }
             Self::Parameter { allowed, .. } => Some(format!("use {allowed}")),
-            Self::NoJob { .. } => Some("`smrctl job ls` lists the jobs".to_owned()),
+            Self::NoJob { key } if smr_model::DataJob::named(&key.job).is_some() => Some("give the object a `backup`, such as `backup: {to: GROUP/NAME}`".to_owned()),
+Self::NoJob { .. } => Some("`smrctl job ls` lists the jobs".to_owned()),
             Self::NoObject { key } => {
                 Some(format!("`smrctl list {}` lists the existing objects", key.kind))
             }

@@ -16,7 +16,10 @@ impl Control {
     /// object is written after this check, or `None` if no object of such a kind is being deleted.
     pub(crate) fn check_unused(&self, deleting: &[ObjectKey]) -> Result<Option<Compare>, Error> {
         let is_needed = |key: &&ObjectKey| {
-            matches!(key.kind, Kind::Network | Kind::Volume | Kind::Certkey | Kind::Httpauth)
+            matches!(
+                key.kind,
+                Kind::Network | Kind::Volume | Kind::Certkey | Kind::Httpauth | Kind::Backuptarget
+            )
         };
         let mut users: BTreeMap<&ObjectKey, Vec<ObjectKey>> =
             deleting.iter().filter(is_needed).map(|key| (key, Vec::new())).collect();
@@ -36,7 +39,11 @@ impl Control {
             for (wanted, users) in &mut users {
                 // A rollback recreates a network, but neither data nor a password. Those must stay
                 // until no replica of an earlier generation can need them.
-                let needed = if wanted.kind == Kind::Network { &live[..1] } else { &live[..] };
+                let needed = if matches!(wanted.kind, Kind::Network | Kind::Backuptarget) {
+                    &live[..1]
+                } else {
+                    &live[..]
+                };
                 if needed.iter().any(|it| uses(&it.definition, wanted, |key| stored.contains(key)))
                 {
                     users.push(key.clone());
@@ -85,6 +92,7 @@ fn uses(definition: &Definition, wanted: &ObjectKey, exists: impl Fn(&ObjectKey)
     [Some(spec), init.as_ref()].into_iter().flatten().any(|spec| match wanted.kind {
         Kind::Volume => mounts(spec, group, wanted, &exists),
         Kind::Certkey | Kind::Httpauth => route_credentials(definition).contains(wanted),
+        Kind::Backuptarget => spec.backup_target().as_ref() == Some(wanted),
         _ => joins(spec, wanted),
     })
 }

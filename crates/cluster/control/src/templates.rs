@@ -47,14 +47,15 @@ pub(crate) fn find_issues(definition: &Definition) -> Vec<TemplateIssue> {
                 found.check(&field_path("spec.binaryData", name), text);
             }
         }
-        // Not rendered.
+        // Not rendered, or so confidential that no error may quote it.
         Spec::Secret(_)
         | Spec::Network(_)
         | Spec::Volume(_)
         | Spec::Custom(_)
         | Spec::Gitops(_)
         | Spec::Certkey(_)
-        | Spec::Httpauth(_) => {}
+        | Spec::Httpauth(_)
+        | Spec::Backuptarget(_) => {}
     }
     found.issues
 }

@@ -301,5 +301,6 @@ pub fn view(
         node_id: volume.node,
         node: names.get(&volume.node).cloned().unwrap_or_default(),
         since: volume.since,
+        backup: None,
     }
 }

@@ -3,14 +3,16 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures_util::future::BoxFuture;
-use smr_keyspace::{ASSIGNMENTS, IMAGES, NODE_SETTINGS, OBJECTS, PULLED_IMAGES, STATUSES};
-use smr_model::{
-    Feature, ObjectKey, ReplicaKey, VolumeClaim, confidential, full_image_name, registry_login,
-    registry_of,
+use smr_keyspace::{
+    ASSIGNMENTS, IMAGES, NODE_SETTINGS, OBJECTS, PULLED_IMAGES, STATUSES, WITHHELD,
 };
-use smr_reconcile::NodeFacts;
+use smr_model::{
+    Feature, ObjectKey, ReplicaKey, Spec, VolumeClaim, confidential, full_image_name,
+    registry_login, registry_of,
+};
+use smr_reconcile::{BackupTarget, NodeFacts};
 
-use crate::{ClaimError, Control, Error, Options, digests::images};
+use crate::{ClaimError, Control, Error, Options, RecordedImage, digests::images};
 
 /// The requests of a restricted worker that need rows which it does not have.
 pub trait Manager: Send + Sync + 'static {
@@ -20,6 +22,14 @@ pub trait Manager: Send + Sync + 'static {
         replica: &'a ReplicaKey,
         claims: &'a [VolumeClaim],
     ) -> BoxFuture<'a, Result<(), ClaimError>>;
+
+    /// Has the manager record the image of a replica's release, if its registry confirms it.
+    fn record_image<'a>(
+        &'a self,
+        replica: &'a ReplicaKey,
+        tag: &'a str,
+        image: &'a RecordedImage,
+    ) -> BoxFuture<'a, ()>;
 
     /// Has the manager remove this worker from the cluster.
     fn leave(&self) -> BoxFuture<'_, Result<(), Error>>;
@@ -77,7 +87,25 @@ impl Control {
             keys.extend([IMAGES, PULLED_IMAGES].map(|it| it.path(full_image_name(&image))));
             keys.extend(registry_login(registry_of(&image)).map(|it| OBJECTS.path(&it)));
         }
+        let current = self.stored_object(&replica.object())?.map(|it| it.definition.spec);
+        if let Some(Spec::Containers(spec, _)) = current
+            && let Some(key) = spec.backup_target()
+        {
+            let (target, used) = self.backup_target(&key);
+            let is_allowed = target.is_ok_and(|it| it.spec.allow_workers);
+            keys.extend(
+                used.iter().map(|it| OBJECTS.path(it) + if is_allowed { "" } else { WITHHELD }),
+            );
+        }
         Ok(keys)
+    }
+
+    /// Renders a backup target, and returns the keys of the objects that it is made from.
+    pub fn backup_target(
+        &self,
+        key: &ObjectKey,
+    ) -> (Result<BackupTarget, String>, BTreeSet<ObjectKey>) {
+        smr_reconcile::backup_target(key, &|key| Some(self.stored_object(key).ok()??.definition))
     }
 
     /// Returns the confidential objects that a node's replicas use, or used when it last reported.

@@ -72,6 +72,10 @@ impl Operations<'_> {
             tx.get_raw(&job_state_key(key))?;
             let (mut state, mut numbers) = (self.job_state(key)?, Vec::new());
             let verb = match action {
+                JobAction::Run if key.job == smr_model::DataJob::Restore.name() => {
+                    let allowed = "`smrctl volume restore`".to_owned();
+                    return Err(Error::Parameter { name: "job", value: key.to_string(), allowed });
+                }
                 JobAction::Run if state.requested.len() >= MAX_REQUESTS => {
                     return Err(Error::Contended { key: format!("job {key}") });
                 }
@@ -119,13 +123,15 @@ impl Operations<'_> {
     }
 
     /// Returns a job's state. Just after an apply, the leader has not stored one yet.
-    fn job_state(&self, key: &JobKey) -> Result<JobState, Error> {
+    pub(crate) fn job_state(&self, key: &JobKey) -> Result<JobState, Error> {
         let object =
             self.raw_row(&OBJECTS.key(ObjectKey::new(Kind::Containers, &key.group, &key.name)))?;
         let object = object.map(|kv| self.decode(&kv)).transpose()?;
         match object.map(|it| it.definition.spec) {
             Some(Spec::Containers(spec, _))
-                if spec.schedules().any(|(name, _)| name == key.job) =>
+                if smr_jobs::schedules(&key.name, &spec)
+                    .iter()
+                    .any(|(name, _)| *name == key.job) =>
             {
                 Ok(self.row(&job_state_key(key))?.unwrap_or_default())
             }

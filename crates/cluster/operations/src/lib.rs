@@ -4,6 +4,7 @@
 //!
 //! Invariant: a request is one transaction, together with its event.
 
+mod data;
 mod jobs;
 mod volume_placement;
 

@@ -162,8 +162,9 @@ impl Agent {
             engine: Arc::clone(&engine),
             messages: messages.clone(),
             logs,
+            turns: crate::data::Turns::default(),
         };
-        let jobs = stop.clone().run_until_cancelled_owned(jobs.run(engine_status.clone()));
+        let jobs = jobs.run(engine_status.clone(), stop.clone());
         let one_offs = OneOffs(messages.clone());
         let (all_networks_tx, all_networks) = watch::channel(Networks::new());
         let follow_networks = stop.clone().run_until_cancelled_owned(crate::all_networks::run(
@@ -175,7 +176,7 @@ impl Agent {
         ));
         let tasks = vec![
             tokio::spawn(async { follow_networks.await.unwrap_or_default() }),
-            tokio::spawn(async { jobs.await.unwrap_or_default() }),
+            tokio::spawn(jobs),
             tokio::spawn(async { monitor_disk.await.unwrap_or_default() }),
             tokio::spawn(monitor::run(engine, messages, stop.clone())),
             tokio::spawn(reconciler.run(desired_rx, stop.clone())),

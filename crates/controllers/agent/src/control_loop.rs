@@ -299,6 +299,9 @@ impl ControlLoop {
             Message::PrepareRun { key, reply } => {
                 drop(reply.send(self.controller.one_off(&key)));
             }
+            Message::HoldData { key, hold, reply } => {
+                let _ = reply.send(self.controller.hold_data(&key, hold));
+            }
             Message::OneOffAddresses { key, id, addresses } => {
                 self.controller.one_off_addresses(&key, &id, addresses);
             }

@@ -3,6 +3,7 @@
 //! A run is claimed in the keyspace before it starts, so it starts on one node, once. Its container
 //! is named after it, and outlives a restart of smr.
 
+mod operation;
 mod run;
 
 use std::{
@@ -18,11 +19,15 @@ use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, RowKey};
 use smr_model::{JobRun, ReplicaKey};
 use smr_store::KeyValue;
 use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
 
 use crate::{EngineStatus, message::Message, past_logs::PastLogs};
 
 /// How often a run that cannot start yet looks at its replica again, and the delay after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// How long a node that stops tries to end its operations.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Identifies a run.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,7 +61,7 @@ impl RunKey {
         JOB_RUNS.key((&self.replica, (self.number, &self.job)))
     }
 
-    /// Returns the name of its container and of its log. The names in it have no dots.
+    /// Returns the name of its container and of its log. A user's names have no dots.
     pub(crate) fn container_name(&self) -> String {
         let job =
             if self.job == smr_model::OWN_JOB { String::new() } else { format!(".{}", self.job) };
@@ -70,11 +75,31 @@ pub(crate) struct Jobs {
     pub(crate) messages: mpsc::UnboundedSender<Message>,
     pub(crate) logs: PastLogs,
     pub(crate) runner: crate::one_offs::Runner,
+    pub(crate) turns: crate::data::Turns,
 }
 
 impl Jobs {
-    /// Never returns. Dropping it leaves the containers of runs alone.
-    pub(crate) async fn run(self, mut engine: watch::Receiver<EngineStatus>) {
+    /// Carries out runs until `stop`. Their containers keep running, but no service stays paused.
+    pub(crate) async fn run(self, engine: watch::Receiver<EngineStatus>, stop: CancellationToken) {
+        stop.run_until_cancelled(self.follow(engine)).await;
+        if self.turns.were_taken() {
+            let end = async {
+                let mut helpers = self.engine.list().await?;
+                helpers.retain(crate::data::is_helper);
+                crate::data::remove_helpers(self.engine.as_ref(), helpers).await
+            };
+            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, end).await;
+        }
+    }
+
+    /// Returns a replica as it is rendered here, or why it is not.
+    pub(crate) async fn one_off(&self, key: &ReplicaKey) -> Result<smr_reconcile::OneOff, String> {
+        let (reply, response) = tokio::sync::oneshot::channel();
+        let _ = self.messages.send(Message::PrepareRun { key: key.clone(), reply });
+        response.await.map_err(|_| "the node is shutting down")?.map_err(|it| it.message)
+    }
+
+    async fn follow(&self, mut engine: watch::Receiver<EngineStatus>) {
         // An outdated copy could take the container of a claimed run for a leftover.
         while self.control.store().barrier().await.is_err() {
             tokio::time::sleep(RETRY_DELAY).await;
@@ -104,12 +129,12 @@ impl Jobs {
                     has_listed = true;
                 },
             }
-            wanted.extend(open.iter().filter(|it| self.assignment(&it.replica).is_some()).cloned());
+            wanted.extend(open.iter().filter(|it| self.claimable(it).is_some()).cloned());
             for key in wanted.into_iter().filter(|it| !active.contains_key(it)).collect::<Vec<_>>()
             {
                 let (sender, changed) = watch::channel(());
                 active.insert(key.clone(), sender);
-                tasks.push(run::Run { jobs: &self, key, changed }.carry_out().boxed());
+                tasks.push(run::Run { jobs: self, key, changed }.carry_out().boxed());
             }
         }
     }
@@ -137,10 +162,14 @@ impl Jobs {
         }
     }
 
-    /// Returns the revision of a replica's assignment, if it is to this node.
-    fn assignment(&self, replica: &ReplicaKey) -> Option<u64> {
-        let (assignment, revision) =
-            self.control.row_with_revision(&ASSIGNMENTS.key(replica)).ok()??;
-        (assignment.node == Some(self.control.node_id())).then_some(revision)
+    /// Returns a run, its revision and that of its replica's assignment, while this node may claim it.
+    fn claimable(&self, key: &RunKey) -> Option<(JobRun, u64, u64)> {
+        let (assignment, assigned) =
+            self.control.row_with_revision(&ASSIGNMENTS.key(&key.replica)).ok()??;
+        let me = Some(self.control.node_id());
+        // Most open runs belong to other nodes.
+        (assignment.node == me || smr_model::DataJob::named(&key.job).is_some()).then_some(())?;
+        let (run, revision) = self.control.row_with_revision(&key.row()).ok()??;
+        (run.is_open() && run.node(assignment.node) == me).then_some((run, revision, assigned))
     }
 }

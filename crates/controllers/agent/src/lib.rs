@@ -12,6 +12,7 @@ mod all_networks;
 mod container_routes;
 mod control_loop;
 mod convert;
+mod data;
 mod debug_log;
 mod endpoint_publisher;
 mod engine_disk;

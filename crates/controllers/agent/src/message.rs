@@ -38,6 +38,13 @@ pub(crate) enum Message {
         key: ReplicaKey,
         reply: oneshot::Sender<Result<smr_reconcile::OneOff, smr_model::Reason>>,
     },
+    /// Holds the replicas that mount these sources for an operation of `key`, or ends that. The reply
+    /// says whether they have come to rest.
+    HoldData {
+        key: ReplicaKey,
+        hold: Option<(std::collections::BTreeSet<String>, smr_reconcile::DataHold)>,
+        reply: oneshot::Sender<bool>,
+    },
     /// The addresses of a one-off container; `None` once it is removed.
     OneOffAddresses { key: ReplicaKey, id: String, addresses: Option<BTreeMap<String, String>> },
     /// An action finished.

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// Identifies this process's containers. Stored in the digest label.
-static PROCESS_TOKEN: LazyLock<String> =
+pub(crate) static PROCESS_TOKEN: LazyLock<String> =
     LazyLock::new(|| format!("{:x}", Timestamp::now().as_millisecond()));
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
@@ -192,7 +192,11 @@ impl Runner {
         }
     }
 
-    async fn run_action(&self, key: &ReplicaKey, action: Action) -> Result<(), ActionError> {
+    pub(crate) async fn run_action(
+        &self,
+        key: &ReplicaKey,
+        action: Action,
+    ) -> Result<(), ActionError> {
         match self.executor.run(key, action, &|_| {}).await {
             Outcome::Failed(problem) => Err(problem),
             _ => Ok(()),
@@ -210,7 +214,15 @@ pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[
                 && crate::jobs::RunKey::of_container(owner).is_none()
         })
     };
-    for container in containers.iter().filter(is_leftover) {
+    let (helpers, others): (Vec<_>, Vec<_>) =
+        containers.iter().filter(is_leftover).cloned().partition(crate::data::is_helper);
+    let own = Arc::clone(engine);
+    tokio::spawn(async move {
+        if let Err(error) = crate::data::remove_helpers(own.as_ref(), helpers).await {
+            tracing::warn!(error = %error_chain(&error), "failed to end what an interrupted backup has left");
+        }
+    });
+    for container in others {
         let (engine, id) = (Arc::clone(engine), container.id.clone());
         tokio::spawn(async move { remove(engine.as_ref(), &id, LEFTOVER_STOP_TIMEOUT).await });
     }

@@ -4,11 +4,11 @@ mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use smr_control::Rollouts;
 use smr_model::{
-    Availability, DiskState, Health, NodeHealth, ReplicaKey, ReplicaState, ReplicaStatus,
-    RolloutState,
+    Availability, DataJob, DiskState, Health, JobRun, NodeHealth, ReplicaKey, ReplicaState,
+    ReplicaStatus, RolloutState,
 };
 use smr_reconcile::recovery_period;
 use smr_wire::{
@@ -83,7 +83,7 @@ impl ClusterView {
             .conditions
             .extend(self.nodes.iter().filter_map(|node| disk_condition(node, now)));
         evaluation.conditions.extend(self.rollouts());
-        evaluation.conditions.extend(self.jobs.iter().filter_map(job_condition));
+        evaluation.conditions.extend(self.jobs.iter().filter_map(|job| job_condition(job, now)));
         evaluation.conditions.extend(self.certificates(now));
         self.evaluate_replicas(&mut evaluation, active, now);
         for (host, certificate) in &self.routes {
@@ -307,17 +307,36 @@ fn job_name(job: &smr_wire::JobView) -> String {
     format!("job/{}", job.key)
 }
 
-fn job_condition(job: &smr_wire::JobView) -> Option<(String, Condition)> {
-    let run = job.state.problem.as_ref()?;
-    let condition = Condition {
-        is_waiting: false,
-        node: run.progress.node.clone(),
-        state: run.progress.state.as_str().to_owned(),
-        reason: run.outcome(),
-        help: format!("smrctl job history {}", job.key),
-        since: run.progress.finished.unwrap_or(run.due),
+fn job_condition(job: &smr_wire::JobView, now: Timestamp) -> Option<(String, Condition)> {
+    /// A backup or check that has not ended this long after its due time is overdue.
+    const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(2);
+    /// How long a failed restore is news. If it has left its replica waiting, that has its own alert.
+    const RESTORE_NEWS: SignedDuration = SignedDuration::from_hours(1);
+    let data_job = DataJob::named(&job.key.job);
+    let is_overdue = |it: &&JobRun| {
+        data_job.is_some() && it.progress.state.is_active() && it.due + OVERDUE_AFTER < now
     };
-    Some((job_name(job), condition))
+    let overdue = job.state.last.as_ref().filter(is_overdue);
+    let run = job.state.problem.as_ref().or(overdue)?;
+    let since = run.progress.finished.unwrap_or(run.due);
+    if data_job == Some(DataJob::Restore) && run.is_problem() && since + RESTORE_NEWS < now {
+        return None;
+    }
+    let (state, id) = (
+        if run.is_problem() { run.progress.state.as_str() } else { "overdue" },
+        job.key.operation_id(run.number),
+    );
+    let details = if run.is_problem() { &run.progress.message } else { &run.progress.step };
+    let (reason, help) = match data_job {
+        None => (run.outcome(), format!("smrctl job history {}", job.key)),
+        Some(DataJob::Snapshots) => (
+            format!("the backup target does not work: {details}"),
+            "smrctl operation ls".to_owned(),
+        ),
+        Some(_) => (format!("{id} {state}: {details}"), "smrctl operation ls".to_owned()),
+    };
+    let (node, state) = (run.progress.node.clone(), state.to_owned());
+    Some((job_name(job), Condition { is_waiting: false, node, state, reason, help, since }))
 }
 
 fn rollout_name(group: &str, name: &str) -> String {

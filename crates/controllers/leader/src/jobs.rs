@@ -7,9 +7,12 @@ use std::{
 
 use futures_util::future::join_all;
 use jiff::Timestamp;
-use smr_control::{Change, Error, Reflector, Transaction};
+use smr_control::{Change, Control, Error, Reflector, Transaction};
 use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, OBJECTS, SCHEDULES, STOPS, service_object, service_of};
-use smr_model::{Health, JobKey, OWN_JOB, Spec};
+use smr_model::{
+    DataJob, Health, JobKey, JobProgress, JobRun, JobState, Kind, OWN_JOB, Spec,
+    spec::ContainersSpec,
+};
 use smr_operations::{Operations, job_run_key, job_state_key};
 use smr_store::KeyValue;
 
@@ -48,7 +51,11 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         while let Some(next) = change {
             match next {
                 Change::One(batch) => {
-                    due.extend(batch.events.iter().filter_map(|it| concerned(&it.kv, &known)))
+                    due.extend(batch.events.iter().filter_map(|it| concerned(&it.kv, &known)));
+                    let mut objects = batch.events.iter().filter_map(|it| OBJECTS.key_of(&it.kv));
+                    if objects.any(|it| matches!(it.kind, Kind::Backuptarget | Kind::Secret)) {
+                        due.extend(known.keys().cloned());
+                    }
                 }
                 Change::Everything => {
                     for query in [OBJECTS.query(), SCHEDULES.query()] {
@@ -99,7 +106,10 @@ fn concerned(kv: &KeyValue, known: &BTreeMap<Service, Timestamp>) -> Option<Serv
         let service =
             service_of(&object).map(|(group, name)| (group.to_owned(), name.to_owned()))?;
         // Most objects have no jobs, and need not be decrypted.
-        let has_jobs = || str::from_utf8(&kv.value).is_ok_and(|it| it.contains("\"cron\":"));
+        let has_jobs = || {
+            str::from_utf8(&kv.value)
+                .is_ok_and(|it| it.contains("\"cron\":") || it.contains("\"backup\":"))
+        };
         return (known.contains_key(&service) || has_jobs()).then_some(service);
     }
     let own =
@@ -122,7 +132,7 @@ async fn update(
     if let Some(Spec::Containers(spec, _)) =
         row.map(|kv| control.decode(&kv)).transpose()?.map(|it| it.definition.spec)
     {
-        jobs.extend(spec.schedules().map(|(job, _)| job.to_owned()));
+        jobs.extend(smr_jobs::schedules(name, &spec).into_iter().map(|(job, _)| job.to_owned()));
     }
     let mut times = Vec::new();
     for job in jobs {
@@ -146,11 +156,14 @@ fn decide(
     let (object, path) = (service_object((group.clone(), name.clone())), job_state_key(job));
     let spec = tx.get_raw(&OBJECTS.key(&object))?.map(|kv| control.decode(&kv)).transpose()?;
     let (state, runs) = (tx.get(&path)?.unwrap_or_default(), Operations(control).job_runs(job)?);
-    let schedule = match spec.as_ref().map(|it| &it.definition.spec) {
-        Some(Spec::Containers(spec, _)) => spec.schedules().find(|(name, _)| *name == job.job),
+    let found = match spec.as_ref().map(|it| &it.definition.spec) {
+        Some(Spec::Containers(spec, _)) => smr_jobs::schedules(name, spec)
+            .into_iter()
+            .find(|it| it.0 == job.job)
+            .map(|it| (it.1, spec)),
         _ => None,
     };
-    let Some((_, schedule)) = schedule else {
+    let Some((schedule, spec)) = found else {
         tx.extend(runs.iter().take(MAX_DELETIONS).map(|(run, _)| job_run_key(job, run).delete()));
         // The deletions bring another call.
         tx.extend((runs.len() <= MAX_DELETIONS).then(|| path.delete()));
@@ -158,15 +171,35 @@ fn decide(
     };
     let stops = control.row(&STOPS.key((group, name)))?.unwrap_or_default();
     let assigned = control.scan(ASSIGNMENTS.of_service(group, name).query())?.kvs;
-    let indexes = assigned.iter().filter_map(|kv| Some(ASSIGNMENTS.key_of(kv)?.index));
-    let mut replicas: BTreeSet<u32> = indexes.filter(|index| !stops.contains(*index)).collect();
-    if job.job != OWN_JOB {
+    let nodes: BTreeMap<u32, Option<u64>> =
+        ASSIGNMENTS.readable(&assigned).map(|(replica, it, _)| (replica.index, it.node)).collect();
+    let data_job = DataJob::named(&job.job);
+    // The data of a stopped replica is still worth a backup.
+    let mut replicas: BTreeSet<u32> = nodes
+        .keys()
+        .copied()
+        .filter(|index| data_job.is_some() || !stops.contains(*index))
+        .collect();
+    let mut wanted = state.clone();
+    if data_job == Some(DataJob::Snapshots) {
+        try_target(control, spec, &mut wanted)?;
+    }
+    if job.job != OWN_JOB && data_job.is_none() {
         replicas = replicas.pop_first().into_iter().collect();
     }
-    let input =
-        smr_jobs::Job { schedule, replicas: &replicas, is_down: &|node| down.contains(&node) };
+    let is_stranded = |run: &JobRun| {
+        let node = run.task.as_ref().map(|it| it.node).or_else(|| *nodes.get(&run.index)?);
+        // A new replica has yet to get its node when its target is tried.
+        node.map_or(data_job != Some(DataJob::Snapshots), |node| down.contains(&node))
+    };
+    let input = smr_jobs::Job {
+        schedule: &schedule,
+        replicas: &replicas,
+        is_down: &|node| down.contains(&node),
+        is_stranded: data_job.map(|_| &is_stranded as &dyn Fn(&JobRun) -> bool),
+    };
     let kept = runs.iter().map(|(run, _)| run.clone()).collect();
-    let decision = smr_jobs::decide(Timestamp::now(), input, state.clone(), kept);
+    let decision = smr_jobs::decide(Timestamp::now(), input, wanted, kept);
     let mut old: BTreeMap<_, _> =
         runs.iter().map(|(run, seen)| ((run.index, run.number), (run, *seen))).collect();
     for run in &decision.runs {
@@ -185,8 +218,37 @@ fn decide(
         tx.put(&path, &decision.state);
     }
     for run in &decision.ended {
-        let kind = format!("job_{}", run.progress.state.as_str());
-        tx.event(term.event(&kind, object.clone(), format!("job `{job}`: {}", run.outcome())));
+        let (state, JobProgress { message, step, .. }) =
+            (run.progress.state.as_str(), &run.progress);
+        let (kind, message) = match data_job {
+            None => (format!("job_{state}"), format!("job `{job}`: {}", run.outcome())),
+            Some(DataJob::Snapshots) if !run.is_problem() => continue,
+            Some(_) => {
+                let details = if message.is_empty() { step } else { message };
+                (
+                    format!("operation_{state}"),
+                    format!("{}: {details}", job.operation_id(run.number)),
+                )
+            }
+        };
+        tx.event(term.event(&kind, object.clone(), message));
     }
     Ok(Some(decision.wake_at.unwrap_or(Timestamp::MAX)))
+}
+
+/// Asks for a run whenever the target has changed, so that a mistake shows now and not at night.
+fn try_target(control: &Control, spec: &ContainersSpec, state: &mut JobState) -> Result<(), Error> {
+    let Some(key) = spec.backup_target() else { return Ok(()) };
+    let mut revision = 0;
+    for used in control.backup_target(&key).1 {
+        revision = control
+            .raw_row(&OBJECTS.key(used))?
+            .map_or(revision, |kv| revision.max(kv.mod_revision));
+    }
+    let version = format!("{}/{}@{revision}", key.group, key.name);
+    if state.tried_target != version {
+        (state.tried_target, state.last_number) = (version, state.last_number + 1);
+        state.requested.push(state.last_number);
+    }
+    Ok(())
 }

@@ -33,11 +33,15 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(900);
 pub struct Dispatcher {
     control: Control,
     peers: Peers,
+    engine: Engine,
     workers: Workers,
     commands: mpsc::UnboundedSender<Command>,
     /// The revision up to which the feeds have been sent; the largest while there are none.
     sent: watch::Receiver<Revision>,
 }
+
+/// This node's engine, once it has one.
+type Engine = Arc<std::sync::OnceLock<Arc<dyn smr_engine::ContainerEngine>>>;
 
 /// The workers that have a feed, by id.
 #[derive(Clone, Default)]
@@ -68,11 +72,12 @@ impl Dispatcher {
     pub fn new(
         control: Control,
         peers: Peers,
+        engine: Engine,
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (commands, inbox) = mpsc::unbounded_channel();
         let ((progress, sent), workers) = (watch::channel(Revision::MAX), Workers::default());
         let task = feeds::run(control.clone(), workers.clone(), inbox, progress);
-        (Self { control, peers, workers, commands, sent }, task)
+        (Self { control, peers, engine, workers, commands, sent }, task)
     }
 
     /// Opens a worker's feed, which replaces its previous one.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use smr_control::{ClaimError, Manager};
+use smr_control::{ClaimError, Manager, RecordedImage};
 use smr_model::{ReplicaKey, VolumeClaim};
 use smr_peer::{PeerError, Peers, RegisterRequest};
 use smr_pki::DataKey;
@@ -175,6 +175,16 @@ impl Manager for Link {
                 _ => Err(smr_control::Error::from(Error::BadMessage).into()),
             }
         })
+    }
+
+    fn record_image<'a>(
+        &'a self,
+        replica: &'a ReplicaKey,
+        tag: &'a str,
+        image: &'a RecordedImage,
+    ) -> BoxFuture<'a, ()> {
+        let request = Request::RecordImage(replica.clone(), tag.to_owned(), image.clone());
+        Box::pin(async move { drop(self.commit(&request).await) })
     }
 
     fn leave(&self) -> BoxFuture<'_, Result<(), smr_control::Error>> {

@@ -28,6 +28,8 @@ pub(crate) enum Request {
     Barrier,
     Write(Write),
     Claim(ReplicaKey, Vec<VolumeClaim>),
+    /// Names the tag and the image that a replica's first container gets.
+    RecordImage(ReplicaKey, String, smr_control::RecordedImage),
     Leave,
     /// From a manager, or a worker that has become one.
     DataKeys,

@@ -266,6 +266,10 @@ impl ContainerEngine for DockerEngine {
         self.stop_container(id, signal, timeout).await
     }
 
+    async fn set_paused(&self, id: &str, is_paused: bool) -> Result<(), Error> {
+        self.pause_container(id, is_paused).await
+    }
+
     async fn rename(&self, id: &str, name: &str) -> Result<(), Error> {
         self.rename_container(id, name).await
     }

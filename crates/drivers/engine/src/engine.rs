@@ -115,6 +115,12 @@ pub trait ContainerEngine: ImageStore {
     /// Succeeds if it is stopped or missing. Fails with [`Error::NotOurs`] if it has another owner.
     async fn stop(&self, id: &str, signal: Option<&str>, timeout: Duration) -> Result<(), Error>;
 
+    /// Pauses or resumes a container. Resuming succeeds if it is missing or not paused. Fails with
+    /// [`Error::NotOurs`] if it has another owner.
+    async fn set_paused(&self, id: &str, _is_paused: bool) -> Result<(), Error> {
+        Err(Error::NotFound { what: format!("a way to pause container `{id}`"), source: None })
+    }
+
     /// Renames a running or stopped container, freeing its old name. Succeeds if it already has the
     /// name. Fails with [`Error::NotFound`] if it is missing, [`Error::Conflict`] if the name is
     /// taken, or [`Error::NotOurs`] if it has another owner.

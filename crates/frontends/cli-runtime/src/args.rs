@@ -19,6 +19,7 @@ mod machine;
 mod manager;
 mod net;
 mod node;
+mod operation;
 pub mod pack;
 mod reach;
 mod rollout;
@@ -50,6 +51,9 @@ pub use machine::*;
 pub use manager::*;
 pub use net::*;
 pub use node::*;
+pub use operation::{
+    OperationArg, OperationCommand, VolumeJobArgs, VolumeRestoreArgs, VolumeSnapshotsArgs,
+};
 pub use reach::*;
 pub use rollout::*;
 pub use top::*;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{JobArg, JobCommand, JobLogsArgs, JobRunArgs, Output},
+    args::{JobArg, JobCommand, JobRunArgs, Output},
     error::Error,
     output::{Table, age},
     settings::Settings,
@@ -16,7 +16,7 @@ use smr_wire::{ApiError, Code, JobAction, JobView, LogQuery};
 use super::{DONE, Outcome, logs};
 
 /// Poll interval for a run, which cannot be watched.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs a `job` subcommand.
 pub(crate) async fn run(settings: &Settings, command: JobCommand) -> Outcome {
@@ -26,7 +26,10 @@ pub(crate) async fn run(settings: &Settings, command: JobCommand) -> Outcome {
         JobCommand::History(args) => {
             return history(settings, &client, &key(&args.job)?, args.output.output).await;
         }
-        JobCommand::Logs(args) => return print_logs(settings, &client, &args).await,
+        JobCommand::Logs(args) => {
+            return print_run_logs(settings, &client, &key(&args.job)?, args.run, args.follow)
+                .await;
+        }
         JobCommand::Run(args) => return start(settings, &client, &args).await,
         JobCommand::Pause(job) => (key(&job)?, JobAction::Pause),
         JobCommand::Resume(job) => (key(&job)?, JobAction::Resume),
@@ -60,13 +63,15 @@ fn key(JobArg { job: text }: &JobArg) -> Result<JobKey, Error> {
     Ok(JobKey { group: group.to_owned(), name: name.to_owned(), job: job.to_owned() })
 }
 
-fn dash(text: Option<String>) -> String {
+pub(super) fn dash(text: Option<String>) -> String {
     text.filter(|it| !it.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 
 async fn list(settings: &Settings, client: &Client, output: Output) -> Outcome {
     let (mut list, printer, now) = (client.jobs().await?, settings.printer, Timestamp::now());
     list.items.retain(|it| settings.only_group.as_ref().is_none_or(|group| *group == it.key.group));
+    // Restores and listings have no schedule; they are in `operation ls`.
+    list.items.retain(|it| !it.state.cron.is_empty());
     match output {
         Output::Json => printer.json(&list)?,
         Output::Yaml => printer.yaml(&list)?,
@@ -135,18 +140,23 @@ async fn history(settings: &Settings, client: &Client, job: &JobKey, output: Out
     Ok(DONE)
 }
 
-fn refusal(code: Code, message: String, hint: String) -> Error {
+pub(super) fn refusal(code: Code, message: String, hint: String) -> Error {
     smr_client::Error::from(ApiError::new(code, message).hint(hint)).into()
 }
 
-async fn print_logs(settings: &Settings, client: &Client, args: &JobLogsArgs) -> Outcome {
-    let job = key(&args.job)?;
-    let mut runs = client.job(&job).await?.runs;
+pub(super) async fn print_run_logs(
+    settings: &Settings,
+    client: &Client,
+    job: &JobKey,
+    wanted: Option<u64>,
+    follow: bool,
+) -> Outcome {
+    let mut runs = client.job(job).await?.runs;
     runs.retain(|it| it.progress.node_id.is_some());
-    let number = args.run.or(runs.last().map(|it| it.number));
+    let number = wanted.or(runs.last().map(|it| it.number));
     runs.retain(|it| Some(it.number) == number);
     if runs.is_empty() {
-        let which = args.run.map_or_else(|| "no run".to_owned(), |it| format!("no kept run {it}"));
+        let which = wanted.map_or_else(|| "no run".to_owned(), |it| format!("no kept run {it}"));
         let hint = format!("`smrctl job history {job}` lists its runs");
         return Err(refusal(
             Code::NotFound,
@@ -159,12 +169,8 @@ async fn print_logs(settings: &Settings, client: &Client, args: &JobLogsArgs) ->
         if runs.len() > 1 {
             settings.printer.note(format_args!("{replica} on {}:", run.progress.node));
         }
-        let query = LogQuery {
-            run: number,
-            job: Some(job.job.clone()),
-            follow: args.follow,
-            ..LogQuery::default()
-        };
+        let query =
+            LogQuery { run: number, job: Some(job.job.clone()), follow, ..LogQuery::default() };
         logs::print(settings, client.logs(&job.group, &replica, &query).await?).await?;
     }
     Ok(DONE)

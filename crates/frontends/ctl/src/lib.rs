@@ -33,6 +33,7 @@ mod logs;
 mod names;
 mod net;
 pub mod nodes;
+mod operation;
 mod pack;
 mod placement;
 mod port_forward;
@@ -77,6 +78,7 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::Pack(args) => block_on(pack::run(settings, args)),
         ClientCommand::Plan(args) => block_on(placement::plan(settings, args)),
         ClientCommand::Job(command) => block_on(job::run(settings, command)),
+        ClientCommand::Operation(command) => block_on(operation::run(settings, command)),
         ClientCommand::Rollout(command) => block_on(rollout::run(settings, command)),
         ClientCommand::Rollback(args) => block_on(rollback::run(settings, &args)),
         ClientCommand::Cert(command) => block_on(cert::run(settings, command)),

@@ -1,4 +1,6 @@
-//! `volume`: the locations of replica data.
+//! `volume`: the locations of replica data, and its backups.
+
+mod backups;
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
@@ -14,6 +16,14 @@ use super::{DONE, Outcome, replica_name};
 pub(crate) async fn run(settings: &Settings, command: VolumeCommand) -> Outcome {
     match command {
         VolumeCommand::Ls(output) => list(settings, output.output).await,
+        VolumeCommand::Backup(args) => {
+            backups::start(settings, smr_model::DataJob::Backup, &args).await
+        }
+        VolumeCommand::Check(args) => {
+            backups::start(settings, smr_model::DataJob::Check, &args).await
+        }
+        VolumeCommand::Snapshots(args) => backups::list(settings, &args).await,
+        VolumeCommand::Restore(args) => backups::restore(settings, &args).await,
         VolumeCommand::Place(args) => place(settings, args).await,
         VolumeCommand::Forget(args) => forget(settings, args).await,
     }

@@ -17,6 +17,7 @@ const RULES: &[(&Route, &[&str])] = &[
     (&endpoints::LIST_EVENTS.route, &["resource", "limit", "stale"]),
     (&endpoints::GET_GITOPS.route, &["stale"]),
     (&endpoints::LIST_VOLUMES.route, &["stale"]),
+    (&endpoints::LIST_JOBS.route, &["stale"]),
     (&endpoints::LIST_ROUTES.route, &["stale"]),
     (&endpoints::GET_NETWORK.route, &[]),
     (&endpoints::TRACE_NETWORK.route, &[]),

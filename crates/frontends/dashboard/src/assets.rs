@@ -32,6 +32,7 @@ const FILES: &[(&str, &[u8])] = embedded![
     "pages/alerts.js",
     "pages/events.js",
     "pages/gitops.js",
+    "pages/jobs.js",
     "pages/logs.js",
     "pages/network.js",
     "pages/nodes.js",

@@ -85,6 +85,11 @@ declare namespace Api {
     signs: boolean;
   }
   type Availability = "active" | "pause" | "drain";
+  type BackupMode = "pause" | "stop" | "dump" | "live";
+  interface BackupState {
+    checked?: string | null;
+    last?: string | null;
+  }
   interface CertificateAnswer {
     authorities: string;
     certificate: string;
@@ -166,12 +171,30 @@ declare namespace Api {
     role?: string;
     ttlSeconds?: number;
   }
+  type DataAction = "snapshots" | "restore";
   interface DataKeyInfo {
     id?: string;
     state?: DataKeyState;
     waitsFor?: Array<string>;
   }
   type DataKeyState = "stable" | "distributing" | "reencrypting";
+  interface DataRequest {
+    action?: DataAction;
+    dryRun?: boolean;
+    from?: string;
+    group?: string;
+    index?: number;
+    into?: string;
+    name?: string;
+    node?: string;
+    snapshot?: string;
+  }
+  interface DataTask {
+    from?: string;
+    into?: string;
+    node?: number;
+    snapshot?: string;
+  }
   interface DeleteResponse {
     deleted: Array<ObjectKey>;
     missing?: Array<ObjectKey>;
@@ -386,8 +409,11 @@ declare namespace Api {
     nodeId?: number | null;
     number?: number;
     settled?: boolean;
+    snapshots?: Array<Snapshot>;
     started?: string | null;
     state?: JobRunState;
+    step?: string;
+    task?: DataTask | null;
     timeout?: Duration | null;
   }
   type JobRunState = "waiting" | "running" | "completed" | "failed" | "lost" | "missed" | "skipped";
@@ -403,7 +429,9 @@ declare namespace Api {
     paused?: boolean;
     problem?: JobRun | null;
     requested?: Array<number>;
+    successes?: Array<Array<any>>;
     timeZone?: string;
+    triedTarget?: string;
     until?: string;
   }
   interface JoinRequest {
@@ -442,7 +470,7 @@ declare namespace Api {
     all?: boolean;
     nodes?: Array<string>;
   }
-  type Kind = "containers" | "configuration" | "resource" | "secret" | "network" | "volume" | "custom" | "gitops" | "certkey" | "httpauth";
+  type Kind = "containers" | "configuration" | "resource" | "secret" | "network" | "volume" | "custom" | "gitops" | "certkey" | "httpauth" | "backuptarget";
   interface MachineAccess {
     destination?: string;
     driver?: string;
@@ -738,6 +766,34 @@ declare namespace Api {
   interface ObjectNameRef {
     group?: string;
     name?: string;
+  }
+  interface OperationList {
+    items: Array<OperationView>;
+  }
+  interface OperationView {
+    attempt?: number;
+    cancelled?: boolean;
+    due?: string;
+    exitCode?: number | null;
+    finished?: string | null;
+    group: string;
+    held?: boolean;
+    id: string;
+    index?: number;
+    job: string;
+    manual?: boolean;
+    message?: string;
+    name: string;
+    node?: string;
+    nodeId?: number | null;
+    number?: number;
+    settled?: boolean;
+    snapshots?: Array<Snapshot>;
+    started?: string | null;
+    state?: JobRunState;
+    step?: string;
+    task?: DataTask | null;
+    timeout?: Duration | null;
   }
   interface PackApply {
     documents?: string;
@@ -1054,6 +1110,15 @@ declare namespace Api {
     node: string;
   }
   type Size = string;
+  interface Snapshot {
+    beforeRestore?: boolean;
+    bytes?: number;
+    id?: string;
+    mode?: BackupMode;
+    origin?: string;
+    replica?: string;
+    time?: string;
+  }
   interface StopResponse {
     changed: boolean;
     replicas: Array<ReplicaKey>;
@@ -1186,6 +1251,7 @@ declare namespace Api {
     revision: number;
   }
   interface VolumeView {
+    backup?: BackupState | null;
     group: string;
     mountPoint: string;
     node: string;

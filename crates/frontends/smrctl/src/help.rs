@@ -10,7 +10,10 @@ const GROUPS: &[Group] = &[
     ("Deploy", "apply diff plan edit remove rollout rollback job gitops image"),
     ("Inspect", "ps list get inspect logs events top trace alerts dashboard"),
     ("Control containers", "start stop restart scale exec run cp port-forward"),
-    ("Manage the cluster", "node cluster health net volume token cert acme upgrade version"),
+    (
+        "Manage the cluster",
+        "node cluster health net volume operation token cert acme upgrade version",
+    ),
     ("Write definitions", "explain schema template convert import pack"),
 ];
 

@@ -132,6 +132,7 @@ named_fields! {
         volumes: List<Mount>,
         volumes_from: List<String>,
         working_dir: String,
+        x_backup as "x-backup": RawValue,
         x_jobs as "x-jobs": RawValue,
         x_ports as "x-ports": RawValue,
         x_routes as "x-routes": List<RouteEntry>,

@@ -1,13 +1,14 @@
-//! The labels with which Docker's clients ask for `schedule` and `jobs`.
+//! The labels with which Docker's clients ask for `schedule`, `jobs` and `backup`.
 
 use serde_json::{Map, Value, json};
 
 use smr_model::{
     SourceName, Spec, parse,
-    spec::{Job, Schedule},
+    spec::{Backup, Job, Schedule},
 };
 
 const SCHEDULE: &str = "io.smr.schedule";
+const BACKUP: &str = "io.smr.backup.";
 const JOBS: &str = "io.smr.jobs.";
 /// The label prefixes of swarm-cronjob and Ofelia, with our equivalents.
 const FOREIGN: [(&str, &str); 3] = [
@@ -23,6 +24,8 @@ pub struct LabelledSchedules {
     pub schedule: Option<Schedule>,
     /// From `io.smr.jobs`.
     pub jobs: Vec<Job>,
+    /// From `io.smr.backup`.
+    pub backup: Option<Box<Backup>>,
     /// Warnings about the labels of other schedulers.
     pub warnings: Vec<String>,
 }
@@ -35,8 +38,21 @@ pub fn schedules_in_labels<'a>(
     labels: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<LabelledSchedules, String> {
     let (mut schedule, mut jobs, mut warnings) = (Map::new(), Map::new(), Vec::new());
+    let mut backup = Map::new();
     for (label, text) in labels {
-        if let Some(rest) = label.strip_prefix(JOBS) {
+        if let Some(path) = label.strip_prefix(BACKUP) {
+            match path.split_once('.') {
+                Some((outer, field)) => {
+                    let inner = backup.entry(outer).or_insert_with(|| json!({})).as_object_mut();
+                    if let Some(inner) = inner {
+                        inner.insert(field.to_owned(), value(field, text));
+                    }
+                }
+                None => drop(backup.insert(camel_case(path), value(path, text))),
+            }
+        } else if label == BACKUP.trim_end_matches('.') {
+            return Err(format!("the label `{label}` lacks a field, such as `.to`"));
+        } else if let Some(rest) = label.strip_prefix(JOBS) {
             let (name, field) = rest
                 .split_once('.')
                 .ok_or_else(|| format!("the label `{label}` lacks a field, such as `.cron`"))?;
@@ -55,19 +71,26 @@ pub fn schedules_in_labels<'a>(
             ));
         }
     }
-    if schedule.is_empty() && jobs.is_empty() {
+    if schedule.is_empty() && jobs.is_empty() && backup.is_empty() {
         return Ok(LabelledSchedules { warnings, ..LabelledSchedules::default() });
     }
     let mut spec = json!({"image": "i", "tag": "t", "jobs": jobs.values().collect::<Vec<_>>()});
     if !schedule.is_empty() {
         spec["schedule"] = schedule.into();
     }
+    if !backup.is_empty() {
+        spec["backup"] = backup.into();
+    }
     let text = json!({"kind": "containers", "meta": {"group": "g", "name": "n"}, "spec": spec})
         .to_string();
     let parsed = parse(&text, &SourceName::new("labels"));
     // An unknown field is only a warning in a file.
     if let Some(error) = parsed.errors().chain(parsed.warnings()).next() {
-        let mut path = error.path.replacen("spec.", "io.smr.", 1).replace("timeZone", "time-zone");
+        let mut path = error
+            .path
+            .replacen("spec.", "io.smr.", 1)
+            .replace("timeZone", "time-zone")
+            .replace("maxPause", "max-pause");
         for (index, name) in jobs.keys().enumerate() {
             path = path.replace(&format!("[{index}]"), &format!(".{name}"));
         }
@@ -75,16 +98,19 @@ pub fn schedules_in_labels<'a>(
         return Err(format!("the label `{path}`: {}{hint}", error.message));
     }
     match parsed.documents.into_iter().next().map(|it| it.definition.spec) {
-        Some(Spec::Containers(spec, _)) => {
-            Ok(LabelledSchedules { schedule: spec.schedule, jobs: spec.jobs, warnings })
-        }
+        Some(Spec::Containers(spec, _)) => Ok(LabelledSchedules {
+            schedule: spec.schedule,
+            jobs: spec.jobs,
+            backup: spec.backup,
+            warnings,
+        }),
         _ => Err(format!("the labels `{SCHEDULE}` and `{JOBS}*` cannot be read")),
     }
 }
 
 fn value(field: &str, text: &str) -> Value {
     // A shell command may begin with a bracket too.
-    let is_typed = matches!(field, "command" | "retries" | "history");
+    let is_typed = !matches!(field, "cron" | "in" | "to" | "timeout" | "max-pause");
     let typed = serde_json::from_str(text)
         .ok()
         .filter(|it: &Value| is_typed && (it.is_array() || it.is_u64()));
@@ -92,5 +118,5 @@ fn value(field: &str, text: &str) -> Value {
 }
 
 fn camel_case(field: &str) -> String {
-    field.replace("time-zone", "timeZone")
+    field.replace("time-zone", "timeZone").replace("max-pause", "maxPause")
 }

@@ -10,6 +10,7 @@
 
 mod labels;
 mod runs;
+mod schedules;
 
 use std::collections::BTreeSet;
 
@@ -21,6 +22,7 @@ use smr_model::{
 
 pub use crate::labels::{LabelledSchedules, schedules_in_labels};
 use crate::runs::Runs;
+pub use crate::schedules::schedules;
 
 /// A run that begins later than this has missed its time.
 const MAX_DELAY: SignedDuration = SignedDuration::from_secs(60);
@@ -36,6 +38,8 @@ pub struct Job<'a> {
     pub replicas: &'a BTreeSet<u32>,
     /// Returns whether a node is down or removed.
     pub is_down: &'a dyn Fn(u64) -> bool,
+    /// Set for a job of a backup. Returns whether a run needs a node that is not there.
+    pub is_stranded: Option<&'a dyn Fn(&JobRun) -> bool>,
 }
 
 /// The new records of a job.
@@ -56,7 +60,8 @@ pub fn decide(now: Timestamp, job: Job<'_>, mut state: JobState, runs: Vec<JobRu
     let Schedule { cron, time_zone, .. } = job.schedule;
     // A new, changed or resumed schedule begins now.
     if state.next.is_none() || (&state.cron, &state.time_zone) != (cron, time_zone) {
-        let is_on = !state.paused && !job.replicas.is_empty();
+        // Without an expression there is never a next time, and every decision would be a change.
+        let is_on = !state.paused && !job.replicas.is_empty() && !cron.is_empty();
         state.until = if is_on { state.until.max(now) } else { state.until };
         (state.cron, state.time_zone) = (cron.clone(), time_zone.clone());
     }

@@ -46,6 +46,9 @@ impl<'a> Runs<'a> {
                 (Waiting, _) if !self.job.replicas.contains(&run.index) => {
                     end(run, Skipped, "its replica was stopped or removed");
                 }
+                (Waiting, _) if self.job.is_stranded.is_some_and(|it| it(run)) => {
+                    end(run, Missed, "its replica has no node that is up");
+                }
                 (Running, Some(node)) if (self.job.is_down)(node) => {
                     end(run, Lost, "its node went down")
                 }
@@ -75,7 +78,7 @@ impl<'a> Runs<'a> {
             let active = || runs.iter().filter(|it| it.progress.state.is_active());
             let (count, is_one_held) = (active().count(), active().any(|it| it.held));
             match schedule.overlap {
-                _ if count == 0 => {}
+                _ if count == 0 => new.held = self.job.is_stranded.is_some(),
                 Overlap::Allow if count < MAX_PARALLEL => {}
                 Overlap::Wait if !is_one_held => new.held = true,
                 Overlap::Replace => {
@@ -94,9 +97,16 @@ impl<'a> Runs<'a> {
     pub(crate) fn finish(mut self, mut state: JobState) -> Decision {
         self.end_abandoned();
         let (schedule, mut ended, mut wake_at) = (self.job.schedule, Vec::new(), state.next);
+        let is_going = |it: &JobRun| it.progress.state.is_active() && !it.held;
+        // The replicas of a service are not all paused at once, and they share a repository.
+        let takes_turns = self.job.is_stranded.is_some();
+        let mut is_taken = takes_turns && self.all.values().flatten().any(is_going);
         for (index, runs) in &mut self.all {
-            if !runs.iter().any(|it| it.progress.state.is_active() && !it.held) {
-                runs.iter_mut().filter(|it| it.held).take(1).for_each(|it| it.held = false);
+            if !is_taken
+                && !runs.iter().any(is_going)
+                && let Some(next) = runs.iter_mut().find(|it| it.held)
+            {
+                (next.held, is_taken) = (false, takes_turns);
             }
             let latest = runs.iter().rposition(|it| it.progress.state != Skipped);
             let mut retry = None;
@@ -147,6 +157,13 @@ impl<'a> Runs<'a> {
         let runs: Vec<JobRun> = self.all.into_values().flatten().collect();
         for success in runs.iter().filter(|it| it.progress.state == Completed) {
             state.last_success = state.last_success.max(success.progress.finished);
+            if let Some(finished) = success.progress.finished.filter(|_| takes_turns) {
+                state
+                    .successes
+                    .retain(|it| it.0 != success.index && self.job.replicas.contains(&it.0));
+                state.successes.push((success.index, finished));
+                state.successes.sort_unstable();
+            }
             // The success of another replica says nothing, unless the failed one is gone.
             let is_same =
                 |it: &JobRun| it.index == success.index || !self.job.replicas.contains(&it.index);
@@ -155,7 +172,7 @@ impl<'a> Runs<'a> {
         let shown = runs.iter().filter(|it| it.progress.state != Skipped);
         state.last = shown
             .max_by_key(|it| (it.number, it.is_problem(), it.progress.state.is_active()))
-            .cloned()
+            .map(JobRun::summary)
             .or(state.last);
         Decision { state, runs, ended, wake_at }
     }

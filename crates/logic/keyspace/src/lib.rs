@@ -30,3 +30,7 @@ pub use rules::{Layout, Rules, WorkerView, Writer};
 pub use table::{Raw, RowKey, Span, Table, spanning};
 pub use tables::*;
 pub use values::{KeysApplied, ProjectName, RemovedMember, RotationRequest};
+
+/// The end of a reference to a row that a restricted worker does not get, although a change of that row
+/// may give it more. No key has it.
+pub const WITHHELD: &str = "\n";

@@ -94,9 +94,10 @@ impl Part {
             part.references.insert((index, generation), keys);
         }
         for key in part.references.values().flatten().collect::<BTreeSet<_>>() {
-            part.inputs.extend(Place::of(key).referred_as);
+            part.inputs.extend(Place::of(key.trim_end_matches(smr_keyspace::WITHHELD)).referred_as);
             match OBJECTS.parse(key).filter(|it| it.kind == Kind::Network) {
                 Some(network) => drop(part.networks.insert(network.name)),
+                None if key.ends_with(smr_keyspace::WITHHELD) => {}
                 None => ranges.push(KeyRange::key(key)),
             }
         }

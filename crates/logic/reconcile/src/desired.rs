@@ -127,6 +127,7 @@ impl VolumeLocations {
             volumes,
             elsewhere,
             other_writer: None,
+            hold: None,
             is_removed: definition.is_none(),
             service: service.take(SERVICE_ID_DIGITS).collect(),
             movable,

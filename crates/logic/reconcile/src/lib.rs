@@ -23,6 +23,7 @@
 //! reassigned. Without a quorum it continues with its local state.
 
 mod backoff;
+mod backup_target;
 mod container_details;
 mod dependencies;
 mod desired;
@@ -43,6 +44,7 @@ mod volumes;
 mod writers;
 
 pub use backoff::{crash_delay, recovery_period, retry_delay};
+pub use backup_target::{BackupTarget, backup_target};
 pub use container_details::ContainerDetails;
 pub use dependencies::{DependencyState, Peer, Peers, dependencies, is_job, last_admitted};
 pub use desired::{Desired, ReplicaView};
@@ -55,9 +57,9 @@ pub use observed_container::ObservedContainer;
 pub use one_off::OneOff;
 pub use pin_notes::{DeployFacts, claim_note, deploy_notes, is_in_stack};
 pub use plan::{
-    Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DATA_ELSEWHERE,
-    DesiredReplica, HOST_PORT_TAKEN, KeptReplica, NOT_CLAIMED, Outcome, PREVIOUS_SUFFIX, Plan,
-    PlannerState, RenderedTarget, Replica, VOLUME_IN_USE, VOLUME_RELEASING, fixed_part,
+    Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DATA_BUSY, DATA_ELSEWHERE,
+    DataHold, DesiredReplica, HOST_PORT_TAKEN, KeptReplica, NOT_CLAIMED, Outcome, PREVIOUS_SUFFIX,
+    Plan, PlannerState, RenderedTarget, Replica, VOLUME_IN_USE, VOLUME_RELEASING, fixed_part,
     is_previous, needs_relist, plan, record_outcome,
 };
 pub use render::{NodeFacts, Probe, ProbeCheck, Rendered, container_name, render};

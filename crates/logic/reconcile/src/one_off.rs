@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use smr_model::{EngineSpec, HealthCommand, Reason, VolumeClaim};
+use smr_model::{EngineSpec, HealthCommand, Mount, MountKind, Reason, VolumeClaim, is_same_path};
 
 use crate::{ObservedContainer, RenderedTarget, Replica, Role, VolumeLocations};
 
@@ -18,7 +18,8 @@ pub struct OneOff {
     pub target: Arc<RenderedTarget>,
     /// Generation of the object.
     pub generation: u64,
-    locations: VolumeLocations,
+    /// Where its volumes are, and whether they are busy.
+    pub locations: VolumeLocations,
     replica_name: String,
 }
 
@@ -53,6 +54,31 @@ impl OneOff {
             locations: replica.locations.clone(),
             replica_name: replica.status.key.generated_name(),
         })
+    }
+
+    /// Returns it unless the replica's data is being backed up or restored.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason to wait.
+    pub fn unless_held(self) -> Result<Self, Reason> {
+        match &self.locations.hold {
+            Some(hold) => Err(Reason::new(crate::DATA_BUSY, &hold.message)),
+            None => Ok(self),
+        }
+    }
+
+    /// Returns the mounts of the replica that hold data on this node.
+    pub fn data_mounts(&self) -> Vec<Mount> {
+        let VolumeLocations { node, volumes, .. } = &self.locations;
+        let has_data = |mount: &&Mount| {
+            let mut local = volumes.volumes.iter().filter(|it| it.node == *node);
+            let source = self.locations.recorded_source(mount);
+            mount.kind != MountKind::Tmpfs
+                && !mount.read_only
+                && local.any(|it| is_same_path(&it.source, source))
+        };
+        self.spec.mounts.iter().filter(has_data).cloned().collect()
     }
 
     /// Returns the volume claims to persist before the container starts, since it may be the first

@@ -4,6 +4,7 @@
 //! it. [`outcome`] records the outcome of an action in the replica, and then `plan` runs again.
 
 mod action;
+mod data_hold;
 mod facts;
 mod in_place;
 mod kept;
@@ -23,6 +24,7 @@ use jiff::{SignedDuration, Timestamp};
 use smr_model::{EngineState, Reason, ReplicaState};
 
 pub use action::{Action, ActionError, ActionErrorKind, ActionKind, Outcome};
+pub use data_hold::{DATA_BUSY, DataHold};
 pub use in_place::fixed_part;
 pub use kept::KeptReplica;
 pub use observe::{ContainerSlot, needs_relist};
@@ -159,6 +161,7 @@ impl Planner<'_> {
             let stale = probe_is_moot
                 || desired.lost_namespace.is_some()
                 || self.replica.must_stop()
+                || self.replica.locations.hold.is_some()
                 || match &desired.kept {
                     Some(kept) => self.probe_delays_kept(&desired, kept),
                     None => desired.restart_token != self.replica.status.restart_token,
@@ -174,6 +177,11 @@ impl Planner<'_> {
         }
         if self.engine_is_down() {
             return;
+        }
+        if let Some(hold) =
+            self.replica.locations.hold.clone().filter(|_| !self.replica.must_stop())
+        {
+            return self.hold_for_data(&desired, &hold);
         }
         match (&desired.kept, &desired.target) {
             (Some(kept), _) => return self.decide_kept(&desired, kept),

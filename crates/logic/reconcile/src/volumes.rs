@@ -40,6 +40,8 @@ pub struct VolumeLocations {
     pub elsewhere: Option<Reason>,
     /// Set while another object writes to one of its volumes, so that it must not start.
     pub other_writer: Option<Reason>,
+    /// Set while one of its volumes is backed up or restored.
+    pub hold: Option<crate::DataHold>,
     /// Whether the object was deleted, so that its image-declared volumes are removed if they are
     /// empty or discarded.
     pub is_removed: bool,
@@ -285,7 +287,7 @@ impl VolumeLocations {
 
     /// Returns a mount's source as its record has it. Records are not encrypted, so a confidential
     /// host path has an alias, unless the path itself is recorded already.
-    fn recorded_source<'a>(&'a self, mount: &'a Mount) -> &'a str {
+    pub(crate) fn recorded_source<'a>(&'a self, mount: &'a Mount) -> &'a str {
         let source = trimmed_source(mount);
         let is_recorded = self.volumes.volumes.iter().any(|it| it.source == source);
         alias_of(&self.aliases, source).filter(|_| !is_recorded).unwrap_or(source)

@@ -216,7 +216,12 @@ impl<R: Records> Controller<R> {
                         }
                         self.dirty.insert(replica);
                     }
-                    Effect::Located(replica) => drop(self.dirty.insert(replica)),
+                    Effect::Located(replica) => {
+                        if self.state.note_incoming(&replica) {
+                            self.dirty.extend(self.state.entries.keys().cloned());
+                        }
+                        self.dirty.insert(replica);
+                    }
                     Effect::Node(replicas) => {
                         groups.extend(replicas.iter().map(|replica| replica.group.clone()));
                         self.dirty.extend(replicas);

@@ -33,7 +33,9 @@ impl<R: Records> NodeState<R> {
         } else {
             self.waiting_for_writers.remove(key);
         }
+        let hold = self.data_hold(key);
         if let Some(entry) = self.entries.get_mut(key) {
+            entry.replica.locations.hold = hold;
             entry.replica.locations.other_writer = other_writer;
         }
     }

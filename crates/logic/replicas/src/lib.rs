@@ -18,6 +18,7 @@
 mod cluster;
 mod command;
 mod controller;
+mod data_holds;
 mod desired;
 mod engine;
 mod fence;

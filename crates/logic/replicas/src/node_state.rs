@@ -35,6 +35,7 @@ pub(crate) struct NodeState<R: Records> {
     pub(crate) holds: BTreeMap<ObjectKey, Hold>,
     /// Replicas that wait for another writer of their volumes.
     pub(crate) waiting_for_writers: BTreeSet<ReplicaKey>,
+    pub(crate) data_holds: crate::data_holds::DataHolds,
     /// Replicas that use a namespace of another container.
     pub(crate) followers: BTreeSet<ReplicaKey>,
     /// Replicas that are the only writers of shared storage.
@@ -109,6 +110,7 @@ impl<R: Records> NodeState<R> {
             stops: BTreeMap::new(),
             holds: BTreeMap::new(),
             waiting_for_writers: BTreeSet::new(),
+            data_holds: Default::default(),
             followers: BTreeSet::new(),
             sole_writers: BTreeSet::new(),
             quorum: crate::Quorum::default(),
@@ -174,6 +176,7 @@ impl<R: Records> NodeState<R> {
                 entry.replica.status.restart_token.clear();
             }
         }
+        self.note_all_incoming();
     }
 
     /// Creates missing slots for this node's stored statuses, so that the statuses of deleted

@@ -178,6 +178,7 @@ impl<'a> Conversion<'a> {
         ) {
             Ok(found) => {
                 (self.spec.schedule, self.spec.jobs) = (found.schedule, found.jobs);
+                self.spec.backup = found.backup;
                 self.warnings.extend(found.warnings);
             }
             Err(message) => self.refuse(message),

@@ -9,7 +9,8 @@ use crate::{
     key::{DEFAULT_PREFIX, ObjectKey},
     kind::Kind,
     spec::{
-        CertkeySpec, ContainersSpec, DataSpec, GitopsSpec, HttpauthSpec, NetworkSpec, VolumeSpec,
+        BackupTargetSpec, CertkeySpec, ContainersSpec, DataSpec, GitopsSpec, HttpauthSpec,
+        NetworkSpec, VolumeSpec,
     },
 };
 
@@ -83,6 +84,8 @@ pub enum Spec {
     Certkey(CertkeySpec),
     /// User name and password.
     Httpauth(HttpauthSpec),
+    /// A place for backups.
+    Backuptarget(BackupTargetSpec),
 }
 
 /// The init container has the fields of a container specification; the ones that concern
@@ -103,6 +106,7 @@ impl Spec {
             Spec::Gitops(_) => Kind::Gitops,
             Spec::Certkey(_) => Kind::Certkey,
             Spec::Httpauth(_) => Kind::Httpauth,
+            Spec::Backuptarget(_) => Kind::Backuptarget,
         }
     }
 }
@@ -159,6 +163,7 @@ impl Serialize for Definition {
             Spec::Gitops(spec) => serde_json::to_value(spec),
             Spec::Certkey(spec) => serde_json::to_value(spec),
             Spec::Httpauth(spec) => serde_json::to_value(spec),
+            Spec::Backuptarget(spec) => serde_json::to_value(spec),
         }
         .map_err(S::Error::custom)?;
         Document {
@@ -195,6 +200,7 @@ impl<'de> Deserialize<'de> for Definition {
             Kind::Gitops => Spec::Gitops(read(value)?),
             Kind::Certkey => Spec::Certkey(read(value)?),
             Kind::Httpauth => Spec::Httpauth(read(value)?),
+            Kind::Backuptarget => Spec::Backuptarget(read(value)?),
         };
         Ok(Self { prefix: document.prefix, meta: document.meta, spec })
     }

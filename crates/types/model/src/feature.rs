@@ -44,7 +44,7 @@ features! {
     MountedSocket: Level(9), "roles for a mounted Docker socket";
     NetworkOptions: Level(10), "the options of a container on a network";
     RestrictedWorkers: Level(11), "restricted workers and a new data key";
-    Schedules: Level(12), "scheduled jobs";
+    Schedules: Level(12), "scheduled jobs and backups";
 }
 
 /// The feature level of this binary.

@@ -31,11 +31,13 @@ pub enum Kind {
     Certkey,
     /// A user name and password.
     Httpauth,
+    /// A place for backups, with its credentials.
+    Backuptarget,
 }
 
 impl Kind {
     /// All kinds, with dependencies usually before their dependents.
-    pub const ALL: [Kind; 10] = [
+    pub const ALL: [Kind; 11] = [
         Kind::Network,
         Kind::Volume,
         Kind::Secret,
@@ -46,6 +48,7 @@ impl Kind {
         Kind::Certkey,
         Kind::Httpauth,
         Kind::Gitops,
+        Kind::Backuptarget,
     ];
 
     /// Returns the name used in keys, YAML and on the command line.
@@ -61,13 +64,14 @@ impl Kind {
             Kind::Gitops => "gitops",
             Kind::Certkey => "certkey",
             Kind::Httpauth => "httpauth",
+            Kind::Backuptarget => "backuptarget",
         }
     }
 
     /// Returns whether the object's `spec` is confidential: encrypted at rest and masked when
     /// shown.
     pub fn is_confidential(self) -> bool {
-        matches!(self, Kind::Secret | Kind::Certkey | Kind::Httpauth)
+        matches!(self, Kind::Secret | Kind::Certkey | Kind::Httpauth | Kind::Backuptarget)
     }
 }
 

@@ -93,7 +93,9 @@ pub use run::{
 pub use run_state::{RunIntent, RunRequest, RunState, RunStatus, StopOptions, is_in_place_change};
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
-pub use smr_schedule::{JobKey, JobProgress, JobRun, JobRunState, JobState, OWN_JOB};
+pub use smr_schedule::{
+    DataJob, DataTask, JobKey, JobProgress, JobRun, JobRunState, JobState, OWN_JOB, Snapshot,
+};
 pub use smr_values::{constraint, pattern};
 use smr_values::{mode, natural, quantity, suggest, text, visible};
 pub use socket_access::{

@@ -99,12 +99,21 @@ pub struct VolumeFacts {
     /// would stop that container, so no other may start.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
+    /// Whether a restore has yet to fill it. Until then, nothing starts on it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_incoming: bool,
 }
 
 impl VolumeFacts {
     /// The facts of a volume that is about to be used for the first time.
-    pub const NEW: Self =
-        Self { rule: 1, scope: None, has_files: None, is_converted: false, is_held: false };
+    pub const NEW: Self = Self {
+        rule: 1,
+        scope: None,
+        has_files: None,
+        is_converted: false,
+        is_held: false,
+        is_incoming: false,
+    };
 
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -162,7 +171,7 @@ impl ContainersSpec {
             if facts.is_converted { is_shared || (is_marked && !may_be_shared) } else { is_marked };
         if !has_data {
             Mobility::NoData
-        } else if facts.is_held {
+        } else if facts.is_held || facts.is_incoming {
             Mobility::Pinned
         } else if (is_shared && is_current) || (is_listed && (is_shared || may_be_shared)) {
             Mobility::Shared

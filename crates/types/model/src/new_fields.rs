@@ -44,6 +44,7 @@ impl Definition {
         match (feature, &self.spec) {
             (Feature::NewFields, _) => self.new_fields(),
             (Feature::DockerApi, _) => self.docker_api_fields(),
+            (Feature::Schedules, Spec::Backuptarget(_)) => vec!["kind".to_owned()],
             (Feature::MountedSocket, _) => {
                 let labels = self.socket_labels();
                 labels
@@ -60,6 +61,7 @@ impl Definition {
                         let used = [
                             ("schedule", spec.schedule.is_some()),
                             ("jobs", !spec.jobs.is_empty()),
+                            ("backup", spec.backup.is_some()),
                         ];
                         used.iter().filter(|it| it.1).map(|it| it.0.to_owned()).collect()
                     }

@@ -110,7 +110,7 @@ fn schema(shape: &Shape) -> Value {
             let short = json!({"type": "string", "examples": ["shop.example.com"]});
             json!({"anyOf": [short, object(inner)]})
         }
-        Shape::Object(inner) if inner.title == "Schedule" => {
+        Shape::Object(inner) if ["Schedule", "BackupCheck"].contains(&inner.title.as_str()) => {
             json!({"anyOf": [{"type": "string", "examples": ["30 2 * * *"]}, object(inner)]})
         }
         Shape::Object(inner) => object(inner),

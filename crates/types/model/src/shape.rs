@@ -134,6 +134,7 @@ pub(crate) fn spec(kind: Kind) -> &'static Shape {
                     Kind::Gitops => compile::<GitopsSpec>(),
                     Kind::Certkey => compile::<CertkeySpec>(),
                     Kind::Httpauth => compile::<HttpauthSpec>(),
+                    Kind::Backuptarget => compile::<crate::spec::BackupTargetSpec>(),
                     Kind::Custom => return (kind, Shape::Map(Box::new(Shape::Any))),
                 };
                 (kind, Shape::Object(object))
@@ -259,6 +260,8 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("Port", &["container"]),
     ("Route", &["host"]),
     ("Schedule", &["cron"]),
+    ("Backup", &["to"]),
+    ("BackupTargetSpec", &["url", "password"]),
     ("Job", &["name", "command", "cron"]),
     ("Volume", &["mountPoint"]),
     ("ObjectNameRef", &["group", "name"]),

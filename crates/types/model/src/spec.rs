@@ -29,4 +29,7 @@ pub use other::{
     VolumeSpec,
 };
 pub use placement::{FailureAction, Placement, Reschedule, Strategy, UpdateOrder, UpdatePolicy};
-pub use smr_schedule::{Calendar, CalendarError, Job, JobPlace, Missed, Overlap, Schedule};
+pub use smr_schedule::{
+    Backup, BackupCheck, BackupMode, BackupTargetSpec, Calendar, CalendarError, Job, JobPlace,
+    Keep, Missed, Overlap, Schedule,
+};

@@ -59,6 +59,7 @@ pub fn validate_within(definition: &Definition, budget: &mut RequestBudget) -> V
         Spec::Gitops(spec) => other::gitops(spec, &mut problems),
         Spec::Certkey(spec) => other::certkey(spec, &mut problems),
         Spec::Httpauth(spec) => other::httpauth(spec, &mut problems),
+        Spec::Backuptarget(spec) => schedules::backup_target(spec, &mut problems),
     }
     problems.0
 }

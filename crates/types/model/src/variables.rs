@@ -9,14 +9,23 @@ use crate::{
     annotations::DOCKER_REQUEST,
     parser::field_path,
     redact::{MASK, hide_login, mask},
-    spec::{ContainersSpec, Probe},
+    spec::{Backup, ContainersSpec, Probe},
 };
 
 /// The specifications in a `containers` definition and, below, their fields that [`mask_variables`]
 /// may change.
 const SPECS: [&str; 2] = ["spec", "initContainer"];
-const MASKED_FIELDS: [&str; 8] =
-    ["envs", "configuration", "entrypoint", "args", "healthcheck", "readiness", "liveness", "jobs"];
+const MASKED_FIELDS: [&str; 9] = [
+    "envs",
+    "configuration",
+    "entrypoint",
+    "args",
+    "healthcheck",
+    "readiness",
+    "liveness",
+    "jobs",
+    "backup",
+];
 
 /// The request of a Docker client, which contains the same inputs.
 const REQUEST_POINTER: &str = "/meta/annotations/io.smr.docker.request";
@@ -79,6 +88,11 @@ fn mask_spec(spec: &mut Value) {
         match (name.as_str(), value) {
             ("envs", Value::Array(variables)) => variables.iter_mut().for_each(mask_variable),
             ("healthcheck", check) => mask_check(check),
+            ("backup", backup) if backup.is_object() => {
+                for command in Backup::COMMANDS {
+                    backup.pointer_mut(command).into_iter().for_each(mask);
+                }
+            }
             ("readiness" | "liveness" | "jobs", Value::Array(checks)) => {
                 checks.iter_mut().for_each(mask_check);
             }
@@ -149,6 +163,11 @@ fn restore_field(field: &str, new: &mut Value, old: Option<&Value>, path: &str) 
         "jobs" => listed(new, &|_, job| {
             let old = stored.iter().find(|old| old["name"] == job["name"]);
             job.get_mut("command").is_none_or(|it| restore_list(it, old.map(|old| &old["command"])))
+        }),
+        "backup" => Backup::COMMANDS.into_iter().find_map(|it| {
+            let is_restored =
+                restore_list(new.pointer_mut(it)?, old.and_then(|old| old.pointer(it)));
+            (!is_restored).then(|| format!("{path}{}", it.replace('/', ".")))
         }),
         "healthcheck" => {
             let command = new.get_mut("command")?;
@@ -226,6 +245,7 @@ impl ContainersSpec {
             || self.configuration.values().any(|value| value == MASK)
             || all(&self.entrypoint)
             || all(&self.args)
+            || self.backup.iter().flat_map(|it| it.commands()).any(|it| all(it))
             || self.jobs.iter().any(|job| all(&job.command))
             || self.healthcheck.as_ref().is_some_and(|check| all(&check.command))
             || self.readiness.iter().chain(&self.liveness).any(Probe::is_masked)

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use smr_values::quantity::GoDuration;
 
+use crate::{DataTask, Snapshot};
+
 /// The name of an object's own `schedule` among its jobs. No job can have it.
 pub const OWN_JOB: &str = "-";
 
@@ -20,6 +22,13 @@ pub struct JobKey {
     pub name: String,
     /// Its name in `jobs`, or `-` for the object's `schedule`.
     pub job: String,
+}
+
+impl JobKey {
+    /// Returns the id of the operation that a run of a [`DataJob`](crate::DataJob) is.
+    pub fn operation_id(&self, number: u64) -> String {
+        format!("{}/{}/{}/{number}", self.group, self.name, self.job.trim_start_matches("volume."))
+    }
 }
 
 impl fmt::Display for JobKey {
@@ -57,6 +66,13 @@ pub struct JobState {
     /// When the last successful run ended.
     #[schemars(with = "Option<String>")]
     pub last_success: Option<Timestamp>,
+    /// The same for each replica, if it is a job of a backup.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<(u32, String)>")]
+    pub successes: Vec<(u32, Timestamp)>,
+    /// Identifies the version of the backup target that was last tried.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub tried_target: String,
 }
 
 /// One run of a job in one replica.
@@ -87,6 +103,9 @@ pub struct JobRun {
     /// Whether the leader has dealt with its end.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub settled: bool,
+    /// What a user has asked of a restore or a listing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<DataTask>,
     /// What has become of it.
     #[serde(flatten)]
     pub progress: JobProgress,
@@ -118,6 +137,12 @@ pub struct JobProgress {
     /// Why it did not succeed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// What an operation is doing, or has done.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub step: String,
+    /// The snapshots that an operation has made, used or listed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub snapshots: Vec<Snapshot>,
 }
 
 /// The state of a [`JobRun`].
@@ -162,6 +187,26 @@ impl JobRunState {
 }
 
 impl JobRun {
+    /// Returns it without the snapshots of a listing, which are many.
+    #[must_use]
+    pub fn summary(&self) -> Self {
+        let mut run = self.clone();
+        run.progress.snapshots.truncate(usize::from(run.progress.snapshots.len() == 1));
+        run
+    }
+
+    /// Returns the node that may claim it, if its replica is assigned to `assigned`.
+    pub fn node(&self, assigned: Option<u64>) -> Option<u64> {
+        match &self.task {
+            None => assigned,
+            // A restore waits for its replica.
+            Some(task) if !task.snapshot.is_empty() && task.into.is_empty() => {
+                assigned.filter(|it| *it == task.node)
+            }
+            Some(task) => Some(task.node),
+        }
+    }
+
     /// Returns whether a node may claim it now.
     pub fn is_open(&self) -> bool {
         self.progress.state == JobRunState::Waiting && !self.held && !self.cancelled

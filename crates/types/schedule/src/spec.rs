@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use smr_values::quantity::GoDuration;
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

@@ -349,6 +349,16 @@ endpoints! {
         access: Operator, since: Schedules, stale: false, timeout: true,
         query: (), body: Json<JobRequest>, response: Json<JobResponse>;
 
+    /// List the backups, checks and restores that are kept.
+    LIST_OPERATIONS: Get "/api/v1/operations",
+        access: Viewer, since: Schedules, stale: true, timeout: true,
+        query: (), body: (), response: Json<OperationList>;
+
+    /// Start a restore, or a listing of snapshots. Backups and checks are runs of jobs.
+    START_OPERATION: Post "/api/v1/operations",
+        access: Operator, since: Schedules, stale: false, timeout: true,
+        query: (), body: Json<DataRequest>, response: Json<OperationView>;
+
     /// Return objects or projects to their last good release.
     ROLL_BACK: Post "/api/v1/rollback",
         access: Operator, since: Releases, stale: false, timeout: true,

@@ -59,3 +59,76 @@ pub struct JobResponse {
     /// The numbers of the runs that were requested or cancelled.
     pub numbers: Vec<u64>,
 }
+
+/// A backup, check, restore or listing for one replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OperationView {
+    /// `GROUP/NAME/KIND/NUMBER`. A backup or check has one id for all replicas.
+    pub id: String,
+    /// The job whose run it is.
+    #[serde(flatten)]
+    pub key: JobKey,
+    /// That run.
+    #[serde(flatten)]
+    pub run: JobRun,
+}
+
+impl OperationView {
+    /// Returns the operation that is this run.
+    pub fn new(key: JobKey, run: JobRun) -> Self {
+        Self { id: key.operation_id(run.number), key, run }
+    }
+}
+
+/// The operations that are kept.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OperationList {
+    /// The operations, the oldest first.
+    pub items: Vec<OperationView>,
+}
+
+/// What to do with the backups of a replica.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum DataAction {
+    /// List the snapshots of its object.
+    #[default]
+    Snapshots,
+    /// Restore one.
+    Restore,
+}
+
+/// A request for an operation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct DataRequest {
+    /// What to do.
+    pub action: DataAction,
+    /// Group of the object.
+    pub group: String,
+    /// Name of the object.
+    pub name: String,
+    /// Index of the replica.
+    pub index: u32,
+    /// Id of the snapshot to restore.
+    pub snapshot: String,
+    /// Name or id of the node; the replica's own when empty.
+    pub node: String,
+    /// `GROUP/NAME` of another object with the same target, whose snapshots are read.
+    pub from: String,
+    /// A new volume to fill instead of the replica's own.
+    pub into: String,
+    /// Only check the request.
+    pub dry_run: bool,
+}
+
+/// The backups of a volume's replica.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupState {
+    /// When the last successful backup ended.
+    #[schemars(with = "Option<String>")]
+    pub last: Option<jiff::Timestamp>,
+    /// When the last successful check ended.
+    #[schemars(with = "Option<String>")]
+    pub checked: Option<jiff::Timestamp>,
+}

@@ -62,7 +62,10 @@ pub use images::{
     ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed,
     StoredImage, StoredImageList,
 };
-pub use jobs::{JobAction, JobHistory, JobList, JobRequest, JobResponse, JobView};
+pub use jobs::{
+    BackupState, DataAction, DataRequest, JobAction, JobHistory, JobList, JobRequest, JobResponse,
+    JobView, OperationList, OperationView,
+};
 pub use network::{
     KeyRotation, KeyRotationRequest, NetworkChange, NetworkChanged, NetworkDns, NetworkFit,
     NetworkLease, NetworkPeer, NetworkPort, NetworkRange, NetworkService, NetworkStatus,

@@ -41,6 +41,9 @@ pub struct VolumeView {
     /// When it was first used there.
     #[schemars(with = "String")]
     pub since: Timestamp,
+    /// The backups of its replica; absent if its object has no `backup`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<crate::BackupState>,
 }
 
 /// Body of `POST` [`crate::routes::VOLUMES`].

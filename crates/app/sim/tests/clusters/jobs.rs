@@ -39,8 +39,12 @@ impl Leader {
     }
 
     fn at(&mut self, second: i64) -> Vec<JobRunState> {
-        let job =
-            Job { schedule: &self.schedule, replicas: &self.replicas, is_down: &|_| self.is_down };
+        let job = Job {
+            schedule: &self.schedule,
+            replicas: &self.replicas,
+            is_down: &|_| self.is_down,
+            is_stranded: None,
+        };
         let decision = decide(time(second), job, self.state.clone(), self.runs.clone());
         let again = decide(time(second), job, decision.state.clone(), decision.runs.clone());
         assert_eq!(
@@ -192,4 +196,24 @@ fn labels_become_schedules_and_mistakes_name_their_label() {
         let error = job(label, text).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[test]
+fn the_backups_of_replicas_take_turns_and_a_job_without_a_schedule_comes_to_rest() {
+    let (schedule, replicas) = (Schedule::default(), [1, 2, 3].into());
+    let is_stranded = |run: &JobRun| run.index == 1;
+    let job = Job {
+        schedule: &schedule,
+        replicas: &replicas,
+        is_down: &|_| false,
+        is_stranded: Some(&is_stranded),
+    };
+    let state = JobState { requested: vec![1], last_number: 1, ..JobState::default() };
+    let first = decide(Timestamp::UNIX_EPOCH, job, state, Vec::new());
+    assert_eq!(first.runs.iter().map(JobRun::is_open).collect::<Vec<_>>(), [false, true, false]);
+    assert_eq!(first.state.problem.as_ref().map(|it| it.index), Some(1));
+    // The leader decides again after each write, so a change here would never end.
+    let second =
+        decide(Timestamp::from_second(100).unwrap(), job, first.state.clone(), first.runs.clone());
+    assert_eq!((second.state, second.runs), (first.state, first.runs));
 }

@@ -183,7 +183,7 @@ impl ControlLoop {
 
     /// Runs a one-off container in the background.
     pub(super) fn run_one_off(&self, request: OneOffRequest) {
-        match self.controller.one_off(&request.key) {
+        match self.controller.one_off(&request.key).and_then(smr_reconcile::OneOff::unless_held) {
             Ok(one_off) => drop(tokio::spawn(self.runner().run(one_off, request))),
             Err(Reason { code, message }) => {
                 request.refuse(ActionError { kind: ActionErrorKind::Refused, code, message });

@@ -241,6 +241,15 @@ impl ImageSource {
     /// Records `image`, unless another node was faster. Containers must also start without a quorum,
     /// so a failure only leaves the tag unrecorded.
     async fn record(&self, release: &mut ReleaseTag<'_>, image: &RecordedImage) {
+        let has_leader = self.control.store().leadership().borrow().leader.is_some();
+        if let Some(manager) = self.control.manager().filter(|_| has_leader) {
+            manager.record_image(release.replica, release.tag, image).await;
+            let object =
+                self.control.object_at(&release.replica.object(), release.object.generation).await;
+            let images =
+                object.ok().flatten().and_then(|mut it| it.inputs.recorded.0.remove(release.tag));
+            release.images = images.unwrap_or_default();
+        }
         if !self.can_record() {
             return;
         }

@@ -12,10 +12,7 @@ use smr_model::{
 };
 use smr_reconcile::OneOff;
 use smr_store::Txn;
-use tokio::{
-    sync::{oneshot, watch},
-    time::sleep,
-};
+use tokio::{sync::watch, time::sleep};
 
 use super::{Jobs, RETRY_DELAY, RunKey};
 use crate::{
@@ -50,6 +47,8 @@ impl Run<'_> {
     pub(super) async fn carry_out(self) -> RunKey {
         if self.row().is_some_and(|(run, _)| run.is_owed_by(self.jobs.control.node_id())) {
             self.supervise(None).await;
+        } else if let Some(job) = smr_model::DataJob::named(&self.key.job) {
+            self.operate(job).await;
         } else {
             self.start().await;
         }
@@ -57,19 +56,18 @@ impl Run<'_> {
         self.key
     }
 
-    fn row(&self) -> Option<(JobRun, u64)> {
+    pub(super) fn row(&self) -> Option<(JobRun, u64)> {
         self.jobs.control.row_with_revision(&self.key.row()).ok()?
     }
 
     /// Returns the file for the log, unless the run is forgotten and nothing would delete that.
-    fn log_path(&self) -> Option<std::path::PathBuf> {
+    pub(super) fn log_path(&self) -> Option<std::path::PathBuf> {
         self.row().and(self.jobs.logs.run_path(&self.key.container_name()))
     }
 
     /// Returns the run and the revisions to claim it at, while this node may.
-    fn claimable(&self) -> Option<(JobRun, u64, u64)> {
-        let (run, revision) = self.row().filter(|(run, _)| run.is_open())?;
-        Some((run, revision, self.jobs.assignment(&self.key.replica)?))
+    pub(super) fn claimable(&self) -> Option<(JobRun, u64, u64)> {
+        self.jobs.claimable(&self.key)
     }
 
     async fn start(&self) {
@@ -112,10 +110,8 @@ impl Run<'_> {
 
     /// Returns `None` while the replica is not ready for the run.
     async fn prepare(&self) -> Option<Prepared> {
-        let (control, key, (reply, response)) =
-            (&self.jobs.control, &self.key.replica, oneshot::channel());
-        self.jobs.messages.send(Message::PrepareRun { key: key.clone(), reply }).ok()?;
-        let one_off = response.await.ok()?.ok()?;
+        let (control, key) = (&self.jobs.control, &self.key.replica);
+        let one_off = self.jobs.one_off(key).await.ok()?.unless_held().ok()?;
         let status = control.row(&STATUSES.key((key, control.node_id()))).ok()??;
         status.reason.as_ref().is_none_or(|it| it.code != "EngineUnavailable").then_some(())?;
         if self.key.job == OWN_JOB {
@@ -134,7 +130,7 @@ impl Run<'_> {
     }
 
     /// Returns whether the run is now this node's. Without a quorum, it waits.
-    async fn claim(&self) -> bool {
+    pub(super) async fn claim(&self) -> bool {
         let (control, row) = (&self.jobs.control, self.key.row());
         while let Some((run, revision, assigned)) = self.claimable() {
             let (node_id, node, started) =
@@ -162,7 +158,7 @@ impl Run<'_> {
     }
 
     /// Resolves with the reason once the run must stop.
-    async fn must_stop(&self) -> String {
+    pub(super) async fn must_stop(&self) -> String {
         let mut changed = self.changed.clone();
         loop {
             let Some((run, _)) = self.row() else { return "its job was removed".to_owned() };
@@ -263,7 +259,17 @@ impl Run<'_> {
     }
 
     /// Stores the result, however long that takes.
-    async fn finish(&self, (exit_code, message): End) {
+    pub(super) async fn finish(&self, end: End) {
+        self.finish_with(end, None).await;
+    }
+
+    /// The same, with the last step and the snapshots of an operation.
+    pub(super) async fn finish_with(
+        &self,
+        (exit_code, message): End,
+        details: Option<(String, Vec<smr_model::Snapshot>)>,
+    ) {
+        let (step, snapshots) = details.unwrap_or_default();
         let (control, row, finished) = (&self.jobs.control, self.key.row(), Some(Timestamp::now()));
         let state = if exit_code == Some(0) && message.is_empty() {
             JobRunState::Completed
@@ -278,6 +284,8 @@ impl Run<'_> {
                 finished,
                 exit_code,
                 message: message.clone(),
+                step: step.clone(),
+                snapshots: snapshots.clone(),
                 ..run.progress.clone()
             };
             let txn =

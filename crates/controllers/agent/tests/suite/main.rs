@@ -23,6 +23,7 @@ mod release_images;
 mod replace;
 mod reports;
 mod resolver;
+mod restic;
 mod seeds;
 mod support;
 mod volumes;

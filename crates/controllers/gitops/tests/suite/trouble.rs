@@ -173,7 +173,7 @@ async fn server_errors_are_reported() {
 /// The expected messages for definitions that cannot be applied.
 const SAID: [&str; 11] = [
     "Invalid: b.yaml:1:7: kind: unknown kind `nothing`; allowed: network, volume, secret, configuration, \
-     resource, containers, custom, certkey, httpauth, gitops",
+     resource, containers, custom, certkey, httpauth, gitops, backuptarget",
     "Invalid: b.yaml:1:1: meta: is missing; write `meta: {group: GROUP, name: NAME}` (and 2 more)",
     "Invalid: b.yaml:3:8: spec.daten: unknown field; nest `data:` under `spec:`, and the values under \
      `data:`",

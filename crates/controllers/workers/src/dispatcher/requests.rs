@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use smr_cluster_admin::ControlExt as _;
-use smr_control::{Actor, ClaimError, Error, Options};
-use smr_keyspace::LOCATIONS;
+use smr_control::{Actor, ClaimError, Error, Options, RecordedImage, TagImages};
+use smr_keyspace::{ASSIGNMENTS, LOCATIONS};
 use smr_model::{Member, ReplicaKey, VolumeClaim};
 use smr_peer::Caller;
 use smr_projection::{Worker, Write, admit};
@@ -17,6 +17,8 @@ use crate::protocol::{Reply, Request, Status, encode};
 
 /// The most volumes in the record of one replica.
 const MAX_VOLUMES: usize = 256;
+/// How long a worker's first container waits for the registry.
+const REGISTRY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 /// The largest claim, encoded.
 const MAX_CLAIM_BYTES: usize = 16 << 10;
 
@@ -48,6 +50,9 @@ impl Dispatcher {
             Request::Barrier => self.done(&member, self.control.store().barrier().await?, true),
             Request::Write(write) => self.write(&member, write).await?,
             Request::Claim(replica, claims) => self.claim(&member, &replica, &claims).await?,
+            Request::RecordImage(replica, tag, image) => {
+                self.record_image(&member, &replica, &tag, image).await?
+            }
             Request::Leave => {
                 let (name, now) = (&member.name, Timestamp::now());
                 self.control.admin().remove_node(name, true, &Actor::node(name), now, None).await?;
@@ -113,6 +118,51 @@ impl Dispatcher {
             Err(ClaimError::Reassigned) => Ok(Reply::Reassigned),
             Err(ClaimError::Other(error)) => Err(error),
         }
+    }
+
+    /// Other nodes will run the recorded image, so a worker's word is not enough: it must be what the
+    /// tag means in its registry.
+    async fn record_image(
+        &self,
+        member: &Member,
+        replica: &ReplicaKey,
+        tag: &str,
+        image: RecordedImage,
+    ) -> Result<Reply, Error> {
+        let assigned =
+            self.control.row(&ASSIGNMENTS.key(replica))?.filter(|it| it.node == Some(member.id));
+        let Some(generation) = assigned.map(|it| it.generation) else {
+            return Ok(Reply::Reassigned);
+        };
+        let object = self.control.generation(&replica.object(), generation)?;
+        let is_own = object.is_some_and(|it| it.unpinned_tags().iter().any(|it| it == tag));
+        let is_arch = ["amd64", "arm64"].contains(&image.arch.as_str());
+        let Some(engine) = self.engine.get().filter(|_| is_own && is_arch) else {
+            return Ok(refused("it may name only the images of its own replicas"));
+        };
+        let mut is_confirmed = false;
+        if !image.digest.is_empty() {
+            let auth = self.control.registry_auth(tag).await;
+            let current =
+                tokio::time::timeout(REGISTRY_TIMEOUT, engine.registry_digest(tag, auth.as_ref()))
+                    .await;
+            is_confirmed = matches!(current, Ok(Ok((digest, _))) if digest == image.digest);
+        }
+        let RecordedImage { arch, digest, .. } = image;
+        let image = RecordedImage {
+            arch,
+            digest,
+            time: Some(Timestamp::now()),
+            ..RecordedImage::default()
+        };
+        // Either way, the generation inherits the image of its predecessor.
+        let add = |images: &mut TagImages| {
+            if is_confirmed {
+                images.add_first(&image);
+            }
+        };
+        self.control.record_image(&replica.object(), generation, tag, add).await?;
+        Ok(self.done(member, self.control.revision(), true))
     }
 
     fn done(&self, member: &Member, revision: Revision, succeeded: bool) -> Reply {

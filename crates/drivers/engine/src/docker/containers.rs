@@ -479,6 +479,28 @@ impl DockerEngine {
         }
     }
 
+    pub(super) async fn pause_container(&self, id: &str, is_paused: bool) -> Result<(), Error> {
+        let context = OperationContext::container(if is_paused { "pause" } else { "unpause" }, id);
+        let Some(id) = self.owned_id(&context, id).await? else { return Ok(()) };
+        let id = id.as_str();
+        let change = |api: std::sync::Arc<super::client::Api>| async move {
+            if is_paused {
+                api.docker.pause_container(id).await
+            } else {
+                api.docker.unpause_container(id).await
+            }
+        };
+        let result =
+            self.connection.try_call(&context, self.connection.limits.write, change).await?;
+        self.evict_inspection(id);
+        let Err(error) = result else { return Ok(()) };
+        // Engines have no code for a container that is in the wanted state, or has exited.
+        let state =
+            self.inspect_container(id).await?.filter(Container::is_running).map(|it| it.state);
+        let is_done = state.is_none_or(|it| (it == smr_model::EngineState::Paused) == is_paused);
+        if is_done { Ok(()) } else { Err(self.classify(&context, error)) }
+    }
+
     pub(super) async fn rename_container(&self, id: &str, name: &str) -> Result<(), Error> {
         let context =
             OperationContext { name: name.to_owned(), ..OperationContext::container("rename", id) };

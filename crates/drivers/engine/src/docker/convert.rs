@@ -424,7 +424,7 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         addresses_v6: addresses_v6(networks),
         gateways: gateways(networks),
         pid: state.pid.and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid != 0),
-        health: health(check.status),
+        health: health(&check),
         health_output: check.log.and_then(|mut log| log.pop()?.output).unwrap_or_default(),
         mounts: mounts::mounted(response.mounts.as_deref()),
         ports: ports::inspected_ports(response.network_settings.and_then(|it| it.ports).as_ref()),
@@ -433,8 +433,11 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
     }
 }
 
-fn health(status: Option<HealthStatusEnum>) -> Health {
-    match status {
+fn health(check: &bollard::models::Health) -> Health {
+    let has_passed = || check.log.iter().flatten().last().is_some_and(|it| it.exit_code == Some(0));
+    match check.status {
+        // A pause makes the engine say this until the next check, although none has failed.
+        Some(HealthStatusEnum::UNHEALTHY) if has_passed() => Health::Healthy,
         Some(HealthStatusEnum::STARTING) => Health::Starting,
         Some(HealthStatusEnum::HEALTHY) => Health::Healthy,
         Some(HealthStatusEnum::UNHEALTHY) => Health::Unhealthy,

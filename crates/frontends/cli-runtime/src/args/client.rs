@@ -41,6 +41,9 @@ pub enum ClientCommand {
     /// List, run and pause scheduled jobs
     #[command(subcommand)]
     Job(super::JobCommand),
+    /// Follow and cancel backups and restores
+    #[command(subcommand)]
+    Operation(super::OperationCommand),
     /// Return objects or a project to the last good release
     Rollback(super::RollbackArgs),
     /// Show Git repositories and their sync status

@@ -10,6 +10,17 @@ pub enum VolumeCommand {
     /// List the volumes that hold replica data, and their nodes
     #[command(visible_alias = "list")]
     Ls(OutputArg),
+    /// Back up the volumes of an object now
+    Backup(super::VolumeJobArgs),
+    /// List the snapshots of an object in its backup target
+    Snapshots(super::VolumeSnapshotsArgs),
+    /// Try to restore the latest backup, without touching what runs
+    Check(super::VolumeJobArgs),
+    /// Replace the data of a replica by a snapshot
+    #[command(
+        after_help = "The current data is saved as a snapshot first.\n\nExamples:\n  smrctl volume restore shop/db --wait                  # the latest backup\n  smrctl volume restore shop/db --node node-2 --wait    # its node is lost"
+    )]
+    Restore(super::VolumeRestoreArgs),
     /// Declare which node holds the data of a volume
     #[command(
         after_help = "Replicas waiting for the volume are scheduled on that node, as are replicas whose data \

@@ -116,7 +116,20 @@ pub fn token_table(tokens: &[TokenInfo], now: Timestamp) -> Table {
 
 /// Builds the table of `volume ls`.
 pub fn volume_table(volumes: &[VolumeView], now: Timestamp) -> Table {
-    let mut table = Table::new(["GROUP", "REPLICA", "NODE", "TYPE", "VOLUME", "MOUNTED AT", "AGE"]);
+    let mut table = Table::new([
+        "GROUP",
+        "REPLICA",
+        "NODE",
+        "TYPE",
+        "VOLUME",
+        "MOUNTED AT",
+        "AGE",
+        "BACKUP",
+        "CHECKED",
+    ]);
+    let ago = |time: Option<Timestamp>| {
+        time.map_or_else(|| "never".to_owned(), |it| format!("{} ago", age(it, now)))
+    };
     for volume in volumes {
         table.plain_row([
             volume.group.clone(),
@@ -126,6 +139,8 @@ pub fn volume_table(volumes: &[VolumeView], now: Timestamp) -> Table {
             volume.source.clone(),
             volume.mount_point.clone(),
             age(volume.since, now),
+            or_dash(volume.backup.map(|it| ago(it.last)).unwrap_or_default()),
+            or_dash(volume.backup.map(|it| ago(it.checked)).unwrap_or_default()),
         ]);
     }
     table

@@ -10,6 +10,7 @@ import { ask, lists } from "../store.js";
 import { usedByWorkload } from "../usage.js";
 import { why } from "../why.js";
 import { eventLine, isOf } from "./events.js";
+import { jobs } from "./jobs.js";
 import { logs } from "./logs.js";
 import { definition } from "./object.js";
 import { needRow } from "./overview.js";
@@ -54,6 +55,7 @@ export function workload(address, known) {
     ports(work),
     routes(work),
     certificates(work, needs, known.now),
+    jobs(work),
     usedByWorkload(work),
     tabs(view, VIEWS, ["containers", group, name]),
     needs.map((need) => needRow(need, known)),

@@ -1,9 +1,11 @@
-//! Scheduled jobs.
+//! Scheduled jobs, and operations on data.
 
 use axum::extract::State;
 use smr_model::JobKey;
 use smr_operations::Operations;
-use smr_wire::{JobHistory, JobList, JobRequest, JobResponse};
+use smr_wire::{
+    DataRequest, JobHistory, JobList, JobRequest, JobResponse, OperationList, OperationView,
+};
 
 use crate::{
     api::Api,
@@ -30,4 +32,19 @@ pub(super) async fn change(
     Json(request): Json<JobRequest>,
 ) -> Result<Json<JobResponse>, Failure> {
     Ok(Json(Operations(&api.control).change_job(&key, request.action, &caller.actor()).await?))
+}
+
+pub(super) async fn operations(
+    ReadControl(control): ReadControl,
+) -> Result<Json<OperationList>, Failure> {
+    Ok(Json(Operations(&control).operations().await?))
+}
+
+pub(super) async fn start_operation(
+    State(api): State<Api>,
+    caller: Caller,
+    Json(request): Json<DataRequest>,
+) -> Result<Json<OperationView>, Failure> {
+    let replica = smr_model::ReplicaKey::new(&request.group, &request.name, request.index);
+    Ok(Json(Operations(&api.control).start_operation(&replica, &request, &caller.actor()).await?))
 }

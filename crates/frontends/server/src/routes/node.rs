@@ -16,7 +16,9 @@ use crate::{
 };
 
 pub(super) async fn health(State(api): State<Api>) -> (StatusCode, Json<Health>) {
-    let health = Health { notes: api.control.admin().notes(), ..api.runtime.node.health().await };
+    let mut notes = api.control.admin().notes();
+    notes.extend(smr_operations::Operations(&api.control).backup_note());
+    let health = Health { notes, ..api.runtime.node.health().await };
     let status = if health.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(health))
 }

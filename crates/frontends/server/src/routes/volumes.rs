@@ -19,7 +19,7 @@ pub(super) struct ReplicaPath {
 }
 
 pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<VolumeList>, Failure> {
-    Ok(Json(control.volumes().await?))
+    Ok(Json(smr_operations::Operations(&control).volumes_with_backups().await?))
 }
 
 pub(super) async fn place(

@@ -47,6 +47,8 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/cluster/authorities", "admin"),
     ("GET", "/api/v1/cluster/data-key", READ),
     ("POST", "/api/v1/cluster/data-key", "admin"),
+    ("GET", "/api/v1/operations", READ),
+    ("POST", "/api/v1/operations", CHANGE),
     ("GET", "/api/v1/jobs", READ),
     ("GET", "/api/v1/jobs/g/web/-", READ),
     ("POST", "/api/v1/jobs/g/web/-", CHANGE),

@@ -1,4 +1,4 @@
-//! The schedules of a service: `x-schedule`, `x-jobs`, and the labels that stand for them.
+//! The schedules of a service: `x-schedule`, `x-jobs`, `x-backup`, and the labels that stand for them.
 
 use serde_json::json;
 use smr_jobs::schedules_in_labels;
@@ -24,6 +24,7 @@ impl Converter<'_> {
         for (field, written, labelled) in [
             ("schedule", &service.x_schedule, found.schedule.map(|it| json!(it))),
             ("jobs", &service.x_jobs, jobs),
+            ("backup", &service.x_backup, found.backup.map(|it| json!(it))),
         ] {
             match (written, labelled) {
                 (Some(written), _) => spec.put(field, yaml(&written.0), &written.location),

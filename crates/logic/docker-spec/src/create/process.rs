@@ -55,7 +55,7 @@ impl ContainerRequest {
         if found.schedule.is_some() {
             return invalid("the label `io.smr.schedule` needs a service, a stack or `smrctl apply`; a container can have `io.smr.jobs.NAME.cron` and `.command`".to_owned());
         }
-        self.spec.jobs = found.jobs;
+        (self.spec.jobs, self.spec.backup) = (found.jobs, found.backup);
         self.warnings.extend(warnings.into_iter().chain(found.warnings));
         Ok(())
     }

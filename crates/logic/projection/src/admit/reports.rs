@@ -95,17 +95,18 @@ impl Worker<'_> {
     ) -> Result<Op, Error> {
         let assignment =
             self.raw(&ASSIGNMENTS.key(replica))?.and_then(|kv| ASSIGNMENTS.decode(&kv).ok());
-        let is_assigned = assignment.is_some_and(|it| it.node == Some(self.id));
-        let stored = self
-            .guarded(key, txn)?
-            .filter(|it| (it.is_open() && is_assigned) || it.is_owed_by(self.id));
+        let assigned = assignment.and_then(|it| it.node);
+        let stored = self.guarded(key, txn)?.filter(|it| {
+            (it.is_open() && it.node(assigned) == Some(self.id)) || it.is_owed_by(self.id)
+        });
         let stored = stored
             .filter(|_| run.progress.state != JobRunState::Waiting)
             .ok_or_else(|| refused_key(key))?;
         let (node_id, node) = (Some(self.id), self.name.to_owned());
         let message = run.progress.message.chars().take(1000).collect();
+        let step = run.progress.step.chars().take(200).collect();
         Ok(key.put(&JobRun {
-            progress: JobProgress { node_id, node, message, ..run.progress },
+            progress: JobProgress { node_id, node, message, step, ..run.progress },
             ..stored
         }))
     }

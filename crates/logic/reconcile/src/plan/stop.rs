@@ -52,7 +52,10 @@ impl Planner<'_> {
     /// not count as a crash. Returns whether the removal is still pending.
     pub(super) fn clear_stopped_container(&mut self) -> bool {
         let status = &self.replica.status;
-        let is_stopping = status.reason.as_ref().is_some_and(|reason| reason.code == STOPPING);
+        let is_stopping = status
+            .reason
+            .as_ref()
+            .is_some_and(|it| [STOPPING, super::DATA_BUSY].contains(&it.code.as_str()));
         if status.state != ReplicaState::Stopped && !is_stopping {
             return false;
         }

@@ -16,10 +16,9 @@ pub(super) enum Rewritten {
 /// Rewrites the value of `field` in an object of type `title`.
 pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
     match (title, field, &node.content) {
-        ("ContainersSpec", "envs", Content::Map(entries)) => Rewritten::To(with_content(
-            node,
-            Content::List(entries.iter().map(assignment).collect()),
-        )),
+        ("ContainersSpec" | "BackupTargetSpec", "envs", Content::Map(entries)) => Rewritten::To(
+            with_content(node, Content::List(entries.iter().map(assignment).collect())),
+        ),
         ("ContainersSpec", "envs", Content::List(items)) if items.iter().any(has_value_from) => {
             let message = "a variable cannot reference another object with this syntax".to_owned();
             Rewritten::Refused(message, "write `KEY=(( lookup \"secret/GROUP/NAME:KEY\" ))`")
@@ -48,8 +47,12 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
         ("ContainersSpec", "schedule", Content::Scalar { text, .. }) => {
             Rewritten::To(with_content(node, Content::Map(vec![entry(node, "cron", text)])))
         }
+        ("Backup", "check", Content::Scalar { text, .. }) => {
+            Rewritten::To(with_content(node, Content::Map(vec![entry(node, "schedule", text)])))
+        }
         // As in Compose, a single string is a shell command.
-        ("Job", "command", Content::Scalar { text, .. }) => {
+        ("Job" | "BackupCheck", "command", Content::Scalar { text, .. })
+        | ("Backup", "dump" | "load" | "before" | "after", Content::Scalar { text, .. }) => {
             let items = ["sh", "-c", text].map(|text| Node::text(node.position, text));
             Rewritten::To(with_content(node, Content::List(items.to_vec())))
         }

@@ -175,6 +175,9 @@ pub struct ContainersSpec {
     /// Commands that run on a schedule, in or beside the first replica.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub jobs: Vec<super::Job>,
+    /// Backs up the volumes of each replica.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Box<super::Backup>>,
     /// Restarts the same container instead of recreating it, so that the files it wrote survive.
     /// Changes of its name, networks, `cpus`, `memory` and `pidsLimit` are applied in place.
     #[serde(skip_serializing_if = "is_default")]
@@ -232,10 +235,10 @@ pub struct ContainersSpec {
 }
 
 impl ContainersSpec {
-    /// Returns the schedules by the names of their jobs.
-    pub fn schedules(&self) -> impl Iterator<Item = (&str, &super::Schedule)> {
-        let own = self.schedule.iter().map(|it| (crate::OWN_JOB, it));
-        own.chain(self.jobs.iter().map(|it| (it.name.as_str(), &it.schedule)))
+    /// Returns the key of the target of its backups.
+    pub fn backup_target(&self) -> Option<crate::ObjectKey> {
+        let (group, name) = self.backup.as_ref()?.target();
+        Some(crate::ObjectKey::new(crate::Kind::Backuptarget, group, name))
     }
 
     /// Returns the number of replicas, 1 by default.
@@ -288,6 +291,7 @@ impl fmt::Debug for ContainersSpec {
             *env = format!("{name}=...");
         }
         redacted.jobs.iter_mut().flat_map(|job| &mut job.command).for_each(hide);
+        redacted.backup = None;
         redacted.configuration.values_mut().for_each(hide);
         f.write_str("ContainersSpec ")?;
         f.write_str(&crate::digest::canonical_json(&redacted))

@@ -73,8 +73,11 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
             problems.warning(path, "has no effect on an init container", "");
         }
     }
-    for (field, is_set) in [("schedule", init.schedule.is_some()), ("jobs", !init.jobs.is_empty())]
-    {
+    for (field, is_set) in [
+        ("schedule", init.schedule.is_some()),
+        ("jobs", !init.jobs.is_empty()),
+        ("backup", init.backup.is_some()),
+    ] {
         if is_set {
             problems.error(
                 format!("initContainer.{field}"),

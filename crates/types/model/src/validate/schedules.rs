@@ -1,11 +1,14 @@
-//! Validation of `schedule` and `jobs`.
+//! Validation of `schedule`, `jobs`, `backup` and backup targets.
 
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 
 use super::{Problems, names};
-use crate::spec::{CalendarError, ContainersSpec, JobPlace, Overlap, RestartPolicy, Schedule};
+use crate::DataJob;
+use crate::spec::{
+    BackupTargetSpec, CalendarError, ContainersSpec, JobPlace, Overlap, RestartPolicy, Schedule,
+};
 
 /// The runs of one due time are created in one transaction.
 const MAX_REPLICAS: u32 = 100;
@@ -15,8 +18,27 @@ const MAX_RETRIES: u32 = 10;
 const MAX_HISTORY: u32 = 100;
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
+    if let Some(backup) = &spec.backup {
+        let path = format!("{root}.backup");
+        for (field, message, hint) in backup.mistakes() {
+            problems.error(format!("{path}.{field}"), message, hint);
+        }
+        schedule(&backup.schedule_of(DataJob::Backup, ""), &path, "schedule", problems);
+        let check = Schedule { time_zone: String::new(), ..backup.schedule_of(DataJob::Check, "") };
+        if !check.cron.is_empty() {
+            schedule(&check, &path, "check.schedule", problems);
+        }
+    }
+    if (spec.schedule.is_some() || spec.backup.is_some()) && spec.replica_count() > MAX_REPLICAS {
+        let hint = format!("allowed: 0 to {MAX_REPLICAS}");
+        problems.error(
+            format!("{root}.replicas"),
+            "is too many with `schedule` or `backup`",
+            &hint,
+        );
+    }
     if let Some(own) = &spec.schedule {
-        schedule(own, &format!("{root}.schedule"), problems);
+        schedule(own, &format!("{root}.schedule"), "cron", problems);
         for (field, is_set, hint) in [
             (
                 "ports",
@@ -40,13 +62,6 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
                     hint,
                 );
             }
-        }
-        if spec.replica_count() > MAX_REPLICAS {
-            problems.error(
-                format!("{root}.replicas"),
-                "is too many with `schedule`",
-                &format!("allowed: 0 to {MAX_REPLICAS}"),
-            );
         }
         if spec.restart == RestartPolicy::OnFailure && own.retries == 0 {
             let hint = "`retries` in `schedule` repeats a failed run";
@@ -75,14 +90,24 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
                 "cannot be `replace` with `in: replica`, because Docker cannot stop such a command";
             problems.error(format!("{path}.overlap"), message, "use `in: new`");
         }
-        schedule(&job.schedule, &path, problems);
+        schedule(&job.schedule, &path, "cron", problems);
     }
 }
 
-fn schedule(schedule: &Schedule, path: &str, problems: &mut Problems) {
+pub(super) fn backup_target(spec: &BackupTargetSpec, problems: &mut Problems) {
+    for (field, message, hint) in spec.mistakes() {
+        problems.error(format!("spec.{field}"), message, hint);
+    }
+    if spec.is_directory() {
+        let hint = "its backups are lost with that node, unless it is a mounted share";
+        problems.warning("spec.url", "is a directory on the node of each replica", hint);
+    }
+}
+
+fn schedule(schedule: &Schedule, path: &str, field: &str, problems: &mut Problems) {
     let Schedule { cron, time_zone, .. } = schedule;
     let (at, form) = (
-        format!("{path}.cron"),
+        format!("{path}.{field}"),
         "write minute, hour, day, month and weekday, such as `30 2 * * 1-5`, or `@daily`",
     );
     match (cron.len() <= MAX_CRON_BYTES).then(|| schedule.calendar()) {

@@ -142,7 +142,7 @@ fn json_values_are_parsed_the_same_way() {
         issues,
         [
             "request (document 2): kind: unknown kind `1`; allowed: network, volume, secret, \
-             configuration, resource, containers, custom, certkey, httpauth, gitops",
+             configuration, resource, containers, custom, certkey, httpauth, gitops, backuptarget",
             "request (document 2): meta: is missing; write `meta: {group: GROUP, name: NAME}`",
         ]
     );

@@ -1,0 +1,67 @@
+//! The decisions of `smr-backups`.
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::json;
+use smr_backups::{Listing, Series, Unsettled, choose, data_path};
+use smr_model::spec::BackupMode;
+
+/// Returns a listing with one snapshot per hour. Each id repeats its position.
+fn listing(tags: &[&str]) -> Listing {
+    let snapshot = |(at, tags): (usize, &&str)| {
+        let (time, tags): (_, Vec<_>) =
+            (format!("2026-01-01T0{at}:00:00+01:00"), tags.split(' ').collect());
+        json!({"id": at.to_string().repeat(64), "time": time, "hostname": "db-1", "tags": tags})
+    };
+    Listing::parse(
+        &serde_json::to_vec(&tags.iter().enumerate().map(snapshot).collect::<Vec<_>>()).unwrap(),
+    )
+    .unwrap()
+}
+
+#[test]
+fn only_complete_snapshots_of_one_origin_are_chosen_or_built_on() {
+    let tags = [
+        "complete origin=a mode=pause",
+        "complete origin=a mode=live",
+        "partial origin=a mode=pause",
+        "before-restore origin=a mode=stop",
+        "complete origin=b mode=pause",
+        "partial origin=b mode=pause",
+    ];
+    let (all, series) = (listing(&tags), Series { replica: "db-1".into(), origin: "a".into() });
+    let parents =
+        [BackupMode::Pause, BackupMode::Live].map(|mode| &all.parent(&series, mode).unwrap()[..1]);
+    assert_eq!(parents, ["0", "1"]);
+    assert_eq!(all.leftovers(&series).collect::<Vec<_>>(), ["2".repeat(64)]);
+    assert_eq!(choose(&listing(&tags[..4]).views(), "db-1", None).unwrap().id, "11111111");
+    let views = all.views();
+    assert!(choose(&views, "db-1", None).unwrap_err().contains("--snapshot"));
+    assert!(choose(&views, "db-1", Some("2222")).is_err() && choose(&views, "db-2", None).is_err());
+    assert!(choose(&views, "db-1", Some("3333")).unwrap().before_restore);
+}
+
+#[test]
+fn mount_points_get_distinct_plain_names_and_exclusions_follow_them() {
+    assert_eq!(
+        ["/a/b/", "/a-b", "/a *"].map(data_path),
+        ["/data/a-b", "/data/a%2Db", "/data/a%20%2A"]
+    );
+    let exclude = ["*.tmp", "/a/x", "/a/b/y", "/ab"].map(str::to_owned);
+    let expected =
+        "--exclude=*.tmp --exclude=/data/a/x --exclude=/data/a-b/y --exclude=/ab /data/a /data/a-b";
+    assert_eq!(Series::files(&["/a", "/a/b"], &exclude).join(" "), expected);
+}
+
+#[test]
+fn the_patterns_of_unsettled_files_cover_odd_names_and_stay_few() {
+    let now = Timestamp::UNIX_EPOCH + SignedDuration::from_hours(1);
+    let mut few = Unsettled::new(now);
+    few.add("/data/v/old", now - SignedDuration::from_secs(3));
+    few.add("/data/v/a\n$*[\u{fffd}b", now - SignedDuration::from_secs(1));
+    assert_eq!(few.into_lines(), "/data/v/a*b\n");
+    let mut many = Unsettled::new(now);
+    for number in 0..5000 {
+        many.add(&format!("/data/v/{}/{number}", number % 2), now);
+    }
+    assert_eq!(many.into_lines(), "/data/v/0\n/data/v/1\n");
+}

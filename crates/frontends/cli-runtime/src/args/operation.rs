@@ -1,0 +1,79 @@
+//! Arguments of `operation`, and of the commands of `volume` that start one.
+
+use clap::{Args, Subcommand};
+
+use super::OutputArg;
+
+/// Commands of `operation`.
+#[derive(Debug, Subcommand)]
+pub enum OperationCommand {
+    /// List backups, checks and restores
+    #[command(visible_alias = "list")]
+    Ls(OutputArg),
+    /// Show the record of an operation
+    Inspect(OperationArg),
+    /// Print the log of an operation that has ended
+    Logs(OperationArg),
+    /// Show the progress of an operation until it ends
+    Wait(OperationArg),
+    /// Stop an operation
+    Cancel(OperationArg),
+}
+
+/// The id of an operation.
+#[derive(Debug, Args)]
+pub struct OperationArg {
+    /// As `smrctl operation ls` shows it, such as `shop/db/backup/7`
+    #[arg(value_name = "ID")]
+    pub id: String,
+}
+
+/// Arguments of `volume backup` and `volume check`.
+#[derive(Debug, Args)]
+pub struct VolumeJobArgs {
+    /// `GROUP/NAME` of an object with `backup`
+    #[arg(value_name = "OBJECT")]
+    pub object: String,
+    /// Show the progress until it ends, and fail if it fails
+    #[arg(long)]
+    pub wait: bool,
+}
+
+/// Arguments of `volume snapshots`.
+#[derive(Debug, Args)]
+pub struct VolumeSnapshotsArgs {
+    /// `GROUP/NAME` of an object with `backup`
+    #[arg(value_name = "OBJECT")]
+    pub object: String,
+    /// List those of this other `GROUP/NAME` in the same target
+    #[arg(long, value_name = "OBJECT")]
+    pub from: Option<String>,
+    #[command(flatten)]
+    pub output: OutputArg,
+}
+
+/// Arguments of `volume restore`.
+#[derive(Debug, Args)]
+pub struct VolumeRestoreArgs {
+    /// `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
+    #[arg(value_name = "REPLICA")]
+    pub replica: String,
+    /// The snapshot; by default the replica's latest backup
+    #[arg(long, value_name = "ID")]
+    pub snapshot: Option<String>,
+    /// Restore onto this node, and run the replica there
+    #[arg(long, value_name = "NODE")]
+    pub node: Option<String>,
+    /// Use a snapshot of this other `GROUP/NAME` in the same target
+    #[arg(long, value_name = "OBJECT")]
+    pub from: Option<String>,
+    /// Fill this new Docker volume, and leave the replica alone
+    #[arg(long, value_name = "VOLUME")]
+    pub into: Option<String>,
+    /// Do not ask
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Show the progress until the replica is ready, and fail if the restore fails
+    #[arg(long)]
+    pub wait: bool,
+}

@@ -1,0 +1,178 @@
+//! `volume backup`, `check`, `snapshots` and `restore`.
+
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use smr_cli_runtime::{
+    args::{Output, VolumeJobArgs, VolumeRestoreArgs, VolumeSnapshotsArgs},
+    error::Error,
+    output::{Table, age},
+    prompt,
+    settings::Settings,
+};
+use smr_client::Client;
+use smr_model::{DataJob, JobKey, ReplicaKey, ReplicaState, Snapshot, spec::BackupMode};
+use smr_wire::{Code, DataAction, DataRequest, JobAction};
+
+use crate::{
+    DONE, Outcome,
+    job::{POLL_INTERVAL, refusal},
+    operation,
+};
+
+/// How long a restored replica may take to become ready.
+const READY_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// Returns the replicas that `GROUP/NAME` stands for, where `NAME` is that of an object or a replica.
+async fn replicas(client: &Client, text: &str) -> Result<Vec<smr_model::ReplicaStatus>, Error> {
+    let usage = || {
+        Error::usage(format!("`{text}` is not an object"), "write `GROUP/NAME`, as in `smrctl ps`")
+    };
+    let (group, name) = text.trim_start_matches("containers/").split_once('/').ok_or_else(usage)?;
+    let mut all = client.replicas(&smr_wire::ReplicaQuery::default()).await?.items;
+    let is_named =
+        |key: &ReplicaKey| key.group == group && (key.name == name || key.generated_name() == name);
+    all.retain(|it| is_named(&it.key));
+    if all.is_empty() {
+        let hint = "apply its definition first; `smrctl ps` lists the replicas".to_owned();
+        return Err(refusal(Code::NotFound, format!("`{text}` has no replica"), hint));
+    }
+    Ok(all)
+}
+
+fn request(replica: &ReplicaKey, from: Option<&str>) -> DataRequest {
+    let (ReplicaKey { group, name, index }, from) = (replica.clone(), from.unwrap_or_default());
+    DataRequest {
+        group,
+        name,
+        index,
+        from: from.trim_start_matches("containers/").to_owned(),
+        ..DataRequest::default()
+    }
+}
+
+/// Starts a backup or a check.
+pub(super) async fn start(settings: &Settings, job: DataJob, args: &VolumeJobArgs) -> Outcome {
+    let client = settings.client()?;
+    let ReplicaKey { group, name, .. } = replicas(&client, &args.object).await?.swap_remove(0).key;
+    let key = JobKey { group, name, job: job.name().to_owned() };
+    let number =
+        client.change_job(&key, JobAction::Run).await?.numbers.first().copied().unwrap_or_default();
+    settings.printer.line(format_args!("{}", key.operation_id(number)))?;
+    if args.wait {
+        operation::wait(settings, &client, &key, number, true).await?;
+    }
+    Ok(DONE)
+}
+
+async fn snapshots(
+    settings: &Settings,
+    client: &Client,
+    request: &DataRequest,
+) -> Result<Vec<Snapshot>, Error> {
+    let started = client.start_operation(request).await?;
+    let runs = operation::wait(settings, client, &started.key, started.run.number, false).await?;
+    Ok(runs.into_iter().flat_map(|it| it.progress.snapshots).collect())
+}
+
+pub(super) async fn list(settings: &Settings, args: &VolumeSnapshotsArgs) -> Outcome {
+    let (client, printer) = (settings.client()?, settings.printer);
+    let replica = replicas(&client, &args.object).await?.swap_remove(0).key;
+    let all = snapshots(settings, &client, &request(&replica, args.from.as_deref())).await?;
+    match args.output.output {
+        Output::Json => printer.json(&all)?,
+        Output::Yaml => printer.yaml(&all)?,
+        Output::Name => printer.lines(all.iter().map(|it| &it.id))?,
+        Output::Table | Output::Wide => {
+            let mut table = Table::new(["SNAPSHOT", "REPLICA", "TIME", "MODE", "SIZE", "ORIGIN"]);
+            for it in all {
+                let mode = if it.before_restore { "before restore" } else { it.mode.as_str() };
+                let size = format!("{:.1} MB", it.bytes as f64 / 1e6);
+                table.plain_row([
+                    it.id,
+                    it.replica,
+                    format!("{:.0}", it.time),
+                    mode.to_owned(),
+                    size,
+                    it.origin,
+                ]);
+            }
+            printer.table(&table)?;
+        }
+    }
+    Ok(DONE)
+}
+
+pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Outcome {
+    let (client, printer) = (settings.client()?, settings.printer);
+    let all = replicas(&client, &args.replica).await?;
+    let replica = &all[0].key;
+    let name = format!("{}/{}", replica.group, replica.generated_name());
+    if all.iter().any(|it| it.key != *replica) {
+        return Err(Error::usage(
+            format!("`{}` has several replicas", args.replica),
+            format!("name one, such as `{name}`"),
+        ));
+    }
+    let mut request = request(replica, args.from.as_deref());
+    let found = snapshots(settings, &client, &request).await?;
+    let source = request
+        .from
+        .split_once('/')
+        .map(|(group, name)| ReplicaKey::new(group, name, replica.index));
+    let chosen = smr_backups::choose(
+        &found,
+        &source.as_ref().unwrap_or(replica).generated_name(),
+        args.snapshot.as_deref(),
+    );
+    let hint =
+        format!("`smrctl volume snapshots {}/{}` lists the snapshots", replica.group, replica.name);
+    let snapshot = chosen.map_err(|why| refusal(Code::NotFound, why, hint))?;
+    (request.action, request.snapshot, request.dry_run) =
+        (DataAction::Restore, snapshot.id.clone(), true);
+    (request.node, request.into) =
+        (args.node.clone().unwrap_or_default(), args.into.clone().unwrap_or_default());
+    let node = client.start_operation(&request).await?.run.progress.node;
+    if args.into.is_none() && !args.yes {
+        let Snapshot { id, time, .. } = snapshot;
+        let how = if snapshot.mode == BackupMode::Dump {
+            "Load into"
+        } else {
+            "Stop, and replace the data of"
+        };
+        let ago = age(*time, Timestamp::now());
+        let question =
+            format!("{how} {name} on {node}, with snapshot {id} from {time:.0} ({ago} ago)?");
+        if !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+            return Err(Error::usage(format!("not confirmed: {question}"), "add `--yes`"));
+        }
+        prompt::confirm(printer, &question)?;
+    }
+    let started = client.start_operation(&DataRequest { dry_run: false, ..request }).await?;
+    printer.line(format_args!("{}", started.id))?;
+    if args.wait {
+        operation::wait(settings, &client, &started.key, started.run.number, true).await?;
+        if args.into.is_none() {
+            wait_until_ready(&client, &name, &node).await?;
+        }
+    }
+    Ok(DONE)
+}
+
+async fn wait_until_ready(client: &Client, replica: &str, node: &str) -> Result<(), Error> {
+    let since = Instant::now();
+    loop {
+        let status = replicas(client, replica).await?.swap_remove(0);
+        if status.state.is_done() && status.node == node {
+            return Ok(());
+        }
+        if since.elapsed() > READY_TIMEOUT
+            || matches!(status.state, ReplicaState::Failed | ReplicaState::Backoff)
+        {
+            let message =
+                format!("the data is restored, but {replica} is `{}`", status.state.as_str());
+            return Err(refusal(Code::Conflict, message, format!("see `smrctl logs {replica}`")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

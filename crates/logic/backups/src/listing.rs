@@ -1,0 +1,163 @@
+//! The snapshots in a repository, and which of them to use.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use serde::Deserialize;
+use smr_model::{Snapshot, spec::BackupMode};
+
+use crate::Series;
+
+pub(crate) const COMPLETE: &str = "complete";
+pub(crate) const PARTIAL: &str = "partial";
+pub(crate) const BEFORE_RESTORE: &str = "before-restore";
+
+/// A snapshot as restic lists it.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct Listed {
+    /// Its id, which changes with its tags.
+    pub id: String,
+    /// The id that it had before it was tagged or rewritten.
+    pub original: String,
+    /// What it has: data paths, or the dump.
+    pub paths: Vec<String>,
+    time: Timestamp,
+    hostname: String,
+    tags: Vec<String>,
+    summary: Summary,
+}
+
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(default)]
+struct Summary {
+    total_bytes_processed: u64,
+}
+
+impl Listed {
+    fn has(&self, tag: &str) -> bool {
+        self.tags.iter().any(|it| it == tag)
+    }
+
+    fn value(&self, name: &str) -> &str {
+        let value = self.tags.iter().find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
+        value.unwrap_or_default()
+    }
+
+    /// Returns it as users see it. Whoever can write to the target has chosen its texts.
+    pub fn view(&self) -> Snapshot {
+        let short =
+            |text: &str, limit| text.chars().filter(char::is_ascii_graphic).take(limit).collect();
+        let mode = serde_json::from_value(self.value("mode").into());
+        Snapshot {
+            id: short(&self.id, 8),
+            time: self.time,
+            replica: short(&self.hostname, 140),
+            mode: mode.unwrap_or(BackupMode::Live),
+            origin: short(self.value("origin"), 32),
+            before_restore: self.has(BEFORE_RESTORE),
+            bytes: self.summary.total_bytes_processed,
+        }
+    }
+}
+
+/// All snapshots of a repository, the oldest first.
+#[derive(Debug, Clone, Default)]
+pub struct Listing(Vec<Listed>);
+
+impl Listing {
+    /// Reads the output of `restic snapshots --json`.
+    ///
+    /// # Errors
+    /// A message if it is something else.
+    pub fn parse(output: &[u8]) -> Result<Self, String> {
+        let mut all: Vec<Listed> = serde_json::from_slice(output)
+            .map_err(|error| format!("cannot read restic's list of snapshots: {error}"))?;
+        // Ids become arguments.
+        all.retain(|it| it.id.len() == 64 && it.id.bytes().all(|it| it.is_ascii_hexdigit()));
+        all.sort_by_key(|it| it.time);
+        Ok(Self(all))
+    }
+
+    fn restorable(&self) -> impl DoubleEndedIterator<Item = &Listed> {
+        self.0.iter().filter(|it| it.has(COMPLETE) || it.has(BEFORE_RESTORE))
+    }
+
+    fn of<'a>(
+        &'a self,
+        series: &'a Series,
+        tag: &'a str,
+    ) -> impl DoubleEndedIterator<Item = &'a Listed> {
+        let is_own =
+            |it: &Listed| it.hostname == series.replica && it.value("origin") == series.origin;
+        self.0.iter().filter(move |it| it.has(tag) && is_own(it))
+    }
+
+    /// Returns the newest snapshots that can be restored, the oldest first.
+    pub fn views(&self) -> Vec<Snapshot> {
+        let newest = self.restorable().rev().take(Snapshot::MAX_LISTED);
+        newest.map(Listed::view).collect::<Vec<_>>().into_iter().rev().collect()
+    }
+
+    /// Returns the snapshot whose id begins with `id`, if it can be restored.
+    pub fn find(&self, id: &str) -> Option<&Listed> {
+        self.restorable().find(|it| it.id.starts_with(id))
+    }
+
+    /// Returns what has become of the snapshot `id` after it was tagged or rewritten.
+    pub fn successor(&self, id: &str) -> Option<&Listed> {
+        self.0.iter().find(|it| it.original == id)
+    }
+
+    /// Returns the latest backup of a series.
+    pub fn latest<'a>(&'a self, series: &'a Series) -> Option<&'a Listed> {
+        self.of(series, COMPLETE).next_back()
+    }
+
+    /// Returns the backup that the next one may take unchanged files from. A `live` one may have an
+    /// outdated file with a current timestamp, so it serves only its like.
+    pub fn parent<'a>(&'a self, series: &'a Series, mode: BackupMode) -> Option<&'a str> {
+        let serves = |it: &&Listed| match it.view().mode {
+            BackupMode::Pause | BackupMode::Stop => true,
+            BackupMode::Live => mode == BackupMode::Live,
+            BackupMode::Dump => false,
+        };
+        self.of(series, COMPLETE).rfind(serves).map(|it| it.id.as_str())
+    }
+
+    /// Returns the ids of what first passes and failed backups of a series have left.
+    pub fn leftovers<'a>(&'a self, series: &'a Series) -> impl Iterator<Item = String> + 'a {
+        self.of(series, PARTIAL).filter(|it| !it.has(COMPLETE)).map(|it| it.id.clone())
+    }
+}
+
+/// Returns the snapshot to restore: the one whose id begins like `wanted`, or else the latest backup
+/// of `replica`.
+///
+/// # Errors
+/// A message if there is none, or if the choice is not clear.
+pub fn choose<'a>(
+    all: &'a [Snapshot],
+    replica: &str,
+    wanted: Option<&str>,
+) -> Result<&'a Snapshot, String> {
+    if let Some(wanted) = wanted {
+        let mut found =
+            all.iter().filter(|it| it.id.starts_with(wanted) || wanted.starts_with(&it.id));
+        return match (found.next(), found.next()) {
+            (Some(one), None) => Ok(one),
+            (None, _) => Err(format!("there is no complete snapshot `{wanted}`")),
+            _ => Err(format!("several snapshots begin with `{wanted}`")),
+        };
+    }
+    let own = all.iter().filter(|it| it.replica == replica && !it.before_restore);
+    let origins: BTreeSet<_> = own.clone().map(|it| &it.origin).collect();
+    if origins.len() > 1 {
+        return Err(format!(
+            "`{replica}` has backups from {} clusters or objects, and the latest may be of an empty \
+            database; choose one with `--snapshot`",
+            origins.len()
+        ));
+    }
+    own.max_by_key(|it| it.time).ok_or_else(|| format!("`{replica}` has no complete backup"))
+}

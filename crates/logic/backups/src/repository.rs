@@ -1,0 +1,150 @@
+//! The variables and arguments of restic.
+
+use std::fmt::Write as _;
+
+use smr_model::spec::{BackupMode, BackupTargetSpec, Keep};
+
+use crate::listing::{BEFORE_RESTORE, COMPLETE, PARTIAL};
+
+/// The helper's directory for restic's cache and temporary files.
+pub const CACHE: &str = "/cache";
+/// The path of a dump in its snapshot.
+pub const DUMP: &str = "/dump";
+/// A shell command that writes the target's files from the variables into the helper's memory.
+pub const SETUP: &str = r#"umask 077 && cd /tmp && printf '%s\n' "$SMR_CA" >ca &&
+    printf '%s\n' "$SMR_SSH_KEY" >key && printf '%s\n' "$SMR_KNOWN_HOSTS" >hosts"#;
+/// Where the helper mounts a target that is a directory.
+const DIRECTORY: &str = "/repository";
+const SSH_OPTIONS: &str = "sftp.args=-i /tmp/key -oUserKnownHostsFile=/tmp/hosts \
+    -oStrictHostKeyChecking=yes -oBatchMode=yes -oServerAliveInterval=30";
+
+/// The exit codes of restic that have a meaning.
+#[derive(Debug)]
+pub struct Exit;
+
+impl Exit {
+    /// It has saved a snapshot that lacks some files.
+    pub const INCOMPLETE: i64 = 3;
+    /// There is no repository.
+    pub const NO_REPOSITORY: i64 = 10;
+    /// Another process has locked the repository.
+    pub const LOCKED: i64 = 11;
+    /// The password is wrong.
+    pub const WRONG_PASSWORD: i64 = 12;
+}
+
+/// The repository of one object. It has credentials, so it does not implement `Debug`.
+pub struct Repository {
+    /// The variables of every command.
+    pub variables: Vec<String>,
+    /// The host path and the mount point of a target that is a directory.
+    pub directory: Option<(String, &'static str)>,
+    is_sftp: bool,
+}
+
+impl Repository {
+    /// Returns the repository of `object`, which is `GROUP/NAME`, in a rendered target.
+    pub fn new(target: &BackupTargetSpec, object: &str) -> Self {
+        let directory = target.is_directory().then(|| (target.url.clone(), DIRECTORY));
+        let base = if target.is_directory() { DIRECTORY } else { target.url.trim_end_matches('/') };
+        let mut variables = target.envs.clone();
+        let own = [
+            ("RESTIC_REPOSITORY", format!("{base}/{object}")),
+            ("RESTIC_PASSWORD", target.password.clone()),
+            ("RESTIC_CACHE_DIR", CACHE.to_owned()),
+            ("RESTIC_PROGRESS_FPS", "0.2".to_owned()),
+            ("TMPDIR", CACHE.to_owned()),
+            ("SMR_CA", target.ca_certificate.clone()),
+            ("SMR_SSH_KEY", target.ssh_key.replace('\r', "")),
+            ("SMR_KNOWN_HOSTS", target.known_hosts.replace('\r', "")),
+        ];
+        variables.extend(own.map(|(name, value)| format!("{name}={value}")));
+        if !target.ca_certificate.is_empty() {
+            variables.push("RESTIC_CACERT=/tmp/ca".to_owned());
+        }
+        Self { variables, directory, is_sftp: target.url.starts_with("sftp:") }
+    }
+
+    /// Returns the command line for these arguments.
+    pub fn command(&self, arguments: &[String]) -> Vec<String> {
+        let options = ["-o", SSH_OPTIONS].into_iter().filter(|_| self.is_sftp);
+        ["restic"].into_iter().chain(options).map(str::to_owned).chain(arguments.to_vec()).collect()
+    }
+}
+
+/// Returns where the helper mounts the volume that a replica has at `mount_point`. The name has no
+/// character that means something in a pattern.
+pub fn data_path(mount_point: &str) -> String {
+    let mut path = "/data/".to_owned();
+    for byte in mount_point.trim_matches('/').bytes() {
+        match byte {
+            b'/' => path.push('-'),
+            b'_' | b'.' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => path.push(char::from(byte)),
+            _ => drop(write!(path, "%{byte:02X}")),
+        }
+    }
+    path
+}
+
+/// The snapshots that one replica makes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Series {
+    /// The name of the replica.
+    pub replica: String,
+    /// Identifies the cluster and the object. The empty database of a new cluster thus never
+    /// displaces the snapshots of the old one.
+    pub origin: String,
+}
+
+fn words(text: &str) -> Vec<String> {
+    text.split_whitespace().map(str::to_owned).collect()
+}
+
+impl Series {
+    /// Returns the arguments for a snapshot that does not count yet. Files that look the same as in
+    /// `parent` are not read.
+    pub fn backup(&self, mode: BackupMode, parent: Option<&str>) -> Vec<String> {
+        let (Self { replica, origin }, name) = (self, mode.as_str());
+        let source = match (mode, parent) {
+            (BackupMode::Dump, _) => format!("--stdin --stdin-filename {DUMP}"),
+            (_, Some(parent)) => format!("--parent {parent}"),
+            (_, None) => "--force".to_owned(),
+        };
+        words(&format!(
+            "backup --json --host {replica} --tag {PARTIAL},origin={origin},mode={name} {source}"
+        ))
+    }
+
+    /// Returns the arguments for the volumes at these mount points, without the excluded files.
+    pub fn files(mount_points: &[&str], exclude: &[String]) -> Vec<String> {
+        let translate = |pattern: &String| {
+            let inner = mount_points.iter().filter_map(|at| {
+                let rest = pattern.strip_prefix(at.trim_end_matches('/'))?;
+                (rest.is_empty() || rest.starts_with('/')).then_some((at, rest))
+            });
+            let inner = inner.min_by_key(|(_, rest)| rest.len());
+            inner.map_or_else(|| pattern.clone(), |(at, rest)| format!("{}{rest}", data_path(at)))
+        };
+        let excluded = exclude.iter().map(|it| format!("--exclude={}", translate(it)));
+        excluded.chain(mount_points.iter().map(|it| data_path(it))).collect()
+    }
+
+    /// Returns the arguments that make a snapshot count: as a backup, or as what a restore replaced.
+    pub fn finish(id: &str, is_backup: bool) -> Vec<String> {
+        let tag = if is_backup { COMPLETE } else { BEFORE_RESTORE };
+        words(&format!("tag --add {tag} --remove {PARTIAL} {id}"))
+    }
+
+    /// Returns the arguments that remove the backups beyond `keep`, unless all are kept.
+    pub fn forget(&self, keep: Keep) -> Option<Vec<String>> {
+        let (Self { replica, origin }, Keep { last, hourly, daily, weekly, monthly, yearly }) =
+            (self, keep);
+        (keep != Keep::default()).then(|| {
+            words(&format!(
+                "forget --host {replica} --tag {COMPLETE},origin={origin} --group-by host --keep-last {last} \
+                --keep-hourly {hourly} --keep-daily {daily} --keep-weekly {weekly} --keep-monthly {monthly} \
+                --keep-yearly {yearly}"
+            ))
+        })
+    }
+}

@@ -1,0 +1,75 @@
+//! Renders the `backuptarget` of an object.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use smr_model::{Definition, ObjectKey, Spec, hide_login, spec::BackupTargetSpec};
+
+use crate::{Mask, variables::Scope};
+
+/// The most objects that a target may look up.
+const MAX_OBJECTS: usize = 32;
+
+/// A target with its lookups resolved.
+pub struct BackupTarget {
+    /// Its values.
+    pub spec: BackupTargetSpec,
+    /// Hides its credentials in restic's messages.
+    pub mask: Mask,
+}
+
+/// Returns the target or why it cannot be used, and the keys of all objects that it is made from.
+pub fn backup_target(
+    key: &ObjectKey,
+    load: &dyn Fn(&ObjectKey) -> Option<Definition>,
+) -> (Result<BackupTarget, String>, BTreeSet<ObjectKey>) {
+    let mut objects = BTreeMap::new();
+    loop {
+        let scope = Scope::new(&objects, Timestamp::UNIX_EPOCH, BTreeMap::new());
+        let (target, used) = (render(key, &scope), scope.into_used());
+        let missing = used.iter().filter(|it| !objects.contains_key(*it));
+        let found: Vec<_> = missing.filter_map(|it| Some((it.clone(), load(it)?))).collect();
+        if found.is_empty() || objects.len() > MAX_OBJECTS {
+            return (target, used);
+        }
+        objects.extend(found);
+    }
+}
+
+fn render(key: &ObjectKey, scope: &Scope<'_>) -> Result<BackupTarget, String> {
+    let name = key.short();
+    let Some(Spec::Backuptarget(spec)) = scope.object(key.clone()).map(|it| &it.spec) else {
+        return Err(format!("`{name}` does not exist"));
+    };
+    let mut spec = spec.clone();
+    let fields = [
+        ("url", &mut spec.url),
+        ("password", &mut spec.password),
+        ("caCertificate", &mut spec.ca_certificate),
+        ("sshKey", &mut spec.ssh_key),
+        ("knownHosts", &mut spec.known_hosts),
+        ("image", &mut spec.image),
+    ];
+    for (field, text) in fields.into_iter().chain(spec.envs.iter_mut().map(|it| ("envs", it))) {
+        // The message of a syntax error quotes the text, which may be a password.
+        *text = scope.text(field, text).map_err(|reason| match reason.code.as_str() {
+            crate::plan::MISSING_OBJECT => format!("`{name}`: {}", reason.message),
+            _ => {
+                format!("`{name}`: the template in `{field}` is invalid, or its key does not exist")
+            }
+        })?;
+    }
+    if let Some((field, message, hint)) = spec.mistakes().next() {
+        return Err(format!("`{name}`: `{field}` {message}; {hint}"));
+    }
+    let mut mask = scope.mask.take();
+    mask.add_secret("password", &spec.password);
+    for variable in &spec.envs {
+        mask.add_variable("envs", variable);
+    }
+    if hide_login(&spec.url).is_some() {
+        let login = spec.url.split_once("://").and_then(|it| it.1.rsplit_once('@'));
+        mask.add_secret("url", login.map_or("", |it| it.0.split_once(':').map_or(it.0, |it| it.1)));
+    }
+    Ok(BackupTarget { spec, mask })
+}

@@ -1,0 +1,277 @@
+//! What to back up, when and where to.
+
+use std::{fmt, time::Duration};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use smr_values::quantity::GoDuration;
+
+use crate::{DataJob, Overlap, Schedule, spec::is_default};
+
+/// The image of a target that names none.
+const RESTIC_IMAGE: &str = "restic/restic:0.18.0";
+/// The prefixes of restic's backends.
+const BACKENDS: [&str; 8] = ["s3:", "sftp:", "rest:", "b2:", "azure:", "gs:", "swift:", "rclone:"];
+
+/// Backs up the volumes of each replica with restic.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Backup {
+    /// `GROUP/NAME` of a `backuptarget` object.
+    pub to: String,
+    /// A cron expression; when absent, a minute between 03:00 and 04:00 that depends on the name.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub schedule: String,
+    /// Time zone of the schedules, such as `Europe/Berlin`; UTC when empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub time_zone: String,
+    /// How the backup becomes consistent: `pause` (default), `stop`, `dump`, or not at all with `live`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mode: BackupMode,
+    /// The backup fails rather than pause or stop the service for longer; 30s when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_pause: Option<GoDuration>,
+    /// With `mode: dump`: a command in the replica whose output is the backup.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub dump: Vec<String>,
+    /// With `mode: dump`: a command in the replica that reads a dump from its input.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub load: Vec<String>,
+    /// A command in the replica that runs just before the moment of the backup.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub before: Vec<String>,
+    /// A command in the replica that runs afterwards, also if the backup has failed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
+    /// Patterns of files to leave out: names such as `*.tmp`, or paths in the container.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exclude: Vec<String>,
+    /// The snapshots to keep; when absent, the last 3, and 7 daily, 4 weekly and 6 monthly ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Keep>,
+    /// The test restore, weekly when absent; or `off`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub check: BackupCheck,
+}
+
+/// How a backup becomes consistent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum BackupMode {
+    /// Copies the files, then pauses the service and copies what has changed.
+    #[default]
+    Pause,
+    /// The same, with a stop instead of the pause.
+    Stop,
+    /// Saves the output of `dump`.
+    Dump,
+    /// Copies the files while they may change.
+    Live,
+}
+
+/// How many snapshots of each replica to keep. With no number at all, every snapshot is kept.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Keep {
+    /// The latest ones.
+    pub last: u32,
+    /// The last one of this many hours that have one.
+    pub hourly: u32,
+    /// The same for days.
+    pub daily: u32,
+    /// The same for weeks.
+    pub weekly: u32,
+    /// The same for months.
+    pub monthly: u32,
+    /// The same for years.
+    pub yearly: u32,
+}
+
+/// Restores the latest backup into scratch volumes, and starts the replica's image on them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BackupCheck {
+    /// A cron expression, or `off`; Sunday morning when absent.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub schedule: String,
+    /// A command that must succeed in that container.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub command: Vec<String>,
+}
+
+/// A place for backups. Values may use `lookup`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackupTargetSpec {
+    /// In restic's notation, such as `s3:https://s3.example.com/bucket`. The repository of an object is
+    /// `URL/GROUP/NAME`.
+    pub url: String,
+    /// Encrypts the backups. Nothing can be restored without it.
+    pub password: String,
+    /// Variables for restic as `KEY=VALUE`, such as `AWS_ACCESS_KEY_ID`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub envs: Vec<String>,
+    /// The CA of the server, in PEM.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub ca_certificate: String,
+    /// The private key for SFTP.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub ssh_key: String,
+    /// The keys of the SFTP server, as `ssh-keyscan` prints them.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub known_hosts: String,
+    /// An image with restic 0.17 or later and BusyBox; `restic/restic:0.18.0` when absent.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub image: String,
+    /// Whether restricted workers get these credentials, which can read and delete all its backups.
+    #[serde(skip_serializing_if = "is_default")]
+    pub allow_workers: bool,
+}
+
+impl fmt::Debug for BackupTargetSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("BackupTargetSpec([redacted])")
+    }
+}
+
+/// A field, what is wrong with it, and what to do.
+pub type Mistake = (&'static str, &'static str, &'static str);
+
+fn found<const N: usize>(all: [(bool, Mistake); N]) -> impl Iterator<Item = Mistake> {
+    all.into_iter().filter(|it| it.0).map(|it| it.1)
+}
+
+impl BackupMode {
+    /// Returns the serialized name.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Pause => "pause",
+            Self::Stop => "stop",
+            Self::Dump => "dump",
+            Self::Live => "live",
+        }
+    }
+}
+
+impl Backup {
+    /// JSON pointers to its commands, which may contain passwords.
+    pub const COMMANDS: [&str; 5] = ["/dump", "/load", "/before", "/after", "/check/command"];
+
+    /// Returns its commands, in the order of [`Self::COMMANDS`].
+    pub fn commands(&self) -> [&Vec<String>; 5] {
+        [&self.dump, &self.load, &self.before, &self.after, &self.check.command]
+    }
+
+    /// Returns the group and name of the target.
+    pub fn target(&self) -> (&str, &str) {
+        self.to.split_once('/').unwrap_or_default()
+    }
+
+    /// Returns the longest pause.
+    pub fn pause_limit(&self) -> Duration {
+        self.max_pause.map_or(Duration::from_secs(30), |it| it.0)
+    }
+
+    /// Returns the snapshots to keep.
+    pub fn retention(&self) -> Keep {
+        self.keep.unwrap_or(Keep { last: 3, daily: 7, weekly: 4, monthly: 6, ..Keep::default() })
+    }
+
+    /// Returns when a job runs for the object with this name. Without `cron`, only on request.
+    pub fn schedule_of(&self, job: DataJob, name: &str) -> Schedule {
+        let minute = name.bytes().fold(0, |sum, byte| (sum * 31 + u32::from(byte)) % 3600) % 60;
+        let cron = match (job, self.schedule.as_str(), self.check.schedule.as_str()) {
+            (DataJob::Backup, "", _) => format!("{minute} 3 * * *"),
+            (DataJob::Check, _, "") => format!("{minute} 5 * * 0"),
+            (DataJob::Check, _, "off") | (DataJob::Restore | DataJob::Snapshots, ..) => {
+                String::new()
+            }
+            (DataJob::Backup, cron, _) | (DataJob::Check, _, cron) => cron.to_owned(),
+        };
+        let schedule = Schedule { cron, time_zone: self.time_zone.clone(), ..Schedule::default() };
+        match job {
+            // Its runs are large.
+            DataJob::Snapshots => {
+                Schedule { overlap: Overlap::Allow, history: Some(3), ..schedule }
+            }
+            _ => schedule,
+        }
+    }
+
+    /// Returns the mistakes other than those in its schedules.
+    pub fn mistakes(&self) -> impl Iterator<Item = Mistake> {
+        let ((group, name), is_dump) = (self.target(), self.mode == BackupMode::Dump);
+        let is_name = |it: &str| !it.is_empty() && !it.contains(['/', ' ']);
+        let needs_dump = "write `mode: dump`, or remove it";
+        let is_pattern = |it: &String| !it.is_empty() && !it.contains('\n');
+        found([
+            (
+                !is_name(group) || !is_name(name),
+                ("to", "is not a target", "write `GROUP/NAME` of a `backuptarget`"),
+            ),
+            (
+                is_dump && self.dump.is_empty(),
+                (
+                    "dump",
+                    "is required with `mode: dump`",
+                    "for example `[pg_dumpall, -U, postgres]`",
+                ),
+            ),
+            (
+                is_dump && self.load.is_empty(),
+                ("load", "is required with `mode: dump`", "for example `[psql, -U, postgres]`"),
+            ),
+            (!is_dump && !self.dump.is_empty(), ("dump", "has no effect in this mode", needs_dump)),
+            (!is_dump && !self.load.is_empty(), ("load", "has no effect in this mode", needs_dump)),
+            (
+                self.pause_limit().is_zero(),
+                ("maxPause", "must not be 0", "`mode: live` never pauses"),
+            ),
+            (
+                self.exclude.len() > 100 || !self.exclude.iter().all(is_pattern),
+                ("exclude", "is invalid", "write up to 100 patterns of one line each"),
+            ),
+        ])
+    }
+}
+
+impl BackupTargetSpec {
+    /// Returns the image that has restic.
+    pub fn restic_image(&self) -> &str {
+        if self.image.is_empty() { RESTIC_IMAGE } else { &self.image }
+    }
+
+    /// Returns whether it is a directory of each node.
+    pub fn is_directory(&self) -> bool {
+        self.url.starts_with('/')
+    }
+
+    /// Returns its mistakes, without any of its values. A template is checked once it is rendered.
+    pub fn mistakes(&self) -> impl Iterator<Item = Mistake> {
+        let is_url = self.is_directory()
+            || self.url.starts_with("((")
+            || BACKENDS.iter().any(|it| self.url.len() > it.len() && self.url.starts_with(it));
+        let is_sftp = self.url.starts_with("sftp:");
+        let urls = "write `s3:https://HOST/BUCKET`, `sftp:USER@HOST:/PATH`, `rest:https://HOST` or `/DIRECTORY`";
+        let is_variable = |it: &String| it.contains('=');
+        found([
+            (!is_url, ("url", "is not in restic's notation", urls)),
+            (
+                self.password.is_empty(),
+                ("password", "is empty", "choose one, and keep a copy outside the cluster"),
+            ),
+            (
+                !self.envs.iter().all(is_variable),
+                ("envs", "has an entry without `=`", "write `KEY=VALUE`"),
+            ),
+            (
+                is_sftp && self.ssh_key.is_empty(),
+                ("sshKey", "is required for SFTP", "give a private key without a passphrase"),
+            ),
+            (
+                is_sftp && self.known_hosts.is_empty(),
+                ("knownHosts", "is required for SFTP", "give the output of `ssh-keyscan HOST`"),
+            ),
+        ])
+    }
+}

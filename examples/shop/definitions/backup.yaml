@@ -1,0 +1,10 @@
+# A directory is enough to try backups. Real ones belong on another machine: `s3:https://HOST/BUCKET`.
+prefix: simplecontainer.io/v1
+kind: backuptarget
+meta:
+  group: shop
+  name: backups
+spec:
+  url: /var/tmp
+  password: (( lookup "secret/shop/db:password" ))
+  image: smr-examples/restic:1
