@@ -153,6 +153,10 @@ impl Drill<'_> {
         self.prepare(project)?;
         self.must(&self.projects[project].deploy_line())?;
         self.projects[project].is_deployed = true;
+        // It is no longer right after an automatic rollback, when rolling back succeeds as a no-op.
+        for service in &mut self.projects[project].services {
+            service.previous.take_if(|it| *it == service.release);
+        }
         let mut services = 0..self.projects[project].services.len();
         services.try_for_each(|service| self.check_ready(Target { project, service, variant: 0 }))
     }

@@ -93,6 +93,10 @@ mod long {
             "shop=stack:web; rollback shop/web; unpullable-release shop/web",
             // `--wait` waited for the rollout of a config to an orphan that it had removed.
             "shop=compose:database; unhealthy-release shop/database; rename shop/database",
+            // A restricted worker could not give up the volume of a removed service's image.
+            "workers shop=stack:cache; rename shop/cache",
+            // A release that ran only on restricted workers had no digest.
+            "workers shop=compose:web; drain n1; moved-tag shop/web; partition n2",
         ];
 
         /// Returns sequences whose seeds follow from the commit. An upgrade is left out unless its

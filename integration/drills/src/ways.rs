@@ -114,7 +114,10 @@ impl Project {
             Way::Definitions => format!("smrctl remove {name}/app.yaml {WAIT}"),
             Way::Compose => format!("smrctl remove {name}/compose.yaml {WAIT}"),
             Way::GitOps => format!("smrctl remove gitops/{name}/main --yes {WAIT}"),
-            Way::Stack => format!("docker stack rm --detach=false {name}"),
+            // The client's own wait counts a stopped task again in each poll, and so can end early.
+            Way::Stack => format!(
+                "docker stack rm --detach=false {name} && while docker stack ps -q {name} >/dev/null 2>&1; do sleep 0.2; done"
+            ),
             Way::ComposeUp => format!("docker compose -f {name}/compose.yaml down"),
             Way::Run => {
                 let names: Vec<&str> = self.services.iter().map(|it| it.name.as_str()).collect();

@@ -183,7 +183,9 @@ impl Worker<'_> {
             value.map(|it| parse(&key, it)).transpose()?.unwrap_or_default();
         let is_foreign = |it: &&LocatedVolume| it.node != self.id;
         let is_known = |it: &LocatedVolume| {
-            stored.iter().any(|known| *known == LocatedVolume { facts: known.facts, ..it.clone() })
+            let is_it =
+                |known: LocatedVolume| known == LocatedVolume { facts: known.facts, ..it.clone() };
+            stored.iter().any(|known| is_it(known.clone()) || is_it(known.clone().detached()))
         };
         if !stored.iter().filter(is_foreign).eq(wanted.volumes.iter().filter(is_foreign))
             || wanted.volumes.len() > stored.len()

@@ -32,8 +32,8 @@ fn stop_and_start(drill: &mut Drill, target: Target) -> Result<()> {
 fn restart(drill: &mut Drill, target: Target) -> Result<()> {
     let (way, service) = (drill.project(target).way, drill.service(target));
     service.is_previous_adjacent = false;
-    // For Swarm, a forced update is a change like any other.
-    service.previous.take_if(|_| way == Way::Stack);
+    // For Swarm, a forced update is a change like any other. Nor is it right after a rollback any more.
+    service.previous.take_if(|it| way == Way::Stack || *it == service.release);
     start(drill, target, "restart")
 }
 
