@@ -44,7 +44,7 @@ impl Listed {
         value.unwrap_or_default()
     }
 
-    /// Returns it as users see it. Whoever can write to the target has chosen its texts.
+    /// Returns it as users see it. Its strings come from the target, so they are filtered and truncated.
     pub fn view(&self) -> Snapshot {
         let short =
             |text: &str, limit| text.chars().filter(char::is_ascii_graphic).take(limit).collect();
@@ -83,7 +83,7 @@ impl Listing {
         self.0.iter().filter(|it| it.has(COMPLETE) || it.has(BEFORE_RESTORE))
     }
 
-    fn of<'a>(
+    fn tagged<'a>(
         &'a self,
         series: &'a Series,
         tag: &'a str,
@@ -111,7 +111,7 @@ impl Listing {
 
     /// Returns the latest backup of a series.
     pub fn latest<'a>(&'a self, series: &'a Series) -> Option<&'a Listed> {
-        self.of(series, COMPLETE).next_back()
+        self.tagged(series, COMPLETE).next_back()
     }
 
     /// Returns the backup that the next one may take unchanged files from. A `live` one may have an
@@ -122,12 +122,12 @@ impl Listing {
             BackupMode::Live => mode == BackupMode::Live,
             BackupMode::Dump => false,
         };
-        self.of(series, COMPLETE).rfind(serves).map(|it| it.id.as_str())
+        self.tagged(series, COMPLETE).rfind(serves).map(|it| it.id.as_str())
     }
 
     /// Returns the ids of what first passes and failed backups of a series have left.
     pub fn leftovers<'a>(&'a self, series: &'a Series) -> impl Iterator<Item = String> + 'a {
-        self.of(series, PARTIAL).filter(|it| !it.has(COMPLETE)).map(|it| it.id.clone())
+        self.tagged(series, PARTIAL).filter(|it| !it.has(COMPLETE)).map(|it| it.id.clone())
     }
 }
 

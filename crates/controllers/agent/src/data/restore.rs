@@ -72,6 +72,11 @@ impl Operation<'_> {
             snapshot.paths.iter().map(|it| format!("--include={}", it.replacen("/data", "", 1))),
         );
         self.restic(&arguments).await?;
+        // restic also succeeds if its patterns match nothing.
+        let find = ["sh", "-c", "find /data -type f | head -n 1"].map(str::to_owned);
+        if snapshot.view().bytes > 0 && self.in_helper(&find).await?.is_empty() {
+            return Err("restic has restored no file of the snapshot".to_owned());
+        }
         self.in_helper(&[words("sync -f"), snapshot.paths.clone()].concat()).await.map(drop)
     }
 

@@ -49,7 +49,7 @@ impl Run<'_> {
         self.finish_with(end, Some((step, snapshots))).await;
     }
 
-    /// Stores each step. Without a quorum, the operation goes on unseen.
+    /// Stores each step. Without a quorum, the operation continues but reports no progress.
     async fn report(&self, mut steps: watch::Receiver<String>) -> std::convert::Infallible {
         loop {
             sleep(REPORT_INTERVAL).await;
