@@ -2,6 +2,7 @@
 
 mod databases;
 mod faults;
+mod reports;
 mod ways;
 
 use std::time::Duration;
@@ -32,12 +33,12 @@ fn files(backup: &str) -> String {
     )
 }
 
-fn sh(client: &Client, replica: &str, script: &str) -> Result<String> {
+pub(crate) fn sh(client: &Client, replica: &str, script: &str) -> Result<String> {
     client.ok(&["exec", &format!("containers/{replica}"), "--", "sh", "-c", script])
 }
 
 /// Runs `smrctl volume VERB OBJECT --wait`.
-fn operate(client: &Client, verb: &str, object: &str, more: &[&str]) -> Result<String> {
+pub(crate) fn operate(client: &Client, verb: &str, object: &str, more: &[&str]) -> Result<String> {
     let done = client.ok(&[&["volume", verb, object, "--wait"], more].concat());
     done.with_context(|| {
         let ids = client.ok(&["operation", "ls", "-o", "name"]).unwrap_or_default();
@@ -50,7 +51,12 @@ fn snapshots(client: &Client, object: &str) -> Result<Vec<Value>> {
 }
 
 /// Waits until the output of a command has a text, or no longer has it.
-fn wait_output(client: &Client, command: &[&str], text: &str, is_there: bool) -> Result<()> {
+pub(crate) fn wait_output(
+    client: &Client,
+    command: &[&str],
+    text: &str,
+    is_there: bool,
+) -> Result<()> {
     wait(&format!("`{text}` in {command:?}"), LIMIT, || {
         let output = client.ok(command).map_err(|it| it.to_string())?;
         if output.contains(text) == is_there { Ok(()) } else { Err(output) }

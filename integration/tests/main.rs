@@ -46,6 +46,7 @@ mod jobs;
 mod kernel_wireguard;
 mod lab;
 mod machines;
+mod moves;
 mod network;
 mod nix;
 mod overlay;

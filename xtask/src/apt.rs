@@ -61,6 +61,8 @@ pub(crate) const TESTS: &[Tool] = &[
     ("lighttpd", "lighttpd"),
     ("haproxy", "haproxy"),
     ("rclone", "rclone"),
+    ("rsync", "rsync"),
+    ("setfacl", "acl"),
     ("sshd", "openssh-server"),
     ("faketime", "faketime"),
     ("etcd", "etcd-server"),

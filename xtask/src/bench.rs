@@ -25,6 +25,7 @@ mod stats;
 mod swarm;
 mod traffic;
 mod vip;
+mod volume_move;
 
 use std::{env, path::PathBuf};
 
@@ -42,7 +43,7 @@ const STORE: &[apt::Tool] = &[("etcd", "etcd-server"), ("strace", "strace")];
 
 /// The names of all benchmarks.
 const NAMES: &str = "deploy, restart, api, idle, store, raft, schedule, failover, spread, idle-cluster, \
-                     overlay, vip, ingress, http, dns, docker, services, gitops, workers, backup and dashboard";
+                     overlay, vip, ingress, http, dns, docker, services, gitops, workers, backup, move and dashboard";
 
 /// Runs one benchmark. `rest` holds its arguments; `failover --alone` skips the comparison with
 /// Swarm.
@@ -81,6 +82,7 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "idle" => idle::idle(&lab()?),
         "gitops" => gitops::gitops(&lab()?),
         "failover" => failover::failover(&rig()?, rest.contains(&"--alone")),
+        "move" => volume_move::volume_move(&rig()?),
         "spread" => spread::spread(&rig()?),
         "services" => services::services(&rig()?, rest),
         "idle-cluster" => idle_cluster::idle_cluster(&rig()?),

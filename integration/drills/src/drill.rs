@@ -28,6 +28,8 @@ pub(crate) struct Drill<'a> {
     /// Set while an operation on a node runs at the same time. Its sender is dropped when that ends.
     pub(crate) overlap: Option<Receiver<()>>,
     pub(crate) last_version: u32,
+    /// Whether the sequence has steps that work on the data of databases.
+    pub(crate) protects_data: bool,
 }
 
 /// The indexes of a project and of one of its services.
@@ -90,6 +92,7 @@ impl Drill<'_> {
             is_on_swarm: self.operator.is_on_swarm(),
             secret_name,
             services,
+            protects_data: self.protects_data,
             is_deployed: false,
         });
         for service in 0..applications.len() {

@@ -6,7 +6,11 @@ use crate::{
     applications::{APPLICATIONS, Application},
     coverage::{Combination, combinations},
     hosts::HOSTS,
-    operations::{OPERATIONS, Operation, UPGRADE, release_of, was_deployable},
+    operations::{
+        OPERATIONS, Operation, UPGRADE,
+        data::{self, DATA_OPERATIONS},
+        release_of, was_deployable,
+    },
     sequence::{ProjectPlan, Sequence, Step},
     ways::Way,
 };
@@ -59,6 +63,41 @@ impl Sequence {
                 step.during.get_or_insert(others[(seed / 3 % others.len() as u64) as usize]);
             }
             sequence.steps.push(step);
+        }
+        sequence
+    }
+
+    /// Returns the sequence of a seed for real hosts, where two of its steps work on a database's data.
+    pub fn generate_with_data(seed: u64) -> Self {
+        let (mut sequence, mut random) = (Self::generate(seed), Random::new(!seed));
+        let Some(database) = APPLICATIONS.iter().find(|it| data::applies(Way::Definitions, it))
+        else {
+            return sequence;
+        };
+        // An old release has none of it.
+        if sequence.release().is_some() {
+            return sequence;
+        }
+        if !sequence
+            .projects
+            .iter()
+            .any(|it| it.applications.contains(&database) && data::applies(it.way, database))
+        {
+            let ways: Vec<Way> =
+                Way::ALL.into_iter().filter(|it| data::applies(*it, database)).collect();
+            sequence.projects.push(ProjectPlan {
+                name: "data".to_owned(),
+                way: *random.pick(&ways),
+                applications: vec![database],
+            });
+        }
+        for turn in [seed, seed.wrapping_add(2)] {
+            let step = sequence.step(
+                &mut random,
+                Some(DATA_OPERATIONS[turn as usize % DATA_OPERATIONS.len()]),
+                database,
+            );
+            sequence.steps.insert(random.below(STEPS) as usize + 1, step);
         }
         sequence
     }

@@ -90,7 +90,11 @@ impl fmt::Display for Violation {
 impl std::error::Error for Violation {}
 
 /// Returns a violation unless a condition holds.
-fn require(holds: bool, rule: Rule, detail: impl FnOnce() -> String) -> Result<(), Violation> {
+pub(crate) fn require(
+    holds: bool,
+    rule: Rule,
+    detail: impl FnOnce() -> String,
+) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(Violation::new(rule, detail())) }
 }
 

@@ -31,8 +31,11 @@ fn run() -> Result<()> {
         _ => (Engines::Memory, 300),
     };
     let (mut campaign, mut first, mut given) = (Campaign::new(engines)?, 1, Vec::new());
-    let generate =
-        if engines == Engines::Swarm { Sequence::generate_for_swarm } else { Sequence::generate };
+    let generate = match engines {
+        Engines::Memory => Sequence::generate,
+        Engines::Real => Sequence::generate_with_data,
+        Engines::Swarm => Sequence::generate_for_swarm,
+    };
     let mut words = env::args().skip(1);
     while let Some(word) = words.next() {
         let mut number = || {

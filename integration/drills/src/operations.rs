@@ -1,6 +1,7 @@
 //! What an operator does, and what happens to a machine. Each file adds its operations to [`OPERATIONS`].
 
 mod broken_release;
+pub(crate) mod data;
 mod drain;
 mod membership;
 mod moved_tag;

@@ -26,6 +26,8 @@ pub(crate) struct Project {
     /// The `name:` of its secret in a Compose file.
     pub(crate) secret_name: Option<String>,
     pub(crate) services: Vec<Service>,
+    /// Whether its database has a job, a backup and a standby.
+    pub(crate) protects_data: bool,
     pub(crate) is_deployed: bool,
 }
 

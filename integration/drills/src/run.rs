@@ -17,7 +17,7 @@ use crate::{
     drill::{Drill, Target},
     hosts::{Engines, HOSTS, Hosts},
     judge::{Expectation, Judge, Rule, Violation, service_key},
-    operations::{Action, Impact, NodeStep, Operation, was_deployable},
+    operations::{Action, Impact, NodeStep, Operation, data, was_deployable},
     operator::{Operator, Record},
     project::Project,
     registry::{OUTSIDE, Registry, Server},
@@ -65,6 +65,13 @@ pub(crate) fn run(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Resu
 
 fn run_once(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Result<Record, Failure> {
     let (mut steps, mut record) = (0, Record::default());
+    if sequence.works_on_data() && campaign.engines != Engines::Real {
+        return Err(Failure {
+            steps,
+            error: anyhow!("its steps on data need `--real`"),
+            script: String::new(),
+        });
+    }
     let result = with_hosts(campaign, |hosts, drill| {
         let (operator, judge) = (drill.operator, drill.judge);
         let result = thread::scope(|scope| {
@@ -116,6 +123,7 @@ fn with_hosts(
         expectation: Expectation { members: (1..HOSTS).collect(), absent: None },
         overlap: None,
         last_version: 0,
+        protects_data: false,
     };
     work(&mut Hosts::new(&rig, &operator, &registry, &campaign.binary)?, &mut drill)
 }
@@ -159,6 +167,10 @@ fn play(
             .form(&release.map_or_else(|| hosts.binary.to_owned(), ReleasedCommit::binary_path))?;
         drill.operator.write("login.yaml", LOGIN)?;
         drill.operator.must("smrctl apply login.yaml")?;
+    }
+    if sequence.works_on_data() {
+        drill.protects_data = true;
+        data::prepare(drill.operator)?;
     }
     // What an old release cannot deploy follows its upgrade.
     let (first, later): (Vec<_>, Vec<_>) = sequence.projects.iter().partition(|plan| {
@@ -225,6 +237,15 @@ fn take(step: &Step, hosts: &mut Hosts, drill: &mut Drill) -> Result<()> {
     match on_node {
         None => act_on_service(step, drill)?,
         Some(operation) if step.during.is_some() => overlap(step, operation, host, hosts, drill)?,
+        // No rows are written meanwhile, so the standbys must have all of them.
+        Some(operation) if *operation == data::FAILOVER => {
+            let mut rows = std::mem::take(&mut drill.judge.knowledge().rows);
+            act_on_node(
+                operation,
+                &mut NodeStep { hosts, host, pinned: Vec::new(), while_absent: &mut || Ok(()) },
+            )?;
+            drill.judge.knowledge().rows.append(&mut rows);
+        }
         Some(operation) => {
             let pinned = pinned_hosts(drill);
             let while_absent = &mut || {

@@ -8,7 +8,7 @@ use smr_integration::ReleasedCommit;
 
 use crate::{
     applications::{APPLICATIONS, Application},
-    operations::{OPERATIONS, Operation, UPGRADE, release_of},
+    operations::{OPERATIONS, Operation, UPGRADE, data::DATA_OPERATIONS, release_of},
     ways::Way,
 };
 
@@ -48,6 +48,11 @@ pub(crate) struct Step {
 }
 
 impl Sequence {
+    /// Returns whether it has a step that needs real engines.
+    pub(crate) fn works_on_data(&self) -> bool {
+        self.steps.iter().any(|it| DATA_OPERATIONS.contains(&it.operation))
+    }
+
     /// Returns `seed-N`, or a hash of a sequence that was not generated.
     pub fn name(&self) -> String {
         let hash = || format!("{:.8x}", Sha256::digest(self.to_string()));
@@ -148,7 +153,12 @@ fn application(name: &str) -> Result<&'static Application> {
 }
 
 fn operation(name: Option<&str>) -> Result<&'static Operation> {
-    named("operation", name.unwrap_or_default(), OPERATIONS.iter().copied(), |it| it.name)
+    named(
+        "operation",
+        name.unwrap_or_default(),
+        OPERATIONS.iter().chain(DATA_OPERATIONS).copied(),
+        |it| it.name,
+    )
 }
 
 fn project(text: &str) -> Result<ProjectPlan> {

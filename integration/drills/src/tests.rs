@@ -26,7 +26,7 @@ fn the_default_seeds_cover_every_pair_and_combination() {
 #[test]
 fn every_generated_sequence_is_valid_and_can_be_read_back() {
     for seed in (1..300).chain([u64::MAX]) {
-        let sequence = Sequence::generate(seed);
+        let sequence = Sequence::generate_with_data(seed);
         let read: Sequence = sequence.to_string().parse().unwrap();
         assert_eq!(Sequence { seed: Some(seed), ..read }, sequence);
     }
@@ -101,10 +101,10 @@ mod long {
 
         /// Returns sequences whose seeds follow from the commit. An upgrade is left out unless its
         /// release is cached, because that takes minutes to build.
-        fn new_sequences(count: u64) -> Vec<Sequence> {
+        fn new_sequences(count: u64, generate: fn(u64) -> Sequence) -> Vec<Sequence> {
             let head = Command::new("git").args(["rev-parse", "HEAD"]).output().unwrap().stdout;
             let digits = String::from_utf8_lossy(head.get(..7).unwrap_or(b"1"));
-            let sequences = (u64::from_str_radix(&digits, 16).unwrap()..).map(Sequence::generate);
+            let sequences = (u64::from_str_radix(&digits, 16).unwrap()..).map(generate);
             let can_run = |it: &Sequence| it.release().is_none_or(|old| old.binary_path().exists());
             sequences.filter(can_run).take(count as usize).collect()
         }
@@ -118,7 +118,7 @@ mod long {
         #[test]
         fn new_seeds_pass_in_memory() {
             let Some(campaign) = campaign(Engines::Memory) else { return };
-            campaign.run(&new_sequences(24)).unwrap();
+            campaign.run(&new_sequences(24, Sequence::generate)).unwrap();
         }
 
         #[test]
@@ -130,7 +130,7 @@ mod long {
         #[test]
         fn new_seeds_pass_on_real_hosts() {
             let Some(campaign) = campaign(Engines::Real) else { return };
-            campaign.run(&new_sequences(2)).unwrap();
+            campaign.run(&new_sequences(2, Sequence::generate_with_data)).unwrap();
         }
     }
 

@@ -173,7 +173,7 @@ mod long {
 #[test]
 fn a_write_through_mmap_between_the_passes_is_in_the_backup() -> Result<()> {
     // The first byte makes the page dirty before the first pass reads it, so the second changes no
-    // timestamp.
+    // timestamp. Another test's `sync` in between hides a fault, so run it alone after a change.
     const WRITER: &str = "import mmap, os, sys, time
 os.chdir(sys.argv[1])
 file = open('mapped', 'r+b'); pages = mmap.mmap(file.fileno(), 0)

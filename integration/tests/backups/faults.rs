@@ -1,9 +1,10 @@
 //! Backups and restores that are interrupted.
 
-use std::{fs, path::PathBuf};
+use std::{fs, io::Write as _, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result};
-use smr_integration::{BackupServer, Cluster, Lab, Node, Rig, wait};
+use serde_json::Value;
+use smr_integration::{BackupServer, Cluster, Lab, Node, Rig, pace, wait};
 
 use super::{LIMIT, files, operate, sh, snapshots, start, wait_output};
 
@@ -98,6 +99,62 @@ fn no_fault_leaves_the_service_still(mode: &str, state: &str) -> Result<()> {
     wait_output(&node, &["alerts", "-o", "json"], "volume.backup", false)
 }
 
+/// Kills smr or the engine at ever later moments of a backup and a restore, and so in each of their steps.
+fn no_moment_is_unsafe(kills_engine: bool) -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (mut node, _server) = start(&lab)?;
+    node.apply(&files("keep: {last: 1}"))?;
+    let fill = "head -c 20000000 /dev/urandom > /data/file; md5sum /data/file";
+    let saved = sh(&node, REPLICA, fill)?;
+    operate(&node, "backup", "shop/files", &[])?;
+    for command in ["volume backup shop/files", "volume restore shop/files --yes"] {
+        for delay in (0..).map(|it| Duration::from_millis(500) * (1 + it * it / 3 + it)) {
+            let current =
+                if command.contains("restore") { sh(&node, REPLICA, fill)? } else { saved.clone() };
+            let id = node.ok(&command.split(' ').collect::<Vec<_>>())?;
+            pace(delay);
+            let runs: Value =
+                serde_json::from_str(&node.ok(&["operation", "inspect", id.trim()])?)?;
+            if runs[0]["state"] == "completed" {
+                break;
+            }
+            if kills_engine {
+                lab.kill_dockerd()?;
+                lab.start_dockerd()?;
+            } else {
+                node.kill()?;
+                node.restart()?;
+            }
+            let ended = node.smrctl(&["operation", "wait", id.trim()])?;
+            let context = || format!("{} at {delay:?}, {}: {ended:?}", id.trim(), runs[0]["step"]);
+            let _ = writeln!(std::io::stderr(), "{}", context());
+            if ended.code != 0 {
+                wait_output(&node, &["alerts", "-o", "json"], id.trim(), true)
+                    .with_context(context)?;
+            }
+            let found =
+                wait("the service", LIMIT, || match sh(&node, REPLICA, "md5sum /data/file") {
+                    Ok(sum) => Ok(Some(sum)),
+                    _ if node
+                        .ok(&["ps", "-o", "json"])
+                        .is_ok_and(|it| it.contains("is not complete")) =>
+                    {
+                        Ok(None)
+                    }
+                    Err(error) => Err(error.to_string()),
+                });
+            match found.with_context(context)? {
+                Some(sum) => assert!(sum == saved || sum == current, "{}", context()),
+                None => drop(operate(&node, "restore", "shop/files", &["--yes"])?),
+            }
+        }
+    }
+    wait("the restored data", LIMIT, || match sh(&node, REPLICA, "md5sum /data/file") {
+        Ok(sum) if sum == saved => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+}
+
 mod long {
     use super::*;
 
@@ -109,6 +166,41 @@ mod long {
     #[test]
     fn no_fault_leaves_the_service_stopped() -> Result<()> {
         no_fault_leaves_the_service_still("stop", "exited")
+    }
+
+    #[test]
+    fn smr_may_die_in_any_step() -> Result<()> {
+        no_moment_is_unsafe(false)
+    }
+
+    #[test]
+    fn the_engine_may_die_in_any_step() -> Result<()> {
+        no_moment_is_unsafe(true)
+    }
+
+    #[test]
+    fn a_full_target_fails_the_backup_and_keeps_the_last_one() -> Result<()> {
+        let Some(lab) = Lab::require() else { return Ok(()) };
+        let (node, _server) = start(&lab)?;
+        // The engine mounts this small disk, and keeps it mounted for the other container.
+        let docker = |arguments: &str| lab.docker_cli().args(arguments.split(' ')).output();
+        docker("volume create -o type=tmpfs -o device=tmpfs -o o=size=8m small")?;
+        docker("run -d -v small:/small busybox sleep 3600")?;
+        let disk = String::from_utf8(docker("volume inspect -f {{.Mountpoint}} small")?.stdout)?;
+        let spec = format!("{{url: {}, password: secret-words}}", disk.trim());
+        node.apply(&format!(
+            "kind: backuptarget\nmeta: {{group: ops, name: offsite}}\nspec: {spec}\n"
+        ))?;
+        node.apply(&files("keep: {last: 1}"))?;
+        sh(&node, REPLICA, "echo good > /data/file")?;
+        operate(&node, "backup", "shop/files", &[])?;
+        sh(&node, REPLICA, "head -c 20000000 /dev/urandom > /data/file")?;
+        let failed = node.smrctl(&["volume", "backup", "shop/files", "--wait"])?;
+        assert!(failed.code != 0 && failed.stderr.contains("no space"), "{failed:?}");
+        wait_output(&node, &["alerts", "-o", "json"], "no space", true)?;
+        wait_state(&lab, "running")?;
+        assert_eq!(snapshots(&node, "shop/files")?.len(), 1);
+        Ok(())
     }
 
     #[test]

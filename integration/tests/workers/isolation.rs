@@ -92,6 +92,7 @@ fn every_route_of_every_port_refuses_a_worker() -> Result<()> {
             "register",
             "images",
             "image",
+            "volume",
             "worker/request",
             "worker/feed",
         ];

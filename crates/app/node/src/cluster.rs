@@ -100,6 +100,7 @@ pub(crate) struct PeerNetwork {
     pub(crate) membership: MembershipCache,
     pub(crate) engine: Arc<OnceLock<watch::Receiver<EngineStatus>>>,
     pub(crate) images: Arc<OnceLock<OwnImages>>,
+    pub(crate) copies: Arc<OnceLock<smr_agent::CopyReceiver>>,
     /// The engine that receives the requests which other nodes relay.
     pub(crate) relay_target: Arc<OnceLock<Arc<dyn smr_engine::ContainerEngine>>>,
     pub(crate) dns_revisions: Arc<OnceLock<AppliedRevisions>>,
@@ -135,7 +136,7 @@ pub(crate) fn connect_peers(
     membership.refresh(control)?;
     let engine = Arc::new(OnceLock::new());
     let dns_revisions = Arc::new(OnceLock::new());
-    let images = Arc::new(OnceLock::new());
+    let (images, copies) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
     let relay_target = Arc::new(OnceLock::new());
     let relay = tower::service_fn({
         let target = Arc::clone(&relay_target);
@@ -161,6 +162,7 @@ pub(crate) fn connect_peers(
         lifetime: config.certificates.node,
         engine: Arc::clone(&engine),
         images: Arc::clone(&images),
+        copies: Arc::clone(&copies),
         dns_revisions: Arc::clone(&dns_revisions),
     };
     let listener = if config.cluster.listen.is_empty() {
@@ -191,6 +193,7 @@ pub(crate) fn connect_peers(
         membership,
         engine,
         images,
+        copies,
         relay_target,
         dns_revisions,
         claims: claims.clone(),

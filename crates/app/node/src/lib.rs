@@ -4,6 +4,7 @@
 //! with plain data or through a trait that the consumer declares.
 
 mod cluster;
+mod copy_transport;
 mod dashboard;
 mod disk;
 mod former_membership;

@@ -214,6 +214,8 @@ pub(crate) struct NodeService {
     pub(crate) engine: Arc<OnceLock<watch::Receiver<EngineStatus>>>,
     /// The engine's images, set once the engine client exists.
     pub(crate) images: Arc<OnceLock<OwnImages>>,
+    /// Receives copies of volumes, once the agent has started.
+    pub(crate) copies: Arc<OnceLock<smr_agent::CopyReceiver>>,
     /// The revision of this node's DNS answers, set once it serves DNS.
     pub(crate) dns_revisions: Arc<OnceLock<AppliedRevisions>>,
     pub(crate) dispatcher: Dispatcher,
@@ -340,6 +342,18 @@ impl Service for NodeService {
             worker::check_image_request(&self.control, from, &request, images).await?;
         }
         images.open(&request).await
+    }
+
+    async fn volume_pass(
+        &self,
+        from: u64,
+        request: &str,
+        body: ImageStream,
+    ) -> Result<ImageStream, ServiceError> {
+        let receiver = self.copies.get().ok_or(ServiceError("the node is starting".to_owned()))?;
+        let request = serde_json::from_str(request)
+            .map_err(|_| ServiceError("the request cannot be parsed".to_owned()))?;
+        receiver.serve(from, request, body).await.map_err(ServiceError)
     }
 
     async fn worker_request(&self, from: &Caller, body: Vec<u8>) -> Result<Vec<u8>, ServiceError> {

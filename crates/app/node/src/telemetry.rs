@@ -103,7 +103,7 @@ fn write_gitops_metrics(control: &Control, text: &mut String) {
     }
 }
 
-/// Writes when each job last succeeded, and the age of each replica's backup.
+/// Writes when each job last succeeded, and the age of each replica's backup and standby.
 fn write_job_metrics(control: &Control, text: &mut String) {
     let control = control.with_stale_reads(true);
     let Some(Ok(list)) = smr_operations::Operations(&control).jobs().now_or_never() else { return };
@@ -121,9 +121,19 @@ fn write_job_metrics(control: &Control, text: &mut String) {
                 writeln!(backups, "smr_backup_age_seconds{{{labels}}} {}", now - time.as_second());
         }
     }
-    for (name, lines) in
-        [("smr_job_last_success_seconds", jobs), ("smr_backup_age_seconds", backups)]
-    {
+    let mut standbys = String::new();
+    for copy in smr_operations::Operations(&control).copy_views().unwrap_or_default() {
+        let Some(time) = copy.as_of.filter(|_| copy.state == "standby") else { continue };
+        let labels =
+            format!("group=\"{}\",replica=\"{}\",node=\"{}\"", copy.group, copy.replica, copy.node);
+        let _ =
+            writeln!(standbys, "smr_standby_age_seconds{{{labels}}} {}", now - time.as_second());
+    }
+    for (name, lines) in [
+        ("smr_job_last_success_seconds", jobs),
+        ("smr_backup_age_seconds", backups),
+        ("smr_standby_age_seconds", standbys),
+    ] {
         if !lines.is_empty() {
             let _ = write!(text, "# TYPE {name} gauge\n{lines}");
         }

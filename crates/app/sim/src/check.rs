@@ -71,6 +71,12 @@ pub enum Check {
     WorkersStayReady,
     /// A due time of a schedule starts at most one run.
     RunOnce,
+    /// Only the node with the data accepts writes, unless a user has failed over.
+    OneWriter,
+    /// A move loses no write, and a failover none before the moment of its standby.
+    NothingLost,
+    /// A replica starts only on data that it had at one moment.
+    NoHalfCopy,
 }
 
 /// A violated invariant.

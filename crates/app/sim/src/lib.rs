@@ -16,6 +16,7 @@ mod check;
 mod checks;
 mod connections;
 mod context;
+mod copies;
 mod disk;
 mod engine;
 mod faults;
@@ -43,6 +44,7 @@ mod world;
 
 pub use bug::Bug;
 pub use check::{Check, Failure};
+pub use copies::volume_copies;
 pub use ingress::ConnectionCounts;
 pub use jobs::scheduled_job;
 pub use scenarios::{lost_link, lost_links, power_cut, stale_read};

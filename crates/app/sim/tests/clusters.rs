@@ -216,6 +216,24 @@ fn each_bug_around_restricted_workers_is_caught() {
 }
 
 #[test]
+fn moves_and_failovers_keep_the_data_and_each_shortcut_is_caught() {
+    let of = |seed, bug| {
+        smr_sim::volume_copies(&Options { seed, steps: 10_000, bug, ..Options::default() })
+    };
+    (0..100)
+        .for_each(|seed| assert!(of(seed, None).unwrap_or_else(|it| panic!("{seed}: {it}")) > 10));
+    for (bug, checks) in [
+        (Bug::SwitchEarly, &[Check::OneWriter, Check::NothingLost][..]),
+        (Bug::ForgetFence, &[Check::OneWriter, Check::NothingLost]),
+        (Bug::SkipLastPass, &[Check::NothingLost, Check::NoHalfCopy]),
+        (Bug::TornStandby, &[Check::NoHalfCopy]),
+    ] {
+        let found = (0..20).find_map(|seed| of(seed, Some(bug)).err());
+        assert!(found.as_ref().is_some_and(|it| checks.contains(&it.check)), "{bug:?}: {found:?}");
+    }
+}
+
+#[test]
 fn a_due_time_runs_once_and_running_it_twice_is_caught() {
     let of = |seed, bug| {
         smr_sim::scheduled_job(&Options { seed, steps: 2000, bug, ..Options::default() })

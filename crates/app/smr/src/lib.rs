@@ -8,6 +8,9 @@ use smr_cli::{Hooks, StoredMember, StoredNodeState, UninstalledVolumes};
 
 /// Runs the program with the process's arguments, reporting itself as `version`.
 pub fn run(version: &'static str) -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|it| it == smr_copier::ARGUMENT) {
+        return smr_copier::main(std::env::args().nth(2).as_deref());
+    }
     smr_wire::set_program_version(version);
     let starts_node = std::env::args_os().nth(1).is_some_and(|command| command == "start");
     if std::process::id() == 1 && starts_node {

@@ -215,6 +215,14 @@ impl Client {
         self.call(&endpoints::START_OPERATION, [], &(), request).await
     }
 
+    /// Fails over to a copy of volumes, or deletes one.
+    pub async fn change_copy(
+        &self,
+        request: &smr_wire::CopyRequest,
+    ) -> Result<smr_wire::CopyView, Error> {
+        self.call(&endpoints::CHANGE_COPY, [], &(), request).await
+    }
+
     /// Returns a job with its runs.
     pub async fn job(&self, key: &smr_model::JobKey) -> Result<smr_wire::JobHistory, Error> {
         self.call(&endpoints::GET_JOB, [&key.group, &key.name, &key.job], &(), ()).await

@@ -22,6 +22,12 @@ impl ClusterAdmin<'_> {
 
     /// Returns the name of an object that depends on every node having `feature`.
     async fn user_of(self, feature: Feature) -> Result<Option<String>, Error> {
+        // An older node would start a replica on a copy.
+        if feature == Feature::VolumeCopies
+            && let Some((replica, _)) = self.control.keys(&smr_keyspace::COPIES)?.first()
+        {
+            return Ok(Some(format!("a copy of the volumes of {replica}")));
+        }
         let services = match feature {
             Feature::ServiceAddresses => self.control.keys(&SERVICE_ADDRESSES)?,
             Feature::StoppedReplicas => self.control.keys(&STOPS)?,
@@ -32,6 +38,7 @@ impl ClusterAdmin<'_> {
             }
             Feature::NewFields
             | Feature::Schedules
+            | Feature::VolumeCopies
             | Feature::Ingress
             | Feature::DockerApi
             | Feature::Failover

@@ -265,10 +265,12 @@ pub(crate) fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSetti
     let mut new = old.clone();
     new.availability = patch.availability.unwrap_or(old.availability);
     let is_drained = new.availability == Availability::Drain;
-    if patch.stop && !is_drained {
+    if (patch.stop || patch.move_volumes) && !is_drained {
         let (value, allowed) = ("true".to_owned(), "only with `drain`".to_owned());
-        return Err(Error::Parameter { name: "stop", value, allowed });
+        let name = if patch.stop { "stop" } else { "moveVolumes" };
+        return Err(Error::Parameter { name, value, allowed });
     }
+    new.moves_volumes = is_drained && (patch.move_volumes || old.moves_volumes);
     new.drained_itself &= patch.availability.is_none();
     new.stops_all = is_drained && (patch.stop || old.stops_all);
     for label in &patch.remove_labels {

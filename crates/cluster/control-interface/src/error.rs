@@ -31,6 +31,14 @@ pub enum Error {
         /// Description of the valid values.
         allowed: String,
     },
+    /// A volume cannot be moved, replaced or deleted like this.
+    #[error("{message}")]
+    VolumeRefused {
+        /// Why not.
+        message: String,
+        /// What to do instead.
+        hint: String,
+    },
     /// No such job.
     #[error("job `{key}` does not exist")]
     NoJob {
@@ -283,6 +291,7 @@ impl Error {
             | Self::NoRollout { .. }
             | Self::NoGeneration { .. } => Code::NotFound,
             Self::Owned { .. }
+            | Self::VolumeRefused { .. }
             | Self::NameTaken { .. }
             | Self::OlderNode { .. }
             | Self::OlderMember { .. }
@@ -328,6 +337,10 @@ impl Error {
                 Some("send YAML or JSON documents with `kind`, `meta` and `spec`".into())
             }
             Self::Parameter { allowed, .. } => Some(format!("use {allowed}")),
+            Self::VolumeRefused { hint, .. } => Some(hint.clone()),
+            Self::NoJob { key } if key.job == smr_model::DataJob::Standby.name() => {
+                Some("give the object a `standby`, such as `standby: {every: 5m}`".to_owned())
+            }
             Self::NoJob { key } if smr_model::DataJob::named(&key.job).is_some() => Some("give the object a `backup`, such as `backup: {to: GROUP/NAME}`".to_owned()),
 Self::NoJob { .. } => Some("`smrctl job ls` lists the jobs".to_owned()),
             Self::NoObject { key } => {

@@ -218,7 +218,7 @@ impl Control {
         object: &DecryptedObject,
         own: &Overrides,
     ) -> Result<(Renderings, BTreeSet<ObjectKey>), Error> {
-        let (names, stored) = (self.node_names()?, StoredObjects(self, OnceCell::new()));
+        let (names, stored) = (self.shared_node_names()?, StoredObjects(self, OnceCell::new()));
         let (mut renderings, mut all) = (Vec::new(), BTreeSet::new());
         for (index, node, _) in self.assigned_replicas(object)? {
             let node = names.get(&node).map_or("", String::as_str);
@@ -227,6 +227,16 @@ impl Control {
             all.extend(used);
         }
         Ok((renderings, all))
+    }
+
+    /// Renders a replica as this node would run it.
+    pub fn render_here(
+        &self,
+        object: &DecryptedObject,
+        index: u32,
+    ) -> Result<Result<Rendered, Reason>, Error> {
+        let (own, stored) = (self.lookups_at(object)?, StoredObjects(self, OnceCell::new()));
+        Ok(render_replica(object, index, self.node_name(), &Overlay(&own, &stored)).0)
     }
 
     /// Returns the index, node and generation of each assigned replica, or else of a first one on
@@ -298,7 +308,7 @@ impl Control {
         let after: Overrides =
             differing().map(|(key, it)| (key.clone(), it.after.clone())).collect();
         let (before, after) = (Overlay(&before, &stored), Overlay(&after, &stored));
-        let names = self.node_names()?;
+        let names = self.shared_node_names()?;
         let changed_lookups = |it: &DecryptedObject, own: &Overrides, index: u32, node: u64| {
             let node = names.get(&node).map_or("", String::as_str);
             let render_with = |known| render_replica(it, index, node, &Overlay(own, known));

@@ -1,7 +1,10 @@
 //! The names and features of all nodes. Every apply needs them, and decoding each node's rows every
 //! time would make it slower with every node.
 
-use std::{collections::BTreeMap, sync::PoisonError};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock, PoisonError},
+};
 
 use futures_util::FutureExt as _;
 use serde::Deserialize;
@@ -19,6 +22,8 @@ pub(crate) struct KnownNodes {
     pub(crate) reported: BTreeMap<u64, String>,
     /// The names in the member records.
     pub(crate) members: BTreeMap<u64, String>,
+    /// Both together, once someone has asked.
+    pub(crate) names: OnceLock<Arc<BTreeMap<u64, String>>>,
 }
 
 /// The nodes, and the changes that they lack yet. A watch has a change before any write or read
@@ -42,6 +47,7 @@ impl KnownNodes {
             (None, Some(id)) => (&mut self.members, id),
             (None, None) => return,
         };
+        self.names.take();
         names.remove(&id);
         names.extend(
             exists.then(|| {

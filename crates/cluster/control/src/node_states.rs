@@ -1,6 +1,7 @@
 //! The node information needed for replica views: names, and which nodes are down.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use smr_keyspace::{STOPS, service_object};
 use smr_model::{Health, ObjectKey, Reason, ReplicaKey, ReplicaStatus, StoppedReplicas};
@@ -32,13 +33,15 @@ impl Control {
 
     /// Returns the names of all known nodes.
     pub fn node_names(&self) -> Result<BTreeMap<u64, String>, Error> {
+        self.shared_node_names().map(Arc::unwrap_or_clone)
+    }
+
+    /// The same without a copy, for what every apply does.
+    pub(crate) fn shared_node_names(&self) -> Result<Arc<BTreeMap<u64, String>>, Error> {
         self.with_nodes(|nodes| {
-            nodes
-                .reported
-                .iter()
-                .chain(&nodes.members)
-                .map(|(id, name)| (*id, name.clone()))
-                .collect()
+            let all =
+                nodes.reported.iter().chain(&nodes.members).map(|(id, name)| (*id, name.clone()));
+            Arc::clone(nodes.names.get_or_init(|| Arc::new(all.collect())))
         })
     }
 }

@@ -111,10 +111,7 @@ impl Control {
 
     /// Warns about other nodes that have a volume with a forgotten volume's name. One may be the
     /// same machine under a new id.
-    pub(crate) fn same_name_warnings(
-        &self,
-        forgotten: &[VolumeView],
-    ) -> Result<Vec<Warning>, Error> {
+    pub fn same_name_warnings(&self, forgotten: &[VolumeView]) -> Result<Vec<Warning>, Error> {
         let (lists, names) = (self.node_volumes()?, self.node_names()?);
         let mut warnings = Vec::new();
         for volume in forgotten {

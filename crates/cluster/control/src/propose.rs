@@ -86,7 +86,7 @@ struct Request<'a> {
     affected: BTreeMap<ObjectKey, LookupImpact>,
     conflicts: ConflictCheck,
     /// Member names, loaded on first use.
-    nodes: OnceLock<BTreeMap<u64, String>>,
+    nodes: OnceLock<std::sync::Arc<BTreeMap<u64, String>>>,
 }
 
 /// A desired definition together with the stored object.
@@ -372,7 +372,7 @@ impl Control {
         &self,
         request: &'r Request<'_>,
     ) -> Result<&'r BTreeMap<u64, String>, Error> {
-        get_or_try_init(&request.nodes, || self.node_names())
+        Ok(get_or_try_init(&request.nodes, || self.shared_node_names())?)
     }
 
     /// Plans one definition.

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use smr_keyspace::{LOCATIONS, OBJECTS, RowKey};
 use smr_model::{
-    Feature, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeClaim, VolumeOrigin,
-    VolumeScope, natural_cmp,
+    Feature, LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeClaim, VolumeOrigin, VolumeScope,
+    natural_cmp,
 };
 use smr_placement::{ClaimCheck, check_claims};
 use smr_state::{Op, RangeQuery};
-use smr_wire::{DeleteResponse, VolumeForgotten, VolumeList, VolumeView, Warning};
+use smr_wire::{DeleteResponse, VolumeList, VolumeView, Warning};
 
-use crate::{Actor, Control, Error};
+use crate::{Control, Error};
 
 /// Why a node must not start a replica with its volumes.
 #[derive(Debug, thiserror::Error)]
@@ -195,84 +195,13 @@ impl Control {
                 .then_with(|| natural_cmp(&replica, &replica_b))
                 .then_with(|| a.mount_point.cmp(&b.mount_point))
         });
-        Ok(VolumeList { revision, stale: self.is_stale(), items: volumes })
-    }
-
-    /// Forgets the data location of a replica, or of all replicas of an object, so that they can
-    /// start on any node without their data. The volumes themselves are not deleted. `source`
-    /// selects one volume; the default is all.
-    ///
-    /// # Errors
-    ///
-    /// Fails if there is no record of the replica or volume.
-    pub async fn forget_volumes(
-        &self,
-        group: &str,
-        name: &str,
-        source: Option<&str>,
-        actor: &Actor,
-    ) -> Result<VolumeForgotten, Error> {
-        self.strict_barrier().await?;
-        let names = self.node_names()?;
-        let is_selected = |volume: &LocatedVolume| {
-            source.is_none_or(|it| it == volume.source || it == volume.mount_point)
-        };
-        let known = self.replica_volumes()?;
-        let known_names =
-            known.keys().filter(|it| it.group == group).map(ReplicaKey::generated_name);
-        let known_names: Vec<String> = known_names.collect();
-        let mut forgotten = Vec::new();
-        for replica in known.into_keys() {
-            let is_match = replica.name == name || replica.generated_name() == name;
-            if replica.group != group || !is_match {
-                continue;
-            }
-            let removed = self.forget_selected(&replica, &is_selected, actor).await?;
-            forgotten.extend(removed.iter().map(|volume| view(&replica, volume, &names)));
-        }
-        if forgotten.is_empty() {
-            let is_known = known_names.iter().any(|it| it == name);
-            let (name, value) = match source {
-                Some(source) if is_known => ("volume", source),
-                _ => ("replica", name),
-            };
-            let allowed = match known_names.as_slice() {
-                [] => format!(
-                    "a replica that has data (group `{group}` has none); see `smrctl volume ls`"
-                ),
-                known => format!(
-                    "a name shown by `smrctl volume ls`; replicas with data in this group: {}",
-                    known.join(", ")
-                ),
-            };
-            return Err(Error::Parameter { name, value: value.to_owned(), allowed });
-        }
-        let warnings = self.same_name_warnings(&forgotten)?;
-        Ok(VolumeForgotten { revision: self.revision(), items: forgotten, warnings })
-    }
-
-    /// Removes volumes from a replica's record, and returns them.
-    async fn forget_selected(
-        &self,
-        replica: &ReplicaKey,
-        is_selected: &(dyn Fn(&LocatedVolume) -> bool + Sync),
-        actor: &Actor,
-    ) -> Result<Vec<LocatedVolume>, Error> {
-        let key = LOCATIONS.key(replica);
-        self.update_optimistically(&key, async |tx| {
-            let mut known = tx.get(&key)?.unwrap_or_default();
-            let removed: Vec<_> = known.volumes.extract_if(.., |it| is_selected(it)).collect();
-            if !removed.is_empty() {
-                tx.push(put_or_delete(&key, &known));
-                // The node keeps reporting the volumes while they exist, so mark them as forgotten.
-                self.set_forgotten(tx, &removed, true)?;
-                let object =
-                    ObjectKey::new(Kind::Containers, &replica.group, replica.generated_name());
-                tx.event(self.event("volume_forgotten", object, "forgotten", actor));
-            }
-            Ok(removed)
+        Ok(VolumeList {
+            revision,
+            stale: self.is_stale(),
+            items: volumes,
+            copies: Vec::new(),
+            emptying: Vec::new(),
         })
-        .await
     }
 }
 

@@ -127,13 +127,18 @@ impl Control {
         Ok(secrets)
     }
 
-    /// Returns the images of the replicas that are assigned to a node: each tag, and the tag with
+    /// Returns the images of the replicas that a node has or gets: each tag, and the tag with
     /// each digest that it may stand for.
     pub fn images_of_node(&self, node: u64) -> Result<BTreeSet<String>, Error> {
         let rows = self.scan(ASSIGNMENTS.query())?.kvs;
         let assigned = ASSIGNMENTS.readable(&rows).filter(|(_, it, _)| it.node == Some(node));
-        let assigned: BTreeSet<_> =
+        let mut assigned: BTreeSet<_> =
             assigned.map(|(key, it, _)| (key.object(), it.generation)).collect();
+        let copies = self.rows(&smr_keyspace::COPIES)?.into_iter();
+        let received = copies.filter(|((_, on), it)| *on == node && it.state.receives());
+        assigned.extend(
+            received.flat_map(|it| it.1.set.members).map(|it| (it.key.object(), it.generation)),
+        );
         let mut all = BTreeSet::new();
         for (key, generation) in assigned {
             let Ok(Some(object)) = self.generation(&key, generation) else { continue };

@@ -13,7 +13,7 @@ fn refused(name: &'static str, value: impl ToString, allowed: String) -> Error {
     Error::Parameter { name, value: value.to_string(), allowed }
 }
 
-fn job_of(replica: &ReplicaKey, job: DataJob) -> JobKey {
+pub(crate) fn job_of(replica: &ReplicaKey, job: DataJob) -> JobKey {
     JobKey { group: replica.group.clone(), name: replica.name.clone(), job: job.name().to_owned() }
 }
 
@@ -30,9 +30,12 @@ impl Operations<'_> {
         Ok(OperationList { items })
     }
 
-    /// Lists the volumes, each with the state of its backups.
+    /// Lists the volumes, each with the state of its backups, and their copies.
     pub async fn volumes_with_backups(&self) -> Result<VolumeList, Error> {
         let mut list = self.volumes().await?;
+        list.copies = self.copy_views()?;
+        let settings = self.rows(&smr_keyspace::NODE_SETTINGS)?.into_iter();
+        list.emptying = settings.filter(|it| it.1.moves_volumes).map(|it| it.0).collect();
         let known = self.replica_volumes()?.into_keys();
         let replicas: std::collections::BTreeMap<_, _> =
             known.map(|it| ((it.group.clone(), it.generated_name()), it)).collect();
@@ -74,13 +77,16 @@ impl Operations<'_> {
         })
     }
 
-    /// Starts a listing or a restore. With `dry_run`, only checks it and finds its node.
+    /// Starts a listing, a restore or a move. With `dry_run`, only checks it and finds its node.
     pub async fn start_operation(
         &self,
         replica: &ReplicaKey,
         request: &DataRequest,
         actor: &Actor,
     ) -> Result<OperationView, Error> {
+        if matches!(request.action, DataAction::Move | DataAction::Estimate) {
+            return self.request_move(replica, request, actor).await;
+        }
         let is_restore = request.action == DataAction::Restore;
         let key = job_of(replica, if is_restore { DataJob::Restore } else { DataJob::Snapshots });
         check_names(request)?;
@@ -114,6 +120,12 @@ impl Operations<'_> {
                     .filter(|it| self.is_up(*it))
                     .ok_or_else(|| refused("node", name, "a node that is up".to_owned()))?,
             };
+            if !in_place && Some(node) != home && self.member(node)?.is_some_and(|it| it.restricted)
+            {
+                let allowed =
+                    "a manager, or the replica's own node; another worker may not read its backups";
+                return Err(refused("node", &request.node, allowed.to_owned()));
+            }
             let active = runs.iter().map(|it| &it.0).filter(|it| it.progress.state.is_active());
             if active.filter(|it| !is_restore || it.index == replica.index).count()
                 >= if is_restore { 1 } else { 8 }
@@ -131,10 +143,13 @@ impl Operations<'_> {
                 index: replica.index,
                 due: now(),
                 manual: true,
-                task: Some(DataTask { node, from, snapshot, into }),
+                task: Some(DataTask { node, from, snapshot, into, transfer: None }),
                 ..JobRun::default()
             };
             if !request.dry_run {
+                if in_place {
+                    self.replace_copies(tx, replica, node)?;
+                }
                 self.store_moves(tx, moved)?;
                 tx.put(&job_run_key(&key, &run), &run);
                 tx.put(&job_state_key(&key), &state);
@@ -202,7 +217,7 @@ impl Operations<'_> {
         Ok(moves)
     }
 
-    fn store_moves(&self, tx: &mut Transaction, moves: Vec<Move>) -> Result<(), Error> {
+    pub(crate) fn store_moves(&self, tx: &mut Transaction, moves: Vec<Move>) -> Result<(), Error> {
         let (mut old, mut new) = (Vec::new(), Vec::new());
         for (replica, before, after) in moves {
             if tx.get(&LOCATIONS.key(&replica))?.as_ref() != Some(&before) {
@@ -218,8 +233,8 @@ impl Operations<'_> {
     }
 }
 
-/// A replica's record before and after a restore onto another node.
-type Move = (ReplicaKey, smr_model::ReplicaVolumes, smr_model::ReplicaVolumes);
+/// A replica's record before and after its data has come to another node.
+pub(crate) type Move = (ReplicaKey, smr_model::ReplicaVolumes, smr_model::ReplicaVolumes);
 
 /// These become arguments and paths.
 fn check_names(request: &DataRequest) -> Result<(), Error> {

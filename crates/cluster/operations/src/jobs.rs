@@ -1,7 +1,7 @@
 //! Reads scheduled jobs, and stores what users ask of them. The leader acts on that.
 
 use smr_keyspace::{JOB_RUNS, OBJECTS, RowKey, SCHEDULES};
-use smr_model::{JobKey, JobRun, JobState, Kind, OWN_JOB, ObjectKey, ReplicaKey, Spec};
+use smr_model::{DataJob, JobKey, JobRun, JobState, Kind, OWN_JOB, ObjectKey, ReplicaKey, Spec};
 use smr_state::Revision;
 use smr_wire::{JobAction, JobHistory, JobList, JobResponse, JobView, LogQuery};
 
@@ -72,8 +72,12 @@ impl Operations<'_> {
             tx.get_raw(&job_state_key(key))?;
             let (mut state, mut numbers) = (self.job_state(key)?, Vec::new());
             let verb = match action {
-                JobAction::Run if key.job == smr_model::DataJob::Restore.name() => {
-                    let allowed = "`smrctl volume restore`".to_owned();
+                JobAction::Run
+                    if [DataJob::Restore, DataJob::Move]
+                        .map(DataJob::name)
+                        .contains(&&*key.job) =>
+                {
+                    let allowed = format!("`smrctl {}`", key.job.replace('.', " "));
                     return Err(Error::Parameter { name: "job", value: key.to_string(), allowed });
                 }
                 JobAction::Run if state.requested.len() >= MAX_REQUESTS => {
@@ -129,9 +133,7 @@ impl Operations<'_> {
         let object = object.map(|kv| self.decode(&kv)).transpose()?;
         match object.map(|it| it.definition.spec) {
             Some(Spec::Containers(spec, _))
-                if smr_jobs::schedules(&key.name, &spec)
-                    .iter()
-                    .any(|(name, _)| *name == key.job) =>
+                if smr_jobs::schedule_of(&key.name, &spec, &key.job).is_some() =>
             {
                 Ok(self.row(&job_state_key(key))?.unwrap_or_default())
             }

@@ -36,6 +36,9 @@ impl Operations<'_> {
         node: &str,
         actor: &Actor,
     ) -> Result<VolumePlaced, Error> {
+        if let Some(revived) = self.revive_copy(volume, node, actor).await? {
+            return Ok(revived);
+        }
         // An attempt may commit some of its transactions before it meets a conflict.
         let placed = tokio::sync::Mutex::new(BTreeMap::new());
         self.update(&format!("volume {volume}"), async |tx| {

@@ -28,6 +28,11 @@ pub(crate) fn from_stream(chunks: ImageStream) -> Body {
     StreamBody::new(chunks.map_ok(Frame::data).map_err(BoxError::from)).boxed_unsync()
 }
 
+/// Returns the chunks of an incoming body.
+pub(crate) fn chunks(body: Incoming) -> ImageStream {
+    Box::pin(http_body_util::BodyDataStream::new(body).map_err(io::Error::other))
+}
+
 /// Wraps an incoming body.
 pub(crate) fn streamed(body: Incoming) -> Body {
     body.map_err(BoxError::from).boxed_unsync()
@@ -60,5 +65,5 @@ pub(crate) async fn read(mut body: Incoming, limit: usize) -> Result<Vec<u8>, Re
     Ok(bytes)
 }
 
-/// A stream of chunks of an image archive.
+/// A stream of chunks, such as those of an image archive.
 pub type ImageStream = BoxStream<'static, Result<Bytes, io::Error>>;

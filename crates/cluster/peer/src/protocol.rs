@@ -47,6 +47,10 @@ pub(crate) const REGISTER: &str = "/peer/v1/register";
 pub(crate) const IMAGES: &str = "/peer/v1/images";
 /// Path for fetching an image.
 pub(crate) const IMAGE: &str = "/peer/v1/image";
+/// Path of the passes that copy volumes.
+pub(crate) const VOLUME: &str = "/peer/v1/volume";
+/// Header that says which pass a request has.
+pub(crate) const PASS: http::HeaderName = http::HeaderName::from_static("smr-pass");
 /// Path of a restricted worker's requests.
 pub(crate) const WORKER_REQUEST: &str = "/peer/v1/worker/request";
 /// Path of a restricted worker's feed.
@@ -64,7 +68,8 @@ pub(crate) const H1: &[u8] = b"http/1.1";
 
 /// Returns whether a restricted worker may use a path. The service checks what it asks for there.
 pub(crate) fn is_for_workers(path: &str) -> bool {
-    [ALIVE, ENROL, IMAGE, IMAGES, REGISTER, REQUESTS, WORKER_FEED, WORKER_REQUEST].contains(&path)
+    [ALIVE, ENROL, IMAGE, IMAGES, REGISTER, REQUESTS, VOLUME, WORKER_FEED, WORKER_REQUEST]
+        .contains(&path)
         || path.starts_with(ZONE)
 }
 

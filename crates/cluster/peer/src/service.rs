@@ -100,6 +100,16 @@ pub trait Service: Send + Sync + 'static {
         Err(ServiceError(format!("image `{}` not found on this node", request.id)))
     }
 
+    /// Receives a pass of a copy, or passes it on; see [`crate::Peers::send_pass`].
+    async fn volume_pass(
+        &self,
+        _from: u64,
+        _request: &str,
+        _body: ImageStream,
+    ) -> Result<ImageStream, ServiceError> {
+        Err(ServiceError("this node has no volumes".to_owned()))
+    }
+
     /// Answers a request of a restricted worker; see [`crate::Peers::ask_manager`]. The caller may
     /// also be a manager, or a worker that has just become one.
     async fn worker_request(

@@ -57,6 +57,8 @@ pub struct Options {
     pub images: Option<Arc<dyn OtherNodesImages>>,
     /// The space on the engine's disk, and the images that may be removed from it.
     pub disk: EngineDisk,
+    /// What moves and standby copies need.
+    pub copies: crate::CopyOptions,
 }
 
 /// A running agent.
@@ -66,6 +68,7 @@ pub struct Agent {
     reporter: JoinHandle<()>,
     debug: DebugLog,
     one_offs: OneOffs,
+    receiver: crate::CopyReceiver,
     disk: EngineDisk,
     engine: watch::Receiver<EngineStatus>,
     settled: watch::Receiver<u64>,
@@ -97,6 +100,7 @@ impl Agent {
             volume_seeds,
             images,
             disk,
+            copies,
         } = options;
         let stop = CancellationToken::new();
         let debug = DebugLog::default();
@@ -156,14 +160,18 @@ impl Agent {
             volume_seeds,
         };
         let control_loop = ControlLoop::new(controller, deps);
-        let jobs = crate::jobs::Jobs {
+        let jobs = Arc::new(crate::jobs::Jobs {
             control: jobs_control,
             runner: control_loop.runner(),
             engine: Arc::clone(&engine),
             messages: messages.clone(),
             logs,
             turns: crate::data::Turns::default(),
-        };
+            copies: crate::copies::Copies::open(copies),
+        });
+        // Before the first plan, which would otherwise start a replica on a copy.
+        jobs.publish_holds()?;
+        let receiver = crate::CopyReceiver(Arc::clone(&jobs));
         let jobs = jobs.run(engine_status.clone(), stop.clone());
         let one_offs = OneOffs(messages.clone());
         let (all_networks_tx, all_networks) = watch::channel(Networks::new());
@@ -189,6 +197,7 @@ impl Agent {
             reporter,
             debug,
             one_offs,
+            receiver,
             disk,
             engine: engine_status,
             settled,
@@ -209,6 +218,11 @@ impl Agent {
     /// Returns a handle for starting one-off containers.
     pub fn one_offs(&self) -> OneOffs {
         self.one_offs.clone()
+    }
+
+    /// Returns a handle that receives copies of volumes from other nodes.
+    pub fn copy_receiver(&self) -> crate::CopyReceiver {
+        self.receiver.clone()
     }
 
     /// Subscribes to the engine's availability.

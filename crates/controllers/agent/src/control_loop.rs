@@ -302,6 +302,7 @@ impl ControlLoop {
             Message::HoldData { key, hold, reply } => {
                 let _ = reply.send(self.controller.hold_data(&key, hold));
             }
+            Message::HoldCopies(copies) => self.controller.hold_copies(copies),
             Message::OneOffAddresses { key, id, addresses } => {
                 self.controller.one_off_addresses(&key, &id, addresses);
             }

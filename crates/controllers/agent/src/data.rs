@@ -8,9 +8,10 @@
 mod backup;
 mod check;
 mod helper;
-mod hold;
+mod hooks;
 mod restic;
 mod restore;
+mod work;
 
 use std::{
     collections::BTreeMap,
@@ -18,22 +19,21 @@ use std::{
     time::Duration,
 };
 
-use jiff::Timestamp;
 use smr_backups::{Repository, Series};
-use smr_engine::{Channel, Chunk, Container};
+use smr_engine::{Channel, Container};
 use smr_keyspace::OBJECTS;
 use smr_model::{DataJob, DataTask, Mount, ReplicaKey, Snapshot, Spec, spec::Backup};
 use smr_reconcile::{BackupTarget, OneOff};
-use tokio::sync::watch;
 
-pub(crate) use self::helper::{is_helper, remove_helpers};
-use crate::{convert::action_error, jobs::Jobs, past_logs::Tail};
+pub(crate) use self::{helper::create_helper, work::Work};
+use crate::convert::action_error;
+pub(crate) use crate::helpers::{is_helper, remove_helpers};
 
 /// How often an operation looks again at something that it waits for.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of a step. The error is for the user.
-type Step<T = ()> = Result<T, String>;
+pub(crate) type Step<T = ()> = Result<T, String>;
 
 /// Lets the operations of one replica take turns.
 #[derive(Default)]
@@ -57,35 +57,34 @@ impl Turns {
     }
 }
 
-/// One operation on this node.
+/// An operation on the backups of a replica.
 pub(crate) struct Operation<'a> {
-    jobs: &'a Jobs,
-    replica: &'a ReplicaKey,
-    /// The start of the names of its containers.
-    name: String,
+    work: &'a Work<'a>,
     backup: Backup,
     series: Series,
     target: BackupTarget,
     repository: Repository,
     task: Option<DataTask>,
-    step: watch::Sender<String>,
-    log: Mutex<Tail>,
     /// The container in which `after` has yet to run.
     owes_after: Mutex<Option<String>>,
 }
 
-fn failed(error: &smr_engine::Error) -> String {
+pub(crate) fn failed(error: &smr_engine::Error) -> String {
     action_error(error).message
+}
+
+impl<'a> std::ops::Deref for Operation<'a> {
+    type Target = Work<'a>;
+
+    fn deref(&self) -> &Work<'a> {
+        self.work
+    }
 }
 
 impl<'a> Operation<'a> {
     /// Reads the current definition and its target.
-    pub(crate) fn new(
-        jobs: &'a Jobs,
-        replica: &'a ReplicaKey,
-        name: String,
-        task: Option<DataTask>,
-    ) -> Step<Self> {
+    pub(crate) fn new(work: &'a Work<'a>, task: Option<DataTask>) -> Step<Self> {
+        let Work { jobs, replica, .. } = work;
         let control = &jobs.control;
         let row = control.raw_row(&OBJECTS.key(replica.object()));
         let object = row.and_then(|it| it.map(|kv| control.decode(&kv)).transpose());
@@ -102,24 +101,16 @@ impl<'a> Operation<'a> {
             id.chars().filter(char::is_ascii_alphanumeric).rev().take(8).collect::<String>()
         };
         let origin = format!("{}-{}", short(&jobs.engine.owner().cluster), short(&object.uid));
+        work.hide(target.mask.clone());
         Ok(Self {
-            jobs,
-            replica,
-            name,
+            work,
             backup: *backup,
             series: Series { replica: replica.generated_name(), origin },
             repository: Repository::new(&target.spec, from),
             target,
             task,
-            step: watch::Sender::default(),
-            log: Mutex::default(),
             owes_after: Mutex::default(),
         })
-    }
-
-    /// Returns what it is doing.
-    pub(crate) fn steps(&self) -> watch::Receiver<String> {
-        self.step.subscribe()
     }
 
     /// Carries it out, and returns the snapshots that it has made, used or listed.
@@ -129,6 +120,7 @@ impl<'a> Operation<'a> {
             DataJob::Check => self.check().await.map(|it| vec![it]),
             DataJob::Restore => self.restore().await.map(|it| vec![it]),
             DataJob::Snapshots => self.list().await,
+            DataJob::Move | DataJob::Standby => Err("it is no job of a backup".to_owned()),
         };
         done.map_err(|why| self.target.mask.hide(&why).0)
     }
@@ -147,23 +139,6 @@ impl<'a> Operation<'a> {
             self.note(Channel::Stderr, &why);
         }
         self.remove_containers().await;
-    }
-
-    pub(crate) fn take_log(&self) -> Tail {
-        std::mem::take(&mut self.log.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    fn enter(&self, step: &str) {
-        self.note(Channel::Stdout, step);
-        self.step.send_replace(step.to_owned());
-    }
-
-    fn note(&self, channel: Channel, line: &str) {
-        let line = format!("{} {}\n", Timestamp::now(), self.target.mask.hide(line).0);
-        self.log
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(Chunk { channel, bytes: line.into() });
     }
 
     /// Returns the replica as it is rendered here, with the mounts that hold its data.

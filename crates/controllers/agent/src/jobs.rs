@@ -14,13 +14,14 @@ use std::{
 
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use smr_control::{Change, Control};
-use smr_engine::{ContainerEngine, Ownership, Role};
-use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, RowKey};
+use smr_engine::ContainerEngine;
+use smr_keyspace::{ASSIGNMENTS, JOB_RUNS};
 use smr_model::{JobRun, ReplicaKey};
 use smr_store::KeyValue;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use crate::run_key::RunKey;
 use crate::{EngineStatus, message::Message, past_logs::PastLogs};
 
 /// How often a run that cannot start yet looks at its replica again, and the delay after an error.
@@ -29,46 +30,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a node that stops tries to end its operations.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Identifies a run.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RunKey {
-    pub(crate) replica: ReplicaKey,
-    pub(crate) number: u64,
-    pub(crate) job: String,
-}
-
-impl RunKey {
-    fn of_row(kv: &KeyValue) -> Option<Self> {
-        JOB_RUNS.key_of(kv).map(|(replica, (number, job))| Self { replica, number, job })
-    }
-
-    pub(crate) fn of_container(owner: &Ownership) -> Option<Self> {
-        let (number, job) = owner.spec_hash.strip_prefix("job/")?.split_once('/')?;
-        let key = Self {
-            replica: owner.replica.clone(),
-            number: number.parse().ok()?,
-            job: job.to_owned(),
-        };
-        (owner.role == Role::OneOff).then_some(key)
-    }
-
-    /// Returns what takes the place of the digest in the labels of its container.
-    fn token(&self) -> String {
-        format!("job/{}/{}", self.number, self.job)
-    }
-
-    pub(crate) fn row(&self) -> RowKey<JobRun> {
-        JOB_RUNS.key((&self.replica, (self.number, &self.job)))
-    }
-
-    /// Returns the name of its container and of its log. A user's names have no dots.
-    pub(crate) fn container_name(&self) -> String {
-        let job =
-            if self.job == smr_model::OWN_JOB { String::new() } else { format!(".{}", self.job) };
-        format!("{}{job}.job-{}", self.replica.generated_name(), self.number)
-    }
-}
-
 pub(crate) struct Jobs {
     pub(crate) control: Control,
     pub(crate) engine: Arc<dyn ContainerEngine>,
@@ -76,17 +37,24 @@ pub(crate) struct Jobs {
     pub(crate) logs: PastLogs,
     pub(crate) runner: crate::one_offs::Runner,
     pub(crate) turns: crate::data::Turns,
+    pub(crate) copies: crate::copies::Copies,
 }
 
 impl Jobs {
     /// Carries out runs until `stop`. Their containers keep running, but no service stays paused.
-    pub(crate) async fn run(self, engine: watch::Receiver<EngineStatus>, stop: CancellationToken) {
-        stop.run_until_cancelled(self.follow(engine)).await;
-        if self.turns.were_taken() {
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        engine: watch::Receiver<EngineStatus>,
+        stop: CancellationToken,
+    ) {
+        let all =
+            async { tokio::join!(self.follow(engine), self.follow_holds(), self.tend_copies()) };
+        stop.run_until_cancelled(all).await;
+        if self.turns.were_taken() || self.copies.turns.were_taken() {
             let end = async {
                 let mut helpers = self.engine.list().await?;
-                helpers.retain(crate::data::is_helper);
-                crate::data::remove_helpers(self.engine.as_ref(), helpers).await
+                helpers.retain(crate::helpers::is_helper);
+                crate::helpers::remove_helpers(self.engine.as_ref(), helpers).await
             };
             let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, end).await;
         }

@@ -45,6 +45,8 @@ pub(crate) enum Message {
         hold: Option<(std::collections::BTreeSet<String>, smr_reconcile::DataHold)>,
         reply: oneshot::Sender<bool>,
     },
+    /// The volumes and host paths on which nothing may start, each with the reason.
+    HoldCopies(BTreeMap<String, String>),
     /// The addresses of a one-off container; `None` once it is removed.
     OneOffAddresses { key: ReplicaKey, id: String, addresses: Option<BTreeMap<String, String>> },
     /// An action finished.

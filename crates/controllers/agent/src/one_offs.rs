@@ -211,14 +211,14 @@ pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[
         it.ownership.as_ref().is_some_and(|owner| {
             owner.role == Role::OneOff
                 && owner.spec_hash != *PROCESS_TOKEN
-                && crate::jobs::RunKey::of_container(owner).is_none()
+                && crate::run_key::RunKey::of_container(owner).is_none()
         })
     };
     let (helpers, others): (Vec<_>, Vec<_>) =
-        containers.iter().filter(is_leftover).cloned().partition(crate::data::is_helper);
+        containers.iter().filter(is_leftover).cloned().partition(crate::helpers::is_helper);
     let own = Arc::clone(engine);
     tokio::spawn(async move {
-        if let Err(error) = crate::data::remove_helpers(own.as_ref(), helpers).await {
+        if let Err(error) = crate::helpers::remove_helpers(own.as_ref(), helpers).await {
             tracing::warn!(error = %error_chain(&error), "failed to end what an interrupted backup has left");
         }
     });

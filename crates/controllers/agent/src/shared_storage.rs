@@ -56,7 +56,7 @@ pub(crate) async fn watch_quorum(
         } else if Instant::now() >= deadline {
             if publish(Quorum::Lost) && *is_needed.borrow() {
                 tracing::warn!(
-                    "no quorum has confirmed this node for {} s; stopping the replicas that are the only writers of shared storage",
+                    "no quorum has confirmed this node for {} s; stopping the replicas that may fail over with their data",
                     QUORUM_TIMEOUT.as_secs()
                 );
             }
@@ -99,7 +99,7 @@ pub(crate) async fn hold(
         if timeout(HOLD_TIMEOUT, held).await == Ok(true) {
             return;
         }
-        tracing::warn!(replica = %key, "stopping {key}: it writes to shared storage, and the cluster may start it elsewhere");
+        tracing::warn!(replica = %key, "stopping {key}: the cluster may start it elsewhere with its data");
         for id in containers {
             if let Err(error) = engine.stop(&id, None, stop_timeout).await {
                 tracing::error!(replica = %key, error = %error_chain(&error), "failed to stop {key}");

@@ -87,6 +87,7 @@ async fn two_hundred_replicas_cost_a_bounded_number_of_visits() {
         route_installer: None,
         host: None,
         past_logs: PastLogs::default(),
+        copies: Default::default(),
         volume_seeds: VolumeSeeds::default(),
         images: None,
         disk: smr_agent::EngineDisk::default(),

@@ -310,16 +310,38 @@ fn job_name(job: &smr_wire::JobView) -> String {
 fn job_condition(job: &smr_wire::JobView, now: Timestamp) -> Option<(String, Condition)> {
     /// A backup or check that has not ended this long after its due time is overdue.
     const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(2);
-    /// How long a failed restore is news. If it has left its replica waiting, that has its own alert.
+    /// How long a failed restore or move is news. If it has left its replica waiting, that has its own alert.
     const RESTORE_NEWS: SignedDuration = SignedDuration::from_hours(1);
     let data_job = DataJob::named(&job.key.job);
     let is_overdue = |it: &&JobRun| {
         data_job.is_some() && it.progress.state.is_active() && it.due + OVERDUE_AFTER < now
     };
-    let overdue = job.state.last.as_ref().filter(is_overdue);
+    let oldest = job.state.successes.iter().map(|it| it.1).min();
+    let limit = job.state.max_age.and_then(|it| SignedDuration::try_from(it.0).ok());
+    if let Some((oldest, limit)) = oldest.zip(limit).filter(|it| now.duration_since(it.0) > it.1) {
+        let cause = job.state.problem.as_ref().map(|it| format!(": {}", it.progress.message));
+        let reason = format!(
+            "the standby is from {oldest:.0}, and older than `maxLoss`{}",
+            cause.unwrap_or_default()
+        );
+        let (state, help) = ("overdue".to_owned(), "smrctl volume ls".to_owned());
+        let condition = Condition {
+            is_waiting: false,
+            node: String::new(),
+            state,
+            reason,
+            help,
+            since: oldest + limit,
+        };
+        return Some((job_name(job), condition));
+    }
+    let overdue = job.state.last.as_ref().filter(|_| limit.is_none()).filter(is_overdue);
     let run = job.state.problem.as_ref().or(overdue)?;
     let since = run.progress.finished.unwrap_or(run.due);
-    if data_job == Some(DataJob::Restore) && run.is_problem() && since + RESTORE_NEWS < now {
+    if matches!(data_job, Some(DataJob::Restore | DataJob::Move))
+        && run.is_problem()
+        && since + RESTORE_NEWS < now
+    {
         return None;
     }
     let (state, id) = (

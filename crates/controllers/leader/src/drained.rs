@@ -27,6 +27,17 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         let drained = known.drained();
         recorded.retain(|id| drained.contains_key(id));
         for (id, name) in &drained {
+            if known.settings(*id).moves_volumes {
+                recorded.remove(id);
+                let operations = smr_operations::Operations(term.control());
+                let step = async {
+                    operations.tend_copies_on(*id).await.and(operations.empty_node(*id).await)
+                };
+                if let Err(error) = step.await {
+                    tracing::warn!(node.name = name, %error, "cannot move the volumes of a drained node, retrying");
+                }
+                continue;
+            }
             if !recorded.contains(id)
                 && let Some(remaining) = remaining_if_drained(&term, *id, &known.settings(*id))?
             {

@@ -1,4 +1,5 @@
-//! Creates the runs of scheduled jobs, as `smr-jobs` decides. An idle schedule costs one timer entry.
+//! Creates the runs of scheduled jobs, as `smr-jobs` decides, and looks after the copies of volumes. An
+//! idle schedule costs one timer entry.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +9,9 @@ use std::{
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use smr_control::{Change, Control, Error, Reflector, Transaction};
-use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, OBJECTS, SCHEDULES, STOPS, service_object, service_of};
+use smr_keyspace::{
+    ASSIGNMENTS, COPIES, JOB_RUNS, LOCATIONS, OBJECTS, SCHEDULES, STOPS, service_object, service_of,
+};
 use smr_model::{
     DataJob, Health, JobKey, JobProgress, JobRun, JobState, Kind, OWN_JOB, Spec,
     spec::ContainersSpec,
@@ -32,8 +35,15 @@ type Service = (String, String);
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
-    let ranges =
-        [OBJECTS.range(), SCHEDULES.range(), JOB_RUNS.range(), ASSIGNMENTS.range(), STOPS.range()];
+    let ranges = [
+        OBJECTS.range(),
+        SCHEDULES.range(),
+        JOB_RUNS.range(),
+        ASSIGNMENTS.range(),
+        STOPS.range(),
+        COPIES.range(),
+        LOCATIONS.range(),
+    ];
     let mut changes = Reflector::new(term.store(), ranges);
     // By object with jobs, when to look at it again.
     let (mut known, mut down) = (BTreeMap::<Service, Timestamp>::new(), BTreeSet::new());
@@ -58,7 +68,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
                     }
                 }
                 Change::Everything => {
-                    for query in [OBJECTS.query(), SCHEDULES.query()] {
+                    for query in [OBJECTS.query(), SCHEDULES.query(), COPIES.query()] {
                         due.extend(
                             term.store()
                                 .range(&query)?
@@ -107,14 +117,22 @@ fn concerned(kv: &KeyValue, known: &BTreeMap<Service, Timestamp>) -> Option<Serv
             service_of(&object).map(|(group, name)| (group.to_owned(), name.to_owned()))?;
         // Most objects have no jobs, and need not be decrypted.
         let has_jobs = || {
-            str::from_utf8(&kv.value)
-                .is_ok_and(|it| it.contains("\"cron\":") || it.contains("\"backup\":"))
+            str::from_utf8(&kv.value).is_ok_and(|it| {
+                ["\"cron\":", "\"backup\":", "\"standby\":"].iter().any(|field| it.contains(field))
+            })
         };
         return (known.contains_key(&service) || has_jobs()).then_some(service);
     }
     let own =
         SCHEDULES.key_of(kv).map(|it| it.0).or_else(|| Some(of_replica(JOB_RUNS.key_of(kv)?.0)));
-    let other = || ASSIGNMENTS.key_of(kv).map(of_replica).or_else(|| STOPS.key_of(kv));
+    let own = own.or_else(|| Some(of_replica(COPIES.key_of(kv)?.0)));
+    let other = || {
+        ASSIGNMENTS
+            .key_of(kv)
+            .or_else(|| LOCATIONS.key_of(kv))
+            .map(of_replica)
+            .or_else(|| STOPS.key_of(kv))
+    };
     own.or_else(|| other().filter(|it| known.contains_key(it)))
 }
 
@@ -135,6 +153,12 @@ async fn update(
         jobs.extend(smr_jobs::schedules(name, &spec).into_iter().map(|(job, _)| job.to_owned()));
     }
     let mut times = Vec::new();
+    let copies_data = [DataJob::Move, DataJob::Standby].iter().any(|it| jobs.contains(it.name()));
+    if copies_data
+        || !control.scan(COPIES.of_service(group, name).query().keys_only())?.kvs.is_empty()
+    {
+        times.extend(Operations(control).tend_copies(group, name).await?);
+    }
     for job in jobs {
         let job = JobKey { group: group.clone(), name: name.clone(), job };
         times.extend(
@@ -157,10 +181,9 @@ fn decide(
     let spec = tx.get_raw(&OBJECTS.key(&object))?.map(|kv| control.decode(&kv)).transpose()?;
     let (state, runs) = (tx.get(&path)?.unwrap_or_default(), Operations(control).job_runs(job)?);
     let found = match spec.as_ref().map(|it| &it.definition.spec) {
-        Some(Spec::Containers(spec, _)) => smr_jobs::schedules(name, spec)
-            .into_iter()
-            .find(|it| it.0 == job.job)
-            .map(|it| (it.1, spec)),
+        Some(Spec::Containers(spec, _)) => {
+            smr_jobs::schedule_of(name, spec, &job.job).map(|it| (it, spec))
+        }
         _ => None,
     };
     let Some((schedule, spec)) = found else {
@@ -183,6 +206,9 @@ fn decide(
     let mut wanted = state.clone();
     if data_job == Some(DataJob::Snapshots) {
         try_target(control, spec, &mut wanted)?;
+    }
+    if data_job == Some(DataJob::Standby) {
+        wanted.max_age = spec.standby.as_ref().map(|it| smr_model::GoDuration(it.loss_limit()));
     }
     if job.job != OWN_JOB && data_job.is_none() {
         replicas = replicas.pop_first().into_iter().collect();
@@ -222,7 +248,7 @@ fn decide(
             (run.progress.state.as_str(), &run.progress);
         let (kind, message) = match data_job {
             None => (format!("job_{state}"), format!("job `{job}`: {}", run.outcome())),
-            Some(DataJob::Snapshots) if !run.is_problem() => continue,
+            Some(DataJob::Snapshots | DataJob::Standby) if !run.is_problem() => continue,
             Some(_) => {
                 let details = if message.is_empty() { step } else { message };
                 (

@@ -430,6 +430,14 @@ impl ContainerEngine for DockerEngine {
         self.delete_volume(name, |volume| self.owner.owns(&volume.labels)).await
     }
 
+    async fn remove_any_volume(&self, name: &str) -> Result<(), Error> {
+        self.delete_volume(name, |_| true).await
+    }
+
+    async fn all_running(&self) -> Result<Vec<Container>, Error> {
+        self.running_containers().await
+    }
+
     async fn list_volumes(&self) -> Result<Vec<Volume>, Error> {
         self.owned_volumes().await
     }

@@ -249,6 +249,17 @@ pub trait ContainerEngine: ImageStore {
     /// [`Error::Conflict`] if it is in use, or [`Error::NotOurs`] if it has another owner.
     async fn remove_volume(&self, name: &str) -> Result<(), Error>;
 
+    /// Removes a volume of any owner, with its data. Succeeds if it is missing. Fails with
+    /// [`Error::Conflict`] if it is in use.
+    async fn remove_any_volume(&self, name: &str) -> Result<(), Error> {
+        self.remove_volume(name).await
+    }
+
+    /// Lists the running containers of all owners.
+    async fn all_running(&self) -> Result<Vec<Container>, Error> {
+        Ok(self.list().await?.into_iter().filter(Container::is_running).collect())
+    }
+
     /// Lists this node's volumes, sorted by name.
     async fn list_volumes(&self) -> Result<Vec<Volume>, Error>;
 

@@ -52,7 +52,8 @@ pub use manager::*;
 pub use net::*;
 pub use node::*;
 pub use operation::{
-    OperationArg, OperationCommand, VolumeJobArgs, VolumeRestoreArgs, VolumeSnapshotsArgs,
+    OperationArg, OperationCommand, VolumeDiscardArgs, VolumeFailoverArgs, VolumeJobArgs,
+    VolumeMoveArgs, VolumeRestoreArgs, VolumeSnapshotsArgs,
 };
 pub use reach::*;
 pub use rollout::*;

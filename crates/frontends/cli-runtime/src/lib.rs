@@ -8,6 +8,7 @@
     reason = "a `match` with two short arms is easier to read than `if` and `else`"
 )]
 
+pub mod archive;
 pub mod args;
 pub mod complete;
 pub mod error;

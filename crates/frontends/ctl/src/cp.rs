@@ -1,7 +1,5 @@
 //! `cp`: copies files between this machine and a replica's container, as `docker cp` does.
 
-mod archive;
-
 use std::{
     io::{self, Write as _},
     path::{Path, PathBuf},
@@ -13,6 +11,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use smr_cli_runtime::{
+    archive,
     args::{CopyLocation, CpArgs},
     error::Error,
     settings::Settings,

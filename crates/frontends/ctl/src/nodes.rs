@@ -6,6 +6,7 @@ pub mod own_certificate;
 
 use std::collections::BTreeMap;
 
+pub use crate::volume::moves::move_volumes;
 pub use drain::drain;
 use jiff::Timestamp;
 use smr_cli_runtime::{
@@ -110,6 +111,9 @@ async fn set_availability(
 async fn drain_node(settings: &Settings, args: &NodeDrainArgs) -> Outcome {
     let client = settings.client()?;
     let wait = args.wait.then_some(args.timeout.0);
+    if args.move_volumes {
+        move_volumes(settings, &client, &args.node.node, args.wait).await?;
+    }
     let (node, evacuation) = drain(settings, &client, &args.node.node, args.stop, wait).await?;
     let name = &node.status.name;
     settings.printer.line(match evacuation {

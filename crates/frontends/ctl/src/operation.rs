@@ -1,4 +1,4 @@
-//! `operation`: backups, checks and restores, while they run and afterwards.
+//! `operation`: backups, restores and moves, while they run and afterwards.
 
 use std::time::{Duration, Instant};
 

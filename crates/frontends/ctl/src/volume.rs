@@ -1,11 +1,12 @@
-//! `volume`: the locations of replica data, and its backups.
+//! `volume`: the locations of replica data, its backups and its copies.
 
 mod backups;
+pub(crate) mod moves;
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
     args::{Output, VolumeCommand, VolumeForgetArgs, VolumePlaceArgs},
-    output::volume_table,
+    output::{copy_table, volume_table},
     settings::Settings,
 };
 use smr_wire::{VolumePlace, VolumeView};
@@ -24,6 +25,9 @@ pub(crate) async fn run(settings: &Settings, command: VolumeCommand) -> Outcome 
         }
         VolumeCommand::Snapshots(args) => backups::list(settings, &args).await,
         VolumeCommand::Restore(args) => backups::restore(settings, &args).await,
+        VolumeCommand::Move(args) => moves::start(settings, &args).await,
+        VolumeCommand::Failover(args) => moves::fail_over(settings, &args).await,
+        VolumeCommand::Discard(args) => moves::discard(settings, args).await,
         VolumeCommand::Place(args) => place(settings, args).await,
         VolumeCommand::Forget(args) => forget(settings, args).await,
     }
@@ -39,6 +43,10 @@ async fn list(settings: &Settings, output: Output) -> Outcome {
         Output::Name => printer.lines(list.items.iter().map(|volume| &volume.source))?,
         Output::Table | Output::Wide => {
             printer.table(&volume_table(&list.items, Timestamp::now()))?;
+            if !list.copies.is_empty() {
+                printer.line("")?;
+                printer.table(&copy_table(&list.copies, Timestamp::now()))?;
+            }
         }
     }
     settings.note_stale(&client, Some(list.revision));

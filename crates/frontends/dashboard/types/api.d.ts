@@ -159,6 +159,28 @@ declare namespace Api {
     mounts?: Array<MountedPath>;
     ports?: Array<PublishedPort>;
   }
+  interface Copied {
+    asOf: string;
+    node: number;
+  }
+  interface CopiedVolume {
+    isDirectory?: boolean;
+    source?: string;
+  }
+  type CopyAction = { failover: ReplicaKey } | { discard: VolumePlace };
+  interface CopyRequest {
+    action: CopyAction;
+    dryRun?: boolean;
+  }
+  interface CopyView {
+    asOf?: string | null;
+    group: string;
+    node: string;
+    nodeId: number;
+    replica: string;
+    sources: Array<string>;
+    state: string;
+  }
   interface DashboardLink {
     code: Secret;
     expires: string;
@@ -171,7 +193,7 @@ declare namespace Api {
     role?: string;
     ttlSeconds?: number;
   }
-  type DataAction = "snapshots" | "restore";
+  type DataAction = "snapshots" | "restore" | "move" | "estimate";
   interface DataKeyInfo {
     id?: string;
     state?: DataKeyState;
@@ -185,6 +207,7 @@ declare namespace Api {
     group?: string;
     index?: number;
     into?: string;
+    maxStop?: number;
     name?: string;
     node?: string;
     snapshot?: string;
@@ -192,6 +215,7 @@ declare namespace Api {
   interface DataTask {
     from?: string;
     into?: string;
+    move?: MoveTask | null;
     node?: number;
     snapshot?: string;
   }
@@ -398,6 +422,7 @@ declare namespace Api {
   interface JobRun {
     attempt?: number;
     cancelled?: boolean;
+    copied?: Copied | null;
     due?: string;
     exitCode?: number | null;
     finished?: string | null;
@@ -424,6 +449,7 @@ declare namespace Api {
     last?: JobRun | null;
     lastNumber?: number;
     lastSuccess?: string | null;
+    maxAge?: Duration | null;
     name: string;
     next?: string | null;
     paused?: boolean;
@@ -514,6 +540,12 @@ declare namespace Api {
     readOnly?: boolean;
     source?: string;
     volume?: string;
+  }
+  interface MoveTask {
+    drain?: number;
+    estimates?: Array<CopiedVolume>;
+    maxStop: Duration;
+    to: number;
   }
   interface NetworkChange {
     dryRun?: boolean;
@@ -630,6 +662,7 @@ declare namespace Api {
     availability?: Availability | null;
     labels?: Record<string, string>;
     machine?: MachineAccess | null;
+    moveVolumes?: boolean;
     removeLabels?: Array<string>;
     role?: NodeRole | null;
     stop?: boolean;
@@ -773,6 +806,7 @@ declare namespace Api {
   interface OperationView {
     attempt?: number;
     cancelled?: boolean;
+    copied?: Copied | null;
     due?: string;
     exitCode?: number | null;
     finished?: string | null;
@@ -1238,6 +1272,8 @@ declare namespace Api {
     warnings?: Array<Warning>;
   }
   interface VolumeList {
+    copies?: Array<CopyView>;
+    emptying?: Array<number>;
     items: Array<VolumeView>;
     revision: number;
     stale?: boolean;

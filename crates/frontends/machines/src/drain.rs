@@ -33,9 +33,7 @@ pub(crate) fn drain(
         return Ok(false);
     }
     // Mark all nodes first, so that no replica moves to a node that is about to be drained.
-    for node in &leaving {
-        patch(api, node.status.id, &drain_patch(node), timeout)?;
-    }
+    mark_drained(api, ids, timeout)?;
     leaving.retain(|node| survey.up.contains(&node.status.id));
     for node in leaving {
         let (id, name) = (node.status.id.to_string(), printable(&node.status.name));
@@ -45,6 +43,14 @@ pub(crate) fn drain(
         })?;
     }
     Ok(true)
+}
+
+/// Drains nodes without waiting, in a way that [`resume`] undoes.
+pub(crate) fn mark_drained(api: &Api, ids: &[u64], timeout: Duration) -> Result<(), Error> {
+    for node in api.nodes()?.iter().filter(|node| ids.contains(&node.status.id)) {
+        patch(api, node.status.id, &drain_patch(node), timeout)?;
+    }
+    Ok(())
 }
 
 /// Restores the availability that a node had before [`drain`]. Returns the resulting availability.

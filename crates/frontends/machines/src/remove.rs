@@ -87,9 +87,19 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
             ));
         }
     }
+    for departure in departures.iter().filter(|_| args.move_volumes) {
+        departure.move_volumes(settings, args)?;
+    }
     for host in hosts.iter().filter(|host| qemu::is_virtual(host.machine()) && !args.volumes) {
         let mut volumes = host.as_root("list the volumes", VOLUMES)?;
         for departure in &departures {
+            if args.move_volumes {
+                let moved = departure.old_copies(host)?;
+                let kept = volumes.lines().filter(|it| {
+                    !moved.iter().any(|old| old == it) && !it.ends_with(".smr.copier")
+                });
+                volumes = kept.flat_map(|it| [it, "\n"]).collect();
+            }
             volumes += &departure.host_directories(host)?;
         }
         if !volumes.trim().is_empty() {

@@ -92,6 +92,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::CHANGE_JOB, jobs::change),
         bind(&endpoints::LIST_OPERATIONS, jobs::operations),
         bind(&endpoints::START_OPERATION, jobs::start_operation),
+        bind(&endpoints::CHANGE_COPY, volumes::change_copy),
         bind(&endpoints::GET_ROLLOUT, placement::rollout),
         bind(&endpoints::CHANGE_ROLLOUT, placement::change_rollout),
         bind(&endpoints::ROLL_BACK, placement::roll_back),

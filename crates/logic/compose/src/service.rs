@@ -137,6 +137,7 @@ named_fields! {
         x_ports as "x-ports": RawValue,
         x_routes as "x-routes": List<RouteEntry>,
         x_schedule as "x-schedule": RawValue,
+        x_standby as "x-standby": RawValue,
         x_smr as "x-smr": RawValue,
     }
 }

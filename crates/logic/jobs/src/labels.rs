@@ -1,14 +1,22 @@
-//! The labels with which Docker's clients ask for `schedule`, `jobs` and `backup`.
+//! The labels with which Docker's clients ask for `schedule`, `jobs`, `backup` and `standby`.
 
 use serde_json::{Map, Value, json};
 
 use smr_model::{
     SourceName, Spec, parse,
-    spec::{Backup, Job, Schedule},
+    spec::{Backup, Job, Schedule, Standby},
 };
 
 const SCHEDULE: &str = "io.smr.schedule";
 const BACKUP: &str = "io.smr.backup.";
+const STANDBY: &str = "io.smr.standby.";
+/// The fields whose labels are spelled differently.
+const SPELLINGS: [(&str, &str); 4] = [
+    ("timeZone", "time-zone"),
+    ("maxPause", "max-pause"),
+    ("maxLoss", "max-loss"),
+    ("failoverAfter", "failover-after"),
+];
 const JOBS: &str = "io.smr.jobs.";
 /// The label prefixes of swarm-cronjob and Ofelia, with our equivalents.
 const FOREIGN: [(&str, &str); 3] = [
@@ -26,6 +34,8 @@ pub struct LabelledSchedules {
     pub jobs: Vec<Job>,
     /// From `io.smr.backup`.
     pub backup: Option<Box<Backup>>,
+    /// From `io.smr.standby`.
+    pub standby: Option<Box<Standby>>,
     /// Warnings about the labels of other schedulers.
     pub warnings: Vec<String>,
 }
@@ -38,7 +48,7 @@ pub fn schedules_in_labels<'a>(
     labels: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<LabelledSchedules, String> {
     let (mut schedule, mut jobs, mut warnings) = (Map::new(), Map::new(), Vec::new());
-    let mut backup = Map::new();
+    let (mut backup, mut standby) = (Map::new(), Map::new());
     for (label, text) in labels {
         if let Some(path) = label.strip_prefix(BACKUP) {
             match path.split_once('.') {
@@ -50,6 +60,10 @@ pub fn schedules_in_labels<'a>(
                 }
                 None => drop(backup.insert(camel_case(path), value(path, text))),
             }
+        } else if let Some(field) = label.strip_prefix(STANDBY) {
+            standby.insert(camel_case(field), text.into());
+        } else if label == STANDBY.trim_end_matches('.') {
+            return Err(format!("the label `{label}` lacks a field, such as `.every`"));
         } else if label == BACKUP.trim_end_matches('.') {
             return Err(format!("the label `{label}` lacks a field, such as `.to`"));
         } else if let Some(rest) = label.strip_prefix(JOBS) {
@@ -71,26 +85,23 @@ pub fn schedules_in_labels<'a>(
             ));
         }
     }
-    if schedule.is_empty() && jobs.is_empty() && backup.is_empty() {
+    if schedule.is_empty() && jobs.is_empty() && backup.is_empty() && standby.is_empty() {
         return Ok(LabelledSchedules { warnings, ..LabelledSchedules::default() });
     }
     let mut spec = json!({"image": "i", "tag": "t", "jobs": jobs.values().collect::<Vec<_>>()});
-    if !schedule.is_empty() {
-        spec["schedule"] = schedule.into();
-    }
-    if !backup.is_empty() {
-        spec["backup"] = backup.into();
+    for (field, value) in [("schedule", schedule), ("backup", backup), ("standby", standby)] {
+        if !value.is_empty() {
+            spec[field] = value.into();
+        }
     }
     let text = json!({"kind": "containers", "meta": {"group": "g", "name": "n"}, "spec": spec})
         .to_string();
     let parsed = parse(&text, &SourceName::new("labels"));
     // An unknown field is only a warning in a file.
     if let Some(error) = parsed.errors().chain(parsed.warnings()).next() {
-        let mut path = error
-            .path
-            .replacen("spec.", "io.smr.", 1)
-            .replace("timeZone", "time-zone")
-            .replace("maxPause", "max-pause");
+        let path = error.path.replacen("spec.", "io.smr.", 1);
+        let mut path =
+            SPELLINGS.iter().fold(path, |path, (field, label)| path.replace(field, label));
         for (index, name) in jobs.keys().enumerate() {
             path = path.replace(&format!("[{index}]"), &format!(".{name}"));
         }
@@ -102,6 +113,7 @@ pub fn schedules_in_labels<'a>(
             schedule: spec.schedule,
             jobs: spec.jobs,
             backup: spec.backup,
+            standby: spec.standby,
             warnings,
         }),
         _ => Err(format!("the labels `{SCHEDULE}` and `{JOBS}*` cannot be read")),
@@ -118,5 +130,5 @@ fn value(field: &str, text: &str) -> Value {
 }
 
 fn camel_case(field: &str) -> String {
-    field.replace("time-zone", "timeZone").replace("max-pause", "maxPause")
+    SPELLINGS.iter().fold(field.to_owned(), |text, (field, label)| text.replace(label, field))
 }

@@ -22,7 +22,7 @@ use smr_model::{
 
 pub use crate::labels::{LabelledSchedules, schedules_in_labels};
 use crate::runs::Runs;
-pub use crate::schedules::schedules;
+pub use crate::schedules::{schedule_of, schedules};
 
 /// A run that begins later than this has missed its time.
 const MAX_DELAY: SignedDuration = SignedDuration::from_secs(60);

@@ -12,6 +12,13 @@ pub fn schedules<'a>(name: &str, spec: &'a ContainersSpec) -> Vec<(&'a str, Sche
     let data = spec
         .backup
         .iter()
-        .flat_map(|it| DataJob::ALL.map(|job| (job.name(), it.schedule_of(job, name))));
-    own.chain(commands).chain(data).collect()
+        .flat_map(|it| DataJob::OF_BACKUP.map(|job| (job.name(), it.schedule_of(job, name))));
+    let standby = spec.standby.iter().map(|it| (DataJob::Standby.name(), it.schedule()));
+    own.chain(commands).chain(data).chain(standby).collect()
+}
+
+/// Returns the schedule of one job. Any object can be moved, but has that job only from then on.
+pub fn schedule_of(name: &str, spec: &ContainersSpec, job: &str) -> Option<Schedule> {
+    let declared = schedules(name, spec).into_iter().find(|it| it.0 == job).map(|it| it.1);
+    declared.or_else(|| (job == DataJob::Move.name()).then(Schedule::default))
 }

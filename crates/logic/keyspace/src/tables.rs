@@ -146,6 +146,11 @@ tables! {
         writers: &[AnyNode, Leader, User], worker: Own, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
+    /// The copies of volumes, by the first replica that uses them and the node with the copy.
+    COPIES[(ReplicaKey, u64)]: smr_copies::VolumeCopy = "/smr/volume-copy/" {
+        writers: &[Leader, User, NodeInKey], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::VolumeCopies,
+    }
     /// Empty. Their revisions serialize the first claims of a volume: see [`volume_claim`].
     VOLUME_CLAIMS[u64]: Raw = "/smr/volume-claim/" {
         writers: &[AnyNode], worker: Nothing, encrypted: &[],

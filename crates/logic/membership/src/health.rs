@@ -4,6 +4,7 @@
 mod tests;
 
 use std::{
+    cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
@@ -135,7 +136,7 @@ pub enum Action {
 #[must_use]
 pub fn decide(now: Duration, settings: &Settings, observations: &Observations) -> Vec<Action> {
     let mut actions = Vec::new();
-    let view = HealthEvaluator { now, settings, seen: observations };
+    let view = HealthEvaluator::new(now, settings, observations);
     if let Some(me) = observations.nodes.get(&observations.me) {
         match (me.health, view.engine_down_message(observations.me, me)) {
             (Some(Health::Ready), Some(message)) => {
@@ -203,7 +204,7 @@ pub fn leader_candidates(
     settings: &Settings,
     observations: &Observations,
 ) -> BTreeMap<u64, BTreeSet<u64>> {
-    let view = HealthEvaluator { now, settings, seen: observations };
+    let view = HealthEvaluator::new(now, settings, observations);
     let unresponsive = observations
         .nodes
         .iter()
@@ -229,7 +230,7 @@ pub fn responsive_nodes(
     settings: &Settings,
     observations: &Observations,
 ) -> BTreeSet<u64> {
-    let view = HealthEvaluator { now, settings, seen: observations };
+    let view = HealthEvaluator::new(now, settings, observations);
     let is_responsive =
         |it: &Observation| it.last_pong.is_some() && view.silence(it) < settings.down_after;
     observations
@@ -250,9 +251,16 @@ struct HealthEvaluator<'a> {
     now: Duration,
     settings: &'a Settings,
     seen: &'a Observations,
+    /// The other nodes that respond: the trusted ones, and the number of all. Many nodes may be silent
+    /// at once, so they are collected only once.
+    responsive: OnceCell<(Vec<u64>, usize)>,
 }
 
-impl HealthEvaluator<'_> {
+impl<'a> HealthEvaluator<'a> {
+    fn new(now: Duration, settings: &'a Settings, seen: &'a Observations) -> Self {
+        Self { now, settings, seen, responsive: OnceCell::new() }
+    }
+
     /// Returns the message for marking a node down because of its engine, or `None` if the outage
     /// is too short or no other node has a working engine.
     fn engine_down_message(&self, node: u64, observation: &Observation) -> Option<String> {
@@ -276,9 +284,7 @@ impl HealthEvaluator<'_> {
         if silence < self.settings.down_after / 2 {
             return;
         }
-        let mut others = self.intermediaries(node);
-        let hears_another = !others.is_empty();
-        others.retain(|via| !self.seen.nodes[via].is_restricted);
+        let (others, hears_another) = self.intermediaries(node);
         if others.is_empty() {
             let deadline = self.settings.down_after * if hears_another { 1 } else { 2 };
             if (hears_another || self.seen.nodes.len() == 2) && silence >= deadline {
@@ -339,18 +345,20 @@ impl HealthEvaluator<'_> {
         }
     }
 
-    /// Returns the responsive nodes that can ping `target`. The list starts after `target`'s id to
-    /// spread the load.
-    fn intermediaries(&self, target: u64) -> Vec<u64> {
-        let eligible = |(&node, observation): (&u64, &Observation)| {
-            let is_third_node = node != target && node != self.seen.me;
-            let is_responsive =
-                observation.last_pong.is_some_and(|last_pong| last_pong >= self.seen.leading_since)
-                    && self.silence(observation) < self.settings.down_after / 2;
-            (is_third_node && is_responsive).then_some(node)
-        };
-        let (after, before) = (self.seen.nodes.range(target..), self.seen.nodes.range(..target));
-        after.chain(before).filter_map(eligible).collect()
+    /// Returns the responsive nodes that can ping the silent `target`, and whether any node responds at
+    /// all. The list starts after `target`'s id to spread the load.
+    fn intermediaries(&self, target: u64) -> (Vec<u64>, bool) {
+        let (trusted, count) = self.responsive.get_or_init(|| {
+            let responds = |(node, it): &(&u64, &Observation)| {
+                **node != self.seen.me
+                    && it.last_pong.is_some_and(|last_pong| last_pong >= self.seen.leading_since)
+                    && self.silence(it) < self.settings.down_after / 2
+            };
+            let all = self.seen.nodes.iter().filter(responds);
+            (all.clone().filter(|it| !it.1.is_restricted).map(|it| *it.0).collect(), all.count())
+        });
+        let (before, after) = trusted.split_at(trusted.partition_point(|it| *it < target));
+        ([after, before].concat(), *count > 0)
     }
 
     /// Returns whether a new indirect ping through `via` is due, because the previous one is

@@ -6,9 +6,11 @@ mod reports;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use smr_copies::CopyState;
 use smr_keyspace::{
-    EVENTS, INVENTORIES, JOB_RUNS, KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, LOCATIONS, MEMBERS,
-    NODE_SETTINGS, NODES, RowKey, STATUSES, SUBNETS, TRUST, VOLUMES, WorkerView, decode, table_of,
+    COPIES, EVENTS, INVENTORIES, JOB_RUNS, KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, LOCATIONS,
+    MEMBERS, NODE_SETTINGS, NODES, RowKey, STATUSES, SUBNETS, TRUST, VOLUMES, WorkerView, decode,
+    table_of,
 };
 use smr_mesh::{LinkReport, Pools};
 use smr_model::{
@@ -109,6 +111,14 @@ impl Worker<'_> {
         if let Some(replica) = LOCATIONS.parse(key) {
             return self.admit_locations(&replica, value, txn);
         }
+        if let Some((first, _)) = COPIES.parse(key).filter(|it| it.1 == self.id && value.is_none())
+        {
+            let state = self.guarded(&COPIES.key((first, self.id)), txn)?.map(|it| it.state);
+            if state.is_none_or(|it| matches!(it, CopyState::Promoted | CopyState::Discarded)) {
+                txn.then.push(Op::delete(key));
+                return Ok(());
+            }
+        }
         let Some(value) = value else {
             if !is_own(LINK_REPORTS.parse(key)) && !is_own(KEY_REQUESTS.parse(key)) {
                 return Err(refused_key(key));
@@ -167,7 +177,14 @@ impl Worker<'_> {
             return Err(Error::Refused(text.to_owned()));
         }
         let drained_itself = is_its_choice && availability == Availability::Drain;
-        Ok(key.put(&NodeSettings { availability, stops_all, drained_itself, ..stored }))
+        let moves_volumes = stored.moves_volumes && availability == Availability::Drain;
+        Ok(key.put(&NodeSettings {
+            availability,
+            stops_all,
+            moves_volumes,
+            drained_itself,
+            ..stored
+        }))
     }
 
     /// A worker may release its own volumes and complete their facts. Only its manager adds one.

@@ -6,9 +6,10 @@ use std::{
 };
 
 use serde::Deserialize;
-use smr_keyspace::{ASSIGNMENTS, LOCATIONS, OBJECTS, STATUSES, TABLES, WorkerView, decode};
+use smr_copies::Member;
+use smr_keyspace::{ASSIGNMENTS, COPIES, LOCATIONS, OBJECTS, STATUSES, TABLES, WorkerView, decode};
 use smr_model::{
-    Exposure, Kind, ObjectKey,
+    Exposure, Kind, ObjectKey, ReplicaKey,
     spec::{Dependency, NetworkRef},
 };
 use smr_state::{Event, EventKind, KeyValue};
@@ -45,9 +46,22 @@ pub(crate) struct Entry {
 /// What ties a replica, by its index, to a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Holding {
-    Assignment { index: u32, generation: u64, uid: String },
+    Assignment {
+        index: u32,
+        generation: u64,
+        uid: String,
+    },
     Status(u32),
     Data(u32),
+    /// The node has a copy of the set that begins with this replica.
+    Copy(u32),
+    /// The node receives the replica's data as part of the set of `first`, and fetches its image.
+    Successor {
+        index: u32,
+        generation: u64,
+        uid: String,
+        first: ReplicaKey,
+    },
 }
 
 /// The changes between two revisions of a [`Catalog`].
@@ -95,7 +109,7 @@ impl Catalog {
         let (mut catalog, mut step) = (Self::default(), Step::default());
         let is_needed = |view, prefix| match view {
             WorkerView::Whole | WorkerView::Projected => prefix != smr_keyspace::HISTORY.prefix(),
-            WorkerView::Own => prefix == LOCATIONS.prefix(),
+            WorkerView::Own => [LOCATIONS.prefix(), COPIES.prefix()].contains(&prefix),
             WorkerView::Nothing => false,
         };
         for table in TABLES.iter().filter(|it| is_needed(it.rules.worker, it.prefix)) {
@@ -164,7 +178,7 @@ impl Catalog {
     /// Adds (`change` is 1) or removes (-1) what a row of a service says.
     fn count(&mut self, service: &Service, kv: &KeyValue, change: isize, step: &mut Step) {
         let entry = self.services.entry(Arc::clone(service)).or_default();
-        let (mut holdings, mut exposure) = (Vec::new(), None);
+        let (mut holdings, mut of_others, mut exposure) = (Vec::new(), Vec::new(), None);
         if let Some((replica, node)) = STATUSES.key_of(kv) {
             holdings.push((node, Holding::Status(replica.index)));
             exposure = decode::<Status>(kv).ok().and_then(|it| it.exposure);
@@ -175,6 +189,17 @@ impl Catalog {
             holdings.extend(it.node.zip(Some(Holding::Assignment { index, generation, uid })));
         } else if let Some((replica, it, _)) = LOCATIONS.readable(std::slice::from_ref(kv)).next() {
             holdings.extend(it.volumes.iter().map(|it| (it.node, Holding::Data(replica.index))));
+        } else if let Some(((first, node), it, _)) =
+            COPIES.readable(std::slice::from_ref(kv)).next()
+        {
+            holdings.push((node, Holding::Copy(first.index)));
+            for Member { key, uid, generation } in
+                it.set.members.into_iter().filter(|_| it.state.receives())
+            {
+                let holding =
+                    Holding::Successor { index: key.index, generation, uid, first: first.clone() };
+                of_others.push((crate::place::service(key), (node, holding)));
+            }
         } else if OBJECTS.contains(&kv.key) {
             let Record { uid, definition: Definition { spec } } = decode(kv).unwrap_or_default();
             (entry.uid, entry.networks, entry.groups) = Default::default();
@@ -198,7 +223,9 @@ impl Catalog {
                 self.count_credential(key, change, step);
             }
         }
-        for (node, holding) in holdings {
+        let own = holdings.into_iter().map(|it| (Arc::clone(service), it));
+        for (service, (node, holding)) in own.chain(of_others) {
+            let service = &service;
             let of_node = self.holdings.entry(node).or_default();
             let held = of_node.entry(Arc::clone(service)).or_default();
             let _ = if change > 0 { held.insert(holding) } else { held.remove(&holding) };

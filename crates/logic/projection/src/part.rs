@@ -6,7 +6,8 @@ use std::{
 };
 
 use smr_keyspace::{
-    HISTORY, HOLDS, JOB_RUNS, KEPT_FILES, LOCATIONS, OBJECTS, RESTARTS, RUNS, service_object,
+    COPIES, HISTORY, HOLDS, JOB_RUNS, KEPT_FILES, LOCATIONS, OBJECTS, RESTARTS, RUNS,
+    service_object,
 };
 use smr_model::{Kind, ReplicaKey};
 use smr_state::KeyRange;
@@ -48,9 +49,10 @@ impl Claim {
         let current = catalog.services.get(service).map(|it| &it.uid);
         let mut claim = Self::default();
         for holding in catalog.holdings.get(&node)?.get(service)? {
-            claim.is_active |= !matches!(holding, Holding::Data(_));
+            claim.is_active |= matches!(holding, Holding::Assignment { .. } | Holding::Status(_));
             // An assignment outlives its object for a moment, and the name may be in use again.
-            if let Holding::Assignment { index, generation, uid } = holding
+            if let Holding::Assignment { index, generation, uid }
+            | Holding::Successor { index, generation, uid, .. } = holding
                 && Some(uid) == current
             {
                 claim.assigned.insert((*index, *generation));
@@ -80,6 +82,7 @@ impl Part {
             part.rows.push(if runs { Row::whole(kv) } else { outline::masked(&kv) });
         }
         let mut ranges = vec![
+            COPIES.of_service(group, name).range(),
             HOLDS.key((group, name)).range(),
             JOB_RUNS.of_service(group, name).range(),
             LOCATIONS.of_service(group, name).range(),

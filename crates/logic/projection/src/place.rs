@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use smr_keyspace::{
-    ASSIGNMENTS, AUTHORITIES, EVENTS, HISTORY, HOLDS, IMAGES, INSTANCES, INVENTORIES, JOB_RUNS,
-    KEPT_FILES, KEY_REQUESTS, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, PULLED_IMAGES, RESTARTS,
-    RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS, TRUST, Table, VOLUMES, WorkerView,
-    service_of, table_of,
+    ASSIGNMENTS, AUTHORITIES, COPIES, EVENTS, HISTORY, HOLDS, IMAGES, INSTANCES, INVENTORIES,
+    JOB_RUNS, KEPT_FILES, KEY_REQUESTS, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, PULLED_IMAGES,
+    RESTARTS, RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS, TRUST, Table, VOLUMES,
+    WorkerView, service_of, table_of,
 };
 use smr_model::{Kind, ObjectKey, ReplicaKey};
 
@@ -74,6 +74,7 @@ impl Place {
                 .or_else(|| RUNS.parse(key))
                 .or(LOCATIONS.parse(key))
                 .or_else(|| Some(JOB_RUNS.parse(key)?.0))
+                .or_else(|| Some(COPIES.parse(key)?.0))
         };
         let object = || HOLDS.parse(key).or_else(|| Some(KEPT_FILES.parse(key)?.0)).map(Arc::new);
         let node = || NODE_TABLES.iter().find_map(|table| table.parse(key));

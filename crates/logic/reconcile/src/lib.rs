@@ -64,12 +64,12 @@ pub use plan::{
 };
 pub use render::{NodeFacts, Probe, ProbeCheck, Rendered, container_name, render};
 pub use role::Role;
-pub use sole_writer::{QUORUM_TIMEOUT, failover_delay, written_shares};
+pub use sole_writer::{QUORUM_TIMEOUT, failover_delay, fenced_volumes, stop_time, written_shares};
 pub use spread::local_indexes;
 pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};
 pub use volumes::{
     MovableMounts, SHARE_MISSING, VolumeLocations, VolumeSettings, data_on, image_volume,
-    is_same_service, pinning_volume, service_image_volume, service_of, shares_volumes,
-    without_abandoned_volumes,
+    is_same_service, pinning_volume, pinning_volumes, service_image_volume, service_of,
+    shares_volumes, without_abandoned_volumes,
 };
 pub use writers::{Hold, Writer, written_sources};

@@ -11,6 +11,7 @@ use smr_model::{
 use crate::{
     objects::Objects,
     render::{docker_name, volume_object},
+    sole_writer::fails_over_to_standby,
     sole_writer::{QUORUM_TIMEOUT, may_fail_over},
     variables::{Scope, replica_variables},
     volumes::{declared, facts_of, is_left_to_image, name},
@@ -49,7 +50,21 @@ pub fn deploy_notes(
     stored: Option<&Definition>,
     facts: &DeployFacts<'_>,
 ) -> Vec<String> {
-    let mut notes = mount_notes(wanted, stored, facts);
+    let mut notes = match &wanted.spec {
+        Spec::Containers(spec, _) if spec.standby.is_some() => {
+            let is_new =
+                fails_over_to_standby(wanted) && !stored.is_some_and(fails_over_to_standby);
+            let (name, seconds) = (display_name(wanted, spec), QUORUM_TIMEOUT.as_secs());
+            let note = || {
+                format!(
+                    "`{name}` fails over to its standby and then loses its latest writes, so its node stops it after {seconds} s \
+                without a quorum; without `failoverAfter` it keeps running, and fails over by hand"
+                )
+            };
+            is_new.then(note).into_iter().collect()
+        }
+        _ => mount_notes(wanted, stored, facts),
+    };
     if stored.is_none_or(|it| one_node_note(it).is_none()) {
         notes.extend(one_node_note(wanted));
     }

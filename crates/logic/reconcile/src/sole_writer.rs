@@ -47,9 +47,32 @@ pub fn written_shares<'v>(
     known.volumes.iter().filter(is_written).collect()
 }
 
+/// Returns the volumes for whose sake a node stops the replica without a quorum: shared storage, and
+/// those whose standby takes over by itself.
+pub fn fenced_volumes<'v>(
+    known: &'v ReplicaVolumes,
+    definition: &Definition,
+) -> Vec<&'v LocatedVolume> {
+    let mut all = written_shares(known, definition);
+    if fails_over_to_standby(definition) {
+        all.extend(crate::pinning_volumes(known, definition).into_iter().map(|it| it.0));
+    }
+    all
+}
+
+pub(crate) fn fails_over_to_standby(definition: &Definition) -> bool {
+    matches!(&definition.spec, Spec::Containers(spec, _)
+        if spec.standby.as_ref().is_some_and(|it| it.failover_after.is_some()))
+}
+
+/// Returns how long a node takes to stop a replica that it has to stop without a quorum.
+pub fn stop_time(spec: &ContainersSpec) -> Duration {
+    QUORUM_TIMEOUT
+        .saturating_add(spec.stop_timeout.map_or(MIN_STOP_TIME, |it| it.0.max(MIN_STOP_TIME)))
+}
+
 /// Returns how long a node must be down before it has certainly stopped this replica, if it would.
 pub fn failover_delay(known: &ReplicaVolumes, definition: &Definition) -> Option<Duration> {
     let Spec::Containers(spec, _) = &definition.spec else { return None };
-    let stop = spec.stop_timeout.map_or(MIN_STOP_TIME, |it| it.0.max(MIN_STOP_TIME));
-    (!written_shares(known, definition).is_empty()).then(|| QUORUM_TIMEOUT.saturating_add(stop))
+    (!written_shares(known, definition).is_empty()).then(|| stop_time(spec))
 }

@@ -154,6 +154,20 @@ pub fn pinning_volume<'v>(
     known.volumes.iter().filter(pins).max_by_key(|volume| volume.since)
 }
 
+/// Returns all volumes that pin a replica of this definition, each with whether it writes to it.
+pub fn pinning_volumes<'v>(
+    known: &'v ReplicaVolumes,
+    definition: &Definition,
+) -> Vec<(&'v LocatedVolume, bool)> {
+    let Spec::Containers(spec, init) = &definition.spec else { return Vec::new() };
+    let pins = |it: &&LocatedVolume| mobility(it, spec, init.as_deref()) == Some(Mobility::Pinned);
+    let is_written = |known: &LocatedVolume| {
+        known.kind == VolumeOrigin::Image
+            || declared(spec, init.as_deref()).any(|it| !it.read_only && is_record_of(known, it))
+    };
+    known.volumes.iter().filter(pins).map(|it| (it, is_written(it))).collect()
+}
+
 /// Drops the image-declared volumes of removed nodes. The definition does not ask for such a
 /// volume, so the replica starts elsewhere with an empty one.
 pub fn without_abandoned_volumes(

@@ -1,8 +1,8 @@
-//! Keeps all replicas that mount a volume still while it is backed up or restored.
+//! Keeps all replicas that mount a volume still while it is copied or replaced, or is only a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_model::{Mount, ReplicaKey};
+use smr_model::{Mount, MountKind, ReplicaKey};
 use smr_reconcile::DataHold;
 
 use crate::{Controller, Records, node_state::NodeState};
@@ -14,6 +14,8 @@ pub(crate) struct DataHolds {
     running: BTreeMap<ReplicaKey, (BTreeSet<String>, DataHold)>,
     /// Those that are recorded as incomplete, which outlasts the process and the object.
     incoming: BTreeMap<ReplicaKey, (BTreeSet<String>, DataHold)>,
+    /// Those that are only a copy, or may have become one, each with the message for the status.
+    copies: BTreeMap<String, String>,
 }
 
 impl<R: Records> NodeState<R> {
@@ -50,16 +52,30 @@ impl<R: Records> NodeState<R> {
             let specs = target.flat_map(|it| it.rendered.init.iter().chain([&it.rendered.main]));
             specs.flat_map(|it| &it.mounts).chain(replica.main.iter().flat_map(|it| &it.mounts))
         };
-        let DataHolds { running, incoming } = &self.data_holds;
+        let DataHolds { running, incoming, copies } = &self.data_holds;
         let found = incoming.iter().chain(running).find(|(owner, (sources, _))| {
             *owner == key
                 || mounts().any(|it: &Mount| sources.contains(it.source.trim_end_matches('/')))
         });
-        found.map(|(_, (_, hold))| hold.clone())
+        let copy = || {
+            // An agent of a monitoring or backup tool may read any host directory.
+            let mut mounts = mounts().filter(|it| !it.read_only || it.kind == MountKind::Volume);
+            let message = mounts.find_map(|it| copies.get(it.source.trim_end_matches('/')))?;
+            Some(DataHold { stops: false, message: message.clone() })
+        };
+        found.map(|(_, (_, hold))| hold.clone()).or_else(copy)
     }
 }
 
 impl<R: Records> Controller<R> {
+    /// Lets nothing start on these volumes and host paths, each with the reason.
+    pub fn hold_copies(&mut self, copies: BTreeMap<String, String>) {
+        if self.state.data_holds.copies != copies {
+            self.state.data_holds.copies = copies;
+            self.dirty.extend(self.state.entries.keys().cloned());
+        }
+    }
+
     /// Holds a replica and all that mount one of these sources, or ends that. Returns whether none of
     /// them has an action in progress, and none that must stop is running.
     pub fn hold_data(

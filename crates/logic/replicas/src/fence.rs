@@ -1,10 +1,10 @@
-//! Stops the only writer of shared storage while the cluster may start it on another node. The
+//! Stops the only writer of shared storage, or of data with a standby, while the cluster may start it on another node. The
 //! timing is in [`smr_reconcile::failover_delay`].
 
 use std::time::Duration;
 
 use smr_model::{LocatedVolume, Reason, ReplicaKey, ReplicaState};
-use smr_reconcile::{Outcome, claim_note, written_shares};
+use smr_reconcile::{Outcome, claim_note, fenced_volumes};
 
 use crate::{Controller, Records, node_state::NodeState, replica_entry::ReplicaEntry};
 
@@ -34,18 +34,18 @@ pub struct SoleWriter {
 }
 
 impl<R: Records> NodeState<R> {
-    fn written_shares(&self, key: &ReplicaKey) -> Vec<&LocatedVolume> {
+    fn fenced_volumes(&self, key: &ReplicaKey) -> Vec<&LocatedVolume> {
         let (Some(known), Some(object)) =
             (self.cluster.locations.get(key), self.object(&key.object()))
         else {
             return Vec::new();
         };
-        written_shares(known, object.definition)
+        fenced_volumes(known, object.definition)
     }
 
     /// Overrides the desired state of a sole writer that may run elsewhere by now.
     pub(crate) fn fence(&mut self, key: &ReplicaKey) {
-        let is_writer = !self.written_shares(key).is_empty();
+        let is_writer = !self.fenced_volumes(key).is_empty();
         let entry = self.entries.get_mut(key).filter(|it| is_writer && it.replica.wanted.is_some());
         let Some(ReplicaEntry { replica, is_fenced, .. }) = entry else {
             self.sole_writers.remove(key);
@@ -69,7 +69,7 @@ impl<R: Records> NodeState<R> {
                 }
             }
             Quorum::Unconfirmed if !replica.is_running() && !replica.is_stopped => {
-                let message = "it writes to shared storage, so it waits until the cluster confirms that it runs nowhere else";
+                let message = "it may have failed over, so it waits until the cluster confirms that it runs nowhere else";
                 replica.wanted = Some(replica.unchanged(Reason::new("NoQuorum", message)));
             }
             Quorum::Unconfirmed | Quorum::Confirmed => {}
@@ -117,7 +117,7 @@ impl<R: Records> Controller<R> {
                 key: key.clone(),
                 containers,
                 stop_timeout: replica.last_stop_timeout.unwrap_or(smr_reconcile::QUORUM_TIMEOUT),
-                shares: self.state.written_shares(key).into_iter().cloned().collect(),
+                shares: self.state.fenced_volumes(key).into_iter().cloned().collect(),
             })
         };
         self.state.sole_writers.iter().filter_map(writer).collect()

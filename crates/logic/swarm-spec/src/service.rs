@@ -178,7 +178,7 @@ impl<'a> Conversion<'a> {
         ) {
             Ok(found) => {
                 (self.spec.schedule, self.spec.jobs) = (found.schedule, found.jobs);
-                self.spec.backup = found.backup;
+                (self.spec.backup, self.spec.standby) = (found.backup, found.standby);
                 self.warnings.extend(found.warnings);
             }
             Err(message) => self.refuse(message),

@@ -219,6 +219,9 @@ pub struct NodeSettings {
     /// too. Older versions, which lack this field, always stop them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stops_all: bool,
+    /// With `drain`: the leader has yet to move the node's volumes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub moves_volumes: bool,
     /// Whether a restricted worker has drained itself. It may undo only such a drain.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drained_itself: bool,

@@ -45,6 +45,7 @@ features! {
     NetworkOptions: Level(10), "the options of a container on a network";
     RestrictedWorkers: Level(11), "restricted workers and a new data key";
     Schedules: Level(12), "scheduled jobs and backups";
+    VolumeCopies: Level(13), "moves and standby copies of volumes";
 }
 
 /// The feature level of this binary.

@@ -94,7 +94,8 @@ pub use run_state::{RunIntent, RunRequest, RunState, RunStatus, StopOptions, is_
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
 pub use smr_schedule::{
-    DataJob, DataTask, JobKey, JobProgress, JobRun, JobRunState, JobState, OWN_JOB, Snapshot,
+    Copied, CopiedVolume, DataJob, DataTask, JobKey, JobProgress, JobRun, JobRunState, JobState,
+    MoveTask, OWN_JOB, Snapshot,
 };
 pub use smr_values::{constraint, pattern};
 use smr_values::{mode, natural, quantity, suggest, text, visible};

@@ -57,6 +57,7 @@ impl Definition {
                 let fields = match feature {
                     Feature::Ingress => spec.ingress_fields(),
                     Feature::Failover => spec.failover_fields(),
+                    Feature::VolumeCopies if spec.standby.is_some() => vec!["standby".to_owned()],
                     Feature::Schedules => {
                         let used = [
                             ("schedule", spec.schedule.is_some()),

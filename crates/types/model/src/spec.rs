@@ -31,5 +31,5 @@ pub use other::{
 pub use placement::{FailureAction, Placement, Reschedule, Strategy, UpdateOrder, UpdatePolicy};
 pub use smr_schedule::{
     Backup, BackupCheck, BackupMode, BackupTargetSpec, Calendar, CalendarError, Job, JobPlace,
-    Keep, Missed, Overlap, Schedule,
+    Keep, Missed, Overlap, Schedule, Standby,
 };

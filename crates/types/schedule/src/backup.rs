@@ -137,7 +137,9 @@ impl fmt::Debug for BackupTargetSpec {
 /// A field, what is wrong with it, and what to do.
 pub type Mistake = (&'static str, &'static str, &'static str);
 
-fn found<const N: usize>(all: [(bool, Mistake); N]) -> impl Iterator<Item = Mistake> {
+pub(crate) fn that_apply<const N: usize>(
+    all: [(bool, Mistake); N],
+) -> impl Iterator<Item = Mistake> {
     all.into_iter().filter(|it| it.0).map(|it| it.1)
 }
 
@@ -183,10 +185,9 @@ impl Backup {
         let cron = match (job, self.schedule.as_str(), self.check.schedule.as_str()) {
             (DataJob::Backup, "", _) => format!("{minute} 3 * * *"),
             (DataJob::Check, _, "") => format!("{minute} 5 * * 0"),
-            (DataJob::Check, _, "off") | (DataJob::Restore | DataJob::Snapshots, ..) => {
-                String::new()
-            }
+            (DataJob::Check, _, "off") => String::new(),
             (DataJob::Backup, cron, _) | (DataJob::Check, _, cron) => cron.to_owned(),
+            _ => String::new(),
         };
         let schedule = Schedule { cron, time_zone: self.time_zone.clone(), ..Schedule::default() };
         match job {
@@ -204,7 +205,21 @@ impl Backup {
         let is_name = |it: &str| !it.is_empty() && !it.contains(['/', ' ']);
         let needs_dump = "write `mode: dump`, or remove it";
         let is_pattern = |it: &String| !it.is_empty() && !it.contains('\n');
-        found([
+        // A shell reports only the exit code of the last command, and gzip succeeds without input.
+        let hides_errors = self.dump.get(1).is_some_and(|it| it == "-c")
+            && self
+                .dump
+                .get(2)
+                .is_some_and(|it| it.replace("||", "").contains('|') && !it.contains("pipefail"));
+        that_apply([
+            (
+                hides_errors,
+                (
+                    "dump",
+                    "has a pipe, so a failed dump could count as a backup",
+                    "restic compresses by itself; or begin with `set -o pipefail;`",
+                ),
+            ),
             (
                 !is_name(group) || !is_name(name),
                 ("to", "is not a target", "write `GROUP/NAME` of a `backuptarget`"),
@@ -254,7 +269,7 @@ impl BackupTargetSpec {
         let is_sftp = self.url.starts_with("sftp:");
         let urls = "write `s3:https://HOST/BUCKET`, `sftp:USER@HOST:/PATH`, `rest:https://HOST` or `/DIRECTORY`";
         let is_variable = |it: &String| it.contains('=');
-        found([
+        that_apply([
             (!is_url, ("url", "is not in restic's notation", urls)),
             (
                 self.password.is_empty(),

@@ -9,8 +9,10 @@ mod backup;
 mod operation;
 mod run;
 mod spec;
+mod standby;
 
 pub use backup::{Backup, BackupCheck, BackupMode, BackupTargetSpec, Keep, Mistake};
 pub use operation::{DataJob, DataTask, Snapshot};
 pub use run::{JobKey, JobProgress, JobRun, JobRunState, JobState, OWN_JOB};
 pub use spec::{Calendar, CalendarError, Job, JobPlace, Missed, Overlap, Schedule};
+pub use standby::{Copied, CopiedVolume, MoveTask, Standby};

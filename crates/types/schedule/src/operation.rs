@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BackupMode, spec::is_default};
 
-/// The jobs of an object with `backup`.
+/// The jobs that work on the data of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DataJob {
     /// Makes a snapshot.
@@ -18,11 +18,15 @@ pub enum DataJob {
     Restore,
     /// Lists the snapshots. Without a [`DataTask`], it tries a new or changed target.
     Snapshots,
+    /// Brings the data to another node.
+    Move,
+    /// Updates the standby copy.
+    Standby,
 }
 
 impl DataJob {
-    /// All of them.
-    pub const ALL: [Self; 4] = [Self::Backup, Self::Check, Self::Restore, Self::Snapshots];
+    /// Those of an object with `backup`.
+    pub const OF_BACKUP: [Self; 4] = [Self::Backup, Self::Check, Self::Restore, Self::Snapshots];
 
     /// Returns its name among the jobs of its object. A user's job has no dot.
     pub fn name(self) -> &'static str {
@@ -31,16 +35,18 @@ impl DataJob {
             Self::Check => "volume.check",
             Self::Restore => "volume.restore",
             Self::Snapshots => "volume.snapshots",
+            Self::Move => "volume.move",
+            Self::Standby => "volume.standby",
         }
     }
 
     /// Returns the job with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|it| it.name() == name)
+        Self::OF_BACKUP.into_iter().chain([Self::Move, Self::Standby]).find(|it| it.name() == name)
     }
 }
 
-/// What a user has asked of a restore or a listing.
+/// What a user has asked of a restore, a listing or a move.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataTask {
@@ -55,6 +61,9 @@ pub struct DataTask {
     /// A new volume to fill instead of the replica's own.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub into: String,
+    /// Set for a move.
+    #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<crate::MoveTask>,
 }
 
 /// A snapshot that can be restored.

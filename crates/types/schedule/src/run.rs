@@ -73,6 +73,9 @@ pub struct JobState {
     /// Identifies the version of the backup target that was last tried.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub tried_target: String,
+    /// A replica whose last success is older than this raises an alert.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_age: Option<GoDuration>,
 }
 
 /// One run of a job in one replica.
@@ -103,7 +106,7 @@ pub struct JobRun {
     /// Whether the leader has dealt with its end.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub settled: bool,
-    /// What a user has asked of a restore or a listing.
+    /// What a user has asked of a restore, a listing or a move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<DataTask>,
     /// What has become of it.
@@ -143,6 +146,9 @@ pub struct JobProgress {
     /// The snapshots that an operation has made, used or listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<Snapshot>,
+    /// Set once a move or an update of a standby has copied everything.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copied: Option<crate::Copied>,
 }
 
 /// The state of a [`JobRun`].
@@ -205,6 +211,11 @@ impl JobRun {
             }
             Some(task) => Some(task.node),
         }
+    }
+
+    /// Returns what was asked of it, if it is a move.
+    pub fn move_task(&self) -> Option<&crate::MoveTask> {
+        self.task.as_ref()?.transfer.as_ref()
     }
 
     /// Returns whether a node may claim it now.

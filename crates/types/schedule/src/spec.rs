@@ -42,6 +42,9 @@ pub struct Schedule {
     /// A run that takes longer is stopped and has failed. No limit when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<GoDuration>,
+    /// Takes the place of `cron` for the updates of a standby.
+    #[serde(skip)]
+    pub interval: Option<std::time::Duration>,
 }
 
 /// A command that a service runs on a schedule.
@@ -99,9 +102,13 @@ pub enum JobPlace {
 
 /// The due times of a [`Schedule`].
 #[derive(Debug, Clone)]
-pub struct Calendar {
-    cron: Cron,
-    zone: TimeZone,
+pub struct Calendar(DueTimes);
+
+#[derive(Debug, Clone)]
+enum DueTimes {
+    Cron(Box<Cron>, TimeZone),
+    /// The multiples of this many seconds.
+    Every(i64),
 }
 
 /// Why a [`Schedule`] has no [`Calendar`].
@@ -116,6 +123,9 @@ pub enum CalendarError {
 impl Schedule {
     /// Parses the expression and looks up the time zone.
     pub fn calendar(&self) -> Result<Calendar, CalendarError> {
+        if let Some(interval) = self.interval {
+            return Ok(Calendar(DueTimes::Every(interval.as_secs().max(1) as i64)));
+        }
         let parser =
             CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
         let cron = parser.parse(&self.cron).map_err(|it| CalendarError::Cron(it.to_string()))?;
@@ -123,7 +133,7 @@ impl Schedule {
             "" => TimeZone::UTC,
             name => TimeZoneDatabase::bundled().get(name).map_err(|_| CalendarError::TimeZone)?,
         };
-        Ok(Calendar { cron, zone })
+        Ok(Calendar(DueTimes::Cron(Box::new(cron), zone)))
     }
 
     /// Returns the number of finished runs to keep.
@@ -135,8 +145,14 @@ impl Schedule {
 impl Calendar {
     /// Returns the first due time after `time`.
     pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
-        let whole = Timestamp::from_second(time.as_second()).ok()?.to_zoned(self.zone.clone());
-        let next = self.cron.find_next_occurrence(&whole, false).ok()?.timestamp();
+        let (cron, zone) = match &self.0 {
+            DueTimes::Cron(cron, zone) => (cron, zone),
+            DueTimes::Every(seconds) => {
+                return Timestamp::from_second((time.as_second() / seconds + 1) * seconds).ok();
+            }
+        };
+        let whole = Timestamp::from_second(time.as_second()).ok()?.to_zoned(zone.clone());
+        let next = cron.find_next_occurrence(&whole, false).ok()?.timestamp();
         Some(next).filter(|next| *next > time)
     }
 }

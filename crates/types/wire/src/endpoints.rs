@@ -349,15 +349,20 @@ endpoints! {
         access: Operator, since: Schedules, stale: false, timeout: true,
         query: (), body: Json<JobRequest>, response: Json<JobResponse>;
 
-    /// List the backups, checks and restores that are kept.
+    /// List the backups, checks, restores and copies that are kept.
     LIST_OPERATIONS: Get "/api/v1/operations",
         access: Viewer, since: Schedules, stale: true, timeout: true,
         query: (), body: (), response: Json<OperationList>;
 
-    /// Start a restore, or a listing of snapshots. Backups and checks are runs of jobs.
+    /// Start a move, a restore, or a listing of snapshots. Backups and checks are runs of jobs.
     START_OPERATION: Post "/api/v1/operations",
         access: Operator, since: Schedules, stale: false, timeout: true,
         query: (), body: Json<DataRequest>, response: Json<OperationView>;
+
+    /// Fail over to a copy of volumes, or delete one.
+    CHANGE_COPY: Post "/api/v1/copies",
+        access: Operator, since: VolumeCopies, stale: false, timeout: true,
+        query: (), body: Json<CopyRequest>, response: Json<CopyView>;
 
     /// Return objects or projects to their last good release.
     ROLL_BACK: Post "/api/v1/rollback",

@@ -60,7 +60,7 @@ pub struct JobResponse {
     pub numbers: Vec<u64>,
 }
 
-/// A backup, check, restore or listing for one replica.
+/// A backup, check, restore, listing, move or update of a standby, for one replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OperationView {
     /// `GROUP/NAME/KIND/NUMBER`. A backup or check has one id for all replicas.
@@ -87,7 +87,7 @@ pub struct OperationList {
     pub items: Vec<OperationView>,
 }
 
-/// What to do with the backups of a replica.
+/// What to do with the data of a replica.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DataAction {
@@ -96,6 +96,10 @@ pub enum DataAction {
     Snapshots,
     /// Restore one.
     Restore,
+    /// Move it to `node`.
+    Move,
+    /// Check that move, and estimate its stop.
+    Estimate,
 }
 
 /// A request for an operation.
@@ -118,6 +122,9 @@ pub struct DataRequest {
     pub from: String,
     /// A new volume to fill instead of the replica's own.
     pub into: String,
+    /// For a move: the longest stop that it may expect, in seconds; 30 when 0.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub max_stop: u32,
     /// Only check the request.
     pub dry_run: bool,
 }
@@ -131,4 +138,8 @@ pub struct BackupState {
     /// When the last successful check ended.
     #[schemars(with = "Option<String>")]
     pub checked: Option<jiff::Timestamp>,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }

@@ -97,5 +97,6 @@ pub use stream::{EventList, EventQuery, StreamItem, WatchEvent, WatchKind, Watch
 pub use upgrade::{ProgramInfo, ProgramQuery, TrialEnd, program_version, set_program_version};
 pub use usage::{NodeUsage, ReplicaUsage, SilentNode, UsageList, UsageQuery, UsageSample};
 pub use volumes::{
-    VolumeForget, VolumeForgotten, VolumeList, VolumePlace, VolumePlaced, VolumeView,
+    CopyAction, CopyRequest, CopyView, VolumeForget, VolumeForgotten, VolumeList, VolumePlace,
+    VolumePlaced, VolumeView,
 };

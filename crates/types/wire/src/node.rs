@@ -121,6 +121,9 @@ pub struct NodePatch {
     /// off. They restart when the node is `active` again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stop: bool,
+    /// With `drain`: also moves the volumes that pin replicas to the node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub move_volumes: bool,
     /// Labels to add or replace.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,

@@ -17,6 +17,54 @@ pub struct VolumeList {
     pub stale: bool,
     /// The volumes, sorted by replica.
     pub items: Vec<VolumeView>,
+    /// The copies of volumes on other nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<CopyView>,
+    /// Ids of the drained nodes whose volumes are still being moved.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub emptying: Vec<u64>,
+}
+
+/// A copy of the volumes that move together. No replica mounts it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CopyView {
+    /// Group of the first replica that uses them.
+    pub group: String,
+    /// Its name.
+    pub replica: String,
+    /// Their names in the engine, or their host paths.
+    pub sources: Vec<String>,
+    /// Id of the node that has the copy.
+    pub node_id: u64,
+    /// Its name.
+    pub node: String,
+    /// `incoming`, `standby`, `old`, `diverged`, `promoted` or `discarded`.
+    pub state: String,
+    /// The moment that it has, if it is complete.
+    #[schemars(with = "Option<String>")]
+    pub as_of: Option<Timestamp>,
+}
+
+/// A request to use or delete a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct CopyRequest {
+    /// What to do.
+    pub action: CopyAction,
+    /// Only check the request.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// What to do with a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum CopyAction {
+    /// Make the standby of a replica its data.
+    Failover(smr_model::ReplicaKey),
+    /// Delete the copy that has a volume.
+    Discard(VolumePlace),
 }
 
 /// A volume that a replica writes to. It pins the replica to its node.

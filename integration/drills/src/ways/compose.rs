@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::Way;
 use crate::{
     applications::{CONFIG_PATH, DATA_PATH, Replicas, Storage},
+    operations::data,
     project::{Project, Release, Service},
     registry::REPOSITORY,
 };
@@ -81,6 +82,13 @@ fn service(project: &Project, service: &Service) -> Value {
     }
     if application.storage == Storage::NamedVolume {
         shown["volumes"] = json!([format!("{name}:{DATA_PATH}")]);
+    }
+    match way {
+        _ if !project.protects_data || !data::applies(way, application) => {}
+        Way::Stack => shown["deploy"]["labels"] = data::labels(),
+        _ => data::fields()
+            .into_iter()
+            .for_each(|(field, value)| shown[format!("x-{field}")] = value),
     }
     if project.is_on_swarm {
         // Virtual addresses and published ports would need a kernel with IPVS.

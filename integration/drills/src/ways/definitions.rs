@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::{
     applications::{CONFIG_PATH, DATA_PATH, Replicas, Storage},
+    operations::data,
     project::{Project, Service},
     registry::REPOSITORY,
 };
@@ -82,6 +83,11 @@ fn spec(project: &Project, service: &Service) -> Value {
     if application.storage == Storage::NamedVolume {
         let name = format!("{group}-{name}");
         spec["volumes"] = json!([{"type": "volume", "name": name, "mountPoint": DATA_PATH}]);
+    }
+    if project.protects_data && data::applies(project.way, application) {
+        for (field, value) in data::fields() {
+            spec[field] = value;
+        }
     }
     if application.is_served {
         spec["ports"] =

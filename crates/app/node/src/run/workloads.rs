@@ -11,7 +11,7 @@ use smr_network::{Network, has_own_network};
 use smr_runtime::{EngineRegistries, OwnImages, PeerImages};
 
 use super::container_sockets::{self, Listeners};
-use crate::{cluster::PeerNetwork, node_status, worker::OwnWorkers};
+use crate::{cluster::PeerNetwork, copy_transport::PeerCopies, node_status, worker::OwnWorkers};
 
 /// How long an unresponsive engine can delay the node's readiness.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -80,6 +80,13 @@ impl Workloads {
             past_logs: past_logs.clone(),
             volume_seeds,
             disk,
+            copies: smr_agent::CopyOptions {
+                fences: Some(config.data.dir.join("fences")),
+                transport: Some(Arc::new(PeerCopies {
+                    control: control.clone(),
+                    peers: peer_network.peers.clone(),
+                })),
+            },
             images: Some(Arc::new(PeerImages {
                 control: control.clone(),
                 peers: peer_network.peers.clone(),
@@ -87,6 +94,7 @@ impl Workloads {
         })
         .await?;
         network.start(&agent);
+        let _ = peer_network.copies.set(agent.copy_receiver());
         let _ = peer_network.engine.set(agent.engine_status());
         Ok((Self { engine, network, agent, past_logs }, listeners))
     }

@@ -37,14 +37,15 @@ impl Control {
         image_volumes: &[String],
     ) -> Result<Vec<Warning>, Error> {
         let mut notes = Vec::new();
-        if self.with_nodes(|nodes| nodes.members.len())? < 2 {
+        let has_services = definitions.iter().any(|it| it.kind() == Kind::Containers);
+        if !has_services || self.with_nodes(|nodes| nodes.members.len())? < 2 {
             return Ok(Vec::new());
         }
         let stored = self.scan(OBJECTS.of_kind(Kind::Volume).query())?.kvs;
         let stored = stored.iter().filter_map(|kv| Some(self.decode(kv).ok()?.definition));
         let applied = definitions.iter().filter(|it| it.kind() == Kind::Volume).cloned();
         let objects: BTreeMap<_, _> = stored.chain(applied).map(|it| (it.key(), it)).collect();
-        let lists = self.node_volumes()?;
+        let lists = std::sync::LazyLock::new(|| self.node_volumes().unwrap_or_default());
         let is_shared = &|name: &str| lists.values().any(|list| list.shared.contains(name));
         for wanted in definitions.iter().filter(|it| service_of(&it.key()).is_some()) {
             let first = ReplicaKey::new(&wanted.meta.group, &wanted.meta.name, 1);

@@ -213,6 +213,14 @@ async fn route(
             let chunks = shared.service.image(caller.id, image).await?;
             Ok(Response::new(body::from_stream(chunks)))
         }
+        protocol::VOLUME => {
+            let pass = header_text(request.headers(), &protocol::PASS).to_owned();
+            let chunks = shared
+                .service
+                .volume_pass(caller.id, &pass, body::chunks(request.into_body()))
+                .await?;
+            Ok(Response::new(body::from_stream(chunks)))
+        }
         protocol::REQUESTS => {
             let replica = parse(request, limits.message_timeout).await?;
             json(&shared.service.wait_for_requests(caller.id, replica).await)

@@ -1,10 +1,9 @@
-//! Lists and streams the images of other nodes.
+//! Lists and streams the images of other nodes, and sends them volumes.
 
-use std::{io, time::Duration};
+use std::time::Duration;
 
-use futures_util::{StreamExt as _, TryStreamExt as _};
-use http::StatusCode;
-use http_body_util::BodyDataStream;
+use http::{HeaderValue, Response, StatusCode};
+use hyper::body::Incoming;
 use smr_model::{ImageOffer, ImageQuery, ImageRequest};
 
 use super::{Peers, decode, encode, uri};
@@ -62,11 +61,33 @@ impl Peers {
             Ok(_) => peer.counters.record_response(None),
             Err(error) => peer.counters.record_failure(error),
         }
-        let response = response?;
+        self.stream_of(target, response?).await
+    }
+
+    /// Sends a pass of a copy of volumes, without a time limit. It uses the connection of users' requests,
+    /// because a worker's heartbeats would wait behind it on the other.
+    pub async fn send_pass(
+        &self,
+        target: u64,
+        pass: &str,
+        chunks: ImageStream,
+    ) -> Result<ImageStream, PeerError> {
+        let peer = self.inner.book.find(target)?;
+        let mut request =
+            self.inner.request(target, uri(protocol::VOLUME), body::from_stream(chunks));
+        request.headers_mut().extend(HeaderValue::try_from(pass).map(|it| (protocol::PASS, it)));
+        self.stream_of(target, peer.proxied.send(&peer.target, request).await?).await
+    }
+
+    async fn stream_of(
+        &self,
+        target: u64,
+        response: Response<Incoming>,
+    ) -> Result<ImageStream, PeerError> {
         if response.status() != StatusCode::OK {
             self.inner.receive(target, response).await?;
             return Err(PeerError::BadResponse { target, expected: "a stream" });
         }
-        Ok(BodyDataStream::new(response.into_body()).map_err(io::Error::other).boxed())
+        Ok(body::chunks(response.into_body()))
     }
 }

@@ -1,7 +1,7 @@
 //! Makes a snapshot, and removes old ones once it is complete.
 
 use smr_backups::{Line, Listing, Series, Unsettled, data_path};
-use smr_model::{EngineState, Mount, Snapshot, spec::BackupMode};
+use smr_model::{Mount, Snapshot, spec::BackupMode};
 use smr_reconcile::OneOff;
 use tokio::time::{Instant, timeout_at};
 
@@ -161,7 +161,7 @@ impl Operation<'_> {
         self.hold(mounts, stops, replica.target.rendered.stop_timeout).await?;
         let copy = async {
             if !stops {
-                self.pause(mounts).await?;
+                self.pause(mounts, self.target.spec.restic_image()).await?;
             }
             // A page that stayed dirty could change again without a new timestamp, and the next
             // backup would take its file from this one.
@@ -170,12 +170,7 @@ impl Operation<'_> {
         let saved = timeout_at(Instant::now() + limit, copy).await.map_err(|_| {
             format!("the changes took longer than `maxPause` ({} s) to copy; raise it, or use `mode: dump`", limit.as_secs_f64())
         })??;
-        match self.writers(mounts).await?.iter().find(|it| it.state != EngineState::Paused) {
-            Some(writer) => {
-                Err(format!("{} was resumed or started during the backup", writer.name))
-            }
-            None => Ok(saved),
-        }
+        self.check_still(mounts).await.map(|()| saved)
     }
 
     async fn remove_old(&self, listing: &Listing, number: u64) -> Step {

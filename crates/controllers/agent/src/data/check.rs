@@ -13,8 +13,8 @@ use smr_model::{
 use smr_reconcile::{OneOff, ProbeCheck};
 use tokio::time::{Instant, sleep};
 
-use super::{Operation, POLL_INTERVAL, Step, failed, helper::LABEL, words};
-use crate::one_offs::PROCESS_TOKEN;
+use super::{Operation, POLL_INTERVAL, Step, failed, words};
+use crate::{helpers::LABEL, one_offs::PROCESS_TOKEN};
 
 /// How long a container may take to become ready.
 pub(super) const START_TIMEOUT: Duration = Duration::from_mins(5);

@@ -1,54 +1,33 @@
 //! The containers of an operation: the helper with restic, and a marker that lists what is paused.
 
-use std::time::Duration;
-
 use smr_backups::{CACHE, SETUP};
-use smr_engine::{Container, ContainerEngine, Error, Ownership, Role};
-use smr_model::{EngineSpec, Mount, MountKind, spec::EngineOptions};
+use smr_engine::{Container, ContainerEngine, Ownership, Role};
+use smr_model::{EngineSpec, Mount, MountKind, ReplicaKey, spec::EngineOptions};
 use smr_reconcile::{Action, OneOff};
 
-use super::{Operation, POLL_INTERVAL, Step, failed, words};
-use crate::{convert::error_chain, one_offs::PROCESS_TOKEN};
+use super::{Operation, Step, failed, words};
+use crate::{helpers::LABEL, one_offs::PROCESS_TOKEN};
 
-/// The label of all containers of an operation. Its value lists the containers to unpause.
-pub(super) const LABEL: &str = "smr.operation";
-/// How long restic gets to remove its locks.
-const INTERRUPT: &str =
-    "kill -INT -1; for i in $(seq 50); do pidof restic || break; sleep 0.1; done";
-
-pub(crate) fn is_helper(container: &Container) -> bool {
-    container.labels.contains_key(LABEL)
-        && container.ownership.as_ref().is_some_and(|it| it.role == Role::OneOff)
-}
-
-/// Unpauses what these containers list, and removes them.
-pub(crate) async fn remove_helpers(
+/// Creates a container that [`super::remove_helpers`] removes, and before that resumes the `paused` ones.
+pub(crate) async fn create_helper(
     engine: &dyn ContainerEngine,
-    mut helpers: Vec<Container>,
-) -> Result<(), Error> {
-    for id in
-        helpers.iter().filter_map(|it| it.labels.get(LABEL)).flat_map(|it| it.split_whitespace())
-    {
-        engine.set_paused(id, false).await?;
-    }
-    // The scratch volumes go with the helper, once the container of a check has let go of them.
-    helpers.sort_by_key(|it| std::cmp::Reverse(it.created_at));
-    helpers.sort_by_key(|it| it.name.ends_with(".helper"));
-    for helper in helpers {
-        if helper.name.ends_with(".helper") && helper.is_running() {
-            let command = ["sh", "-c", INTERRUPT].map(str::to_owned);
-            let _ = engine.exec_check(&helper.id, &command, Duration::from_secs(10)).await;
-        }
-        engine.remove_with_volumes(&helper.id).await?;
-    }
-    Ok(())
+    replica: &ReplicaKey,
+    spec: EngineSpec,
+    paused: &str,
+) -> Step<String> {
+    let spec = EngineSpec { labels: [(LABEL.to_owned(), paused.to_owned())].into(), ..spec };
+    let ownership = Ownership {
+        cluster: engine.owner().cluster.clone(),
+        node: engine.owner().node.clone(),
+        replica: replica.clone(),
+        role: Role::OneOff,
+        spec_hash: PROCESS_TOKEN.clone(),
+        generation: 0,
+    };
+    engine.create(&spec, &ownership).await.map_err(|it| failed(&it))
 }
 
 impl Operation<'_> {
-    pub(super) fn container_name(&self, role: &str) -> String {
-        format!("{}.{role}", self.name)
-    }
-
     /// Starts the helper with these mounts and scratch volumes, and returns it.
     pub(super) async fn start_helper(
         &self,
@@ -96,47 +75,14 @@ impl Operation<'_> {
         crate::volumes::check_volumes_exist(engine, self.replica, &spec)
             .await
             .map_err(|it| it.message)?;
-        let id = self.create("helper", spec, "").await?;
+        let (name, image) =
+            (self.container_name("helper"), self.target.spec.restic_image().to_owned());
+        let id =
+            create_helper(engine, self.replica, EngineSpec { name, image, ..spec }, "").await?;
         engine.start(&id).await.map_err(|it| failed(&it))?;
         self.in_helper(&["sh", "-c", SETUP].map(str::to_owned)).await?;
         let helper = engine.inspect(&id).await.map_err(|it| failed(&it))?;
         helper.ok_or_else(|| "its helper container was removed".to_owned())
-    }
-
-    /// Creates a container with the helper's image.
-    pub(super) async fn create(&self, role: &str, spec: EngineSpec, paused: &str) -> Step<String> {
-        let (owner, image) = (self.jobs.engine.owner(), self.target.spec.restic_image());
-        let spec = EngineSpec {
-            name: self.container_name(role),
-            image: image.to_owned(),
-            labels: [(LABEL.to_owned(), paused.to_owned())].into(),
-            ..spec
-        };
-        let ownership = Ownership {
-            cluster: owner.cluster.clone(),
-            node: owner.node.clone(),
-            replica: self.replica.clone(),
-            role: Role::OneOff,
-            spec_hash: PROCESS_TOKEN.clone(),
-            generation: 0,
-        };
-        self.jobs.engine.create(&spec, &ownership).await.map_err(|it| failed(&it))
-    }
-
-    /// Removes the containers with these roles, however long the engine is away.
-    pub(super) async fn remove(&self, roles: &[&str]) {
-        let engine = self.jobs.engine.as_ref();
-        let attempt = async || {
-            let mut found = Vec::new();
-            for role in roles {
-                found.extend(engine.inspect(&self.container_name(role)).await?.filter(is_helper));
-            }
-            remove_helpers(engine, found).await
-        };
-        while let Err(error) = attempt().await {
-            tracing::warn!(error = %error_chain(&error), "cannot remove the containers of {}, retrying", self.name);
-            tokio::time::sleep(POLL_INTERVAL * 20).await;
-        }
     }
 
     pub(super) async fn remove_containers(&self) {

@@ -224,10 +224,7 @@ impl Operation<'_> {
                     (_, Some(Line::Status(new))) if new == status => continue,
                     (_, Some(Line::Status(new))) => {
                         status = new;
-                        self.step.send_modify(|step| {
-                            step.truncate(step.find(" (").unwrap_or(step.len()));
-                            step.push_str(&format!(" ({} MB)", new.bytes_done / 1_000_000));
-                        });
+                        self.advance(new.bytes_done);
                     }
                     (_, Some(Line::Summary { snapshot_id, total_bytes_processed })) => {
                         ended.saved = Some((snapshot_id, total_bytes_processed));

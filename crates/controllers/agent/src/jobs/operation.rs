@@ -7,7 +7,7 @@ use smr_store::Txn;
 use tokio::{sync::watch, time::sleep};
 
 use super::run::Run;
-use crate::data::Operation;
+use crate::data::{Operation, Work};
 
 /// The shortest time between two reports of progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,9 +20,10 @@ impl Run<'_> {
             return;
         }
         let takes_turn = job != DataJob::Snapshots || run.task.is_none();
+        let shared = Work::new(self.jobs, &self.key.replica, self.key.container_name());
+        let is_of_backup = DataJob::OF_BACKUP.contains(&job);
         let operation =
-            match Operation::new(self.jobs, &self.key.replica, self.key.container_name(), run.task)
-            {
+            match is_of_backup.then(|| Operation::new(&shared, run.task.clone())).transpose() {
                 Ok(operation) => operation,
                 Err(why) => return self.finish((None, why)).await,
             };
@@ -31,19 +32,28 @@ impl Run<'_> {
             if takes_turn {
                 turn = Some(self.jobs.turns.take(&self.key.replica).await);
             }
-            Box::pin(operation.run(job, self.key.number)).await
+            match &operation {
+                Some(operation) => Box::pin(operation.run(job, self.key.number)).await,
+                None => {
+                    Box::pin(shared.copy(&self.key, run.move_task())).await.map(|()| Vec::new())
+                }
+            }
         };
         let result = tokio::select! {
             result = work => result,
             reason = self.must_stop() => Err(reason),
-            never = self.report(operation.steps()) => match never {},
+            never = self.report(shared.step.subscribe()) => match never {},
         };
-        operation.clean_up(turn.is_some()).await;
+        match &operation {
+            Some(operation) => operation.clean_up(turn.is_some()).await,
+            None if turn.is_some() => shared.end_copy().await,
+            None => {}
+        }
         drop(turn);
         if let Some(path) = self.log_path() {
-            let _ = operation.take_log().save(&path).await;
+            let _ = shared.take_log().save(&path).await;
         }
-        let step = operation.steps().borrow().clone();
+        let step = shared.step.borrow().clone();
         let (snapshots, end) = result
             .map_or_else(|why| (Vec::new(), (None, why)), |it| (it, (Some(0), String::new())));
         self.finish_with(end, Some((step, snapshots))).await;

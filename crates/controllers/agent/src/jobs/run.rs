@@ -165,6 +165,9 @@ impl Run<'_> {
             if run.cancelled {
                 return "it was cancelled".to_owned();
             }
+            if run.progress.finished.is_some() {
+                return "the leader has ended it".to_owned();
+            }
             let elapsed = run
                 .progress
                 .started

@@ -5,6 +5,7 @@
 
 mod assign;
 mod changes;
+mod copier;
 mod data;
 mod dependencies;
 mod digests;

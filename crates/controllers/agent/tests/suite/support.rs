@@ -99,6 +99,7 @@ impl Node {
             route_installer: None,
             host: self.host.clone(),
             past_logs: self.past_logs.clone(),
+            copies: Default::default(),
             volume_seeds: self.volume_seeds.clone(),
             images: self.images.clone(),
             disk: self.disk.clone(),

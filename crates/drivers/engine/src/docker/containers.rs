@@ -60,6 +60,14 @@ impl DockerEngine {
             .await
     }
 
+    pub(super) async fn running_containers(&self) -> Result<Vec<Container>, Error> {
+        let context = OperationContext::engine("list containers");
+        let all = self.connection.call(&context, self.connection.limits.read, |api| async move {
+            api.docker.list_containers(Some(ListContainersOptionsBuilder::new().build())).await
+        });
+        Ok(all.await?.iter().map(from_summary).collect())
+    }
+
     pub(super) async fn list_containers(&self) -> Result<Vec<Container>, Error> {
         let mut summaries = self.summaries().await?;
         self.collect_file_volumes(&summaries).await;

@@ -160,7 +160,7 @@ impl DockerEngine {
         tty: bool,
     ) -> Result<StartExecResults, Error> {
         let limit = self.connection.limits.read;
-        let options = StartExecOptions { detach: false, tty, output_capacity: None };
+        let options = StartExecOptions { detach: false, tty, output_capacity: Some(64 << 10) };
         let start = api.docker.start_exec(exec_id, Some(options));
         let result = tokio::time::timeout(limit, start).await;
         result.map_err(|_| context.timeout(limit))?.map_err(|e| self.classify(context, e))

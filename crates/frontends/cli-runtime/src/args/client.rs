@@ -41,7 +41,7 @@ pub enum ClientCommand {
     /// List, run and pause scheduled jobs
     #[command(subcommand)]
     Job(super::JobCommand),
-    /// Follow and cancel backups and restores
+    /// Follow and cancel backups, restores and moves
     #[command(subcommand)]
     Operation(super::OperationCommand),
     /// Return objects or a project to the last good release

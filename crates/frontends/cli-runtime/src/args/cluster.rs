@@ -76,6 +76,9 @@ pub struct NodeDrainArgs {
     /// Wait until only replicas that cannot run elsewhere remain on the node
     #[arg(long, short)]
     pub wait: bool,
+    /// Also move the replicas that their volumes pin to the node; `--timeout` does not limit that
+    #[arg(long)]
+    pub move_volumes: bool,
     /// Also stop replicas that cannot run elsewhere, before powering off; `node activate` starts
     /// them again
     #[arg(long)]

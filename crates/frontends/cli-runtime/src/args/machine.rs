@@ -318,6 +318,9 @@ pub struct MachineRmArgs {
     /// Also delete the volumes, including all their data
     #[arg(long)]
     pub volumes: bool,
+    /// First move the replicas with data to other machines
+    #[arg(long)]
+    pub move_volumes: bool,
     /// Remove even a machine that does not respond, or that has the only copy of a replica's data
     #[arg(long, short)]
     pub force: bool,

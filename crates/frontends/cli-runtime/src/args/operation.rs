@@ -3,11 +3,12 @@
 use clap::{Args, Subcommand};
 
 use super::OutputArg;
+use crate::settings::Seconds;
 
 /// Commands of `operation`.
 #[derive(Debug, Subcommand)]
 pub enum OperationCommand {
-    /// List backups, checks and restores
+    /// List backups, checks, restores, moves and updates of standbys
     #[command(visible_alias = "list")]
     Ls(OutputArg),
     /// Show the record of an operation
@@ -74,6 +75,57 @@ pub struct VolumeRestoreArgs {
     #[arg(long, short)]
     pub yes: bool,
     /// Show the progress until the replica is ready, and fail if the restore fails
+    #[arg(long)]
+    pub wait: bool,
+}
+
+/// Arguments of `volume move`.
+#[derive(Debug, Args)]
+pub struct VolumeMoveArgs {
+    /// `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
+    #[arg(value_name = "REPLICA")]
+    pub replica: String,
+    /// Name or ID of the target
+    #[arg(value_name = "NODE")]
+    pub node: String,
+    /// Only check the move, and estimate its stop
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Fail rather than begin a longer stop; one that lasts twice as long is cancelled
+    #[arg(long, value_name = "DURATION", default_value = "30s")]
+    pub max_stop: Seconds,
+    /// Show the progress until the replica is ready, and fail if the move fails
+    #[arg(long)]
+    pub wait: bool,
+}
+
+/// Arguments of `volume failover`.
+#[derive(Debug, Args)]
+pub struct VolumeFailoverArgs {
+    /// `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
+    #[arg(value_name = "REPLICA")]
+    pub replica: String,
+    /// Do not ask
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Wait until the replica is ready
+    #[arg(long)]
+    pub wait: bool,
+}
+
+/// Arguments of `volume discard`.
+#[derive(Debug, Args)]
+pub struct VolumeDiscardArgs {
+    /// Docker name or host path of a volume in the copy
+    #[arg(value_name = "VOLUME")]
+    pub volume: String,
+    /// Name or ID of the node that has the copy
+    #[arg(value_name = "NODE")]
+    pub node: String,
+    /// Do not ask
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Wait until the node has deleted it
     #[arg(long)]
     pub wait: bool,
 }

@@ -21,6 +21,16 @@ pub enum VolumeCommand {
         after_help = "The current data is saved as a snapshot first.\n\nExamples:\n  smrctl volume restore shop/db --wait                  # the latest backup\n  smrctl volume restore shop/db --node node-2 --wait    # its node is lost"
     )]
     Restore(super::VolumeRestoreArgs),
+    /// Move a replica to another node, with its data
+    #[command(
+        after_help = "The data is copied while the replica runs, and only the rest during a short stop. Replicas that share\n\
+        a volume move together. The old node keeps its copy.\n\nExample:\n  smrctl volume move shop/db node-2 --wait"
+    )]
+    Move(super::VolumeMoveArgs),
+    /// Start a replica whose node is down on its standby, and lose its later writes
+    Failover(super::VolumeFailoverArgs),
+    /// Delete a copy of a volume, such as the old one after a move
+    Discard(super::VolumeDiscardArgs),
     /// Declare which node holds the data of a volume
     #[command(
         after_help = "Replicas waiting for the volume are scheduled on that node, as are replicas whose data \

@@ -114,6 +114,25 @@ pub fn token_table(tokens: &[TokenInfo], now: Timestamp) -> Table {
     table
 }
 
+/// Builds the table of the copies in `volume ls`.
+pub fn copy_table(copies: &[smr_wire::CopyView], now: Timestamp) -> Table {
+    let mut table = Table::new(["GROUP", "REPLICA", "NODE", "COPY", "VOLUMES", "AS OF"]);
+    for it in copies {
+        let as_of = it.as_of.map(|time| format!("{time:.0} ({} ago)", age(time, now)));
+        let [group, replica, node, state] =
+            [&it.group, &it.replica, &it.node, &it.state].map(String::clone);
+        table.plain_row([
+            group,
+            replica,
+            node,
+            state,
+            it.sources.join(", "),
+            or_dash(as_of.unwrap_or_default()),
+        ]);
+    }
+    table
+}
+
 /// Builds the table of `volume ls`.
 pub fn volume_table(volumes: &[VolumeView], now: Timestamp) -> Table {
     let mut table = Table::new([

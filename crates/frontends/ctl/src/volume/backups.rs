@@ -20,7 +20,7 @@ use crate::{
     operation,
 };
 
-/// How long a restored replica may take to become ready.
+/// How long a restored or moved replica may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Returns the replicas that `GROUP/NAME` stands for, where `NAME` is that of an object or a replica.
@@ -40,7 +40,31 @@ async fn replicas(client: &Client, text: &str) -> Result<Vec<smr_model::ReplicaS
     Ok(all)
 }
 
-fn request(replica: &ReplicaKey, from: Option<&str>) -> DataRequest {
+/// Returns the one replica that a text stands for, and its full name.
+pub(super) async fn one_replica(
+    client: &Client,
+    text: &str,
+) -> Result<(ReplicaKey, String), Error> {
+    let all = replicas(client, text).await?;
+    let replica = &all[0].key;
+    let name = format!("{}/{}", replica.group, replica.generated_name());
+    if all.iter().any(|it| it.key != *replica) {
+        return Err(Error::usage(
+            format!("`{text}` has several replicas"),
+            format!("name one, such as `{name}`"),
+        ));
+    }
+    Ok((replica.clone(), name))
+}
+
+pub(super) fn confirm(settings: &Settings, question: &str) -> Result<(), Error> {
+    if !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+        return Err(Error::usage(format!("not confirmed: {question}"), "add `--yes`"));
+    }
+    prompt::confirm(settings.printer, question)
+}
+
+pub(super) fn request(replica: &ReplicaKey, from: Option<&str>) -> DataRequest {
     let (ReplicaKey { group, name, index }, from) = (replica.clone(), from.unwrap_or_default());
     DataRequest {
         group,
@@ -105,15 +129,7 @@ pub(super) async fn list(settings: &Settings, args: &VolumeSnapshotsArgs) -> Out
 
 pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Outcome {
     let (client, printer) = (settings.client()?, settings.printer);
-    let all = replicas(&client, &args.replica).await?;
-    let replica = &all[0].key;
-    let name = format!("{}/{}", replica.group, replica.generated_name());
-    if all.iter().any(|it| it.key != *replica) {
-        return Err(Error::usage(
-            format!("`{}` has several replicas", args.replica),
-            format!("name one, such as `{name}`"),
-        ));
-    }
+    let (replica, name) = &one_replica(&client, &args.replica).await?;
     let mut request = request(replica, args.from.as_deref());
     let found = snapshots(settings, &client, &request).await?;
     let source = request
@@ -143,34 +159,39 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
         let ago = age(*time, Timestamp::now());
         let question =
             format!("{how} {name} on {node}, with snapshot {id} from {time:.0} ({ago} ago)?");
-        if !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
-            return Err(Error::usage(format!("not confirmed: {question}"), "add `--yes`"));
-        }
-        prompt::confirm(printer, &question)?;
+        confirm(settings, &question)?;
     }
     let started = client.start_operation(&DataRequest { dry_run: false, ..request }).await?;
     printer.line(format_args!("{}", started.id))?;
     if args.wait {
         operation::wait(settings, &client, &started.key, started.run.number, true).await?;
         if args.into.is_none() {
-            wait_until_ready(&client, &name, &node).await?;
+            wait_until_ready(&client, name, &node).await?;
         }
     }
     Ok(DONE)
 }
 
-async fn wait_until_ready(client: &Client, replica: &str, node: &str) -> Result<(), Error> {
+pub(super) async fn wait_until_ready(
+    client: &Client,
+    replica: &str,
+    node: &str,
+) -> Result<(), Error> {
     let since = Instant::now();
     loop {
         let status = replicas(client, replica).await?.swap_remove(0);
-        if status.state.is_done() && status.node == node {
+        if (status.state.is_done() || status.is_at_rest()) && status.node == node {
             return Ok(());
         }
         if since.elapsed() > READY_TIMEOUT
-            || matches!(status.state, ReplicaState::Failed | ReplicaState::Backoff)
+            || (status.node == node
+                && matches!(status.state, ReplicaState::Failed | ReplicaState::Backoff))
         {
-            let message =
-                format!("the data is restored, but {replica} is `{}`", status.state.as_str());
+            let reason = status.reason.map(|it| format!(": {}", it.message)).unwrap_or_default();
+            let message = format!(
+                "its data is on {node}, but {replica} is `{}`{reason}",
+                status.state.as_str()
+            );
             return Err(refusal(Code::Conflict, message, format!("see `smrctl logs {replica}`")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -7,7 +7,7 @@ use smr_model::{Member, NodeRole};
 use smr_wire::{CertificateInfo, NodePatch, RevokeRequest, VolumeView};
 
 use crate::{
-    drain::{drain, patch},
+    drain::{drain, mark_drained, patch},
     host::{Group, Host, explain, poll, stop_nodes},
     node_api::{Api, is_node_of, saved_credentials},
     quorum::Removal,
@@ -70,6 +70,42 @@ impl<'a> Departure<'a> {
         Ok(volumes.filter(|it| it.origin == "bind").map(|it| it.source + "\n").collect())
     }
 
+    /// Moves the data of replicas to the nodes that remain, if the removal itself is possible.
+    pub(super) fn move_volumes(
+        &self,
+        settings: &Settings,
+        args: &MachineRmArgs,
+    ) -> Result<(), Error> {
+        let Group { api, survey, ids, .. } = &self.0;
+        if !matches!(survey.removal(ids), Removal::Leave(_)) {
+            return Ok(());
+        }
+        // Mark all nodes first, so that no data moves to one that leaves too.
+        mark_drained(api, ids, args.machines.timeout.0)?;
+        for id in ids.iter().filter(|it| survey.up.contains(it)) {
+            let moved = api.call(async |client| {
+                smr_ctl::nodes::move_volumes(settings, &client, &id.to_string(), true).await
+            });
+            let hint = "`smrctl operation ls` has the reasons, and `smrctl machine start NAME` ends the drain";
+            moved.map_err(|err| {
+                explain(&err, "not all volumes were moved; nothing was removed".to_owned(), hint)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Returns the volumes on a host whose data has moved to another.
+    pub(super) fn old_copies(&self, host: &Host) -> Result<Vec<String>, Error> {
+        let Some(at) = self.0.hosts.iter().position(|it| it.name() == host.name()) else {
+            return Ok(Vec::new());
+        };
+        let copies = self.0.api.call(async |client| client.volumes().await)?.copies.into_iter();
+        Ok(copies
+            .filter(|it| it.node_id == self.0.ids[at] && it.state == "old")
+            .flat_map(|it| it.sources)
+            .collect())
+    }
+
     /// Returns the hosts if removing them deletes the whole cluster, or else an empty slice.
     pub(super) fn ending_hosts(&self) -> &[&'a Host] {
         if self.0.survey.removal(&self.0.ids) == Removal::Everything { &self.0.hosts } else { &[] }
@@ -115,7 +151,7 @@ impl<'a> Departure<'a> {
                 Err(with_output(
                     "replicas would lose their data; nothing was removed".to_owned(),
                     &lines,
-                    "copy it to another node and run `smrctl volume place`, or use `--force` to leave it on the host",
+                    "`--move-volumes` moves it to other nodes first, and `--force` leaves it on the host",
                 ))
             }
         }

@@ -2,7 +2,9 @@
 
 use axum::extract::State;
 use serde::Deserialize;
-use smr_wire::{VolumeForget, VolumeForgotten, VolumeList, VolumePlace, VolumePlaced};
+use smr_wire::{
+    CopyRequest, CopyView, VolumeForget, VolumeForgotten, VolumeList, VolumePlace, VolumePlaced,
+};
 
 use crate::{
     api::Api,
@@ -40,6 +42,15 @@ pub(super) async fn forget(
     Query(query): Query<VolumeForget>,
 ) -> Result<Json<VolumeForgotten>, Failure> {
     let actor = caller.actor();
-    let done = api.control.forget_volumes(&group, &replica, query.volume.as_deref(), &actor);
+    let operations = smr_operations::Operations(&api.control);
+    let done = operations.forget_volumes(&group, &replica, query.volume.as_deref(), &actor);
     Ok(Json(done.await?))
+}
+
+pub(super) async fn change_copy(
+    State(api): State<Api>,
+    caller: Caller,
+    Json(request): Json<CopyRequest>,
+) -> Result<Json<CopyView>, Failure> {
+    Ok(Json(smr_operations::Operations(&api.control).change_copy(&request, &caller.actor()).await?))
 }

@@ -1,4 +1,4 @@
-//! The schedules of a service: `x-schedule`, `x-jobs`, `x-backup`, and the labels that stand for them.
+//! The schedules of a service: `x-schedule`, `x-jobs`, `x-backup`, `x-standby`, and their labels.
 
 use serde_json::json;
 use smr_jobs::schedules_in_labels;
@@ -25,6 +25,7 @@ impl Converter<'_> {
             ("schedule", &service.x_schedule, found.schedule.map(|it| json!(it))),
             ("jobs", &service.x_jobs, jobs),
             ("backup", &service.x_backup, found.backup.map(|it| json!(it))),
+            ("standby", &service.x_standby, found.standby.map(|it| json!(it))),
         ] {
             match (written, labelled) {
                 (Some(written), _) => spec.put(field, yaml(&written.0), &written.location),

@@ -56,6 +56,7 @@ impl ContainerRequest {
             return invalid("the label `io.smr.schedule` needs a service, a stack or `smrctl apply`; a container can have `io.smr.jobs.NAME.cron` and `.command`".to_owned());
         }
         (self.spec.jobs, self.spec.backup) = (found.jobs, found.backup);
+        self.spec.standby = found.standby;
         self.warnings.extend(warnings.into_iter().chain(found.warnings));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Planning for a replica whose data is being backed up or restored.
+//! Planning for a replica whose data is being copied or replaced.
 
 use smr_model::{Reason, ReplicaState};
 
@@ -20,10 +20,10 @@ impl Planner<'_> {
     /// Starts nothing. What is stopped here starts again when the hold ends, also if a crash of smr
     /// ends it.
     pub(super) fn hold_for_data(&mut self, desired: &DesiredReplica, hold: &DataHold) {
-        if !hold.stops {
-            return;
-        }
         if self.replica.is_running() {
+            if !hold.stops {
+                return;
+            }
             // A kept container starts only on request, so its last start is pending again.
             if let Some(run) = &mut self.replica.status.run {
                 run.starts = None;

@@ -42,10 +42,13 @@ pub(super) fn verdict(
         Verdict::Stay(Decision::Waiting { node: id, reason })
     };
     let wait = |why: String| wait_with(NODE_UNAVAILABLE, why);
-    let never_moves =
-        rules.reschedule == Reschedule::Never && (!item.changed || item.held.is_some());
+    // Its data was moved, restored or failed over to another node.
+    let follows_data = item.data_on.is_some_and(|data| data != id);
+    let never_moves = rules.reschedule == Reschedule::Never
+        && (!item.changed || item.held.is_some())
+        && !follows_data;
     // A changed definition replaces the container anyway.
-    let may_move = item.changed || entry.workload.moves_on_drain;
+    let may_move = item.changed || entry.workload.moves_on_drain || follows_data;
     let kept = item.kept.filter(|_| !never_moves && !may_move && !rules.is_global());
     if let Some((code, why)) = kept.and_then(|it| kept_reason(info, it)) {
         return (wait_with(code, why.to_owned()), None);
@@ -82,7 +85,7 @@ pub(super) fn verdict(
     }
     let verdict = if item.needs_space {
         Verdict::Improve
-    } else if item.data_on.is_some_and(|data| data != id) {
+    } else if follows_data {
         // It moved here under a definition without the volumes, and now has one with them.
         Verdict::Improve
     } else if item.held.is_some() {

@@ -178,6 +178,9 @@ pub struct ContainersSpec {
     /// Backs up the volumes of each replica.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<Box<super::Backup>>,
+    /// Keeps a copy of its volumes on another node, which can take over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Box<super::Standby>>,
     /// Restarts the same container instead of recreating it, so that the files it wrote survive.
     /// Changes of its name, networks, `cpus`, `memory` and `pidsLimit` are applied in place.
     #[serde(skip_serializing_if = "is_default")]

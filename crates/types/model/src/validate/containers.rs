@@ -77,6 +77,7 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
         ("schedule", init.schedule.is_some()),
         ("jobs", !init.jobs.is_empty()),
         ("backup", init.backup.is_some()),
+        ("standby", init.standby.is_some()),
     ] {
         if is_set {
             problems.error(

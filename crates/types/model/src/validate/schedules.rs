@@ -1,4 +1,4 @@
-//! Validation of `schedule`, `jobs`, `backup` and backup targets.
+//! Validation of `schedule`, `jobs`, `backup`, `standby` and backup targets.
 
 use std::collections::BTreeSet;
 
@@ -29,11 +29,15 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             schedule(&check, &path, "check.schedule", problems);
         }
     }
-    if (spec.schedule.is_some() || spec.backup.is_some()) && spec.replica_count() > MAX_REPLICAS {
+    for (field, message, hint) in spec.standby.iter().flat_map(|it| it.mistakes()) {
+        problems.error(format!("{root}.standby.{field}"), message, hint);
+    }
+    let has_runs = spec.schedule.is_some() || spec.backup.is_some() || spec.standby.is_some();
+    if has_runs && spec.replica_count() > MAX_REPLICAS {
         let hint = format!("allowed: 0 to {MAX_REPLICAS}");
         problems.error(
             format!("{root}.replicas"),
-            "is too many with `schedule` or `backup`",
+            "is too many with `schedule`, `backup` or `standby`",
             &hint,
         );
     }

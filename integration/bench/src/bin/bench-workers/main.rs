@@ -24,11 +24,14 @@ use self::{
     simulated::Simulated,
 };
 
-const WRITES: u32 = 3000;
+const WRITES: u32 = 2000;
 const ASSIGNMENT_SAMPLES: usize = 200;
 const REST: Duration = Duration::from_secs(10);
 /// The number of simulated workers beside the processes, at which arrivals are timed.
 const PROBES: usize = 5;
+
+/// The number of simulated workers that join at a time.
+const JOINING: usize = 20;
 
 #[derive(Parser)]
 struct Arguments {
@@ -76,14 +79,17 @@ async fn measure(
     simulated: usize,
 ) -> Result<()> {
     let mut cluster = cluster.await?;
-    let alone = Cost::measure(&cluster, "alone").await?;
+    let alone = Cost::measure(&cluster).await?;
     println!("| none | {} | | | |", alone.cells(&alone));
     cluster.add_workers(processes).await?;
-    let joining = stream::iter(0..simulated).map(|number| Simulated::join(&cluster, number));
-    let starts: Vec<_> = joining.buffered(1).try_collect().await?;
-    let workers: Vec<Simulated> = stream::iter(starts).buffered(100).try_collect().await?;
-    cluster.wait_ready(MANAGERS + processes + simulated).await?;
-    let cost = Cost::measure(&cluster, "with").await?;
+    let mut workers = Vec::new();
+    for first in (0..simulated).step_by(JOINING) {
+        let batch = (first..simulated.min(first + JOINING)).map(|it| Simulated::join(&cluster, it));
+        let starts: Vec<_> = stream::iter(batch).buffered(1).try_collect().await?;
+        workers.extend(try_join_all(starts).await?);
+        cluster.wait_ready(MANAGERS + processes + workers.len()).await?;
+    }
+    let cost = Cost::measure(&cluster).await?;
 
     let mut delays = Vec::new();
     for (number, worker) in workers.iter().cycle().step_by(7).take(ASSIGNMENT_SAMPLES).enumerate() {
@@ -108,7 +114,7 @@ async fn measure(
     let killed_at = Instant::now();
     cluster.kill(lost)?;
     tokio::try_join!(
-        cluster.wait_resumed(),
+        cluster.wait_resumed(lost),
         try_join_all(workers.iter().map(|it| it.resumed(lost)))
     )?;
     let name = if processes > 0 {
@@ -143,8 +149,19 @@ struct Cost {
 }
 
 impl Cost {
-    async fn measure(cluster: &Cluster, group: &str) -> Result<Self> {
+    async fn measure(cluster: &Cluster) -> Result<Self> {
         let pids = cluster.managers_by_role().await?;
+        let write = async |number: u32| {
+            let object = format!(
+                "kind: configuration\nmeta: {{group: written, name: c{}}}\nspec: {{data: {{n: '{number}'}}}}\n",
+                number % 50
+            );
+            cluster.leader.apply(&ApplyQuery::default(), object).await
+        };
+        // Both measurements then find the same objects, each with a full history.
+        for number in WRITES..WRITES + 600 {
+            write(number).await?;
+        }
         let times =
             || pids.iter().map(|pid| cpu::process_cpu_time(*pid)).collect::<Result<Vec<_>>>();
         tokio::time::sleep(REST).await;
@@ -158,11 +175,7 @@ impl Cost {
             .collect();
         let started = Instant::now();
         for number in 0..WRITES {
-            let object = format!(
-                "kind: configuration\nmeta: {{group: {group}, name: c{}}}\nspec: {{data: {{n: '{number}'}}}}\n",
-                number % 50
-            );
-            cluster.leader.apply(&ApplyQuery::default(), object).await?;
+            write(number).await?;
         }
         let used = (times()?[0] - rested[0]).saturating_sub(started.elapsed().mul_f64(rest[0]));
         let memory =

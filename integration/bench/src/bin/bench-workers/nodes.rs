@@ -8,7 +8,6 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use futures_util::future::try_join_all;
 use smr_client::{Client, Options};
 use smr_integration::Lab;
 use smr_model::{Health, NodeRole, ReplicaKey};
@@ -160,10 +159,19 @@ impl Cluster {
         Ok(child.kill().and_then(|()| child.wait()).map(drop)?)
     }
 
-    /// Waits until every worker process has passed a read barrier, which needs a feed.
-    pub(crate) async fn wait_resumed(&self) -> Result<()> {
-        let resumed =
-            |number| until("a worker to resume", async move || self.nodes.healthy(number).await);
-        try_join_all((MANAGERS + 1..=self.nodes.children.len()).map(resumed)).await.map(drop)
+    /// Waits until every worker process has logged a feed from another manager than `lost`. Asking them
+    /// would take the two cores from them.
+    pub(crate) async fn wait_resumed(&self, lost: u64) -> Result<()> {
+        for number in MANAGERS + 1..=self.nodes.children.len() {
+            until("a worker to resume", async || {
+                let log = fs::read_to_string(self.dir.join(format!("n{number}/log")))?;
+                let last = log.lines().rfind(|it| it.contains("receiving changes from a manager"));
+                let manager = last.and_then(|it| it.split("manager=").nth(1)).context("no feed")?;
+                ensure!(!manager.starts_with(&lost.to_string()), "it has no new manager");
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(())
     }
 }

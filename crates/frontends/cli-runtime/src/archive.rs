@@ -11,7 +11,7 @@ use tar::EntryType;
 
 /// Writes an archive that contains `source` under the name `name`. Symlinks are not followed. The
 /// files are owned by root, because local user ids have no meaning in a container.
-pub(super) fn pack(writer: &mut dyn Write, source: &Path, name: &Path) -> io::Result<()> {
+pub fn pack(writer: &mut dyn Write, source: &Path, name: &Path) -> io::Result<()> {
     let mut archive = tar::Builder::new(writer);
     let mut pending = vec![(source.to_owned(), name.to_owned())];
     while let Some((path, name)) = pending.pop() {
@@ -44,7 +44,7 @@ pub(super) fn pack(writer: &mut dyn Write, source: &Path, name: &Path) -> io::Re
 /// entry is unpacked as `destination` itself.
 ///
 /// The container is not trusted: nothing is written outside that entry, or through a link.
-pub(super) fn unpack(reader: impl Read, destination: &Path, is_contents: bool) -> io::Result<()> {
+pub fn unpack(reader: impl Read, destination: &Path, is_contents: bool) -> io::Result<()> {
     let mut archive = tar::Archive::new(reader);
     // The destination may be a symlink to a directory.
     let is_directory = destination.is_dir();

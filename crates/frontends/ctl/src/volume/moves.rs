@@ -1,0 +1,201 @@
+//! `volume move`, `failover` and `discard`, and the moves of a drain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use smr_cli_runtime::{
+    args::{VolumeDiscardArgs, VolumeFailoverArgs, VolumeMoveArgs},
+    error::Error,
+    output::age,
+    settings::Settings,
+};
+use smr_client::Client;
+use smr_model::{Availability, JobRunState};
+use smr_wire::{
+    Code, CopyAction, CopyRequest, CopyView, DataAction, DataRequest, NodePatch, VolumeList,
+    VolumePlace,
+};
+
+use super::backups::{confirm, one_replica, request, wait_until_ready};
+use crate::{
+    DONE, Outcome,
+    job::{POLL_INTERVAL, refusal},
+    operation,
+};
+
+pub(super) async fn start(settings: &Settings, args: &VolumeMoveArgs) -> Outcome {
+    let (client, printer) = (settings.client()?, settings.printer);
+    let (replica, name) = one_replica(&client, &args.replica).await?;
+    let (target, volumes) = (client.node(&args.node).await?.status, client.volumes().await?.items);
+    let own = volumes
+        .iter()
+        .find(|it| it.group == replica.group && it.replica == replica.generated_name());
+    let started = client
+        .start_operation(&DataRequest {
+            action: if args.dry_run { DataAction::Estimate } else { DataAction::Move },
+            node: args.node.clone(),
+            max_stop: u32::try_from(args.max_stop.0.as_secs().max(1)).unwrap_or(u32::MAX),
+            ..request(&replica, None)
+        })
+        .await?;
+    if let Some(own) = own
+        && let Ok(source) = client.node(&own.node).await
+        && source.status.arch != target.arch
+    {
+        let (from, to) = (source.status.arch, target.arch);
+        printer.note(format_args!("warning: the data goes from {from} to {to}, and the files of some databases are not portable"));
+    }
+    if started.run.number == 0 {
+        return printer.line(format_args!("{name}: it has nothing to copy")).map(|()| DONE);
+    } else if !args.dry_run {
+        printer.line(format_args!("{}", started.id))?;
+    }
+    if args.wait || args.dry_run {
+        operation::wait(settings, &client, &started.key, started.run.number, true).await?;
+    }
+    if args.wait && !args.dry_run {
+        wait_until_ready(&client, &name, &target.name).await?;
+    }
+    Ok(DONE)
+}
+
+fn moment(copy: &CopyView) -> String {
+    copy.as_of.map_or_else(
+        || "no complete moment".to_owned(),
+        |it| format!("{it:.0} ({} ago)", age(it, Timestamp::now())),
+    )
+}
+
+pub(super) async fn fail_over(settings: &Settings, args: &VolumeFailoverArgs) -> Outcome {
+    let (client, printer) = (settings.client()?, settings.printer);
+    let (replica, name) = one_replica(&client, &args.replica).await?;
+    let request = CopyRequest { action: CopyAction::Failover(replica), dry_run: true };
+    let copy = client.change_copy(&request).await?;
+    printer.note(format_args!(
+        "warning: if its node is only cut off, {name} may still run and accept writes there; those stay in the old copy"
+    ));
+    if !args.yes {
+        confirm(
+            settings,
+            &format!("Start {name} on {}, and lose all writes after {}?", copy.node, moment(&copy)),
+        )?;
+    }
+    let copy = client.change_copy(&CopyRequest { dry_run: false, ..request }).await?;
+    printer.line(format_args!(
+        "{name} fails over to {}, with its data of {}",
+        copy.node,
+        moment(&copy)
+    ))?;
+    if args.wait {
+        wait_until_ready(&client, &name, &copy.node).await?;
+    }
+    Ok(DONE)
+}
+
+pub(super) async fn discard(
+    settings: &Settings,
+    VolumeDiscardArgs { volume, node, yes, wait }: VolumeDiscardArgs,
+) -> Outcome {
+    let client = settings.client()?;
+    let request =
+        CopyRequest { action: CopyAction::Discard(VolumePlace { volume, node }), dry_run: true };
+    let copy = client.change_copy(&request).await?;
+    let what =
+        format!("the {} copy of `{}` on {}", copy.state, copy.sources.join("`, `"), copy.node);
+    if !yes {
+        confirm(settings, &format!("Delete {what}, which has {}?", moment(&copy)))?;
+    }
+    client.change_copy(&CopyRequest { dry_run: false, ..request }).await?;
+    let is_pending = |it: &CopyView| {
+        it.node_id == copy.node_id && it.sources == copy.sources && it.state == "discarded"
+    };
+    for _ in (0..1200).take_while(|_| wait) {
+        if !client.volumes().await?.copies.iter().any(is_pending) {
+            return settings.printer.line(format_args!("deleted {what}")).map(|()| DONE);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    if wait {
+        let hint = "it does so once it and its engine are up; see its log".to_owned();
+        return Err(refusal(
+            Code::Conflict,
+            format!("{} has not deleted the copy yet", copy.node),
+            hint,
+        ));
+    }
+    settings.printer.line(format_args!("deleting {what}")).map(|()| DONE)
+}
+
+/// Drains a node and has its volumes moved. With `wait`, shows the moves, and fails if data stays.
+pub async fn move_volumes(
+    settings: &Settings,
+    client: &Client,
+    node: &str,
+    wait: bool,
+) -> Result<(), Error> {
+    let earlier = client
+        .operations()
+        .await?
+        .items
+        .into_iter()
+        .filter(|it| !it.run.progress.state.is_active());
+    let earlier: BTreeSet<String> = earlier.map(|it| it.id).collect();
+    let change = NodePatch {
+        availability: Some(Availability::Drain),
+        move_volumes: true,
+        ..NodePatch::default()
+    };
+    let status = client.patch_node(node, &change).await?.status;
+    let (mut shown, mut failures) = (BTreeMap::new(), 0);
+    let VolumeList { items, copies, .. } = loop {
+        if !wait {
+            return Ok(());
+        }
+        // The moves outlive a change of the leader, so the wait should too.
+        let (volumes, operations) = match (client.volumes().await, client.operations().await) {
+            (Ok(volumes), Ok(operations)) => (volumes, operations.items),
+            (Err(error), _) | (_, Err(error)) if failures == 20 => return Err(error.into()),
+            _ => {
+                failures += 1;
+                tokio::time::sleep(POLL_INTERVAL * 4).await;
+                continue;
+            }
+        };
+        failures = 0;
+        let is_own = |it: &smr_wire::OperationView| {
+            it.run.move_task().is_some()
+                && it.run.task.as_ref().is_some_and(|it| it.node == status.id)
+        };
+        for it in operations.into_iter().filter(|it| is_own(it) && !earlier.contains(&it.id)) {
+            let progress = it.run.progress;
+            let is_over = !progress.state.is_active() && progress.state != JobRunState::Completed;
+            let text =
+                if is_over { format!("failed: {}", progress.message) } else { progress.step };
+            if !text.is_empty() && shown.insert(it.id.clone(), text.clone()).as_ref() != Some(&text)
+            {
+                settings.printer.note(format_args!("{}: {text}", it.id));
+            }
+        }
+        if !volumes.emptying.contains(&status.id) {
+            break volumes;
+        }
+        tokio::time::sleep(POLL_INTERVAL * 2).await;
+    };
+    let data = items
+        .iter()
+        .filter(|it| it.node_id == status.id)
+        .map(|it| format!("`{}` of {}/{}", it.source, it.group, it.replica));
+    let standbys = copies.iter().filter(|it| it.node_id == status.id && it.state == "standby");
+    let left: Vec<String> = data
+        .chain(standbys.map(|it| format!("the standby of {}/{}", it.group, it.replica)))
+        .collect();
+    if left.is_empty() {
+        return Ok(());
+    }
+    let hint = "`smrctl operation ls` has the reasons; data that no replica uses any more stays, until `smrctl volume forget`";
+    Err(refusal(
+        Code::Conflict,
+        format!("{} is drained, but still has {}", status.name, left.join(", ")),
+        hint.to_owned(),
+    ))
+}

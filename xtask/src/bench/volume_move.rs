@@ -1,0 +1,148 @@
+//! Benchmarks the move of a volume, compared with rsync over SSH, which is encrypted too.
+
+use std::{
+    fs::{self, File},
+    io::Read as _,
+    os::unix::fs::FileExt as _,
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use smr_integration::{Cluster, Rig, pace};
+
+use super::{
+    binary,
+    stats::{table, verdict},
+};
+
+/// The name of each volume, and the number and size of its files.
+const TREES: [(&str, u64, u64); 2] = [("big", 16, 128 << 20), ("many", 100_000, 2000)];
+const BLOCK: u64 = 64 << 10;
+
+pub(super) fn volume_move(rig: &Rig) -> Result<()> {
+    let cluster = Cluster::form_binary(rig, &binary()?, "")?;
+    let (client, dir) = (&cluster[1], rig.dir());
+    run(Command::new("ssh-keygen")
+        .args(["-q", "-t", "ed25519", "-N", "", "-f"])
+        .arg(dir.join("key")))?;
+    let key = dir.join("key").display().to_string();
+    fs::create_dir_all("/run/sshd")?;
+    let server = format!(
+        "/usr/sbin/sshd -i -f /dev/null -h {key} -oAuthorizedKeysFile={key}.pub -oStrictModes=no -oUsePAM=yes"
+    );
+    let ssh = format!(
+        "ssh -i {key} -oStrictHostKeyChecking=no -oUserKnownHostsFile=/dev/null -oLogLevel=error '-oProxyCommand={server}'"
+    );
+    let mut rows = Vec::new();
+    for (name, files, bytes) in TREES {
+        // It makes the changes when it is stopped, so the last pass finds all of them.
+        let script = "trap \"touch /data/stopping; until [ -e /data/changed ]; do sleep 0.02; done; rm /data/stopping /data/changed; exit\" TERM; sleep 3600 & wait";
+        client.apply(&format!(
+            "kind: containers\nmeta: {{group: bench, name: {name}}}\nspec:\n  image: busybox\n  tag: latest\n  stopTimeout: 1m\n  \
+            args: [sh, -c, '{script}']\n  volumes: [{{type: volume, name: {name}, mountPoint: /data}}]\n"
+        ))?;
+        let inspected = rig[1].docker().inspect(&format!("bench-{name}-1"))?;
+        let data = Path::new(inspected["Mounts"][0]["Source"].as_str().context("its volume")?);
+        write(data, files, bytes, 1)?;
+        let rsync = || {
+            let (to, start) = (format!("localhost:{}/{name}", dir.display()), Instant::now());
+            run(Command::new("rsync")
+                .args(["-aHAXS", "--inplace", "--delete", "-e", &ssh])
+                .arg(data.join(""))
+                .arg(to))?;
+            run(Command::new("sync").arg("-f").arg(dir))?;
+            anyhow::Ok(start.elapsed().as_secs_f64())
+        };
+        run(&mut Command::new("sync"))?;
+        let first = rsync()?;
+        let id = client.ok(&["volume", "move", &format!("bench/{name}"), "n2"])?;
+        let (mut memory, since) = (0, Instant::now());
+        while !data.join("stopping").exists() {
+            ensure!(
+                since.elapsed() < Duration::from_mins(5),
+                "{}",
+                client.ok(&["operation", "ls"])?
+            );
+            memory = memory.max(copier_memory()?);
+            pace(Duration::from_millis(200));
+        }
+        write(data, files, bytes, 100)?;
+        File::create(data.join("changed"))?;
+        let since = Instant::now();
+        while rig[2].container_pid(&format!("bench-{name}-1")).is_err() {
+            ensure!(
+                since.elapsed() < Duration::from_mins(2),
+                "{}",
+                client.ok(&["operation", "ls"])?
+            );
+            pace(Duration::from_millis(20));
+        }
+        let (stop, last) = (since.elapsed().as_secs_f64(), rsync()?);
+        let log = client.ok(&["operation", "logs", id.trim()])?;
+        let seconds = |text: &str| -> Result<f64> {
+            Ok(log
+                .split(text)
+                .nth(1)
+                .and_then(|it| it.split(' ').next())
+                .context(log.clone())?
+                .parse()?)
+        };
+        let (own_first, own_last) = (seconds("the pass took ")?, seconds("the last pass took ")?);
+        rows.push(vec![
+            format!("{files} files, {} MB", files * bytes / 1_000_000),
+            format!("{own_first:.1} s, {first:.1} s: {}", verdict(own_first / first, 1.2)),
+            format!("{own_last:.2} s, {last:.2} s: {}", verdict(own_last / last, 0.5)),
+            verdict(stop, 5.0),
+            format!("{} MB", memory / 1_000_000),
+        ]);
+    }
+    table(
+        &[
+            "1 % changes",
+            "first pass: smr, rsync",
+            "last pass: smr, rsync",
+            "seconds of stop",
+            "copier's peak memory",
+        ],
+        &rows,
+    );
+    Ok(())
+}
+
+fn run(command: &mut Command) -> Result<()> {
+    let output = command.output()?;
+    ensure!(output.status.success(), "{command:?}: {output:?}");
+    Ok(())
+}
+
+/// Gives every `step`th block new, random content.
+fn write(dir: &Path, files: u64, bytes: u64, step: usize) -> Result<()> {
+    let (blocks, mut random) = (bytes.div_ceil(BLOCK), File::open("/dev/urandom")?);
+    let mut content = vec![0; bytes.min(BLOCK) as usize];
+    for block in (0..files * blocks).step_by(step) {
+        let folder = dir.join((block / blocks % 97).to_string());
+        fs::create_dir_all(&folder)?;
+        random.read_exact(&mut content)?;
+        let file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(folder.join((block / blocks).to_string()))?;
+        file.write_all_at(&content, block % blocks * BLOCK)?;
+    }
+    Ok(())
+}
+
+/// Returns the largest heap of a copier at this moment.
+fn copier_memory() -> Result<u64> {
+    let heap = |process: fs::DirEntry| {
+        let line = fs::read_to_string(process.path().join("cmdline")).ok()?;
+        let status = line
+            .contains("__copier")
+            .then(|| fs::read_to_string(process.path().join("status")).ok())??;
+        status.split("RssAnon:").nth(1)?.split_whitespace().next()?.parse::<u64>().ok()
+    };
+    Ok(fs::read_dir("/proc")?.flatten().filter_map(heap).max().unwrap_or(0) * 1024)
+}
