@@ -24,6 +24,7 @@ mod mounts;
 mod neighbours;
 mod networks;
 mod node_container;
+mod pause;
 mod ports;
 mod process;
 mod relay;
@@ -80,6 +81,8 @@ pub struct DockerEngine {
     owner: Owner,
     /// Cached inspection results of running containers, by id.
     inspections: Mutex<HashMap<String, CachedInspection>>,
+    /// Containers as they were before a pause, by id, on engines where an inspection can block it.
+    paused: Mutex<HashMap<String, Container>>,
     /// Ids of containers whose ownership labels have been verified.
     owned_ids: Mutex<HashSet<String>>,
     /// The volumes that hold files mounted into containers.
@@ -109,6 +112,7 @@ impl DockerEngine {
             connection: Connection::new(Endpoint::parse(endpoint)),
             owner,
             inspections: Mutex::default(),
+            paused: Mutex::default(),
             owned_ids: Mutex::default(),
             file_volumes: Mutex::default(),
             secrets: SecretStore::default(),

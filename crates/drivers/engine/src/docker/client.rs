@@ -74,6 +74,8 @@ impl ApiVersion {
     pub(super) const ARCHIVE_OF_BLOBS: Self = Self(1, 44);
     /// First version that can create a container with several networks.
     pub(super) const MANY_NETWORKS: Self = Self(1, 44);
+    /// First version known not to deadlock when a container is paused while an exec starts.
+    pub(super) const PAUSE_DURING_EXEC: Self = Self(1, 45);
     /// First version whose stop call accepts a signal.
     pub(super) const STOP_SIGNAL: Self = Self(1, 42);
 

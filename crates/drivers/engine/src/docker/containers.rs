@@ -84,6 +84,7 @@ impl DockerEngine {
         containers.sort_by(|a, b| a.name.cmp(&b.name));
         let is_listed = |id: &String| summaries.iter().any(|s| s.id.as_ref() == Some(id));
         self.with_inspections(|cache| cache.retain(|id, _| is_listed(id)));
+        self.paused().retain(|id, _| is_listed(id));
         Ok(containers)
     }
 
@@ -119,6 +120,9 @@ impl DockerEngine {
         if !is_name(id) {
             return Err(context.refused("invalid container name"));
         }
+        if let Some(paused) = self.recall_paused(id).await? {
+            return Ok(Some(paused));
+        }
         let result = self
             .connection
             .try_call(&context, self.connection.limits.read, |api| async move {
@@ -142,7 +146,7 @@ impl DockerEngine {
 
     /// Returns the container's id if it exists, or an error if it has another owner. Labels are
     /// immutable, so verified ids are cached.
-    async fn owned_id(
+    pub(super) async fn owned_id(
         &self,
         context: &OperationContext,
         id: &str,
@@ -487,28 +491,6 @@ impl DockerEngine {
         }
     }
 
-    pub(super) async fn pause_container(&self, id: &str, is_paused: bool) -> Result<(), Error> {
-        let context = OperationContext::container(if is_paused { "pause" } else { "unpause" }, id);
-        let Some(id) = self.owned_id(&context, id).await? else { return Ok(()) };
-        let id = id.as_str();
-        let change = |api: std::sync::Arc<super::client::Api>| async move {
-            if is_paused {
-                api.docker.pause_container(id).await
-            } else {
-                api.docker.unpause_container(id).await
-            }
-        };
-        let result =
-            self.connection.try_call(&context, self.connection.limits.write, change).await?;
-        self.evict_inspection(id);
-        let Err(error) = result else { return Ok(()) };
-        // Engines have no code for a container that is in the wanted state, or has exited.
-        let state =
-            self.inspect_container(id).await?.filter(Container::is_running).map(|it| it.state);
-        let is_done = state.is_none_or(|it| (it == smr_model::EngineState::Paused) == is_paused);
-        if is_done { Ok(()) } else { Err(self.classify(&context, error)) }
-    }
-
     pub(super) async fn rename_container(&self, id: &str, name: &str) -> Result<(), Error> {
         let context =
             OperationContext { name: name.to_owned(), ..OperationContext::container("rename", id) };
@@ -596,7 +578,7 @@ impl DockerEngine {
         }
     }
 
-    fn evict_inspection(&self, id: &str) {
+    pub(super) fn evict_inspection(&self, id: &str) {
         self.with_inspections(|cache| cache.remove(id));
     }
 }
