@@ -156,7 +156,7 @@ impl Drill<'_> {
         self.prepare(project)?;
         self.must(&self.projects[project].deploy_line())?;
         self.projects[project].is_deployed = true;
-        // It is no longer right after an automatic rollback, when rolling back succeeds as a no-op.
+        // A rollback succeeds as a no-op only directly after an automatic one.
         for service in &mut self.projects[project].services {
             service.previous.take_if(|it| *it == service.release);
         }

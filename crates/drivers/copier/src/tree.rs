@@ -25,7 +25,7 @@ use crate::{
     hashes::{self, Hash, ZEROS},
 };
 
-/// The kernel takes no longer path.
+/// The longest path, a little below the kernel's `PATH_MAX`.
 const MAX_NAME_BYTES: usize = 4000;
 /// The share of a disk that stays free, and the most bytes that this means.
 const RESERVE: (u64, u64) = (20, 10 << 30);

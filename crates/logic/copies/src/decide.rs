@@ -20,7 +20,7 @@ pub enum NextPass {
     GiveUp(Duration),
 }
 
-/// Decides from the times of the passes so far. The next takes no longer than the latest.
+/// Decides from the times of the passes so far. The latest is the estimate for the next.
 pub fn next_pass(times: &[Duration], max_stop: Duration) -> NextPass {
     let Some((&latest, earlier)) = times.split_last() else { return NextPass::Live };
     let is_improving = earlier.last().is_none_or(|before| latest < *before / 2);

@@ -120,7 +120,7 @@ impl DockerEngine {
         if !is_name(id) {
             return Err(context.refused("invalid container name"));
         }
-        if let Some(paused) = self.recall_paused(id).await? {
+        if let Some(paused) = self.cached_if_paused(id).await? {
             return Ok(Some(paused));
         }
         let result = self

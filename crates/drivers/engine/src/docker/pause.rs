@@ -31,8 +31,8 @@ impl DockerEngine {
         self.paused.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the inspection from before the pause, if the container is still paused.
-    pub(super) async fn recall_paused(&self, name: &str) -> Result<Option<Container>, Error> {
+    /// Returns the cached inspection of a container that is still paused.
+    pub(super) async fn cached_if_paused(&self, name: &str) -> Result<Option<Container>, Error> {
         let known = self.paused().values().find(|it| it.id == name || it.name == name).cloned();
         let Some(known) = known else { return Ok(None) };
         // A list takes no lock of a container.
