@@ -4,7 +4,8 @@ mod faults;
 mod standby;
 
 use std::{
-    fs,
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt as _,
     path::PathBuf,
     process::Command,
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -13,7 +14,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
-use smr_integration::{Client, Cluster, Lab, Rig, pace, wait};
+use smr_integration::{Client, Cluster, Lab, Node, Rig, pace, smr_binary, wait};
 
 use crate::backups::{operate, sh, wait_output};
 
@@ -35,6 +36,19 @@ fn docker(host: &Lab, arguments: &[&str]) -> Result<String> {
 
 fn directory(host: &Lab, volume: &str) -> Result<PathBuf> {
     Ok(PathBuf::from(docker(host, &["volume", "inspect", "-f", "{{.Mountpoint}}/", volume])?))
+}
+
+/// Restarts a node without a view of its engine's volumes, as in a container. Its copies then use the
+/// engine's streams instead of a socket.
+fn hide_volumes(host: &Lab, node: &mut Node) -> Result<()> {
+    let (root, script) =
+        (docker(host, &["info", "-f", "{{.DockerRootDir}}"])?, host.dir().join("hidden"));
+    let line =
+        format!("mount -t tmpfs none {root}/volumes && exec {} \"$@\"", smr_binary()?.display());
+    fs::write(&script, format!("#!/bin/sh\nexec unshare --mount sh -c '{line}' smr \"$@\"\n"))?;
+    fs::set_permissions(&script, Permissions::from_mode(0o755))?;
+    node.install_private_binary(&script)?;
+    node.restart()
 }
 
 /// Returns the copies as `NODE STATE`.
@@ -169,7 +183,8 @@ fn replicas_that_share_a_volume_move_with_an_exact_copy_and_back() -> Result<()>
         truncate -s 1G sparse; head -c 9000000 /dev/urandom > big; chown 70:71 . a; chmod 4750 a; chmod 700 .; \
         setfacl -m u:5:rw,d:g:6:r d";
     let Some(rig) = Rig::require(2) else { return Ok(()) };
-    let cluster = Cluster::form(&rig, "")?;
+    let mut cluster = Cluster::form(&rig, "")?;
+    hide_volumes(&rig[2], cluster.node(2))?;
     let client = &cluster[1];
     client.apply(&(files("files", "data", "") + &files("side", "data", "")))?;
     let first = directory(&rig[1], "data")?;

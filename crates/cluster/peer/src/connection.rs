@@ -37,6 +37,8 @@ const PROXIED_STREAM_WINDOW: u32 = 256 << 10;
 pub(crate) const SEND_BUFFER_BYTES: usize = 1 << 20;
 /// The same on a connection that may carry the streams of users.
 pub(crate) const BULK_SEND_BUFFER_BYTES: usize = 128 << 10;
+/// The largest HTTP/2 frame. Each costs a write to the socket, and a wake-up of its reader.
+pub(crate) const FRAME_BYTES: u32 = 128 << 10;
 /// HTTP/2 flow control window per connection: the largest possible. A stream whose reader has
 /// stalled, such as a log in a pager, keeps its share of this window, and must not block the others.
 pub(crate) const CONNECTION_WINDOW: u32 = u32::MAX / 2;
@@ -309,6 +311,7 @@ fn http(profile: Profile) -> Builder<TokioExecutor> {
         .initial_stream_window_size(profile.stream_window)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(if profile.is_bulk { BULK_SEND_BUFFER_BYTES } else { SEND_BUFFER_BYTES })
+        .max_frame_size(FRAME_BYTES)
         .keep_alive_interval(profile.ping_interval)
         .keep_alive_timeout(profile.ping_timeout)
         .keep_alive_while_idle(true);

@@ -7,6 +7,7 @@ mod copier;
 mod fences;
 mod receive;
 mod send;
+mod socket;
 
 use std::{
     collections::BTreeSet,

@@ -14,7 +14,7 @@ pub(crate) const BLOCK_BYTES: u64 = 64 << 10;
 pub(crate) const PAGE_BLOCKS: usize = 64;
 pub(crate) const PAGE_BYTES: u64 = BLOCK_BYTES * PAGE_BLOCKS as u64;
 
-/// The first half of a SHA-256.
+/// The first half of a BLAKE3 for a block, and of a SHA-256 for everything else.
 pub(crate) type Hash = [u8; 16];
 /// Stands for a block of zeros, and for one beyond the end of its file.
 pub(crate) const ZEROS: Hash = [0; 16];
@@ -70,7 +70,8 @@ impl Blocks<'_> {
         block[filled..].fill(0);
         static EMPTY: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
         if *block != EMPTY[..block.len()] {
-            return Ok((hash(block), block));
+            let hash = blake3::hash(block).as_bytes().first_chunk().copied();
+            return Ok((hash.unwrap_or_default(), block));
         }
         self.next_data = match rustix::fs::seek(self.file, SeekFrom::Data(end)) {
             Err(Errno::NXIO) => u64::MAX,

@@ -11,20 +11,23 @@ mod hashes;
 mod image;
 mod receiver;
 mod sender;
+mod socket;
 mod tree;
 mod writer;
 
 use std::{
     fs::{self, File},
     io::{self, BufReader, BufWriter, Read, Write},
-    os::fd::AsFd as _,
     path::{Path, PathBuf},
     process::ExitCode,
 };
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::image::Image;
+pub use crate::{
+    image::Image,
+    socket::{CONNECTED, LISTENING},
+};
 
 /// The first argument of the binary that makes it the copier. The second is a [`Task`] as JSON.
 pub const ARGUMENT: &str = "__copier";
@@ -40,6 +43,8 @@ pub struct Task {
     pub roots: Vec<Root>,
     /// A directory that lasts from one run to the next.
     pub state: PathBuf,
+    /// The name of a socket in that directory, which is offered in place of the standard streams.
+    pub socket: Option<String>,
 }
 
 /// A tree to copy.
@@ -180,10 +185,11 @@ pub fn main(task: Option<&str>) -> ExitCode {
         let _ = io::stderr().write_all(line.as_bytes());
     };
     let mut run = || {
-        // `Stdout` would search the data for line ends.
-        let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-        serde_json::from_str::<Task>(task)?.run(
-            &mut BufReader::with_capacity(BUFFER_BYTES, io::stdin().lock()),
+        let task = serde_json::from_str::<Task>(task)?;
+        let socket = task.socket.as_ref().map(|name| task.state.join(name));
+        let (input, output) = socket::streams(socket.as_deref())?;
+        task.run(
+            &mut BufReader::with_capacity(BUFFER_BYTES, input),
             &mut BufWriter::with_capacity(BUFFER_BYTES, output),
             &mut report,
         )

@@ -11,7 +11,9 @@ use std::{
     path::PathBuf,
 };
 
-use rustix::fs::{AtFlags, CWD, FallocateFlags, FileType, Mode, Timespec, Timestamps, XattrFlags};
+use rustix::fs::{
+    Advice, AtFlags, CWD, FallocateFlags, FileType, Mode, Timespec, Timestamps, XattrFlags,
+};
 
 use crate::{
     Root,
@@ -20,6 +22,9 @@ use crate::{
     remove,
     tree::{self, Attributes, ExtendedAttributes, Kind, Name, SpaceGuard},
 };
+
+/// How much of a file is handed to the disk at once.
+const WRITEBACK_BYTES: u64 = 8 << 20;
 
 pub(crate) struct Writer<'a> {
     roots: &'a [Root],
@@ -129,6 +134,12 @@ impl<'a> Writer<'a> {
                 .or_else(|_| file.write_all_at(&vec![0; length as usize], offset)),
         });
         written.map_err(tree::at(self.roots, &name))?;
+        if (offset + length).is_multiple_of(WRITEBACK_BYTES) && length > 0 {
+            // This starts to write dirty pages, and leaves them cached. The final sync then has little left.
+            let (start, length) =
+                (offset + length - WRITEBACK_BYTES, WRITEBACK_BYTES.try_into().ok());
+            let _ = rustix::fs::fadvise(&file, start, length, Advice::DontNeed);
+        }
         self.file = Some((file, name, size));
         Ok(())
     }

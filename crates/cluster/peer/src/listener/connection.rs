@@ -23,7 +23,9 @@ use super::{
 };
 use crate::{
     Body, Membership, caller,
-    connection::{BULK_SEND_BUFFER_BYTES, CONNECTION_WINDOW, SEND_BUFFER_BYTES, STREAM_WINDOW},
+    connection::{
+        BULK_SEND_BUFFER_BYTES, CONNECTION_WINDOW, FRAME_BYTES, SEND_BUFFER_BYTES, STREAM_WINDOW,
+    },
     protocol::{H1, H2, H2_BULK},
 };
 
@@ -140,6 +142,7 @@ fn serve_http(
         } else {
             SEND_BUFFER_BYTES
         })
+        .max_frame_size(FRAME_BYTES)
         .max_concurrent_streams(limits.streams)
         .auto_date_header(false)
         .keep_alive_interval(PING_INTERVAL)

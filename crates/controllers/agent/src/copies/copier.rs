@@ -1,4 +1,4 @@
-//! Runs `smr-copier` in a helper container, so that the node needs no path of the engine.
+//! Runs `smr-copier` in a helper container, so that it works without a path of the engine.
 
 use std::{io, pin::pin, sync::LazyLock, time::Duration};
 
@@ -10,7 +10,7 @@ use smr_engine::{Channel, Container, Error, ExecRequest, Volume};
 use smr_model::{CopiedVolume, EngineSpec, Mount, MountKind, ReplicaKey, spec::EngineOptions};
 use tokio::{sync::mpsc, time::timeout};
 
-use super::{Chunks, lock};
+use super::{Chunks, lock, socket};
 use crate::{
     data::{Step, create_helper, failed, is_helper, remove_helpers},
     jobs::Jobs,
@@ -51,7 +51,7 @@ pub(super) fn mounts(volumes: &[CopiedVolume]) -> Vec<Mount> {
 
 /// Returns a channel and the stream of what is sent into it.
 pub(super) fn pipe() -> (mpsc::Sender<Bytes>, Chunks) {
-    let (sender, mut receiver) = mpsc::channel(32);
+    let (sender, mut receiver) = mpsc::channel(8);
     (sender, stream::poll_fn(move |it| receiver.poll_recv(it)).map(Ok).boxed())
 }
 
@@ -177,13 +177,25 @@ impl<'a> Copier<'a> {
         } else {
             Duration::from_hours(24 * 30)
         };
-        let task = Task { command, roots: self.roots.clone(), state: STATE.into() };
+        // Another engine may have a volume of the same name on this host, but not this socket.
+        let socket = (input.is_some() || output.is_some())
+            .then(|| format!("socket-{:016x}", fastrand::u64(..)));
+        let task = Task { command, roots: self.roots.clone(), state: STATE.into(), socket };
         let request = ExecRequest {
             command: self.image.command(Some(&task)),
-            stdin: input.is_some(),
+            stdin: task.socket.is_some(),
             ..ExecRequest::default()
         };
-        let session = self.jobs.engine.exec(&self.name, request).await.map_err(|it| failed(&it))?;
+        let stalled = |_| format!("no progress for {} minutes", STALL_TIMEOUT.as_secs() / 60);
+        let mut session =
+            self.jobs.engine.exec(&self.name, request).await.map_err(|it| failed(&it))?;
+        if let Some(name) = &task.socket {
+            let volume = self.jobs.engine.volume(&state_volume(self.first)).await;
+            let directory = volume.ok().flatten().map(|it| it.mount_point).unwrap_or_default();
+            session = timeout(STALL_TIMEOUT, socket::attach(session, &directory, name))
+                .await
+                .map_err(stalled)?;
+        }
         let smr_engine::ExecSession { input: stdin, output: mut chunks, control } = session;
         let mut feed = pin!(async move {
             let mut input = input.unwrap_or_else(|| stream::empty().boxed());
@@ -194,7 +206,6 @@ impl<'a> Copier<'a> {
             std::future::pending::<()>().await;
         });
         let (mut kept, mut lines, mut error) = (Vec::new(), Vec::new(), String::new());
-        let stalled = |_| format!("no progress for {} minutes", STALL_TIMEOUT.as_secs() / 60);
         loop {
             let chunk = tokio::select! {
                 chunk = timeout(limit, chunks.next()) => chunk.map_err(stalled)?,

@@ -41,7 +41,7 @@ impl End {
         let roots =
             vec![Root { path: self.tree(), name: "data".into(), claim: claim.map(Into::into) }];
         let (task, mut output) =
-            (Task { command, roots, state: self.0.path().join("state") }, Vec::new());
+            (Task { command, roots, state: self.0.path().join("state"), socket: None }, Vec::new());
         task.run(&mut input, &mut output, &mut drop).map(|()| output)
     }
 
