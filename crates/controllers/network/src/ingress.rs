@@ -5,6 +5,7 @@ mod bind_attempts;
 mod http;
 mod ports;
 mod proxy_routes;
+mod proxy_threads;
 mod route_relays;
 mod taken_ports;
 

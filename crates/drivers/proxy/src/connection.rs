@@ -18,7 +18,6 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     net::TcpStream,
     time::{Instant, sleep, sleep_until, timeout},
 };
@@ -32,7 +31,7 @@ use crate::{
     pacing::LARGE_WINDOW,
     proxy::Shared,
     proxy_header,
-    socket::SingleWrite,
+    socket::{SingleWrite, Socket},
     tls,
     tunnel::Tunnel,
 };
@@ -155,7 +154,7 @@ impl Accepted {
         // gRPC clients without TLS begin with the preface of HTTP/2.
         let mut start = [0; 3];
         self.in_time(stream.peek(&mut start)).await?.ok()?;
-        self.serve_http(stream, None, &start == b"PRI").await
+        self.serve_http(Box::new(stream), None, &start == b"PRI").await
     }
 
     async fn serve_tls(self, stream: TcpStream) -> Option<Arc<Client>> {
@@ -166,18 +165,15 @@ impl Accepted {
             .ok()??;
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         stream.get_mut().1.set_buffer_limit(Some(TLS_BUFFER_BYTES));
-        self.serve_http(SingleWrite(Box::new(stream)), Some(name), is_http2).await
+        self.serve_http(Box::new(SingleWrite(stream)), Some(name), is_http2).await
     }
 
-    async fn serve_http<S>(
+    async fn serve_http(
         self,
-        stream: S,
+        stream: Box<dyn Socket>,
         server_name: Option<String>,
         is_http2: bool,
-    ) -> Option<Arc<Client>>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    ) -> Option<Arc<Client>> {
         let Self { shared, address, is_trusted, is_balanced, permit, shutdown } = self;
         let max_header_bytes = shared.options.limits.max_header_bytes;
         let client = Arc::new(Client {

@@ -6,6 +6,7 @@ use std::{
     fmt,
     net::IpAddr,
     net::SocketAddr,
+    pin::Pin,
     sync::{Arc, Weak},
 };
 
@@ -163,14 +164,15 @@ impl Proxy {
     /// returns when open requests have finished or their grace period is over.
     ///
     /// Dropping the future closes all connections. It can be called again with other listeners.
-    pub async fn serve(
+    pub fn serve(
         &self,
         http: Vec<TcpListener>,
         https: Vec<TcpListener>,
         shutdown: CancellationToken,
-    ) {
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         telemetry::describe_metrics();
-        server::serve(&self.shared, http, https, shutdown).await;
+        // Boxed to be optimized for speed; see `[profile.release]` in the workspace's manifest.
+        Box::pin(server::serve(&self.shared, http, https, shutdown))
     }
 }
 

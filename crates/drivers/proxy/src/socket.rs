@@ -12,6 +12,11 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+/// A plain or TLS stream. With a type for each, the binary would contain hyper twice as often.
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
 /// A stream whose reads have a maximum size that can change. hyper's own is fixed when a connection
 /// opens, but a pooled connection serves fast and slow clients in turn.
 pub(crate) struct LimitedReads<S> {

@@ -24,7 +24,6 @@ use ring::digest::{SHA256, digest};
 use smr_listener::Abortable;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     net::TcpStream,
     sync::{Notify, Semaphore},
     time::Instant,
@@ -38,7 +37,7 @@ use crate::{
     body::RequestBody,
     external,
     pacing::{LARGE_READ, LARGE_WINDOW, SMALL_READ},
-    socket::LimitedReads,
+    socket::{LimitedReads, Socket},
 };
 
 /// How long a backend gets no requests after a failed connection attempt.
@@ -142,10 +141,6 @@ enum Connection {
     Http1(Http1Connection),
     Http2(Arc<Http2Connection>),
 }
-
-trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 impl Upstream {
     pub(crate) fn new(endpoint: Endpoint) -> Self {

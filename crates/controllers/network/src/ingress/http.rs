@@ -21,6 +21,7 @@ use super::{
     bind_attempts::BindAttempts,
     ports::is_docker_port,
     proxy_routes::{CertificateCache, proxy_routes},
+    proxy_threads::ProxyThreads,
 };
 use crate::{NetworkContext, error_chain::error_chain};
 
@@ -40,6 +41,7 @@ pub(super) struct HttpServer {
     listening: BTreeMap<HostPort, DropGuard>,
     attempts: BindAttempts,
     servers: JoinSet<()>,
+    threads: ProxyThreads,
     certificates: CertificateCache,
     /// The time and the result of the last firewall check.
     firewall_problems: Option<(Instant, Vec<String>)>,
@@ -72,6 +74,7 @@ impl HttpServer {
             listening: BTreeMap::new(),
             attempts: BindAttempts::default(),
             servers: JoinSet::new(),
+            threads: ProxyThreads::default(),
             certificates: CertificateCache::default(),
             firewall_problems: None,
         }
@@ -148,7 +151,10 @@ impl HttpServer {
             return Ok(());
         }
         let (addresses, is_tls) = &self.configured[&port];
+        let threads =
+            self.threads.handle().map_err(|it| format!("cannot start the proxy: {it}"))?;
         let sockets = self.attempts.bind(port, || {
+            let _in_proxy_runtime = threads.enter();
             smr_listener::bind(addresses).map_err(|error| match error {
                 smr_listener::Error::InUse { source, .. } => source,
                 error => std::io::Error::other(error_chain(&error)),
@@ -157,7 +163,7 @@ impl HttpServer {
         let (plain, tls) = if *is_tls { (Vec::new(), sockets) } else { (sockets, Vec::new()) };
         let (proxy, shutdown) = (self.proxy.clone(), CancellationToken::new());
         self.listening.insert(port, shutdown.clone().drop_guard());
-        self.servers.spawn(async move { proxy.serve(plain, tls, shutdown).await });
+        self.servers.spawn_on(async move { proxy.serve(plain, tls, shutdown).await }, threads);
         Ok(())
     }
 
