@@ -1,6 +1,8 @@
 //! The entry point of `smr`, `smrctl` and `smrmgr`. The binary supplies the version.
 
-mod malloc_trim;
+// Other C libraries release memory on their own.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod memory;
 
 use std::{io::Write as _, process::ExitCode};
 
@@ -25,7 +27,8 @@ pub fn run(version: &'static str) -> ExitCode {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let hooks = Hooks {
         start: |config| {
-            malloc_trim::start();
+            #[cfg(all(target_os = "linux", target_env = "gnu"))]
+            memory::start_releasing();
             Ok(smr_node::run(config)?)
         },
         has_encrypted_key: |file| Ok(smr_node::backup_has_data_key(file)?),

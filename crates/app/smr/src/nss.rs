@@ -7,7 +7,7 @@
 /// Restricts lookups to `/etc/hosts` and the resolvers in `/etc/resolv.conf`, which need no
 /// plug-ins. Must be called before anything else.
 #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
-#[expect(unsafe_code, reason = "`malloc_trim` has no safe wrapper")]
+#[expect(unsafe_code, reason = "`__nss_configure_lookup` has no safe wrapper")]
 pub(crate) fn disable_plugins() {
     use std::ffi::{c_char, c_int};
 

@@ -9,12 +9,12 @@ use smr_placement::Nodes;
 use smr_store::Error;
 use tokio::{
     task::JoinSet,
-    time::{Instant, MissedTickBehavior, timeout},
+    time::{Instant, MissedTickBehavior, sleep_until, timeout},
 };
 
 use crate::{PeerProbe, PingStatus, error::ControllerError, term::Term};
 
-/// How often node health is evaluated between pings.
+/// How often node health is evaluated between pings, while it may change.
 const EVALUATE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of a background task.
@@ -31,22 +31,21 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let settings = health.term.options.settings.clone();
     let mut ping = tokio::time::interval(settings.ping_interval);
     ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut evaluate = tokio::time::interval(EVALUATE_INTERVAL.min(settings.ping_interval));
-    evaluate.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut evaluated_at, mut settled_interval) = (Instant::now(), Duration::ZERO);
     loop {
+        let interval = if health.detector.is_settled() {
+            settled_interval
+        } else {
+            EVALUATE_INTERVAL.min(settings.ping_interval)
+        };
+        let mut pings = false;
         tokio::select! {
             changed = nodes.changed() => {
                 if changed.is_err() {
                     return Ok(());
                 }
             }
-            _ = ping.tick() => {
-                health.set_members(&nodes.borrow_and_update().clone());
-                for request in health.detector.ping() {
-                    health.spawn_check(request);
-                }
-                continue;
-            }
+            _ = ping.tick() => pings = true,
             Some(outcome) = health.tasks.join_next() => {
                 if let Ok(outcome) = outcome {
                     let known = nodes.borrow().clone();
@@ -54,9 +53,18 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
                 }
                 continue;
             }
-            _ = evaluate.tick() => {}
+            () = sleep_until(evaluated_at + interval) => {}
         }
         let known = nodes.borrow_and_update().clone();
+        if pings {
+            health.set_members(&known);
+            for request in health.detector.ping() {
+                health.spawn_check(request);
+            }
+        }
+        // The detector takes twice this gap for a stall of its own.
+        (evaluated_at, settled_interval) =
+            (Instant::now(), settings.membership_of(&known).down_after / 4);
         health.evaluate(&known).await?;
     }
 }

@@ -24,6 +24,7 @@ mod mounts;
 mod neighbours;
 mod networks;
 mod node_container;
+mod paced_socket;
 mod pause;
 mod ports;
 mod process;

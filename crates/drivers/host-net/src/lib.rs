@@ -32,6 +32,7 @@ mod raw;
 mod reconcile;
 mod redirect;
 mod reset;
+mod route_changes;
 mod services;
 mod sysctl;
 mod uplink;

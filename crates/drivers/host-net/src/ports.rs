@@ -35,10 +35,8 @@ use crate::{
     ip::{HairpinPorts, Link, RouteNetlink, TransitRoutes},
     netlink::Netlink,
     nft::{self, Family},
-    reconcile::{
-        POLL_INTERVAL, debounce, listen_to_firewall, listen_to_routes, next_foreign_notification,
-        next_notification,
-    },
+    reconcile::{POLL_INTERVAL, listen_to_firewall, next_foreign_notification},
+    route_changes::RouteChanges,
     sysctl,
 };
 
@@ -68,7 +66,7 @@ pub struct PortRules {
     name: String,
     socket: Netlink,
     firewall_changes: TokioSocket,
-    route_changes: TokioSocket,
+    route_changes: RouteChanges,
     /// When to verify the host next. A notification brings this forward.
     verify_at: Instant,
     state: State,
@@ -109,7 +107,7 @@ impl PortRules {
             name: table_name(tag),
             socket: firewall::open()?,
             firewall_changes: listen_to_firewall()?,
-            route_changes: listen_to_routes()?,
+            route_changes: RouteChanges::listen()?,
             verify_at: Instant::now() + POLL_INTERVAL,
             state: State::Unknown,
             hairpin_ports: HairpinPorts::default(),
@@ -209,12 +207,12 @@ impl PortRules {
             let own = self.socket.port_id();
             let notified = tokio::select! {
                 result = next_foreign_notification(&mut self.firewall_changes, own) => result,
-                result = next_notification(&mut self.route_changes) => result,
+                result = self.route_changes.next() => result,
                 () = sleep_until(self.verify_at) => Ok(()),
             };
             notified.map_err(|source| HostError::Open { family: "netfilter", source })?;
             self.verify_at = Instant::now();
-            debounce(&mut self.route_changes, &mut self.firewall_changes).await;
+            self.route_changes.debounce(&mut self.firewall_changes).await;
             // On an error, `ensure` starts over and reports it if it persists.
             let has_drifted = self.verify().await.unwrap_or_else(|_| {
                 self.state = State::Unknown;

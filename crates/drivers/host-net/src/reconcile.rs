@@ -14,11 +14,8 @@ use tokio::{
 
 use crate::{
     EnsureOutcome, HostError, HostNet, HostPlan, netlink::split_messages, nft::CHANGES_GROUP,
+    route_changes::RouteChanges,
 };
-
-/// The rtnetlink multicast groups for links and for IPv4 and IPv6 addresses, routes and rules, and
-/// for the IPv6 settings of interfaces.
-const ROUTE_GROUPS: [u32; 8] = [1, 5, 7, 8, 9, 11, 19, 25];
 
 /// The group for neighbour and forwarding entries. These change constantly on every interface, so
 /// the group is joined only for VXLAN, and only notifications about that device count.
@@ -49,7 +46,7 @@ impl HostNet {
         mut plans: watch::Receiver<Option<HostPlan>>,
         mut report: impl FnMut(Result<EnsureOutcome, HostError>),
     ) -> Result<(), HostError> {
-        let mut route = listen_to_routes()?;
+        let mut route = RouteChanges::listen()?;
         let mut filter = listen_to_firewall()?;
         let mut neighbours: Option<TokioSocket> = None;
         let mut last: Option<(Vec<String>, bool)> = None;
@@ -85,19 +82,14 @@ impl HostNet {
                     Ok(()) => continue,
                     Err(_) => return Ok(()),
                 },
-                heard = next_notification(&mut route) => heard.map_err(|source| HostError::Open { family: "route", source })?,
+                heard = route.next() => heard.map_err(|source| HostError::Open { family: "route", source })?,
                 heard = next_neighbour_change(&mut neighbours, self.device.load(Ordering::Relaxed)) => heard.map_err(|source| HostError::Open { family: "route", source })?,
                 heard = next_notification(&mut filter) => heard.map_err(|source| HostError::Open { family: "netfilter", source })?,
                 () = sleep_until(next_poll) => {}
             }
-            debounce(&mut route, &mut filter).await;
+            route.debounce(&mut filter).await;
         }
     }
-}
-
-/// Subscribes to changes of links, addresses, routes and routing rules.
-pub(crate) fn listen_to_routes() -> Result<TokioSocket, HostError> {
-    listen(NETLINK_ROUTE, &ROUTE_GROUPS, "route")
 }
 
 /// Subscribes to all nf_tables changes.
@@ -115,7 +107,11 @@ pub(crate) async fn wait_debounced(socket: &mut TokioSocket) -> Result<(), HostE
     Ok(())
 }
 
-fn listen(family: isize, groups: &[u32], name: &'static str) -> Result<TokioSocket, HostError> {
+pub(crate) fn listen(
+    family: isize,
+    groups: &[u32],
+    name: &'static str,
+) -> Result<TokioSocket, HostError> {
     let open = || -> io::Result<TokioSocket> {
         let mut socket = TokioSocket::new(family)?;
         let inner = socket.socket_mut();
@@ -175,19 +171,6 @@ fn mentions_link(notifications: &[u8], link: u32) -> bool {
         let index = body.get(4..8).and_then(|bytes| bytes.try_into().ok()).map(u32::from_ne_bytes);
         NEIGHBOUR_MESSAGE_TYPES.contains(&header.kind) && index == Some(link)
     })
-}
-
-/// Discards notifications until the debounce delay has elapsed.
-pub(crate) async fn debounce(route: &mut TokioSocket, filter: &mut TokioSocket) {
-    let end = Instant::now() + DEBOUNCE;
-    loop {
-        tokio::select! {
-            biased;
-            () = sleep_until(end) => return,
-            _ = next_notification(route) => {}
-            _ = next_notification(filter) => {}
-        }
-    }
 }
 
 #[cfg(test)]

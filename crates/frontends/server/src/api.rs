@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
-use bytes::Bytes;
 use http::request::Parts;
 use smr_control::{Control, Runtime};
 use tokio_util::sync::CancellationToken;
@@ -25,7 +24,6 @@ pub(crate) struct Inner {
     pub(crate) config: ServerConfig,
     /// Ends streams when the server stops.
     pub(crate) stop: CancellationToken,
-    pub(crate) openapi: Bytes,
 }
 
 impl std::ops::Deref for Api {

@@ -20,7 +20,6 @@ use axum::{
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
 };
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 use http::{HeaderName, HeaderValue, header};
 use smr_control::{Control, Runtime};
@@ -33,7 +32,7 @@ use crate::{
     Relays, ServerConfig,
     api::{Api, Inner},
     caller::{Caller, Peer, unauthenticated},
-    docker, openapi,
+    docker,
     respond::Failure,
     routes, unread_body,
 };
@@ -80,10 +79,9 @@ pub(crate) fn router(
     config: ServerConfig,
     stop: CancellationToken,
 ) -> Router {
-    let openapi = Bytes::from(openapi::openapi());
     let limit = config.request_timeout;
     let revoked = config.revoked.clone();
-    let api = Api(Arc::new(Inner { control, runtime, relays, config, stop, openapi }));
+    let api = Api(Arc::new(Inner { control, runtime, relays, config, stop }));
     let mut router = Router::new();
     for binding in routes::bindings() {
         let route = binding.route;

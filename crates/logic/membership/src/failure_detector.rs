@@ -11,7 +11,7 @@ use std::{
 use smr_model::{DownCause, Health};
 
 use crate::{
-    Action, Observations, PingResult, Settings, decide,
+    Action, Observation, Observations, PingResult, Settings, decide,
     handoff::{self, Handoff},
     leader_candidates, responsive_nodes,
 };
@@ -249,6 +249,21 @@ impl FailureDetector {
         }
         self.advance_handoff(now, settings, could_lead, &mut steps);
         steps
+    }
+
+    /// Returns whether all nodes are ready and have answered their last ping. No evaluation finds
+    /// anything to do then, until half of `down_after` has passed without a new response.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        let is_well = |(node, it): (&u64, &Observation)| {
+            it.health == Some(Health::Ready)
+                && it.engine_down_since.is_none()
+                && it.disk_stalled.is_zero()
+                && (it.consecutive_pongs > 0 || *node == self.observations.me)
+        };
+        self.pinging.is_empty()
+            && self.handoff.is_none()
+            && self.observations.nodes.iter().all(is_well)
     }
 
     /// Searches for a better leader if one of this leader's links is broken. Searches are

@@ -16,6 +16,7 @@ use tokio::{
 
 use super::{
     client::{Api, ApiVersion, Connection, Endpoint},
+    paced_socket::PacedSocket,
     relay_body::MergedBody,
 };
 use crate::{Error, RelayBody};
@@ -55,7 +56,8 @@ impl Connection {
         let stream: Box<dyn Stream> = match &self.endpoint {
             Endpoint::Unix(path) => {
                 self.activation_guard.check(path)?;
-                Box::new(UnixStream::connect(path).await?)
+                let socket = UnixStream::connect(path).await?;
+                if is_plain { Box::new(PacedSocket::new(socket)) } else { Box::new(socket) }
             }
             Endpoint::Tcp(address) => Box::new(TcpStream::connect(address).await?),
         };

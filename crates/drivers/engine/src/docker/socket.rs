@@ -6,6 +6,7 @@
 
 use std::{
     fs, io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::{
         Mutex, PoisonError,
@@ -23,8 +24,19 @@ pub(super) struct SocketActivationGuard {
     /// Whether the engine has ever responded to this process. Until then, it is not assumed to be
     /// stopped on purpose.
     has_responded: AtomicBool,
-    /// A file descriptor of the socket in a process other than systemd, and its link target.
-    holder: Mutex<Option<(PathBuf, PathBuf)>>,
+    /// The result of the last search, which reads the descriptors of many processes.
+    holder: Mutex<Holder>,
+}
+
+/// The evidence that a connection starts no engine.
+#[derive(Debug, Default)]
+enum Holder {
+    #[default]
+    Unknown,
+    /// The socket file with this inode and change time is not systemd's, and never will be.
+    NotSystemd((u64, i64, i64)),
+    /// A descriptor of the socket in a process other than systemd, and its link target.
+    Engine(PathBuf, PathBuf),
 }
 
 impl Default for SocketActivationGuard {
@@ -55,23 +67,27 @@ impl SocketActivationGuard {
     /// Returns whether only systemd holds the socket. Returns `false` if that cannot be determined.
     fn is_held_by_systemd_only(&self, socket: &Path) -> bool {
         let mut holder = self.holder.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((descriptor, link)) = &*holder
-            && fs::read_link(descriptor).is_ok_and(|found| found == *link)
-        {
-            return false;
+        let Ok(file) = fs::metadata(socket) else { return false };
+        let file = (file.ino(), file.ctime(), file.ctime_nsec());
+        match &*holder {
+            Holder::NotSystemd(known) if *known == file => return false,
+            Holder::Engine(path, link) if fs::read_link(path).is_ok_and(|it| it == *link) => {
+                return false;
+            }
+            _ => {}
         }
-        *holder = None;
-        let Some(link) = self.listener_link(socket) else { return false };
-        if self.find_descriptor("1", &link).is_none() {
+        let link = self.listener_link(socket);
+        let Some(link) = link.filter(|it| self.find_descriptor("1", it).is_some()) else {
+            *holder = Holder::NotSystemd(file);
             return false;
-        }
+        };
         let processes = fs::read_dir(&self.proc).into_iter().flatten().flatten();
         let found = processes
             .filter_map(|entry| entry.file_name().into_string().ok())
             .filter(|name| name != "1" && name.bytes().all(|byte| byte.is_ascii_digit()))
             .find_map(|process| self.find_descriptor(&process, &link));
-        *holder = found.map(|descriptor| (descriptor, link));
-        holder.is_none()
+        *holder = found.map_or(Holder::Unknown, |descriptor| Holder::Engine(descriptor, link));
+        matches!(*holder, Holder::Unknown)
     }
 
     /// Returns the descriptor link target (`socket:[inode]`) of the socket listening at this path.
@@ -114,19 +130,21 @@ mod tests {
             fs::create_dir_all(proc.join(process).join("fd")).unwrap();
             symlink("socket:[77]", proc.join(process).join("fd/3")).unwrap();
         };
-        let watchman = SocketActivationGuard::new(proc.clone());
+        let guard = SocketActivationGuard::new(proc.clone());
         open("200");
-        watchman.record_response();
-        assert!(watchman.check(&socket).is_ok(), "the engine made its socket itself");
+        guard.record_response();
+        assert!(guard.check(&socket).is_ok(), "the engine made its socket itself");
+        fs::write(dir.path().join("new"), "").unwrap();
+        fs::rename(dir.path().join("new"), &socket).unwrap();
         open("1");
-        assert!(watchman.check(&socket).is_ok(), "the engine has it from systemd");
+        assert!(guard.check(&socket).is_ok(), "the engine has it from systemd");
         fs::remove_dir_all(proc.join("200")).unwrap();
-        assert!(watchman.check(&socket).is_err());
+        assert!(guard.check(&socket).is_err());
         assert!(
             SocketActivationGuard::new(proc.clone()).check(&socket).is_ok(),
             "nobody stopped it"
         );
         open("300");
-        assert!(watchman.check(&socket).is_ok(), "it was started again");
+        assert!(guard.check(&socket).is_ok(), "it was started again");
     }
 }

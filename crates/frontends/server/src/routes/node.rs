@@ -70,8 +70,10 @@ pub(super) async fn trace(
     Ok(Json(api.runtime.network.trace(&path.host).await?))
 }
 
-pub(super) async fn openapi(State(api): State<Api>) -> Unchecked {
-    Unchecked(typed(StatusCode::OK, "application/json", Body::from(api.openapi.clone())))
+pub(super) async fn openapi() -> Unchecked {
+    // Most nodes are never asked for it.
+    static DOCUMENT: std::sync::LazyLock<String> = std::sync::LazyLock::new(crate::openapi);
+    Unchecked(typed(StatusCode::OK, "application/json", Body::from(DOCUMENT.as_str())))
 }
 
 pub(super) async fn connect() -> Response {

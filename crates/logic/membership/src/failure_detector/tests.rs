@@ -67,7 +67,9 @@ impl World {
         for _ in 0..10 {
             self.now += LOOK_EVERY;
             self.detector.set_members(self.now, &self.nodes);
+            let is_settled = self.detector.is_settled();
             let steps = self.detector.evaluate(self.now, &self.settings, |_| true);
+            assert!(!is_settled || steps.is_empty(), "the driver would have skipped {steps:?}");
             self.carry_out(steps);
         }
     }
