@@ -26,6 +26,11 @@ pub fn resident_bytes(pid: u32) -> Result<u64> {
     memory(pid, "VmRSS:")
 }
 
+/// Returns the part of that which no file backs: the heap, the stacks and relocated data.
+pub fn heap_bytes(pid: u32) -> Result<u64> {
+    memory(pid, "RssAnon:")
+}
+
 /// Returns the peak resident memory of a process in bytes.
 pub fn most_resident_bytes(pid: u32) -> Result<u64> {
     memory(pid, "VmHWM:")

@@ -14,7 +14,8 @@ pub(crate) fn drills(words: &[&str]) -> Result<()> {
     apt::ensure(&[apt::BUILD, apt::ENGINE, apt::TESTS])?;
     // Generated sequences may begin with an upgrade; given ones say so.
     let given: Vec<&&str> = words.iter().filter(|word| word.contains('=')).collect();
-    if given.is_empty() || given.iter().any(|sequence| sequence.contains("upgrade")) {
+    let is_generated = given.is_empty() && !words.contains(&"--soak");
+    if is_generated || given.iter().any(|sequence| sequence.contains("upgrade")) {
         released::released(&[])?;
     }
     // With an example, dependencies have the same features as in `cargo xtask test`.

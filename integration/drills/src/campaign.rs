@@ -5,7 +5,7 @@ use std::{
     path::PathBuf,
     sync::{Mutex, PoisonError},
     thread,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Result, ensure};
@@ -31,6 +31,8 @@ pub struct Campaign {
     pub jobs: usize,
     /// Whether a sequence that fails is shrunk.
     pub shrinks: bool,
+    /// How long each cluster goes on with random steps after its sequence, while its first node is measured.
+    pub soak: Option<Duration>,
 }
 
 impl Campaign {
@@ -38,7 +40,7 @@ impl Campaign {
     pub fn new(engines: Engines) -> Result<Self> {
         let cpus = thread::available_parallelism().map_or(1, usize::from);
         let jobs = if engines == Engines::Memory { cpus * 3 } else { cpus };
-        Ok(Self { engines, binary: smr_binary()?, jobs, shrinks: true })
+        Ok(Self { engines, binary: smr_binary()?, jobs, shrinks: true, soak: None })
     }
 
     /// Runs the sequences, and fails if any of them does.

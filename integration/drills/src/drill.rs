@@ -138,6 +138,8 @@ impl Drill<'_> {
         for service in &mut project.services {
             service.may_resolve |= resolves;
             service.former_routes.insert(service.release.route);
+            // A rollback succeeds as a no-op only directly after an automatic one.
+            service.previous.take_if(|it| *it == service.release);
         }
         for service in &project.services {
             let key = service_key(&project.name, service.application.name);
@@ -156,10 +158,6 @@ impl Drill<'_> {
         self.prepare(project)?;
         self.must(&self.projects[project].deploy_line())?;
         self.projects[project].is_deployed = true;
-        // A rollback succeeds as a no-op only directly after an automatic one.
-        for service in &mut self.projects[project].services {
-            service.previous.take_if(|it| *it == service.release);
-        }
         let mut services = 0..self.projects[project].services.len();
         services.try_for_each(|service| self.check_ready(Target { project, service, variant: 0 }))
     }

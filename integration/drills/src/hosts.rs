@@ -18,6 +18,7 @@ use crate::{
     operations::release_of,
     operator::Operator,
     registry::{ADDRESS, Registry},
+    soak::TELEMETRY,
 };
 
 /// The number of hosts. The cluster begins with all but the last.
@@ -42,6 +43,8 @@ pub(crate) struct Hosts<'a> {
     pub(crate) binary: &'a Path,
     /// Whether all nodes but the first are workers.
     pub(crate) has_workers: bool,
+    /// The host that no step disturbs, if any.
+    pub(crate) spared: Option<u32>,
     /// The members of the cluster, by host number.
     nodes: BTreeMap<u32, Node<'a>>,
     /// The in-memory engines, by host number; empty on real hosts.
@@ -63,7 +66,15 @@ impl<'a> Hosts<'a> {
                 host.allow_plain_registry(ADDRESS)?;
             }
         }
-        Ok(Self { rig, operator, binary, has_workers: false, nodes: BTreeMap::new(), engines })
+        Ok(Self {
+            rig,
+            operator,
+            binary,
+            has_workers: false,
+            spared: None,
+            nodes: BTreeMap::new(),
+            engines,
+        })
     }
 
     pub(crate) fn members(&self) -> BTreeSet<u32> {
@@ -141,6 +152,9 @@ impl<'a> Hosts<'a> {
             let file = host.dir().join("token");
             fs::write(&file, token.stdout)?;
             config += &format!("token_file = \"{}\"\n", file.display());
+        }
+        if self.spared == Some(number) {
+            config += &format!("[telemetry]\nlisten = [\"{TELEMETRY}\"]\n");
         }
         let node = Node::prepare(host, binary, &config)?;
         if binary == release_of(u32::MAX).binary_path() {

@@ -22,6 +22,7 @@ mod registry;
 mod run;
 mod sequence;
 mod shrink;
+mod soak;
 mod swarm;
 mod ways;
 

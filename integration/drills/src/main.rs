@@ -6,12 +6,12 @@
     reason = "a command-line tool prints to the terminal"
 )]
 
-use std::{env, process::ExitCode};
+use std::{env, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
 use smr_drills::{Campaign, Engines, Sequence};
 
-const USAGE: &str = "usage: drills [--real|--swarm] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--no-shrink] [--list] [SEED|SEQUENCE...]";
+const USAGE: &str = "usage: drills [--real|--swarm] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--soak MINUTES] [--no-shrink] [--list] [SEED|SEQUENCE...]";
 
 fn main() -> ExitCode {
     match run() {
@@ -47,10 +47,15 @@ fn run() -> Result<()> {
             "--seed" => first = u64::from(number()?),
             "--seeds" => count = u64::from(number()?),
             "--jobs" => campaign.jobs = number()? as usize,
+            "--soak" => campaign.soak = Some(Duration::from_mins(number()?.into())),
             "--no-shrink" => campaign.shrinks = false,
             option if option.starts_with('-') => bail!("no option `{option}`\n{USAGE}"),
             text => given.push(text.parse().map(generate).or_else(|_| text.parse())?),
         }
+    }
+    if campaign.soak.is_some() {
+        campaign.shrinks = false;
+        given.extend(given.is_empty().then(|| Sequence::for_soak(first)));
     }
     if given.is_empty() {
         given = (first..first + count).map(generate).collect();

@@ -22,6 +22,7 @@ use crate::{
     project::Project,
     registry::{OUTSIDE, Registry, Server},
     sequence::{Sequence, Step},
+    soak::{SPARED, soak},
     swarm,
     ways::{LOGIN, Way},
 };
@@ -78,7 +79,10 @@ fn run_once(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Result<Rec
             let ((_containers, first), (_traffic, second)) = (mpsc::channel(), mpsc::channel());
             scope.spawn(|| judge.watch_containers(first));
             scope.spawn(|| judge.watch_traffic(second));
-            play(sequence, hosts, drill, &mut steps)
+            hosts.spared = campaign.soak.map(|_| SPARED);
+            play(sequence, hosts, drill, &mut steps)?;
+            let Some(length) = campaign.soak else { return Ok(()) };
+            soak(sequence, length, hosts, |step, hosts| take(step, hosts, drill))
         });
         // What the watch has seen came first, and may have caused the other error.
         let result = judge.verdict().map_err(Error::from).and(result);
@@ -206,7 +210,7 @@ fn take(step: &Step, hosts: &mut Hosts, drill: &mut Drill) -> Result<()> {
     let home = project.map(|it| it.home).filter(|home| members.contains(home));
     // Only a manager takes commands.
     let home = if hosts.has_workers { Some(1) } else { home };
-    let host = in_turn.find(|it| Some(*it) != home);
+    let host = in_turn.find(|it| Some(*it) != home && Some(*it) != hosts.spared);
     let (host, entry) = host.zip(home.or(in_turn.next())).context("the cluster has members")?;
     drill.operator.move_to(entry);
     drill.operator.note(&format!("\n# {step}, through n{entry}"));

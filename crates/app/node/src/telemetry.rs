@@ -15,6 +15,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use smr_control::Control;
 use smr_network::NetworkShared;
 use smr_server::RenderMetrics;
+use tokio::runtime::Handle;
 
 /// How often recorded samples are folded into their histograms.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -149,6 +150,7 @@ fn write_node_metrics(control: &Control, text: &mut String) {
         ("smr_store_applied_index", status.applied_index),
         ("smr_store_syncs_total", status.syncs),
         ("smr_store_watches", status.watches as u64),
+        ("smr_async_tasks", Handle::current().metrics().num_alive_tasks() as u64),
     ] {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         let _ = writeln!(text, "# TYPE {name} {kind}\n{name} {value}");

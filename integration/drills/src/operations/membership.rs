@@ -36,7 +36,9 @@ fn remove(step: &mut NodeStep) -> Result<()> {
         join(step)?;
     }
     let operator = step.hosts.operator;
-    let is_free = |host: &u32| !step.pinned.contains(host) && *host != operator.entry();
+    let is_free = |host: &u32| {
+        !step.pinned.contains(host) && *host != operator.entry() && Some(*host) != step.hosts.spared
+    };
     let Some(host) = [step.host].into_iter().chain(1..=HOSTS).find(is_free) else { return Ok(()) };
     operator.must(&format!("smrctl node drain n{host} --stop {WAIT}"))?;
     operator.by_hand(&format!("Stop smr on n{host}, and erase its data directory"));
