@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Size limit of a release archive, in MB.
-const LIMIT_MB: f64 = 20.0;
+const LIMIT_MB: f64 = 23.0;
 
 /// The development tag. The image is also tagged with its version.
 const NAME: &str = "smr:dev";

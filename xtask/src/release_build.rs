@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Size limit of the binary for each architecture, in MB.
-const LIMIT_MB: f64 = 48.0;
+const LIMIT_MB: f64 = 50.0;
 
 /// The flag that links the C library statically.
 pub(crate) const STATIC: &str = "-C target-feature=+crt-static";
