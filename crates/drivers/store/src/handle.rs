@@ -1,6 +1,5 @@
 //! Handles RPCs from other members.
 
-use futures_util::future::BoxFuture;
 use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest};
 
 use crate::{
@@ -18,11 +17,7 @@ impl Store {
     ///
     /// [`Error::BadMessage`], [`Error::Stopped`] and [`Error::DiskStalled`]; all other errors are
     /// encoded in the response.
-    pub fn handle(&self, rpc: Rpc) -> BoxFuture<'_, Result<Vec<u8>, Error>> {
-        Box::pin(self.respond(rpc))
-    }
-
-    async fn respond(&self, rpc: Rpc) -> Result<Vec<u8>, Error> {
+    pub async fn handle(&self, rpc: Rpc) -> Result<Vec<u8>, Error> {
         match self.check_running() {
             // Decline explicitly, so the sender retries on the next leader. An error would leave
             // the outcome unknown.

@@ -7,7 +7,6 @@ use std::{
     time::SystemTime,
 };
 
-use futures_util::future::BoxFuture;
 use openraft::{BasicNode, ServerState, SnapshotPolicy};
 use smr_state::{
     Command, KeyRange, KeyValue, Lease, LeaseId, Op, OpResponse, RangeOutcome, RangeQuery,
@@ -98,13 +97,7 @@ pub(crate) struct Inner {
 impl Store {
     /// Opens the store in `options.dir`, creating it if needed. Returns once all previously
     /// acknowledged writes are readable; a sole voter is the leader by then.
-    pub fn open(options: Options) -> BoxFuture<'static, Result<Self, OpenError>> {
-        // Boxed to be optimized for speed, with all of Raft; see `[profile.release]` in the workspace's
-        // manifest. The same goes for the other calls that every write makes.
-        Box::pin(Self::open_directory(options))
-    }
-
-    async fn open_directory(options: Options) -> Result<Self, OpenError> {
+    pub async fn open(options: Options) -> Result<Self, OpenError> {
         let consensus_error = |dir: &Path| {
             let dir = dir.to_owned();
             move |source: Box<dyn std::error::Error + Send + Sync>| OpenError::Consensus {
@@ -559,21 +552,19 @@ impl Store {
         }
     }
 
-    fn propose(&self, command: Command, scope: Scope) -> BoxFuture<'_, Result<Response, Error>> {
-        Box::pin(async move {
-            self.check_running()?;
-            let inner = self.inner()?;
-            let (proposal, response) = Proposal::new(vec![command], scope);
-            let after = inner.cluster.propose_timeout;
-            let proposed = async {
-                inner.proposals.send(proposal).await.map_err(|_| Error::Stopped)?;
-                response.await.unwrap_or(Err(Error::Stopped))
-            };
-            let done = timeout(after, proposed).await.unwrap_or(Err(Error::Unknown { after }));
-            let done = done.map_err(|error| inner.blame_disk(error))?;
-            let result = done.results.into_iter().next().ok_or(Error::BadMessage)?;
-            result.map_err(Error::from)
-        })
+    async fn propose(&self, command: Command, scope: Scope) -> Result<Response, Error> {
+        self.check_running()?;
+        let inner = self.inner()?;
+        let (proposal, response) = Proposal::new(vec![command], scope);
+        let after = inner.cluster.propose_timeout;
+        let proposed = async {
+            inner.proposals.send(proposal).await.map_err(|_| Error::Stopped)?;
+            response.await.unwrap_or(Err(Error::Stopped))
+        };
+        let done = timeout(after, proposed).await.unwrap_or(Err(Error::Unknown { after }));
+        let done = done.map_err(|error| inner.blame_disk(error))?;
+        let result = done.results.into_iter().next().ok_or(Error::BadMessage)?;
+        result.map_err(Error::from)
     }
 
     async fn lease_command(&self, command: Command) -> Result<Lease, Error> {
