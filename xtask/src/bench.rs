@@ -1,7 +1,9 @@
 //! `cargo xtask bench NAME`: measures smr and a comparable product in the same run on the same
 //! machine.
 
+mod all;
 mod api;
+mod apply;
 mod backup;
 mod dashboard;
 mod deploy;
@@ -9,12 +11,14 @@ mod dns;
 mod docker;
 mod failover;
 mod gitops;
+mod headlines;
 mod hosts;
 mod http;
 mod idle;
 mod idle_cluster;
 mod ingress;
 mod overlay;
+mod page;
 mod plain;
 mod requests;
 mod restart;
@@ -42,13 +46,38 @@ use crate::{
 const STORE: &[apt::Tool] = &[("etcd", "etcd-server"), ("strace", "strace")];
 
 /// The names of all benchmarks.
-const NAMES: &str = "deploy, restart, api, idle, store, raft, schedule, failover, spread, idle-cluster, \
-                     overlay, vip, ingress, http, dns, docker, services, gitops, workers, backup, move and dashboard";
+const NAMES: &[&str] = &[
+    "deploy",
+    "restart",
+    "api",
+    "apply",
+    "store",
+    "raft",
+    "idle",
+    "idle-cluster",
+    "services",
+    "workers",
+    "backup",
+    "move",
+    "schedule",
+    "failover",
+    "spread",
+    "overlay",
+    "vip",
+    "ingress",
+    "http",
+    "dns",
+    "docker",
+    "gitops",
+    "dashboard",
+];
 
 /// Runs one benchmark. `rest` holds its arguments; `failover --alone` skips the comparison with
 /// Swarm.
 pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
     match name {
+        "all" => all::all(rest),
+        "apply" => apply::apply(&rig()?),
         "store" => of_store("bench-store", rest),
         "raft" => of_store("bench-raft", rest),
         "workers" => {
@@ -86,7 +115,7 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "spread" => spread::spread(&rig()?),
         "services" => services::services(&rig()?, rest),
         "idle-cluster" => idle_cluster::idle_cluster(&rig()?),
-        other => bail!("no bench `{other}`; there are {NAMES}"),
+        other => bail!("no bench `{other}`; there are `all`, {}", NAMES.join(", ")),
     }
 }
 

@@ -73,11 +73,10 @@ Developer commands; run as `cargo xtask COMMAND`.
   stories [NAME...]    what people do with the dashboard, in a real browser over real nodes (all)
   docker-cases record [NAME...]
                        record what Docker 20.10, 26 and 28 do for these cases or topics (new and changed ones)
-  drills [--real|--swarm] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--no-shrink] [--list] [SEED|SEQUENCE...]
+  drills [--real|--swarm] [--seed FIRST] [--seeds COUNT] [--jobs COUNT] [--soak MINUTES] [--no-shrink] [--list] [SEED|SEQUENCE...]
                        random sequences of an operator's work, judged from outside; docs/dev/drills.md
-  bench NAME           deploy, restart, api, idle, store, raft, schedule, failover, spread,
-                       idle-cluster, overlay, vip, ingress, http, dns, docker, services, gitops, workers or dashboard:
-                       ratios against a peer, or bounds, in one run
+  bench NAME           one benchmark of docs/dev/benchmarks.md: ratios against a peer, or bounds, in one run
+  bench all [--resume] all of them with the release binary; rewrites that page's tables and the README's figures
 
 `up` and `test` install missing Debian packages (Docker among them), which needs root.
 Environment: SMR_TARGET_DIR (build folder for `test`), SMR_SHARES (default of --shares),

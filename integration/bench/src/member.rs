@@ -148,6 +148,8 @@ pub async fn child(arguments: &[String]) -> anyhow::Result<()> {
     let [id, dir, addresses] = arguments else {
         bail!("`{CHILD}` takes an id, a directory and addresses");
     };
+    // Without a subscriber, libraries would prepare their spans for the `log` crate. A node has one.
+    tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new())?;
     let (id, dir): (u64, PathBuf) = (id.parse()?, dir.into());
     let members: Vec<Member> = (1..)
         .zip(addresses.split(','))

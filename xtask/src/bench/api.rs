@@ -10,11 +10,11 @@ use smr_integration::{Lab, Node, wait};
 use super::{
     node,
     requests::Requests,
-    stats::{median, ms, percentile, ratio, table, verdict},
+    stats::{median, ms, percentile, ratio, results, table, verdict},
 };
 
 /// Number of stored objects.
-const OBJECTS: usize = 10_000;
+pub(super) const OBJECTS: usize = 10_000;
 
 /// Number of rows in the compared tables.
 const ROWS: usize = 1_000;
@@ -60,7 +60,7 @@ pub(super) fn api(lab: &Lab) -> Result<()> {
     compare_ps(lab, &node)
 }
 
-fn configuration(number: usize) -> String {
+pub(super) fn configuration(number: usize) -> String {
     format!(
         "prefix: simplecontainer.io/v1\nkind: configuration\nmeta: {{group: bench, name: c{number}}}\n\
          spec: {{data: {{key: value {number}}}}}\n"
@@ -68,7 +68,7 @@ fn configuration(number: usize) -> String {
 }
 
 /// Stores all objects and returns how long it took.
-fn load_objects(node: &Node) -> Result<Duration> {
+pub(super) fn load_objects(node: &Node) -> Result<Duration> {
     let documents: Vec<String> = (0..OBJECTS).map(configuration).collect();
     let path = node.file("objects.yaml", &documents.join("---\n"))?;
     let start = Instant::now();
@@ -103,13 +103,13 @@ fn compare_ps(lab: &Lab, node: &Node) -> Result<()> {
     let ours = sample(20, || node.ok(&["ps"]).map(drop))?;
     println!("\ntable of {ROWS} rows, median of 20\n");
     table(
-        &["", "median"],
+        &["1,000 rows", "median"],
         &[
             vec!["docker ps --all".to_owned(), ms(median(&peer))],
             vec!["smrctl ps".to_owned(), ms(median(&ours))],
         ],
     );
-    println!("\nours / peer: {}", verdict(ratio(median(&ours), median(&peer)), 5.0));
+    results([("ratio of the two", verdict(ratio(median(&ours), median(&peer)), 5.0))]);
     Ok(())
 }
 

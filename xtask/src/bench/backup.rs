@@ -12,7 +12,7 @@ use smr_integration::{BackupServer, Lab, Node, cpu::process_cpu_time, pace};
 
 use super::{
     node,
-    stats::{ratio, s, table, verdict},
+    stats::{ratio, results, s, table, verdict},
 };
 
 const FILES: usize = 10_000;
@@ -70,8 +70,10 @@ pub(super) fn backup(lab: &Lab) -> Result<()> {
         ("smr, 1 % changed, `pause`", second),
     ];
     table(&["", "time"], &rows.map(|(name, time)| vec![name.to_owned(), s(time)]));
-    println!("\nfirst backup, relative to restic: {}", verdict(ratio(first, plain), 1.15));
-    println!("seconds of pause: {}", verdict(pause, 3.0));
+    results([
+        ("first backup, relative to restic", verdict(ratio(first, plain), 1.15)),
+        ("seconds of pause", verdict(pause, 3.0)),
+    ]);
     idle_schedules(&node)
 }
 
@@ -103,9 +105,9 @@ fn idle_schedules(node: &Node<'_>) -> Result<()> {
         node.apply(&(start..start + 100).map(job).collect::<String>())?;
     }
     let with = percent()?;
-    println!(
-        "\npercent of a core when idle: {without:.2}, and {with:.2} with {SCHEDULES} scheduled objects"
-    );
-    println!("the difference: {}", verdict(with - without, 0.2));
+    results([
+        ("at rest, % of a core", format!("{without:.2}")),
+        (&format!("added by {SCHEDULES} scheduled objects"), verdict(with - without, 0.2)),
+    ]);
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::{path::Path, time::Duration};
 use anyhow::{Context, Result};
 use smr_integration::{Dashboard, Lab, Node, browser::Browser, pace};
 
-use super::stats::{table, verdict};
+use super::stats::{results, table, verdict};
 use crate::{
     apt,
     paths::target,
@@ -90,7 +90,10 @@ fn watch(browser: &Browser, link: &str, changes: &str, rows: &mut Vec<Vec<String
         ]);
         if *page == "/workloads" {
             let filter = browser.eval(FILTER)?.as_f64().context("no time")?;
-            println!("milliseconds from a key to the filtered list: {}", verdict(filter, 50.0));
+            results([(
+                &format!("ms from a key to the filtered list, at {changes} changes a second"),
+                verdict(filter, 50.0),
+            )]);
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use smr_integration::{Lab, Node, cpu, events::Events, wait};
 
 use super::{
     node, plain,
-    stats::{median, ratio, s, table, verdict},
+    stats::{median, ratio, results, s, table, verdict},
 };
 
 /// Containers per round.
@@ -40,7 +40,7 @@ pub(super) fn deploy(lab: &Lab) -> Result<()> {
     let (engine, own) = (of(&ours, |r| r.engine), of(&ours, |r| r.own));
     println!("\n{COUNT} containers until all run, median of {ROUNDS} rounds taken in turn\n");
     table(
-        &["", "wall", "engine cpu", "own cpu"],
+        &["", "Wall time", "Docker's CPU time", "Own CPU time"],
         &[
             vec![
                 format!("Docker API, {} parallel calls", plain::PARALLEL),
@@ -51,10 +51,10 @@ pub(super) fn deploy(lab: &Lab) -> Result<()> {
             vec!["smrctl apply".to_owned(), s(walls.0), s(engine), s(own)],
         ],
     );
-    println!("\nwall, ours / peer: {}", verdict(ratio(walls.0, walls.1), 1.10));
-    if !engine.is_zero() {
-        println!("own cpu / engine cpu: {}", verdict(ratio(own, engine), 0.05));
-    }
+    results([
+        ("wall time, ratio", verdict(ratio(walls.0, walls.1), 1.10)),
+        ("own CPU time, % of Docker's", verdict(ratio(own, engine) * 100.0, 3.0)),
+    ]);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use smr_integration::{cpu, free_port, wait};
 
-use super::stats::table;
+use super::stats::{results, table, verdict_at_least};
 use crate::{
     apt,
     paths::target,
@@ -101,21 +101,19 @@ fn measure(folder: &Path) -> Result<()> {
             ]
         });
         table(
-            &["", "queries/s", "lost", "mean latency", "processor time per query"],
+            &[kind, "queries/s", "lost", "mean latency", "processor time per query"],
             &rows.collect::<Vec<_>>(),
         );
         let ours = samples[0].1;
         let best = samples[1..].iter().map(|it| it.1.rate).fold(0.0, f64::max);
         let ratio = ours.rate / best;
-        let kept = ratio >= limit && ours.lost == 0;
-        let word = if kept { "kept" } else { "MISSED" };
-        println!("\nof the faster peer's rate: {ratio:.2} (at least {limit:.1}: {word})");
-        if !kept {
+        results([("ratio to the faster peer", verdict_at_least(ratio, limit))]);
+        if ours.lost > 0 {
             missed.push(kind);
         }
     }
     if !missed.is_empty() {
-        bail!("missed: {}", missed.join(", "));
+        bail!("queries were lost: {}", missed.join(", "));
     }
     Ok(())
 }

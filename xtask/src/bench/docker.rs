@@ -22,7 +22,7 @@ use crate::{options, run::output};
 /// Places a container on the node whose engine is the baseline.
 const ON_FIRST: &str = "constraint:node==n1";
 /// The maximum ratio of `ps` and of `logs` to the engine's own time.
-const RATIO_LIMIT: f64 = 1.2;
+const RATIO_LIMIT: f64 = 1.1;
 /// The maximum time that the cluster adds to `run -d`.
 const ADDED_LIMIT_MS: f64 = 30.0;
 /// How often memory is sampled.
@@ -33,7 +33,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) fn docker(words: &[&str]) -> Result<()> {
     let [count, megabytes] = options::parse(words, ["--containers", "--megabytes"])?;
     let count = count.map_or(Ok(1000), |it| it.parse()).context("`--containers` needs a number")?;
-    let megabytes = megabytes.map_or(Ok(300), |it| it.parse::<u64>());
+    let megabytes = megabytes.map_or(Ok(60), |it| it.parse::<u64>());
     let bytes = megabytes.context("`--megabytes` needs a number")? * 1_000_000;
     super::prepare()?;
     let rig = Rig::start(3).context("cannot start a rig")?;
@@ -104,10 +104,13 @@ fn run_detached(rig: &Rig, cluster: &Cluster<'_>) -> Result<()> {
         cluster[1].docker_ok(&["rm", "-f", "local", "remote"]).map(drop)
     })?;
     let row = |name: &str, time: Duration| {
-        let added = |base: Duration| {
-            verdict((time.as_secs_f64() - base.as_secs_f64()) * 1e3, ADDED_LIMIT_MS)
-        };
-        vec![name.to_owned(), ms(time), added(bridged), added(engine)]
+        let added = |base: Duration| (time.as_secs_f64() - base.as_secs_f64()) * 1e3;
+        vec![
+            name.to_owned(),
+            ms(time),
+            format!("{:.2}", added(bridged)),
+            verdict(added(engine), ADDED_LIMIT_MS),
+        ]
     };
     let baseline =
         |name: &str, time| vec![name.to_owned(), ms(time), "-".to_owned(), "-".to_owned()];

@@ -1,8 +1,9 @@
-//! Benchmarks the node's HTTP proxy against HAProxy and Caddy.
+//! Benchmarks the node's HTTP proxy against HAProxy and nginx.
 //!
 //! All three run on the same host and forward to the same nginx replica. The client shares the
 //! machine's cores with them, so they are compared by CPU time instead of by request rate.
 
+mod load;
 mod websockets;
 
 use std::{
@@ -14,9 +15,10 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use smr_integration::{Cluster, Rig, cpu};
 
+use self::load::{Client, LOADS};
 use super::{
     hosts::say_load,
-    stats::{table, verdict, verdict_at_least},
+    stats::{median, percentile, table, verdict, verdict_at_least},
     traffic::{self, CONNECTIONS, Rounds, Server, command, first_response},
 };
 use crate::{
@@ -25,8 +27,15 @@ use crate::{
 };
 
 /// Tools that this benchmark needs besides those of the tests.
-const TOOLS: &[apt::Tool] =
-    &[("haproxy", "haproxy"), ("caddy", "caddy"), ("wrk", "wrk"), ("ab", "apache2-utils")];
+const TOOLS: &[apt::Tool] = &[
+    ("haproxy", "haproxy"),
+    ("nginx", "nginx"),
+    ("h2load", "nghttp2-client"),
+    ("ab", "apache2-utils"),
+];
+
+/// The limit for our figure divided by the better peer's.
+const TARGET: f64 = 1.1;
 
 const BACKEND: &str = "bench-web-1";
 const PLAIN_HOST: &str = "plain.test";
@@ -62,7 +71,7 @@ pub(super) fn http(rest: &[&str]) -> Result<()> {
     let (certificate, key) = create_certificate(rig.dir())?;
     let backend = traffic::address(&rig, 1, BACKEND, "bridge")?;
     let haproxy = start_haproxy(&rig, &backend, &certificate)?;
-    let caddy = start_caddy(&rig, &backend, &certificate, &key)?;
+    let nginx = start_nginx(&rig, &backend, &certificate, &key)?;
     let proxy = |name, pid, http_port, https_port| Proxy {
         name,
         pid,
@@ -73,7 +82,7 @@ pub(super) fn http(rest: &[&str]) -> Result<()> {
     let proxies = [
         proxy("smr", cluster[1].pid(), 80, 443),
         proxy("HAProxy", haproxy.pid(), 8080, 8443),
-        proxy("Caddy", caddy.pid(), 9080, 9443),
+        proxy("nginx", nginx.pid(), 9080, 9443),
     ];
     for proxy in &proxies {
         proxy.wait_ready(client)?;
@@ -83,46 +92,62 @@ pub(super) fn http(rest: &[&str]) -> Result<()> {
     timed(&format!("opening {sockets} WebSockets"), || {
         websockets::measure(&rig, client, rig[1].container_pid(BACKEND)?, &proxies[0], sockets)
     })?;
-    compare_cpu_time(client, &proxies, rounds)
+    compare_requests(&Client { namespace: client, dir: rig.dir() }, &proxies, rounds)?;
+    compare_handshakes(client, [&proxies[0], &proxies[1]], rounds)
 }
 
-fn compare_cpu_time(client: u32, proxies: &[Proxy; 3], rounds: Rounds) -> Result<()> {
-    let [ours, haproxy, caddy] = timed("measuring requests", || {
-        // Open the connections to the backend.
-        for proxy in proxies {
-            proxy.request_micros(client, 1)?;
-        }
-        rounds.medians(proxies.each_ref(), |proxy| proxy.request_micros(client, rounds.seconds))
-    })?;
+/// Compares `smr`, the first of `proxies`, with the better of the others under each load.
+fn compare_requests(client: &Client<'_>, proxies: &[Proxy; 3], rounds: Rounds) -> Result<()> {
+    let (mut cpu_rows, mut latency_rows) = (Vec::new(), Vec::new());
+    for load in LOADS {
+        let mut latencies = Vec::new();
+        let micros = timed(&format!("measuring {}", load.name), || {
+            // Open the connections to the backend.
+            for proxy in proxies {
+                load.run(client, proxy, 1)?;
+            }
+            rounds.medians(proxies.each_ref(), |proxy| {
+                let (times, used) =
+                    proxy.cpu_seconds(|| load.run(client, proxy, rounds.seconds))?;
+                latencies.push(percentile(&times, 0.99));
+                Ok(used * 1e6 / times.len() as f64)
+            })
+        })?;
+        let p99 = [0, 1, 2].map(|first| {
+            let own: Vec<_> = latencies.iter().copied().skip(first).step_by(3).collect();
+            median(&own).as_secs_f64() * 1e3
+        });
+        let row = |figures: [f64; 3], unit: &str| {
+            let ratio = verdict(figures[0] / figures[1].min(figures[2]), TARGET);
+            let cells = figures.map(|it| format!("{it:.1} {unit}"));
+            [load.name.to_owned()].into_iter().chain(cells).chain([ratio]).collect()
+        };
+        cpu_rows.push(row(micros, "µs"));
+        latency_rows.push(row(p99, "ms"));
+    }
+    let header = |title| [title, "smr", "HAProxy", "nginx", "Ratio to the better one"];
+    table(&header("CPU time per request"), &cpu_rows);
+    table(&header("p99 latency"), &latency_rows);
+    Ok(())
+}
+
+fn compare_handshakes(client: u32, proxies: [&Proxy; 2], rounds: Rounds) -> Result<()> {
     let mut parameters = None;
-    let [our_rate, haproxy_rate] = timed("measuring TLS handshakes", || {
-        rounds.medians([&proxies[0], &proxies[1]], |proxy| {
+    let [ours, haproxy] = timed("measuring TLS handshakes", || {
+        rounds.medians(proxies, |proxy| {
             let (rate, used) = proxy.handshakes(client, rounds.seconds)?;
             let first = parameters.get_or_insert_with(|| used.clone());
             ensure!(*first == used, "{} negotiated `{used}` instead of `{first}`", proxy.name);
             Ok(rate)
         })
     })?;
-    let request = |name: &str, peer: f64, limit| {
-        vec![
-            "CPU time per request".to_owned(),
-            format!("{ours:.1} us"),
-            format!("{name}: {peer:.1} us"),
-            verdict(ours / peer, limit),
-        ]
-    };
-    let handshakes = vec![
+    let row = vec![
         "full handshakes per CPU second".to_owned(),
-        format!("{our_rate:.0}"),
-        format!("HAProxy: {haproxy_rate:.0}"),
-        verdict_at_least(our_rate / haproxy_rate, 0.9),
+        format!("{ours:.0}"),
+        format!("{haproxy:.0}"),
+        verdict_at_least(ours / haproxy, 0.9),
     ];
-    println!("\nmedian of {} alternating rounds of {} s", rounds.count, rounds.seconds);
-    println!("handshakes: {}\n", parameters.unwrap_or_default());
-    table(
-        &["", "smr", "baseline", "ratio"],
-        &[request("HAProxy", haproxy, 1.5), request("Caddy", caddy, 0.5), handshakes],
-    );
+    table(&["TLS 1.3", "smr", "HAProxy", "Ratio"], &[row]);
     Ok(())
 }
 
@@ -145,17 +170,9 @@ impl Proxy {
         Ok((result, cpu::process_cpu_time(self.pid)?.saturating_sub(before).as_secs_f64()))
     }
 
-    /// Returns the CPU time of a plain HTTP/1.1 request on an open connection, in microseconds.
-    fn request_micros(&self, client: u32, seconds: u32) -> Result<f64> {
-        let header = format!("Host: {PLAIN_HOST}");
-        let (requests, used) =
-            self.cpu_seconds(|| traffic::wrk(client, &self.plain_url(), &header, seconds))?;
-        Ok(used * 1e6 / requests)
-    }
-
     /// Returns the handshakes per CPU second, each with one request, and the negotiated parameters.
     fn handshakes(&self, client: u32, seconds: u32) -> Result<(f64, String)> {
-        // Unlike `wrk`, `ab` never resumes a session, and takes the server name from `Host`.
+        // `ab` never resumes a session, and takes the server name from `Host`.
         let mut ab = command(client, "ab");
         ab.args(["-q", "-f", "TLS1.3", "-c", CONNECTIONS, "-t", &seconds.to_string()]);
         ab.args(["-n", "1000000", "-H", &format!("Host: {TLS_HOST}")]);
@@ -190,7 +207,7 @@ fn create_certificate(dir: &Path) -> Result<(PathBuf, PathBuf)> {
 fn start_haproxy(rig: &Rig, backend: &str, certificate: &Path) -> Result<Server> {
     let sections = format!(
         " mode http\n option forwardfor\n http-reuse always\n\
-         frontend all\n bind :8080\n bind :8443 ssl crt {}\n \
+         frontend all\n bind :8080\n bind :8443 ssl crt {} alpn h2,http/1.1\n \
          use_backend web if {{ req.hdr(host),field(1,:) {PLAIN_HOST} {TLS_HOST} }}\n\
          backend web\n server web {backend}:80\n",
         certificate.display()
@@ -198,19 +215,21 @@ fn start_haproxy(rig: &Rig, backend: &str, certificate: &Path) -> Result<Server>
     Server::haproxy(rig[1].namespace(), &rig.dir().join("haproxy.cfg"), 1024, &sections)
 }
 
-fn start_caddy(rig: &Rig, backend: &str, certificate: &Path, key: &Path) -> Result<Server> {
-    let tls = format!("tls {} {}", certificate.display(), key.display());
+/// Starts nginx as one process that does the same, and like the others never spools to disk.
+fn start_nginx(rig: &Rig, backend: &str, certificate: &Path, key: &Path) -> Result<Server> {
+    let (dir, certificate, key) = (rig.dir().display(), certificate.display(), key.display());
     let text = format!(
-        "{{\n admin off\n auto_https off\n}}\n\
-         http://{PLAIN_HOST}:9080 {{\n reverse_proxy {backend}:80\n}}\n\
-         https://{TLS_HOST}:9443 {{\n {tls}\n reverse_proxy {backend}:80\n}}\n"
+        "daemon off; master_process off; pid {dir}/nginx.pid; error_log stderr; events {{}}\n\
+         http {{\n access_log off; keepalive_requests 1000000000;\n \
+         upstream web {{ server {backend}:80; keepalive 64; keepalive_requests 1000000000; }}\n \
+         server {{\n  listen 9080; listen 9443 ssl http2; server_name {PLAIN_HOST} {TLS_HOST};\n  \
+         ssl_certificate {certificate}; ssl_certificate_key {key}; ssl_protocols TLSv1.3;\n  \
+         location / {{\n   proxy_pass http://web; proxy_http_version 1.1; proxy_max_temp_file_size 0;\n   \
+         proxy_set_header Connection ''; proxy_set_header Host $host;\n   \
+         proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;\n  }}\n }}\n}}\n"
     );
-    let config = rig.dir().join("Caddyfile");
+    let config = rig.dir().join("proxy.conf");
     fs::write(&config, text)?;
-    let mut caddy = command(rig[1].namespace(), "caddy");
-    caddy.args(["run", "--adapter", "caddyfile", "--config"]).arg(&config);
-    // The machine's variables could name an outgoing proxy, or directories outside the rig.
-    caddy.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
-    caddy.env("HOME", rig.dir()).env("GOMAXPROCS", "1");
-    Server::start(&mut caddy, &rig.dir().join("caddy.log"))
+    let mut nginx = command(rig[1].namespace(), "nginx");
+    Server::start(nginx.args(["-e", "stderr", "-c"]).arg(&config), &config.with_extension("log"))
 }

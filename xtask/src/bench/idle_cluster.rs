@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use smr_integration::{Rig, cpu, events::Events};
+use smr_integration::{Rig, cpu, pace, wait};
 
 use super::{
-    hosts::{HOSTS, Starts, containers, definition, form_cluster, say_load},
-    stats::{s, table, verdict},
+    hosts::{LIMIT, Starts, containers, definition, form_cluster, others, say_load},
+    stats::{ratio, s, table, verdict},
 };
 
 /// Total number of stored objects.
@@ -23,16 +23,16 @@ const CALM: Duration = Duration::from_secs(15);
 /// How long the idle nodes are measured.
 const WATCH: Duration = Duration::from_secs(30);
 
-/// Memory limit per node, in MB.
-const MEMORY: f64 = 80.0;
+/// Memory limits of a manager and of a restricted worker, in MB.
+const MANAGER_MB: f64 = 50.0;
+const WORKER_MB: f64 = 30.0;
 
 /// CPU limit per node, in percent of a core.
-const CPU: f64 = 1.0;
+const CPU: f64 = 0.3;
 
 pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
-    let cluster = form_cluster(rig, "")?;
+    let mut cluster = form_cluster(rig, "")?;
     let hosts: Vec<u32> = rig.hosts().iter().map(|host| host.number()).collect();
-    let fresh: Vec<f64> = resident_megabytes(&cluster)?;
     let configurations = (WORKLOADS..OBJECTS).map(|number| {
         format!(
             "prefix: simplecontainer.io/v1\nkind: configuration\n\
@@ -50,44 +50,39 @@ pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
     let found = containers(rig, &hosts, "bench-idle")?;
     ensure!(found.len() == WORKLOADS * REPLICAS, "{} containers", found.len());
 
-    // Idle engines send no events, so waiting for one serves as the timer.
-    let mut events = Events::subscribe(rig[1].docker(), &["start", "die", "create", "destroy"])?;
-    let calm = events.next(Instant::now() + CALM, |_| true).is_err();
-    say_load();
-    let pids: Vec<u32> = cluster.nodes().iter().map(|node| node.pid()).collect();
-    let used = |pids: &[u32]| {
-        pids.iter().map(|pid| cpu::process_cpu_time(*pid)).collect::<Result<Vec<_>>>()
-    };
-    let (before, start) = (used(&pids)?, Instant::now());
-    let silent = events.next(Instant::now() + WATCH, |_| true).is_err();
-    let (after, watched) = (used(&pids)?, start.elapsed());
-    let memory = resident_megabytes(&cluster)?;
     let leader = cluster.leader(1)?;
+    let followers = others(rig, leader);
+    let managers = [("leader", leader), ("follower", followers[0]), ("follower", followers[1])];
+    let mut rows = measure(&managers.map(|(name, host)| (name, cluster[host].pid())), MANAGER_MB)?;
 
-    println!(
-        "\n{HOSTS} nodes, {OBJECTS} objects, {} running replicas; node {leader} leads; idle for {}\n",
-        WORKLOADS * REPLICAS,
-        s(watched)
-    );
-    let rows: Vec<Vec<String>> = hosts
-        .iter()
-        .enumerate()
-        .map(|(at, host)| {
-            let busy = after[at].saturating_sub(before[at]).as_secs_f64() / watched.as_secs_f64();
-            vec![
-                format!("node {host}"),
-                verdict(memory[at], MEMORY),
-                format!("{:.1}", fresh[at]),
-                verdict(busy * 100.0, CPU),
-            ]
-        })
-        .collect();
-    table(&["", "resident memory, MB", "the same, empty", "processor, % of a core"], &rows);
-    println!("\nengine of host 1 silent before and meanwhile: {}", calm && silent);
+    let worker = followers[0];
+    cluster[leader].ok(&["cluster", "settings", "workers=restricted"])?;
+    cluster[leader].ok(&["node", "demote", &format!("n{worker}")])?;
+    let key = cluster[worker].data_dir().join("pki/data.key");
+    wait("the worker to be restricted", LIMIT, || {
+        if key.exists() { Err("it has the data key".to_owned()) } else { Ok(()) }
+    })?;
+    cluster.wait_ready_of(&[leader], &hosts)?;
+    // Its process must never have been a manager.
+    cluster.node(worker).restart()?;
+    rows.extend(measure(&[("restricted worker", cluster[worker].pid())], WORKER_MB)?);
+    table(&["", "Heap", "Mapped binary", "Resident, MB", "CPU, % of a core"], &rows);
     Ok(())
 }
 
-/// Returns the resident memory of each node in MB.
-fn resident_megabytes(cluster: &smr_integration::Cluster) -> Result<Vec<f64>> {
-    cluster.nodes().iter().map(|node| Ok(cpu::resident_bytes(node.pid())? as f64 / 1e6)).collect()
+/// Returns a row for each name and process.
+fn measure(nodes: &[(&str, u32)], limit_mb: f64) -> Result<Vec<Vec<String>>> {
+    pace(CALM);
+    say_load();
+    let before: Vec<_> =
+        nodes.iter().map(|it| cpu::process_cpu_time(it.1)).collect::<Result<_>>()?;
+    pace(WATCH);
+    let row = |(&(name, pid), before): (&(&str, u32), Duration)| {
+        let busy = ratio(cpu::process_cpu_time(pid)?.saturating_sub(before), WATCH);
+        let [all, heap] =
+            [cpu::resident_bytes(pid)?, cpu::heap_bytes(pid)?].map(|it| it as f64 / 1e6);
+        let [heap, mapped] = [heap, all - heap].map(|it| format!("{it:.1} MB"));
+        Ok(vec![name.to_owned(), heap, mapped, verdict(all, limit_mb), verdict(busy * 100.0, CPU)])
+    };
+    nodes.iter().zip(before).map(row).collect()
 }

@@ -8,7 +8,7 @@ use smr_integration::{Lab, events::Events};
 use super::{
     deploy::{definition, remove},
     node,
-    stats::{median, ms, percentile, table, verdict},
+    stats::{median, ms, percentile, results, table, verdict},
 };
 
 /// Number of containers. Each is killed only once, to avoid backoff.
@@ -47,6 +47,6 @@ pub(super) fn restart(lab: &Lab) -> Result<()> {
         &["", "median", "worst"],
         &[row("Docker create + start", &plain), row("smr: killed to running", &ours)],
     );
-    println!("\nseconds above Docker's own: {}", verdict(above.as_secs_f64(), 0.3));
+    results([("seconds above Docker's own", verdict(above.as_secs_f64(), 0.3))]);
     remove(&node, "restart")
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 
-use super::stats::{table, verdict};
+use super::stats::{results, table, verdict};
 use crate::run::{cargo, output, timed};
 
 /// Limit in milliseconds for scheduling everything from scratch.
@@ -29,7 +29,7 @@ pub(super) fn schedule() -> Result<()> {
     }
     table(&["", "from nothing, ms", "one of 1,000 nodes lost, ms"], &rows);
     let memory = between(&printed, "peak memory of all: ", " MiB")?;
-    println!("\npeak memory, MiB: {}", verdict(memory, MEMORY));
+    results([("peak memory, MiB", verdict(memory, MEMORY))]);
     Ok(())
 }
 

@@ -6,16 +6,19 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use smr_integration::Rig;
+use smr_integration::{Rig, wait};
 
 use super::{
-    hosts::{HOSTS, Starts, form_cluster, others, say_load, wait_gone},
+    hosts::{HOSTS, LIMIT, Starts, form_cluster, others, say_load, wait_gone},
     stats::{median, ms, ratio, table, verdict},
     swarm::Swarm,
 };
 
 /// The limit for our time divided by Swarm's.
 const TARGET: f64 = 1.05;
+const PS_TARGET: f64 = 1.0;
+/// The length of the long list.
+const MANY_TASKS: usize = 5000;
 /// How often a round repeats each command that only reads.
 const READS: usize = 15;
 const SERVICE: &str = "bench";
@@ -53,16 +56,29 @@ pub(super) fn services(rig: &Rig, arguments: &[&str]) -> Result<()> {
     let row = |(index, (name, _)): (usize, &(String, Duration))| {
         let times = |rounds: &Vec<Round>| rounds.iter().map(|it| it[index].1).collect::<Vec<_>>();
         let [peer, ours] = results.each_ref().map(|rounds| median(&times(rounds)));
-        vec![name.clone(), ms(peer), ms(ours), verdict(ratio(ours, peer), TARGET)]
+        let limit = if name.starts_with("`ps") { PS_TARGET } else { TARGET };
+        vec![name.clone(), ms(peer), ms(ours), verdict(ratio(ours, peer), limit)]
     };
     println!(
         "\n{replicas} replicas, then {}, over {HOSTS} hosts on this machine, median of {rounds} alternating rounds\n",
         2 * replicas
     );
-    table(
-        &["", "Swarm mode", "smr", "ratio"],
-        &results[0][0].iter().enumerate().map(row).collect::<Vec<_>>(),
-    );
+    let mut rows: Vec<_> = results[0][0].iter().enumerate().map(row).collect();
+    systems.iter().try_for_each(System::create_many)?;
+    let mut times = [Vec::new(), Vec::new()];
+    for index in (0..2).cycle().take(2 * READS) {
+        let start = Instant::now();
+        systems[index].run("ps many")?;
+        times[index].push(start.elapsed());
+    }
+    let [peer, ours] = times.map(|it| median(&it));
+    rows.push(vec![
+        format!("`ps` of {MANY_TASKS} tasks"),
+        ms(peer),
+        ms(ours),
+        verdict(ratio(ours, peer), PS_TARGET),
+    ]);
+    table(&["", "Swarm mode", "smr", "ratio"], &rows);
     swarm.dissolve()
 }
 
@@ -93,7 +109,7 @@ impl System<'_> {
         for arguments in ["ls".to_owned(), format!("ps {SERVICE}"), format!("inspect {SERVICE}")] {
             let time = |_| {
                 let start = Instant::now();
-                self.run(&arguments).map(|()| start.elapsed())
+                self.run(&arguments).map(|_| start.elapsed())
             };
             let times: Vec<Duration> = (0..READS).map(time).collect::<Result<_>>()?;
             round.push((format!("`{arguments}`"), median(&times)));
@@ -103,12 +119,24 @@ impl System<'_> {
         Ok(round)
     }
 
-    fn run(&self, arguments: &str) -> Result<()> {
+    /// Creates a service whose tasks fit on no node, and waits until all are listed.
+    fn create_many(&self) -> Result<()> {
+        self.run(&format!(
+            "create --detach --no-resolve-image --name many --replicas {MANY_TASKS} --constraint node.labels.a==b busybox:latest"
+        ))?;
+        wait("all tasks", LIMIT, || {
+            let listed =
+                self.run("ps many").map_err(|it| it.to_string())?.matches("Pending").count();
+            if listed >= MANY_TASKS { Ok(()) } else { Err(format!("{listed} are pending")) }
+        })
+    }
+
+    fn run(&self, arguments: &str) -> Result<String> {
         let output = (self.docker)().arg("service").args(arguments.split(' ')).output();
         let output = output.context("cannot run docker")?;
         if !output.status.success() {
             bail!("docker service {arguments}: {}", String::from_utf8_lossy(&output.stderr).trim());
         }
-        Ok(())
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }

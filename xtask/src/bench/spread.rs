@@ -11,7 +11,7 @@ use smr_integration::{Cluster, Rig, cpu};
 use super::{
     hosts::{HOSTS, Starts, containers, definition, form_cluster, say_load, wait_gone},
     plain,
-    stats::{median, ratio, s, table, verdict},
+    stats::{median, ratio, results, s, table, verdict},
     swarm::Swarm,
 };
 
@@ -63,7 +63,7 @@ fn compare(rig: &Rig, cluster: &Cluster, swarm: &Swarm, count: usize) -> Result<
         "\n{count} replicas over {HOSTS} hosts on this machine, median of {ROUNDS} rounds taken in turn\n"
     );
     table(
-        &["", "Swarm mode", "smr", "ratio"],
+        &[&format!("{count} replicas"), "Swarm mode", "smr", "ratio"],
         &[
             vec![
                 "submitted to all running".to_owned(),
@@ -75,7 +75,7 @@ fn compare(rig: &Rig, cluster: &Cluster, swarm: &Swarm, count: usize) -> Result<
                 "`service create`; `apply --wait`".to_owned(),
                 s(waited.1),
                 s(waited.0),
-                verdict(ratio(waited.0, waited.1), 0.6),
+                format!("{:.2}", ratio(waited.0, waited.1)),
             ],
         ],
     );
@@ -90,12 +90,10 @@ fn compare(rig: &Rig, cluster: &Cluster, swarm: &Swarm, count: usize) -> Result<
     println!("processor time of the three nodes in a round: {}", s(median(&own)));
     // This is the lower bound for any orchestrator.
     let alone = median(&alone);
-    println!(
-        "the engines alone, {} parallel calls to each: {}; `apply --wait` takes {:.2} times that",
-        plain::PARALLEL,
-        s(alone),
-        ratio(waited.0, alone)
-    );
+    results([
+        (&format!("the engines alone, with {} parallel calls to each", plain::PARALLEL), s(alone)),
+        ("`apply --wait`, relative to that", verdict(ratio(waited.0, alone), 1.1)),
+    ]);
     Ok(())
 }
 

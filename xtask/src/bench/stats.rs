@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+const NOT_MET: &str = ", **not met**";
+
 /// Returns the nearest-rank percentile. `share` is between 0 and 1.
 pub(super) fn percentile(samples: &[Duration], share: f64) -> Duration {
     let mut sorted = samples.to_vec();
@@ -29,26 +31,31 @@ pub(super) fn s(duration: Duration) -> String {
     format!("{:.2} s", duration.as_secs_f64())
 }
 
-/// Formats a value with its limit and whether it meets that limit.
+/// Formats a value with its limit, and marks it if it is above that.
 pub(super) fn verdict(value: f64, limit: f64) -> String {
-    let word = if value <= limit { "kept" } else { "MISSED" };
-    format!("{value:.2} (limit {limit:.2}: {word})")
+    format!("{value:.2} (at most {limit}{})", if value <= limit { "" } else { NOT_MET })
 }
 
 /// Like [`verdict`], for a value that must reach `minimum`.
 pub(super) fn verdict_at_least(value: f64, minimum: f64) -> String {
-    let word = if value >= minimum { "kept" } else { "MISSED" };
-    format!("{value:.2} (at least {minimum:.2}: {word})")
+    format!("{value:.2} (at least {minimum}{})", if value >= minimum { "" } else { NOT_MET })
+}
+
+/// Prints single figures as a table.
+pub(super) fn results<const N: usize>(rows: [(&str, String); N]) {
+    table(&["", "Result"], &rows.map(|(name, figure)| vec![name.to_owned(), figure]));
 }
 
 /// Prints rows as a Markdown table, for `docs/dev/benchmarks.md`.
 pub(super) fn table(header: &[&str], rows: &[Vec<String>]) {
     let line = |cells: &[String]| println!("| {} |", cells.join(" | "));
+    println!();
     line(&header.iter().map(|cell| (*cell).to_owned()).collect::<Vec<_>>());
     line(&header.iter().map(|_| "---".to_owned()).collect::<Vec<_>>());
     for row in rows {
         line(row);
     }
+    println!();
 }
 
 #[cfg(test)]
@@ -65,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_missed_target_is_highlighted() {
-        assert_eq!(verdict(1.2, 1.1), "1.20 (limit 1.10: MISSED)");
-        assert_eq!(verdict_at_least(0.8, 0.9), "0.80 (at least 0.90: MISSED)");
+        assert_eq!(verdict(1.2, 1.1), "1.20 (at most 1.1, **not met**)");
+        assert_eq!(verdict_at_least(0.8, 0.9), "0.80 (at least 0.9, **not met**)");
     }
 }

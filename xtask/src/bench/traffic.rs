@@ -16,10 +16,11 @@ use crate::run::output;
 /// Timeout for a server to answer its first request, and for any single read.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Concurrent connections of a load. Caddy keeps at most 32 idle connections to a backend.
+/// Concurrent connections of a load.
 pub(super) const CONNECTIONS: &str = "32";
 
-/// The backend answers with the client's address. It logs nothing and never closes a connection.
+/// The backend answers with the client's address, or at `/large` with a file of 1 MB. It logs nothing
+/// and never closes a connection.
 const NGINX: &str = "user www-data;
 worker_processes 1;
 pid /run/nginx.pid;
@@ -27,7 +28,12 @@ events { worker_connections 4096; }
 http {
   access_log off;
   keepalive_requests 1000000000;
-  server { listen 80 backlog=4096; listen 81 backlog=4096; return 200 $remote_addr; }
+  server {
+    listen 80 backlog=4096;
+    listen 81 backlog=4096;
+    location / { return 200 $remote_addr; }
+    location /large { root /; sendfile on; }
+  }
 }
 ";
 
@@ -48,7 +54,7 @@ impl Rounds {
                 .filter(|number| (1..=60).contains(number))
                 .with_context(|| format!("`{word}` is not a number from 1 to 60")),
         };
-        Ok(Self { seconds: number(0, 4)?, count: number(1, 5)? })
+        Ok(Self { seconds: number(0, 2)?, count: number(1, 5)? })
     }
 
     /// Returns the median of each subject's measurements. Subjects take turns, so that other load
@@ -77,13 +83,17 @@ pub(super) fn nginx(rig: &Rig, host: u32, name: &str, extra: &str) -> Result<Str
     rig[host].image("nginx")?;
     let config = rig[host].dir().join("nginx.conf");
     fs::write(&config, NGINX)?;
+    let large = rig[host].dir().join("large");
+    fs::write(&large, vec![b'x'; 1_000_000])?;
     Ok(format!(
         "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: bench, name: {name}}}\n\
          spec:\n  image: smr-examples/nginx\n  tag: '1'\n  \
          placement: {{constraints: ['node.name==n{host}']}}\n  \
-         volumes: [{{type: bind, hostPath: '{}', mountPoint: /etc/nginx/nginx.conf, readOnly: true}}]\n  \
+         volumes: [{{type: bind, hostPath: '{}', mountPoint: /etc/nginx/nginx.conf, readOnly: true}}, \
+         {{type: bind, hostPath: '{}', mountPoint: /large, readOnly: true}}]\n  \
          {extra}\n",
-        config.display()
+        config.display(),
+        large.display()
     ))
 }
 

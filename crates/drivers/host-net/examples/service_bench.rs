@@ -64,6 +64,8 @@ async fn main() -> Result<()> {
     rules.ensure(&measured()).await?;
     echo("near")?;
     echo("far")?;
+    writeln!(out, "| | Virtual IP | Direct | Result |\n| --- | --- | --- | --- |")?;
+    let mark = |is_met| if is_met { "" } else { ", **not met**" };
     for (name, own, service) in PATHS {
         let (mut direct, mut led) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
@@ -73,8 +75,9 @@ async fn main() -> Result<()> {
         let (direct, led) = (median(direct), median(led));
         writeln!(
             out,
-            "{name}: a request takes {led:.3} ms by the virtual address, {direct:.3} by the replica's own, {:+.3} (limit 0.1)",
-            led - direct
+            "| {name}, request | {led:.3} ms | {direct:.3} ms | {:+.3} ms (at most 0.1{}) |",
+            led - direct,
+            mark(led - direct <= 0.1)
         )?;
         let (mut direct, mut led) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
@@ -84,8 +87,9 @@ async fn main() -> Result<()> {
         let (direct, led) = (median(direct), median(led));
         writeln!(
             out,
-            "{name}: {led:.2} Gbit/s by the virtual address, {direct:.2} by the replica's own, {:.2} of it (limit 0.95)",
-            led / direct
+            "| {name}, throughput | {led:.2} Gbit/s | {direct:.2} Gbit/s | {:.2} (at least 0.95{}) |",
+            led / direct,
+            mark(led / direct >= 0.95)
         )?;
     }
     let start = Instant::now();
@@ -99,11 +103,13 @@ async fn main() -> Result<()> {
         times.push(start.elapsed().as_secs_f64() * 1e3);
     }
     let longest = times.iter().copied().fold(0.0, f64::max);
+    let change = median(times);
     writeln!(
         out,
-        "{SERVICES} services with {REPLICAS} replicas: {:.0} ms at first, a change {:.1} ms, {longest:.1} at most (limit 50)",
+        "\n| | All rules | One change, worst | Median, ms |\n| --- | --- | --- | --- |\n\
+         | {SERVICES} services of {REPLICAS} replicas | {:.0} ms | {longest:.0} ms | {change:.0} (at most 50{}) |",
         first.as_secs_f64() * 1e3,
-        median(times)
+        mark(change <= 50.0)
     )?;
     Ok(())
 }

@@ -83,34 +83,30 @@ fn main() -> Result<()> {
         values.get(values.len() / 2).copied()
     };
     let mut out = io::stdout().lock();
-    writeln!(out, "{:<14}{:>12}{:>12}{:>14}", "", "plain veth", "smr", "wireguard-go")?;
-    for what in [
-        "tcp 1 Gbit/s",
-        "tcp 4 Gbit/s",
-        "udp 64 kpps",
-        "udp 64 cpu us",
-        "ping ms",
-        "cpu s/Gbit",
-        "rss MB",
+    writeln!(out, "| | No tunnel | smr | wireguard-go |\n| --- | --- | --- | --- |")?;
+    for (what, name, unit) in [
+        ("tcp 1 Gbit/s", "TCP, 1 stream", "Gbit/s"),
+        ("tcp 4 Gbit/s", "TCP, 4 streams", "Gbit/s"),
+        ("udp 64 kpps", "UDP packets of 64 bytes", "thousand/s"),
+        ("udp 64 cpu us", "CPU time per such packet", "µs"),
+        ("ping ms", "ping", "ms"),
+        ("cpu s/Gbit", "CPU time per Gbit, both ends", "s"),
+        ("rss MB", "resident memory", "MB"),
     ] {
-        write!(out, "{what:<14}")?;
-        for (who, width) in [("plain veth", 12), ("smr", 12), ("wireguard-go", 14)] {
-            match median(who, what) {
-                Some(value) => write!(out, "{value:>width$.3}")?,
-                None => write!(out, "{:>width$}", "-")?,
-            }
-        }
-        writeln!(out)?;
-    }
-    let of = |who: &str, what: &str| median(who, what).unwrap_or(f64::NAN);
-    for what in ["tcp 1 Gbit/s", "tcp 4 Gbit/s"] {
-        let smr = of("smr", what);
+        let cell = |who| median(who, what).map(|it| format!("{it:.2} {unit}")).unwrap_or_default();
         writeln!(
             out,
-            "{what}: {:.1} x wireguard-go, {:.0} % of plain veth, {:.0} % of one core's ChaCha20-Poly1305 ({crypto:.1} Gbit/s)",
-            smr / of("wireguard-go", what),
-            100.0 * smr / of("plain veth", what),
-            100.0 * smr / crypto,
+            "| {name} | {} |",
+            ["plain veth", "smr", "wireguard-go"].map(cell).join(" | ")
+        )?;
+    }
+    writeln!(out, "\n| | % of one core's cipher rate, {crypto:.1} Gbit/s |\n| --- | --- |")?;
+    for (what, name) in [("tcp 1 Gbit/s", "1 stream"), ("tcp 4 Gbit/s", "4 streams")] {
+        let share = 100.0 * median("smr", what).unwrap_or(f64::NAN) / crypto;
+        writeln!(
+            out,
+            "| {name} | {share:.0} (at least 50{}) |",
+            if share >= 50.0 { "" } else { ", **not met**" }
         )?;
     }
     Ok(())

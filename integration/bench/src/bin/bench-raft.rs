@@ -167,20 +167,22 @@ fn print_table(arguments: &Arguments, samples: &[(Vec<Sample>, Vec<Sample>)]) {
         println!("load of the machine afterwards: {}", load.trim());
     }
     println!(
-        "\n| clients | etcd | ours | of etcd | p50 etcd / ours | p99 etcd / ours | of etcd | cpu per write etcd / ours |"
+        "\n| Clients | etcd | smr | Ratio | p50, etcd / smr | p99, etcd / smr | Ratio | CPU per write, etcd | smr |"
     );
-    println!("| --- | --- | --- | --- | --- | --- | --- | --- |");
+    println!("|{}", " --- |".repeat(9));
+    let mark = |is_met| if is_met { "" } else { ", **not met**" };
     for (clients, (etcd, ours)) in arguments.clients.iter().zip(samples) {
         let both = |what: fn(&Sample) -> f64| (median(etcd, what), median(ours, what));
         let (etcd_rate, our_rate) = both(|it| it.figures.per_second);
         let (etcd_p50, our_p50) = both(|it| it.figures.p50.as_secs_f64() * 1e3);
         let (etcd_p99, our_p99) = both(|it| it.figures.p99.as_secs_f64() * 1e3);
         let (etcd_cpu, our_cpu) = both(|it| it.cpu);
+        let (rate, p99) = (our_rate / etcd_rate, our_p99 / etcd_p99);
         println!(
-            "| {clients} | {etcd_rate:.0}/s | {our_rate:.0}/s | **{:.2}** | {etcd_p50:.2} / {our_p50:.2} ms | \
-             {etcd_p99:.1} / {our_p99:.1} ms | **{:.2}** | {etcd_cpu:.0} / {our_cpu:.0} µs |",
-            our_rate / etcd_rate,
-            our_p99 / etcd_p99,
+            "| {clients} | {etcd_rate:.0}/s | {our_rate:.0}/s | {rate:.2} (at least 1.2{}) | {etcd_p50:.2} / {our_p50:.2} ms | \
+             {etcd_p99:.1} / {our_p99:.1} ms | {p99:.2} (at most 0.9{}) | {etcd_cpu:.0} µs | {our_cpu:.0} µs |",
+            mark(rate >= 1.2),
+            mark(p99 <= 0.9),
         );
     }
 }

@@ -170,16 +170,14 @@ fn print_table(
         println!("load of the machine afterwards: {}", load.trim());
     }
     println!();
-    println!(
-        "{:<24}{:>12}{:>12}{:>12}{:>10}{:>10}",
-        "", "writes/s", "p50 ms", "p99 ms", "of etcd", "of limit"
-    );
+    println!("| | Writes/s | p50, ms | p99, ms | Ratio to etcd | Ratio to the limit |");
+    println!("|{}", " --- |".repeat(6));
     let rows = arguments.writers.iter().zip(ours.into_iter().zip(theirs).zip(limits));
     for (&writers, ((ours, theirs), limit)) in rows {
         let (ours, theirs, limit) = (median(ours), median(theirs), median(limit));
         let share = |of: Option<Figures>| {
             let ratio = ours.zip(of).map(|(ours, of)| ours.per_second / of.per_second);
-            ratio.map_or_else(String::new, |ratio| format!("{ratio:.2}x"))
+            ratio.map_or_else(String::new, |ratio| format!("{ratio:.2}"))
         };
         row(&format!("limit, {writers} writers"), limit, "", "");
         row(&format!("etcd, {writers} writers"), theirs, "", "");
@@ -191,7 +189,7 @@ fn row(name: &str, figures: Option<Figures>, of_peer: &str, of_limit: &str) {
     let Some(figures) = figures else { return };
     let milliseconds = |time: Duration| time.as_secs_f64() * 1000.0;
     println!(
-        "{name:<24}{:>12.0}{:>12.3}{:>12.3}{of_peer:>10}{of_limit:>10}",
+        "| {name} | {:.0} | {:.2} | {:.2} | {of_peer} | {of_limit} |",
         figures.per_second,
         milliseconds(figures.p50),
         milliseconds(figures.p99)
