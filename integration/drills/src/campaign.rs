@@ -31,7 +31,7 @@ pub struct Campaign {
     pub jobs: usize,
     /// Whether a sequence that fails is shrunk.
     pub shrinks: bool,
-    /// How long each cluster goes on with random steps after its sequence, while its first node is measured.
+    /// Duration of a soak test: random steps after the sequence, while `n1` is checked for resource leaks.
     pub soak: Option<Duration>,
 }
 

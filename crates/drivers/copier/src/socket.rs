@@ -1,7 +1,7 @@
 //! Carries the stream of a pass over a socket, if the node can reach it.
 //!
-//! The engine's streams go through two more processes in pieces of 32 KiB, which costs more than all
-//! other work together. A node in a container does not see the engine's volumes, and has only those.
+//! The engine's streams go through two more processes in pieces of 32 KiB, which is the largest
+//! cost of a pass. A node in a container does not see the engine's volumes, and has only those.
 
 use std::{
     fs::File,
