@@ -91,9 +91,16 @@ impl Election {
                 timer_start = last_contact;
             }
             let ready = leading.is_none_or(|term| last_applied >= term.start_index);
-            // A sole voter cannot lose contact with other voters, so it can poll slowly.
-            let poll_interval =
-                if sole_voter { self.cluster.propose_timeout } else { self.cluster.heartbeat };
+            let poll_interval = if sole_voter {
+                // It cannot lose contact with other voters.
+                self.cluster.propose_timeout
+            } else if leading.is_none() && self.cluster.leadership.borrow().leader.is_some() {
+                // Nothing changes until the leader has been silent for an election timeout.
+                let left = self.cluster.election_timeout.saturating_sub(last_contact.elapsed());
+                left.max(self.cluster.heartbeat)
+            } else {
+                self.cluster.heartbeat
+            };
             let due =
                 (last_contact.max(timer_start) + wait).saturating_duration_since(Instant::now());
             let pause = if electable { poll_interval.min(due) } else { poll_interval };

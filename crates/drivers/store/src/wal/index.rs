@@ -25,7 +25,6 @@ struct Slot {
     log_id: LogId,
     /// `None` until the append is durable.
     location: Option<EntryLocation>,
-    entry: Option<Entry>,
     bytes: usize,
 }
 
@@ -36,9 +35,9 @@ pub(crate) struct Index {
     pub(crate) purged: Option<LogId>,
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
+    /// The newest entries and their sizes. They are not in the slots, which are many and must stay small.
+    cached: BTreeMap<u64, (Entry, usize)>,
     cached_bytes: usize,
-    /// No slot before this index has a cached body.
-    cached_from: u64,
 }
 
 /// The result of an index lookup.
@@ -59,21 +58,15 @@ impl Index {
     pub(crate) fn insert(&mut self, entry: Entry, bytes: usize) {
         let index = entry.log_id.index;
         self.cached_bytes += bytes;
-        self.cached_from = self.cached_from.min(index);
-        let slot = Slot { log_id: entry.log_id, location: None, entry: Some(entry), bytes };
-        if let Some(old) = self.slots.insert(index, slot)
-            && old.entry.is_some()
-        {
-            self.cached_bytes -= old.bytes;
-        }
+        self.slots.insert(index, Slot { log_id: entry.log_id, location: None, bytes });
+        let replaced = self.cached.insert(index, (entry, bytes));
+        self.uncache(replaced);
     }
 
     /// Adds an entry found in a file.
     pub(crate) fn insert_stored(&mut self, log_id: LogId, location: EntryLocation) {
-        self.cached_from = self.cached_from.max(log_id.index + 1);
         let bytes = location.length as usize;
-        self.slots
-            .insert(log_id.index, Slot { log_id, location: Some(location), entry: None, bytes });
+        self.slots.insert(log_id.index, Slot { log_id, location: Some(location), bytes });
     }
 
     /// Records the location of an entry and evicts bodies that exceed the cache size.
@@ -83,17 +76,12 @@ impl Index {
         {
             slot.location = Some(location);
         }
-        while self.cached_bytes > CACHE_BYTES {
-            let Some((&index, slot)) = self.slots.range_mut(self.cached_from..).next() else {
-                break;
-            };
-            if slot.location.is_none() {
-                break;
-            }
-            if slot.entry.take().is_some() {
-                self.cached_bytes -= slot.bytes;
-            }
-            self.cached_from = index + 1;
+        while self.cached_bytes > CACHE_BYTES
+            && let Some(&oldest) = self.cached.keys().next()
+            && self.is_durable(oldest)
+        {
+            let evicted = self.cached.remove(&oldest);
+            self.uncache(evicted);
         }
     }
 
@@ -115,17 +103,16 @@ impl Index {
     }
 
     pub(crate) fn truncate(&mut self, from: u64) {
-        for slot in self.slots.split_off(&from).values() {
-            self.uncache(slot.entry.is_some(), slot.bytes);
-        }
-        self.cached_from = self.cached_from.min(from);
+        self.slots.split_off(&from);
+        let removed = self.cached.split_off(&from);
+        self.uncache(removed.into_values());
     }
 
     pub(crate) fn purge(&mut self, upto: LogId) {
-        let kept = self.slots.split_off(&(upto.index + 1));
-        for slot in std::mem::replace(&mut self.slots, kept).values() {
-            self.uncache(slot.entry.is_some(), slot.bytes);
-        }
+        self.slots = self.slots.split_off(&(upto.index + 1));
+        let kept = self.cached.split_off(&(upto.index + 1));
+        let removed = std::mem::replace(&mut self.cached, kept);
+        self.uncache(removed.into_values());
         self.purged = self.purged.max(Some(upto));
     }
 
@@ -148,17 +135,15 @@ impl Index {
         let slots = self.slots.range(range);
         slots
             .take_while(fits)
-            .map_while(|(_, slot)| match (&slot.entry, slot.location) {
-                (Some(entry), _) => Some(EntryLookup::Cached(entry.clone())),
+            .map_while(|(index, slot)| match (self.cached.get(index), slot.location) {
+                (Some((entry, _)), _) => Some(EntryLookup::Cached(entry.clone())),
                 (None, Some(location)) => Some(EntryLookup::At(slot.log_id, location)),
                 (None, None) => None,
             })
             .collect()
     }
 
-    fn uncache(&mut self, cached: bool, bytes: usize) {
-        if cached {
-            self.cached_bytes -= bytes;
-        }
+    fn uncache(&mut self, removed: impl IntoIterator<Item = (Entry, usize)>) {
+        self.cached_bytes -= removed.into_iter().map(|(_, bytes)| bytes).sum::<usize>();
     }
 }
