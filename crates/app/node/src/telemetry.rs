@@ -3,11 +3,13 @@
 //! Metrics derived from the keyspace are written directly instead of through the recorder, which
 //! never drops a series and would report deleted containers forever.
 
+mod summaries;
+
 use std::{
     collections::BTreeMap,
     fmt::Write as _,
     sync::{Arc, OnceLock},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::FutureExt as _;
@@ -17,11 +19,13 @@ use smr_network::NetworkShared;
 use smr_server::RenderMetrics;
 use tokio::runtime::Handle;
 
+use self::summaries::{Summaries, WithSummaries};
+
 /// How often recorded samples are folded into their histograms.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The recorder. A process can install only one; further nodes in it, as in tests, share it.
-static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
+static RECORDER: OnceLock<Option<(PrometheusHandle, Summaries)>> = OnceLock::new();
 
 /// Starts recording. Call this before any component starts, because they keep their metric handles.
 pub(crate) fn install_recorder() {
@@ -29,11 +33,14 @@ pub(crate) fn install_recorder() {
         let duration = Matcher::Full(smr_proxy::DURATION_METRIC.to_owned());
         let builder =
             PrometheusBuilder::new().set_buckets_for_metric(duration, smr_proxy::DURATION_BUCKETS);
-        builder.and_then(PrometheusBuilder::install_recorder).ok()
+        let (exporter, summaries) = (builder.ok()?.build_recorder(), Summaries::default());
+        let handle = exporter.handle();
+        metrics::set_global_recorder(WithSummaries(exporter, summaries.clone())).ok()?;
+        Some((handle, summaries))
     });
     // A histogram keeps every sample until it is rendered, which may be never. The task ends with
     // the runtime, which `docker swarm` replaces.
-    if let Some(upkeep) = recorder {
+    if let Some((upkeep, _)) = recorder {
         tokio::spawn(async move {
             let mut ticker = tokio::time::interval(UPKEEP_INTERVAL);
             loop {
@@ -49,7 +56,11 @@ pub(crate) fn install_recorder() {
 pub(crate) fn renderer(control: Control, network: Arc<NetworkShared>) -> RenderMetrics {
     let recorder = RECORDER.get().cloned().flatten();
     Arc::new(move || {
-        let mut text = recorder.as_ref().map(|handle| handle.render()).unwrap_or_default();
+        let mut text = String::new();
+        if let Some((handle, summaries)) = &recorder {
+            text = handle.render();
+            summaries.write(Instant::now(), &mut text);
+        }
         write_node_metrics(&control, &mut text);
         write_gitops_metrics(&control, &mut text);
         write_job_metrics(&control, &mut text);

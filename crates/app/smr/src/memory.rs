@@ -22,10 +22,16 @@ unsafe extern "C" {
 pub(crate) fn start_releasing() {
     const M_TRIM_THRESHOLD: c_int = -1;
     const M_MMAP_THRESHOLD: c_int = -3;
+    const M_ARENA_MAX: c_int = -8;
     // By default, one large allocation raises both for good, and `malloc_trim` does not shrink the
     // end of a thread's heap.
     mallopt(M_TRIM_THRESHOLD, 2 << 20);
-    mallopt(M_MMAP_THRESHOLD, 1 << 20);
+    // Sled allocates 41 histograms of this size that it never uses. Mapped, they take no memory.
+    mallopt(M_MMAP_THRESHOLD, 512 << 10);
+    // By default there are eight arenas per core. Tasks move between threads, so over the hours
+    // each arena grows to the peak of its own, and keeps the holes.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    mallopt(M_ARENA_MAX, cores.min(8) as c_int);
     let release = || {
         let constants = constants().unwrap_or_default();
         loop {
