@@ -23,8 +23,6 @@ pub(crate) const TELEMETRY: &str = "127.0.0.1:9464";
 
 const MEASURED: [&str; 4] = ["heap, MB", "open files", "threads", "async tasks"];
 const MAX_GROWTH: f64 = 1.1;
-/// Room for the log and the history at their default lengths, a snapshot and a small state.
-const MAX_DATA_MIB: f64 = 100.0;
 
 /// The figures after one step.
 struct Sample {
@@ -98,7 +96,11 @@ pub(crate) fn soak(
         println!("| {name} | {early:.0} | {late:.0} | {} |", verdict(late / early, MAX_GROWTH));
     }
     let largest = samples.iter().map(|it| it.data_mib).fold(0.0, f64::max);
-    println!("| data directory at its largest, MiB | | | {} |", verdict(largest, MAX_DATA_MIB));
+    let snapshots = fs::read_dir(hosts.node(SPARED)?.data_dir().join("store/snapshots"))?;
+    let snapshot = snapshots.flatten().filter_map(|it| it.metadata().ok()).map(|it| it.len()).max();
+    // The bound that the manual states.
+    let bound = 64.0 + 4.0 * mib(snapshot.unwrap_or(0));
+    println!("| data directory at its largest, MiB | | | {} |", verdict(largest, bound));
     ensure!(is_met, "n{SPARED} has grown");
     Ok(())
 }
@@ -114,8 +116,12 @@ fn sample(hosts: &mut Hosts, pid: u32, at: Duration) -> Result<Sample> {
     Ok(Sample {
         at,
         figures: [cpu::heap_bytes(pid)? as f64 / 1e6, count("fd")?, count("task")?, tasks],
-        data_mib: size(&hosts.node(SPARED)?.data_dir()) as f64 / f64::from(1 << 20),
+        data_mib: mib(size(&hosts.node(SPARED)?.data_dir())),
     })
+}
+
+fn mib(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1 << 20)
 }
 
 /// Returns the size of all files below a path. They may vanish meanwhile.
