@@ -9,7 +9,7 @@ use std::{path::Path, time::Duration};
 use anyhow::{Context, Result};
 use smr_integration::{Dashboard, Lab, Node, browser::Browser, pace};
 
-use super::stats::{results, table, verdict};
+use super::stats::{table, verdict};
 use crate::{
     apt,
     paths::target,
@@ -55,23 +55,25 @@ pub(super) fn dashboard() -> Result<()> {
     let place = Node::prepare(&lab, &program, "")?;
     let browser = Browser::start(&place)?;
     println!("\n200 nodes, 1,000 replicas\n");
-    let mut rows = Vec::new();
+    let (mut rows, mut filtering) = (Vec::new(), Vec::new());
     for changes in ["0", "100"] {
         let played = start_simulated(&lab, &program, changes)?;
         browser.open(played.link())?;
         browser.wait_text(".tile", "replicas ready")?;
-        watch(&browser, played.link(), changes, &mut rows)?;
+        let ms = watch(&browser, played.link(), changes, &mut rows)?;
+        filtering.push(vec![changes.to_owned(), verdict(ms, 50.0)]);
     }
     table(&["page", "changes a second", "share of a processor", "memory of scripts"], &rows);
-    println!();
+    table(&["changes a second", "from a key to the filtered list, ms"], &filtering);
     relay::measure(&lab, &program, &browser)?;
     println!();
     // Run this last, because its instrumentation slows down every later page.
     opening::measure(&lab, &program, &browser)
 }
 
-/// Measures pages while `changes` replicas change per second.
-fn watch(browser: &Browser, link: &str, changes: &str, rows: &mut Vec<Vec<String>>) -> Result<()> {
+/// Measures pages while `changes` replicas change per second. Returns the milliseconds that filtering takes.
+fn watch(browser: &Browser, link: &str, changes: &str, rows: &mut Vec<Vec<String>>) -> Result<f64> {
+    let mut filtering = None;
     let origin = link.split('#').next().unwrap_or_default();
     for page in PAGES {
         browser.open(&format!("{origin}{page}"))?;
@@ -89,12 +91,8 @@ fn watch(browser: &Browser, link: &str, changes: &str, rows: &mut Vec<Vec<String
             format!("{memory:.0} MB"),
         ]);
         if *page == "/workloads" {
-            let filter = browser.eval(FILTER)?.as_f64().context("no time")?;
-            results([(
-                &format!("ms from a key to the filtered list, at {changes} changes a second"),
-                verdict(filter, 50.0),
-            )]);
+            filtering = browser.eval(FILTER)?.as_f64();
         }
     }
-    Ok(())
+    filtering.context("no time")
 }

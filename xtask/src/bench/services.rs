@@ -17,7 +17,8 @@ use super::{
 /// The limit for our time divided by Swarm's.
 const TARGET: f64 = 1.05;
 const PS_TARGET: f64 = 1.0;
-/// The length of the long list.
+/// The services of the long list, and their tasks. One service has at most 1,000 replicas.
+const MANY_SERVICES: &str = "many1 many2 many3 many4 many5";
 const MANY_TASKS: usize = 5000;
 /// How often a round repeats each command that only reads.
 const READS: usize = 15;
@@ -68,7 +69,7 @@ pub(super) fn services(rig: &Rig, arguments: &[&str]) -> Result<()> {
     let mut times = [Vec::new(), Vec::new()];
     for index in (0..2).cycle().take(2 * READS) {
         let start = Instant::now();
-        systems[index].run("ps many")?;
+        systems[index].run(&format!("ps {MANY_SERVICES}"))?;
         times[index].push(start.elapsed());
     }
     let [peer, ours] = times.map(|it| median(&it));
@@ -119,14 +120,16 @@ impl System<'_> {
         Ok(round)
     }
 
-    /// Creates a service whose tasks fit on no node, and waits until all are listed.
+    /// Creates services whose tasks fit on no node, and waits until all are listed.
     fn create_many(&self) -> Result<()> {
-        self.run(&format!(
-            "create --detach --no-resolve-image --name many --replicas {MANY_TASKS} --constraint node.labels.a==b busybox:latest"
-        ))?;
+        for name in MANY_SERVICES.split(' ') {
+            self.run(&format!(
+                "create --detach --no-resolve-image --name {name} --replicas 1000 --constraint node.labels.a==b busybox:latest"
+            ))?;
+        }
         wait("all tasks", LIMIT, || {
-            let listed =
-                self.run("ps many").map_err(|it| it.to_string())?.matches("Pending").count();
+            let listed = self.run(&format!("ps {MANY_SERVICES}")).map_err(|it| it.to_string())?;
+            let listed = listed.matches("Pending").count();
             if listed >= MANY_TASKS { Ok(()) } else { Err(format!("{listed} are pending")) }
         })
     }

@@ -9,7 +9,8 @@ use crate::{
 };
 
 /// Tools that this benchmark needs.
-const TOOLS: &[apt::Tool] = &[("ip", "iproute2"), ("unshare", "util-linux"), ("iperf3", "iperf3")];
+const TOOLS: &[apt::Tool] =
+    &[("ip", "iproute2"), ("unshare", "util-linux"), ("iperf3", "iperf3"), ("nft", "nftables")];
 
 /// Runs the benchmark. `rest` holds the seconds per measurement and the number of rounds.
 pub(super) fn vip(rest: &[&str]) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Benchmarks virtual service addresses against direct replica addresses in separate network
 //! namespaces, and measures how long a rule update takes with many services.
 //!
-//! `service_bench [SECONDS [ROUNDS]]` needs root and `iperf3`. Each figure is the median of the
+//! `service_bench [SECONDS [ROUNDS]]` needs root, `nft` and `iperf3`. Each figure is the median of the
 //! rounds. Every round measures both variants, so background load affects them equally.
 
 use std::{
@@ -30,6 +30,8 @@ const ECHO_PORT: u16 = 7000;
 /// Two replicas, each with its virtual address.
 const PATHS: [(&str, &str, &str); 2] =
     [("same bridge", "10.10.1.3", "10.10.250.1"), ("another node", "10.10.2.2", "10.10.250.2")];
+/// A single rule translates this address to the first replica, which no virtual address can beat.
+const PLAIN_NAT: &str = "10.10.251.1";
 
 /// The setup script: containers `client` and `near` on a bridge, and `far` behind a veth pair that
 /// replaces the tunnel.
@@ -41,7 +43,10 @@ const SPACES: &str = "set -e; mkdir -p /run/netns; mount -t tmpfs tmpfs /run/net
       last=3; done
     ip netns add far; ip link add smr0 type veth peer name eth0 netns far; ip addr add 10.10.1.0/32 dev smr0; ip link set smr0 up
     ip route add 10.10.0.0/16 dev smr0; ip -n far addr add 10.10.2.2/32 dev eth0; ip -n far link set eth0 up
-    ip -n far route add default via 10.10.1.0 dev eth0 onlink";
+    ip -n far route add default via 10.10.1.0 dev eth0 onlink
+    nft 'table ip plain { chain in { type nat hook prerouting priority dstnat; ip daddr 10.10.251.1 dnat to 10.10.1.3; }; }'
+    [ -d /proc/sys/net/bridge ] ||
+      nft 'table ip plain { chain out { type nat hook postrouting priority srcnat; ct original ip daddr 10.10.251.1 masquerade; }; }'";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
@@ -64,7 +69,7 @@ async fn main() -> Result<()> {
     rules.ensure(&measured()).await?;
     echo("near")?;
     echo("far")?;
-    writeln!(out, "| | Virtual IP | Direct | Result |\n| --- | --- | --- | --- |")?;
+    writeln!(out, "| | Virtual IP | Baseline | Result |\n| --- | --- | --- | --- |")?;
     let mark = |is_met| if is_met { "" } else { ", **not met**" };
     for (name, own, service) in PATHS {
         let (mut direct, mut led) = (Vec::new(), Vec::new());
@@ -79,10 +84,13 @@ async fn main() -> Result<()> {
             led - direct,
             mark(led - direct <= 0.1)
         )?;
-        let (mut direct, mut led) = (Vec::new(), Vec::new());
+        let (mut direct, mut led, mut plain) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..rounds {
             direct.push(iperf(own, seconds)?);
             led.push(iperf(service, seconds)?);
+            if own == PATHS[0].1 {
+                plain.push(iperf(PLAIN_NAT, seconds)?);
+            }
         }
         let (direct, led) = (median(direct), median(led));
         writeln!(
@@ -91,6 +99,15 @@ async fn main() -> Result<()> {
             led / direct,
             mark(led / direct >= 0.95)
         )?;
+        if !plain.is_empty() {
+            let plain = median(plain);
+            writeln!(
+                out,
+                "| the same, against one plain NAT rule | {led:.2} Gbit/s | {plain:.2} Gbit/s | {:.2} (at least 0.95{}) |",
+                led / plain,
+                mark(led / plain >= 0.95)
+            )?;
+        }
     }
     let start = Instant::now();
     rules.ensure(&many(0)).await?;

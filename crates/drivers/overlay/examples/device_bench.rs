@@ -109,6 +109,11 @@ fn main() -> Result<()> {
             if share >= 50.0 { "" } else { ", **not met**" }
         )?;
     }
+    // Both ends run on this machine: every bit is encrypted and decrypted, and passes TCP twice.
+    let cores = thread::available_parallelism()?.get() as f64;
+    let plain = median("plain veth", "tcp 4 Gbit/s").unwrap_or(f64::NAN);
+    let limit = 100.0 / (2.0 / cores + crypto / plain);
+    writeln!(out, "| limit of these cores, with only the cipher and TCP | {limit:.0} |")?;
     Ok(())
 }
 
