@@ -23,7 +23,7 @@ pub(crate) const COMPLETED: [&str; 2] = ["smr", "smrctl"];
 /// A stripped binary.
 #[derive(Debug)]
 pub(crate) struct Binary {
-    /// The file.
+    /// A temporary copy, which is deleted with this value. See [`Self::keep`].
     pub(crate) file: PathBuf,
     /// Its target architecture.
     pub(crate) machine: &'static TargetArchitecture,
@@ -116,6 +116,15 @@ impl Binary {
         Ok(Self { file: stripped, machine, libraries, _folder: folder })
     }
 
+    /// Returns a copy that outlives this value, in a directory of `parent` named by its checksum.
+    pub(crate) fn keep(self, parent: &Path) -> Result<PathBuf> {
+        let folder = parent.join(&crate::checksum::sha256(&self.file)?[..12]);
+        fs::create_dir_all(&folder)?;
+        let file = folder.join("smr");
+        fs::copy(&self.file, &file).with_context(|| format!("write `{}`", file.display()))?;
+        Ok(file)
+    }
+
     /// Runs the binary under one of its names, with root's `HOME` and an otherwise empty
     /// environment, and returns its output.
     pub(crate) fn run(&self, name: &str, arguments: &[&str]) -> Result<String> {
@@ -174,6 +183,16 @@ mod tests {
         let is = |name: &str| program.libraries.iter().any(|l| l.to_string_lossy().contains(name));
         assert!(is("/libc.so") && is("/ld-linux"), "{:?}", program.libraries);
         assert!(fs::metadata(&program.file).unwrap().len() < fs::metadata(&own).unwrap().len());
+    }
+
+    #[test]
+    fn a_kept_binary_stays_and_has_the_same_path_each_time() {
+        let folder = tempfile::tempdir().unwrap();
+        let keep = |file| Binary::read(Path::new(file)).unwrap().keep(folder.path()).unwrap();
+        let kept = keep("/bin/true");
+        assert!(Command::new(&kept).status().unwrap().success());
+        assert_eq!(keep("/bin/true"), kept);
+        assert_ne!(keep("/bin/false"), kept);
     }
 
     #[test]

@@ -3,7 +3,6 @@
 use std::{
     env, fs,
     io::{BufRead as _, BufReader},
-    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -19,13 +18,11 @@ use crate::{
 /// With `--resume`, benchmarks that have already run with the same binary are not repeated.
 pub(super) fn all(words: &[&str]) -> Result<()> {
     ensure!(matches!(words, [] | ["--resume"]), "usage: bench all [--resume]");
-    let binary = release_build::program(env::var("SMR_BIN").ok(), None)?.file;
-    let built = fs::metadata(&binary)?;
-    let outputs = paths::target()?.join("bench").join(format!("{}-{}", built.mtime(), built.len()));
-    fs::create_dir_all(&outputs)?;
+    let binary = release_build::program(env::var("SMR_BIN").ok(), None)?;
+    let binary = binary.keep(&paths::target()?.join("bench"))?;
     let mut failed = Vec::new();
     for name in NAMES {
-        let file = outputs.join(name);
+        let file = binary.with_file_name(name);
         if words.is_empty() || !file.exists() {
             match timed(&format!("bench {name}"), || run_one(name, &binary))? {
                 Some(printed) => fs::write(file, printed)?,
@@ -38,7 +35,7 @@ pub(super) fn all(words: &[&str]) -> Result<()> {
     let file: PathBuf = paths::root().join(page::PATH);
     let mut text = page::with_tables(&fs::read_to_string(&file)?, page::RUN, &describe(&binary)?)?;
     for name in NAMES {
-        text = page::with_tables(&text, name, &fs::read_to_string(outputs.join(name))?)?;
+        text = page::with_tables(&text, name, &fs::read_to_string(binary.with_file_name(name))?)?;
     }
     fs::write(file, &text)?;
     headlines::write(&text)
