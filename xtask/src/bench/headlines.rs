@@ -108,3 +108,16 @@ fn number(figure: &str) -> Result<f64> {
     let number = figure.split(' ').next().and_then(|it| it.parse().ok());
     number.with_context(|| format!("`{figure}` starts with no number"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_readme_and_the_chart_show_the_figures_of_the_page() {
+        let read = |file| fs::read_to_string(paths::root().join(file)).unwrap();
+        let (table, chart) = render(&read(page::PATH)).unwrap();
+        assert!(read("README.md").contains(&table), "the README needs this table:\n{table}");
+        assert_eq!(read(CHART), chart);
+    }
+}

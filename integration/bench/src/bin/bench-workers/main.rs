@@ -122,12 +122,18 @@ async fn measure(
     } else {
         format!("{simulated} simulated")
     };
+    let resumed = killed_at.elapsed();
     println!(
-        "| {name} | {} | {p50:.0?}, {p99:.0?} | {published:.0?} | {:.1?} |",
+        "| {name} | {} | {p50:.0?}, {p99:.0?}{} | {published:.0?} | {resumed:.1?}{} |",
         cost.cells(&alone),
-        killed_at.elapsed()
+        mark(p99 <= Duration::from_millis(250)),
+        mark(resumed <= Duration::from_secs(5))
     );
     Ok(())
+}
+
+fn mark(is_met: bool) -> &'static str {
+    if is_met { "" } else { ", **not met**" }
 }
 
 /// Returns the time from the start of a request to the last arrival.
@@ -192,8 +198,9 @@ impl Cost {
             (self.at_rest.map(|it| it * 100.0), self.memory.map(|it| it / 1_000_000));
         let ratio = self.per_write.div_duration_f64(alone.per_write);
         format!(
-            "{:.2?} | {ratio:.2} | {leader:.1} %, {follower:.1} % | {leader_mb} MB, {follower_mb} MB",
-            self.per_write
+            "{:.2?} | {ratio:.2}{} | {leader:.1} %, {follower:.1} % | {leader_mb} MB, {follower_mb} MB",
+            self.per_write,
+            mark(ratio <= 1.2)
         )
     }
 }
