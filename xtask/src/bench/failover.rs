@@ -24,6 +24,9 @@ const ROUNDS: usize = 3;
 /// Recovery timeout. Swarm mode may never recover from losing its leader.
 const PATIENCE: Duration = Duration::from_secs(90);
 
+/// The time between two attempts to write.
+const WRITE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Limit in seconds until writes are accepted and replicas run elsewhere.
 const FAILOVER: f64 = 8.0;
 
@@ -119,7 +122,7 @@ fn smr(rig: &Rig) -> Result<Times> {
                         "prefix: simplecontainer.io/v1\nkind: configuration\n\
                          meta: {{group: bench, name: w{round}-{attempt}}}\nspec: {{data: {{a: b}}}}\n"
                     );
-                    let path = client.file("write.yaml", &yaml)?;
+                    let path = client.file(&format!("write-{attempt}.yaml"), &yaml)?;
                     client.ok(&["apply", &path]).map(drop)
                 })
             });
@@ -219,8 +222,11 @@ fn kill(rig: &Rig, host: u32, name: &str, prefix: &str, times: &mut Times) -> Re
     })
 }
 
-/// Retries a write through each target until it is accepted, and sends the time of each success.
-fn first_writes<T: Send + 'static>(
+/// Writes through each target until it accepts, and sends the time of its first success.
+///
+/// A write that is on its way to the lost leader waits for its timeout, although later ones would
+/// succeed. Attempts therefore overlap.
+fn first_writes<T: Clone + Send + 'static>(
     targets: Vec<T>,
     write: impl Fn(&T, String) -> Result<()> + Clone + Send + 'static,
 ) -> mpsc::Receiver<Instant> {
@@ -228,14 +234,16 @@ fn first_writes<T: Send + 'static>(
     for (number, target) in targets.into_iter().enumerate() {
         let (sender, write) = (sender.clone(), write.clone());
         thread::spawn(move || {
-            let deadline = Instant::now() + PATIENCE;
-            for attempt in 0.. {
-                let done = write(&target, format!("{number}-{attempt}"));
-                if done.is_ok() {
-                    let _ = sender.send(Instant::now());
-                    return;
-                }
-                if Instant::now() > deadline {
+            let (accepted, first) = mpsc::channel();
+            for attempt in 0..PATIENCE.as_millis() / WRITE_INTERVAL.as_millis() {
+                let (accepted, write, target) = (accepted.clone(), write.clone(), target.clone());
+                thread::spawn(move || {
+                    if write(&target, format!("{number}-{attempt}")).is_ok() {
+                        let _ = accepted.send(Instant::now());
+                    }
+                });
+                if let Ok(at) = first.recv_timeout(WRITE_INTERVAL) {
+                    let _ = sender.send(at);
                     return;
                 }
             }
