@@ -88,7 +88,6 @@ fn compare(rig: &Rig, cluster: &Cluster, swarm: &Swarm, count: usize) -> Result<
         println!("{what}, each round: Swarm {}; smr {}", all(&peer, figure), all(&ours, figure));
     }
     println!("processor time of the three nodes in a round: {}", s(median(&own)));
-    // This is the lower bound for any orchestrator.
     let alone = median(&alone);
     results([
         (&format!("the engines alone, with {} parallel calls to each", plain::PARALLEL), s(alone)),
