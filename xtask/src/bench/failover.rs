@@ -224,8 +224,8 @@ fn kill(rig: &Rig, host: u32, name: &str, prefix: &str, times: &mut Times) -> Re
 
 /// Writes through each target until it accepts, and sends the time of its first success.
 ///
-/// A write that is on its way to the lost leader waits for its timeout, although later ones would
-/// succeed. Attempts therefore overlap.
+/// An in-flight write to the lost leader blocks until its timeout, although later writes would
+/// succeed. Attempts therefore run concurrently.
 fn first_writes<T: Clone + Send + 'static>(
     targets: Vec<T>,
     write: impl Fn(&T, String) -> Result<()> + Clone + Send + 'static,
