@@ -11,7 +11,7 @@ use smr_control::Control;
 use smr_keyspace::{HEALTH, MEMBERS, OBJECTS, REMOVED};
 use smr_leader::Leader;
 use smr_model::{Health, NodeHealth};
-use smr_store::{Member, Rpc, Store, Transport, TransportError};
+use smr_store::{Member, NotSent, Rpc, Store, Transport, TransportError};
 use tempfile::TempDir;
 
 use crate::support::{
@@ -55,7 +55,7 @@ impl Transport for Wire {
         let store = self.wires.reach(self.from, target.id);
         Box::pin(async move {
             let failed = |source| TransportError { target: target.id, source };
-            let Some(store) = store else { return Err(failed("nobody is there".into())) };
+            let store = store.ok_or_else(|| failed(Box::new(NotSent("nobody is there".into()))))?;
             store.handle(rpc).await.map_err(|error| failed(error.into()))
         })
     }
@@ -213,9 +213,10 @@ async fn a_leader_missing_a_link_transfers_leadership_to_a_node_that_reaches_all
 
     wires.0.lock().unwrap().links.insert((1, 3));
     net.cut_link(1, 3);
-    let mut leadership = two.control.store().leadership();
-    let leads = leadership.wait_for(|it| it.is_me && it.ready);
-    tokio::time::timeout(Duration::from_secs(20), leads).await.unwrap().unwrap();
+    // Until the third hears of the new leader, it sends its writes into the cut link.
+    let mut leadership = three.control.store().leadership();
+    let follows = leadership.wait_for(|it| it.leader == Some(2));
+    tokio::time::timeout(Duration::from_secs(20), follows).await.unwrap().unwrap();
     three.control.store().put("/custom/written", "behind the cut link").await.unwrap();
     let arrived = || one.control.store().get("/custom/written").unwrap().is_some();
     until(&one.control, "the write arrives", arrived).await;
