@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use smr_keyspace::{EVENT_SLOTS, EVENTS, WORKER_EVENT_SLOTS};
 use smr_model::{Event, Kind, ObjectKey};
-use smr_state::{KeyValue, Op};
+use smr_state::{KeyValue, Op, RangeOutcome};
 use smr_wire::{EventList, EventQuery};
 
 use crate::{Actor, Control, Error, control::now};
@@ -34,20 +34,23 @@ impl Control {
         query: &EventQuery,
         filter: &Filter,
     ) -> Result<EventList, Error> {
-        let mut range = EVENTS.query();
+        // The rings hold megabytes, and most callers want a few events: read one slot at a time.
+        let mut range = EVENTS.query().keys_only();
         range.min_mod_revision = query.from.unwrap_or(0);
-        let found = self.scan(range)?;
-        if query.new {
-            return Ok(EventList { revision: found.revision, items: Vec::new() });
-        }
-        let mut slots = found.kvs;
+        let RangeOutcome { kvs: mut slots, revision, .. } = self.scan(range)?;
         slots.sort_by_key(|kv| kv.mod_revision);
-        let mut items: Vec<Event> =
-            slots.iter().flat_map(decode).filter(|event| filter.matches(event)).collect();
-        if let Some(limit) = query.limit {
-            items.drain(..items.len().saturating_sub(limit));
+        let limit = if query.new { 0 } else { query.limit.unwrap_or(usize::MAX) };
+        let mut items = Vec::new();
+        while items.len() < limit
+            && let Some(slot) = slots.pop()
+        {
+            // A slot that was overwritten meanwhile belongs to a later revision than this list.
+            let kv = self.store().get(&slot.key)?.filter(|kv| kv.mod_revision <= revision);
+            items.extend(kv.iter().flat_map(decode).rev().filter(|event| filter.matches(event)));
         }
-        Ok(EventList { revision: found.revision, items })
+        items.truncate(limit);
+        items.reverse();
+        Ok(EventList { revision, items })
     }
 
     /// Returns the operation that writes `events` to the next slot of the ring.

@@ -74,6 +74,22 @@ async fn the_event_ring_survives_a_restart_and_drops_the_oldest() {
 }
 
 #[tokio::test]
+async fn a_limit_selects_the_newest_matching_events_in_their_order() {
+    let it = control().await;
+    for names in [["g-web-1", "g-web-2"], ["g-web-3", "g-web-4"], ["g-db-1", "g-web-5"]] {
+        it.report(Report { events: names.map(running).into(), ..Report::default() }).await.unwrap();
+    }
+    let all = ["g-web-1", "g-web-2", "g-web-3", "g-web-4", "g-web-5"];
+    for limit in 0..=6 {
+        let resource = Some("containers/g/web".to_owned());
+        let query = EventQuery { resource, limit: Some(limit), ..EventQuery::default() };
+        let events = it.events(&query).await.unwrap().items;
+        let names: Vec<&str> = events.iter().map(|event| event.object.name.as_str()).collect();
+        assert_eq!(names, all[all.len().saturating_sub(limit)..]);
+    }
+}
+
+#[tokio::test]
 async fn followers_get_past_events_and_then_live_ones() {
     let it = control().await;
     it.apply(&configuration("a", "x"), "a.yaml", false, &kim()).await.unwrap();
