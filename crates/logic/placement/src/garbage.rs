@@ -1,13 +1,13 @@
 //! Finds garbage in the keyspace: leftovers of removed nodes and deleted objects, and expired
 //! tokens.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use smr_keyspace::{
-    ASSIGNMENTS, HEALTH, HISTORY, HOLDS, INSTANCES, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS,
-    REMOVED, RESTARTS, RowKey, STATUSES, TOKENS, VOLUMES, service_object,
+    ASSIGNMENTS, EVENT_SLOTS, EVENTS, HEALTH, HISTORY, HOLDS, INSTANCES, LOCATIONS, NODE_SETTINGS,
+    NODES, OBJECTS, REMOVED, RESTARTS, RowKey, STATUSES, TOKENS, VOLUMES, service_object,
 };
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeOrigin, docker_names};
 use smr_state::{Compare, Op, RangeOutcome, RangeQuery, Revision, Txn};
@@ -85,6 +85,15 @@ pub fn garbage<E>(
                 removals.push(Removal::of_node(id, &STATUSES.key((replica, id))));
             }
         }
+        // Nobody overwrites the events of a removed node, but the last ones may explain its removal.
+        // All removed nodes therefore share the size of one ring.
+        let mut slots = Vec::new();
+        for &id in &nodes.removed {
+            slots.extend(keys(EVENTS.under(id).query())?);
+        }
+        slots.sort_by_key(|kv| Reverse(kv.mod_revision));
+        let oldest = EVENTS.keys(slots.get(EVENT_SLOTS as usize..).unwrap_or_default()).into_iter();
+        removals.extend(oldest.map(|(id, slot)| Removal::of_node(id, &EVENTS.key((id, slot)))));
     }
     let (mut deleted, mut last) = (BTreeSet::new(), None::<ObjectKey>);
     for (object, _) in HISTORY.keys(&keys(HISTORY.query())?) {
@@ -139,7 +148,7 @@ pub fn garbage<E>(
 /// Selects among the location records of deleted Docker containers. Each `docker run` has a new
 /// name, so they would pile up. One record is enough to find a volume, and a host path needs none.
 fn redundant_locations(mut records: Vec<(ReplicaKey, ReplicaVolumes, Revision)>) -> Vec<Removal> {
-    records.sort_by_key(|(_, _, revision)| std::cmp::Reverse(*revision));
+    records.sort_by_key(|(_, _, revision)| Reverse(*revision));
     let mut seen = BTreeSet::new();
     let redundant = records.into_iter().filter_map(|(replica, record, revision)| {
         let count = seen.len();
@@ -170,8 +179,9 @@ pub(crate) mod tests {
     /// Returns the keys that remain after garbage collection.
     fn left(keys: &[(String, &str)], removed: &[u64]) -> Vec<String> {
         let mut view = MemoryView::new();
-        let put = |txn: Txn, (key, value): &(String, &str)| txn.then(Op::put(key, *value));
-        write(&mut view, keys.iter().fold(Txn::new(), put));
+        for (key, value) in keys {
+            write(&mut view, Txn::new().then(Op::put(key, *value)));
+        }
         let mut nodes = Nodes::default();
         nodes.removed.extend(removed);
         let now = "2026-03-03T00:00:00Z".parse().unwrap();
@@ -185,11 +195,12 @@ pub(crate) mod tests {
         all.into_iter().map(|kv| kv.key).collect()
     }
 
+    /// Writes `deleted` and then `kept`, and checks that only `kept` remains.
     #[track_caller]
     fn check(kept: &[(String, &str)], deleted: &[(String, &str)], removed: &[u64]) {
         let mut expected: Vec<String> = kept.iter().map(|(key, _)| key.clone()).collect();
         expected.sort();
-        assert_eq!(left(&[kept, deleted].concat(), removed), expected);
+        assert_eq!(left(&[deleted, kept].concat(), removed), expected);
     }
 
     #[test]
@@ -209,6 +220,18 @@ pub(crate) mod tests {
             status("web", 2),
         ];
         check(&kept, &deleted, &[2]);
+    }
+
+    #[test]
+    fn removed_nodes_together_keep_the_newest_events_of_one_ring() {
+        let ring = |node, slots: std::ops::Range<u64>| {
+            slots.map(|slot| (EVENTS.path((node, slot)), "[]")).collect::<Vec<_>>()
+        };
+        let tombstones = [2, 3].map(|id| (REMOVED.path(id), "")).to_vec();
+        // The ring of node 3 has wrapped around, and node 20 shares a prefix with node 2.
+        let deleted = [ring(3, 100..EVENT_SLOTS), ring(2, 0..10)].concat();
+        let newest = [ring(3, 0..100), ring(2, 10..EVENT_SLOTS - 90)].concat();
+        check(&[tombstones, newest, ring(20, 0..EVENT_SLOTS)].concat(), &deleted, &[2, 3]);
     }
 
     #[test]
