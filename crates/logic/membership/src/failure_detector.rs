@@ -160,9 +160,12 @@ impl FailureDetector {
 
     /// Sets the members, including the leader, and their stored state.
     pub fn set_members(&mut self, now: Duration, members: &BTreeMap<u64, MemberState>) {
+        // The members of the first call joined before this term.
+        let joined_at = (!self.observations.nodes.is_empty()).then_some(now);
         self.observations.nodes.retain(|id, _| members.contains_key(id));
         for (id, state) in members {
-            let observation = self.observations.nodes.entry(*id).or_default();
+            let new = || Observation { joined_at, ..Observation::default() };
+            let observation = self.observations.nodes.entry(*id).or_insert_with(new);
             observation.health = state.health;
             observation.is_restricted = state.is_restricted;
             observation.down_by_engine = state.down_by_engine;

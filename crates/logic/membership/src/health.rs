@@ -31,6 +31,8 @@ pub struct Observation {
     pub health: Option<Health>,
     /// Whether it is a restricted worker, whose word about other nodes does not count.
     pub is_restricted: bool,
+    /// Time it became a member, if that was in this term.
+    pub joined_at: Option<Duration>,
     /// Time of the last successful ping.
     pub last_pong: Option<Duration>,
     /// Current number of consecutive successful pings.
@@ -333,11 +335,12 @@ impl<'a> HealthEvaluator<'a> {
         }
     }
 
-    /// Returns how long a node has been unresponsive, counted from the start of the term if it has
-    /// not responded since.
+    /// Returns how long a node has been unresponsive, counted from its join or the start of the term
+    /// if it has not responded since.
     fn silence(&self, observation: &Observation) -> Duration {
-        match observation.last_pong.filter(|last_pong| *last_pong >= self.seen.leading_since) {
-            Some(last_pong) => self.now.saturating_sub(last_pong),
+        let since = observation.last_pong.or(observation.joined_at);
+        match since.filter(|since| *since >= self.seen.leading_since) {
+            Some(since) => self.now.saturating_sub(since),
             None => {
                 self.now.saturating_sub(self.seen.leading_since)
                     + silence_before_election(self.settings)

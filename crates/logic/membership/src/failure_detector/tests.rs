@@ -115,6 +115,21 @@ impl World {
 }
 
 #[test]
+fn a_joining_node_is_not_silent_since_the_start_of_the_term() {
+    // With one node, nobody can confirm the silence. With three, the others do.
+    for size in [1, 3] {
+        let (mut it, new) = (World::new(size), size + 1);
+        it.seconds(60);
+        it.nodes.insert(new, MemberState::default());
+        it.dead.insert(new);
+        it.seconds(4);
+        assert!(it.down().is_empty(), "it is still starting");
+        it.seconds(7);
+        assert_eq!(it.down(), [new]);
+    }
+}
+
+#[test]
 fn a_leader_missing_a_link_transfers_leadership_to_a_node_that_has_it() {
     let mut it = World::new(3);
     it.seconds(10);
