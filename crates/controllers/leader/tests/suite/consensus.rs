@@ -209,7 +209,7 @@ async fn a_leader_missing_a_link_transfers_leadership_to_a_node_that_reaches_all
     let [one, two, three] = three(&wires, &net).await;
     apply(&one.control, &containers("web", "1", 3, UNIFORM)).await;
     until(&three.control, "it is placed", || assignments(&three.control, "web").len() == 3).await;
-    let before = assignments(&one.control, "web");
+    let before = assignments(&three.control, "web");
 
     wires.0.lock().unwrap().links.insert((1, 3));
     net.cut_link(1, 3);
