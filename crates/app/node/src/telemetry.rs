@@ -118,7 +118,7 @@ fn write_gitops_metrics(control: &Control, text: &mut String) {
 /// Writes when each job last succeeded, and the age of each replica's backup and standby.
 fn write_job_metrics(control: &Control, text: &mut String) {
     let control = control.with_stale_reads(true);
-    let Some(Ok(list)) = smr_operations::Operations(&control).jobs().now_or_never() else { return };
+    let Some(Ok(list)) = control.jobs().now_or_never() else { return };
     let (mut jobs, mut backups, now) =
         (String::new(), String::new(), jiff::Timestamp::now().as_second());
     for smr_wire::JobView { key, state } in list.items.iter().filter(|it| !it.state.cron.is_empty())
@@ -134,7 +134,7 @@ fn write_job_metrics(control: &Control, text: &mut String) {
         }
     }
     let mut standbys = String::new();
-    for copy in smr_operations::Operations(&control).copy_views().unwrap_or_default() {
+    for copy in control.copy_views().unwrap_or_default() {
         let Some(time) = copy.as_of.filter(|_| copy.state == "standby") else { continue };
         let labels =
             format!("group=\"{}\",replica=\"{}\",node=\"{}\"", copy.group, copy.replica, copy.node);

@@ -221,15 +221,3 @@ fn prefix(key: &ObjectKey) -> Option<String> {
 fn object_names(key: &ObjectKey) -> [&str; 3] {
     [key.kind.as_str(), &key.group, &key.name]
 }
-
-impl Client {
-    /// Returns the complete [`Client::debug`] log without following.
-    pub async fn debug_text(&self, group: &str, replica: &str) -> Result<String, Error> {
-        let mut stream = self.debug(group, replica, &LogQuery::default()).await?;
-        let mut text = Vec::new();
-        while let Some(chunk) = stream.next().await {
-            text.extend_from_slice(&chunk?);
-        }
-        Ok(String::from_utf8_lossy(&text).into_owned())
-    }
-}

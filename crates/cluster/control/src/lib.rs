@@ -14,6 +14,7 @@
 //!
 //! Rows of the tables in `smr-keyspace` are read in `rows.rs` and changed with [`Control::update`].
 //! [`Control::network`] returns the handle for the overlay's state: leases, keys and the range.
+//! [`Runtime`] and [`EngineRelay`] declare what a node answers without the keyspace.
 //!
 //! Not here: changes to members, tokens, certificates and settings (`smr-cluster-admin`), HTTP and
 //! roles (`smr-server`), running containers (`smr-agent`), storage (`smr-store`).
@@ -23,6 +24,7 @@
 //! explicitly requested (`reveal`); a network or volume can be deleted only together with the
 //! containers that use it.
 
+mod actor;
 mod alerts;
 mod apply;
 mod cluster;
@@ -32,6 +34,8 @@ mod digests;
 mod documents;
 mod encryption;
 mod endpoint_mode;
+mod engine_relay;
+mod error;
 mod event_ring;
 mod events;
 mod explain;
@@ -57,6 +61,7 @@ mod node_volumes;
 mod nodes;
 mod normalize;
 mod objects;
+mod operations;
 mod origin;
 mod owners;
 mod placement;
@@ -74,6 +79,7 @@ mod rollback;
 mod rollouts;
 mod rows;
 mod runs;
+mod runtime;
 mod selector;
 mod socket_roles;
 mod steps;
@@ -85,8 +91,14 @@ mod volumes;
 mod watch;
 mod workers;
 
+pub use actor::Actor;
 pub use control::now;
 pub use control::{Control, ObjectSnapshot, Options};
+pub use engine_relay::{
+    EngineRelay, PORT_TUNNEL_PATH, RelayBody, RelayChunks, RelayError, TUNNEL, TUNNEL_BODY_LENGTH,
+    multiplexed_frame, whole_frames,
+};
+pub use error::{ClusterError, Error, LinkProblem, TokenProblem};
 pub use explain::ClusterView;
 pub use generation_inputs::GenerationInputs;
 pub use gitops::{PendingRequest, read_definitions};
@@ -96,6 +108,7 @@ pub use network::{
     HostReservations, LeaseError, Listening, NetworkHandle, NetworkState, OverlayNetwork,
     OwnAnnouncement, PendingPeers, RangeChangePlan,
 };
+pub use operations::{job_run_key, job_state_key};
 pub use origin::ApplyOptions;
 pub use placement::{Assignments, Written};
 pub use platforms::declared_platforms;
@@ -106,8 +119,11 @@ pub use registries::Registries;
 pub use replicas::ReplicaView;
 pub use report::Report;
 pub use rollouts::Rollouts;
+pub use runtime::{
+    AlertReceivers, Backups, ExecInput, ExecOutput, ExecSession, Images, LogChunk, NetworkControl,
+    NodeState, Programs, ReplicaStreams, Repositories, ResourceUsage, Runtime,
+};
 pub use selector::Selector;
-pub use smr_control_interface::*;
 pub use smr_placement::{
     AssignmentBatch, GroupName, RecordedImage, TagImages,
     release::{RollbackCause, is_rollback_unstored},

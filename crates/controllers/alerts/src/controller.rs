@@ -219,7 +219,7 @@ impl Driver {
         self.view.nodes = control.nodes().await?.items;
         self.view.rollouts = control.rollouts().await?.1;
         self.view.gitops = control.gitops(None).await?.items;
-        self.view.jobs = smr_operations::Operations(control).jobs().await?.items;
+        self.view.jobs = control.jobs().await?.items;
         self.view.routes = smr_certificates::certificate_statuses(control, now)?;
         let config = &self.alerting.config;
         let timing = Timing { after: config.after, waiting: config.waiting, quiet: config.quiet };

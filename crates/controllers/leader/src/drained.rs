@@ -29,9 +29,11 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         for (id, name) in &drained {
             if known.settings(*id).moves_volumes {
                 recorded.remove(id);
-                let operations = smr_operations::Operations(term.control());
                 let step = async {
-                    operations.tend_copies_on(*id).await.and(operations.empty_node(*id).await)
+                    term.control()
+                        .tend_copies_on(*id)
+                        .await
+                        .and(term.control().empty_node(*id).await)
                 };
                 if let Err(error) = step.await {
                     tracing::warn!(node.name = name, %error, "cannot move the volumes of a drained node, retrying");

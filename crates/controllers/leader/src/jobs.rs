@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::join_all;
 use jiff::Timestamp;
-use smr_control::{Change, Control, Error, Reflector, Transaction};
+use smr_control::{Change, Control, Error, Reflector, Transaction, job_run_key, job_state_key};
 use smr_keyspace::{
     ASSIGNMENTS, COPIES, JOB_RUNS, LOCATIONS, OBJECTS, SCHEDULES, STOPS, service_object, service_of,
 };
@@ -16,7 +16,6 @@ use smr_model::{
     DataJob, Health, JobKey, JobProgress, JobRun, JobState, Kind, OWN_JOB, Spec,
     spec::ContainersSpec,
 };
-use smr_operations::{Operations, job_run_key, job_state_key};
 use smr_store::KeyValue;
 
 use crate::{error::ControllerError, term::Term};
@@ -157,7 +156,7 @@ async fn update(
     if copies_data
         || !control.scan(COPIES.of_service(group, name).query().keys_only())?.kvs.is_empty()
     {
-        times.extend(Operations(control).tend_copies(group, name).await?);
+        times.extend(control.tend_copies(group, name).await?);
     }
     for job in jobs {
         let job = JobKey { group: group.clone(), name: name.clone(), job };
@@ -179,7 +178,7 @@ fn decide(
     let (control, JobKey { group, name, .. }) = (term.control(), job);
     let (object, path) = (service_object((group.clone(), name.clone())), job_state_key(job));
     let spec = tx.get_raw(&OBJECTS.key(&object))?.map(|kv| control.decode(&kv)).transpose()?;
-    let (state, runs) = (tx.get(&path)?.unwrap_or_default(), Operations(control).job_runs(job)?);
+    let (state, runs) = (tx.get(&path)?.unwrap_or_default(), control.job_runs(job)?);
     let found = match spec.as_ref().map(|it| &it.definition.spec) {
         Some(Spec::Containers(spec, _)) => {
             smr_jobs::schedule_of(name, spec, &job.job).map(|it| (it, spec))

@@ -46,10 +46,7 @@ impl ReplicaStreams for AllReplicas {
     ) -> Result<BoxStream<'static, Result<LogChunk, ApiError>>, ApiError> {
         let need = if query.previous { Need::Status } else { Need::Container };
         let control = &self.others.control;
-        let node = match smr_operations::Operations(control)
-            .logged_run(replica, query)?
-            .and_then(|run| run.progress.node_id)
-        {
+        let node = match control.logged_run(replica, query)?.and_then(|run| run.progress.node_id) {
             // The replica may have moved since.
             Some(id) if id != control.node_id() && !is_forwarded => Some(self.others.client(id)?.0),
             Some(_) => None,

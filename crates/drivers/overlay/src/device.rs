@@ -163,15 +163,6 @@ impl Device {
         table.by_key(peer).is_some_and(|peer| timers::kick(peer, Instant::now(), &mut out))
     }
 
-    /// Initiates a handshake with all peers immediately, for when this host's own link is restored.
-    pub fn force_handshakes(&self) {
-        let table = self.context.plane.table();
-        let (now, mut out) = (Instant::now(), self.sink());
-        for peer in &table.peers {
-            timers::kick(peer, now, &mut out);
-        }
-    }
-
     /// Returns the device's current state and counters.
     pub fn status(&self) -> DeviceStatus {
         let now = Instant::now();

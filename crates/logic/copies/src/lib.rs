@@ -1,7 +1,7 @@
 //! Which volumes are copied together ([`DataSet`]), the record of a copy on another node
 //! ([`VolumeCopy`]), and when that becomes the data ([`verdict`], [`Failover`]).
 //!
-//! Out of scope: copying (`smr-copier`, `smr-agent`), and storing a decision (`smr-operations`).
+//! Out of scope: copying (`smr-copier`, `smr-agent`), and storing a decision (`smr-control`).
 //!
 //! Invariants: no replica starts on a recorded copy. A move switches only after its sender has reported
 //! a last pass, and that sender starts nothing until it knows that the run has ended.

@@ -366,17 +366,6 @@ impl Op {
         Self::Txn(Box::new(txn))
     }
 
-    /// Makes a put or delete return the previous values. Has no effect on other operations.
-    #[must_use]
-    pub fn with_prev(mut self) -> Self {
-        match &mut self {
-            Self::Put(put) => put.prev_kv = true,
-            Self::DeleteRange { prev_kv, .. } => *prev_kv = true,
-            Self::Range(_) | Self::Txn(_) => {}
-        }
-        self
-    }
-
     fn size_bytes(&self) -> usize {
         match self {
             Self::Put(put) => put.key.len() + put.value.len(),

@@ -34,6 +34,7 @@ mod route_label;
 mod routes;
 mod run;
 mod run_state;
+mod schedule;
 mod schema;
 mod service_addresses;
 mod shape;
@@ -91,12 +92,12 @@ pub use run::{
     Mount, MountKind, NetworkAttachment, PortBinding, Protocol, RegistryAuth, SecretFile, Ulimit,
 };
 pub use run_state::{RunIntent, RunRequest, RunState, RunStatus, StopOptions, is_in_place_change};
-pub use schema::json_schema;
-pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
-pub use smr_schedule::{
+pub use schedule::{
     Copied, CopiedVolume, DataJob, DataTask, JobKey, JobProgress, JobRun, JobRunState, JobState,
     MoveTask, OWN_JOB, Snapshot,
 };
+pub use schema::json_schema;
+pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
 pub use smr_values::{constraint, pattern};
 use smr_values::{mode, natural, quantity, suggest, text, visible};
 pub use socket_access::{

@@ -13,6 +13,10 @@ mod option_table;
 mod other;
 mod placement;
 
+pub use crate::schedule::{
+    Backup, BackupCheck, BackupMode, BackupTargetSpec, Calendar, CalendarError, Job, JobPlace,
+    Keep, Missed, Mistake, Overlap, Schedule, Standby,
+};
 pub use containers::{
     Condition, ContainersSpec, Dependency, DeviceSpec, EndpointMode, Healthcheck, HttpMethod,
     Logging, NetworkRef, ObjectNameRef, Probe, PullPolicy, RestartPolicy, Spread, SpreadKind,
@@ -29,7 +33,3 @@ pub use other::{
     VolumeSpec,
 };
 pub use placement::{FailureAction, Placement, Reschedule, Strategy, UpdateOrder, UpdatePolicy};
-pub use smr_schedule::{
-    Backup, BackupCheck, BackupMode, BackupTargetSpec, Calendar, CalendarError, Job, JobPlace,
-    Keep, Missed, Overlap, Schedule, Standby,
-};

@@ -2,7 +2,6 @@
 
 use axum::extract::State;
 use smr_model::JobKey;
-use smr_operations::Operations;
 use smr_wire::{
     DataRequest, JobHistory, JobList, JobRequest, JobResponse, OperationList, OperationView,
 };
@@ -15,14 +14,14 @@ use crate::{
 };
 
 pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<JobList>, Failure> {
-    Ok(Json(Operations(&control).jobs().await?))
+    Ok(Json(control.jobs().await?))
 }
 
 pub(super) async fn get(
     ReadControl(control): ReadControl,
     Path(key): Path<JobKey>,
 ) -> Result<Json<JobHistory>, Failure> {
-    Ok(Json(Operations(&control).job_history(&key).await?))
+    Ok(Json(control.job_history(&key).await?))
 }
 
 pub(super) async fn change(
@@ -31,13 +30,13 @@ pub(super) async fn change(
     Path(key): Path<JobKey>,
     Json(request): Json<JobRequest>,
 ) -> Result<Json<JobResponse>, Failure> {
-    Ok(Json(Operations(&api.control).change_job(&key, request.action, &caller.actor()).await?))
+    Ok(Json(api.control.change_job(&key, request.action, &caller.actor()).await?))
 }
 
 pub(super) async fn operations(
     ReadControl(control): ReadControl,
 ) -> Result<Json<OperationList>, Failure> {
-    Ok(Json(Operations(&control).operations().await?))
+    Ok(Json(control.operations().await?))
 }
 
 pub(super) async fn start_operation(
@@ -46,5 +45,5 @@ pub(super) async fn start_operation(
     Json(request): Json<DataRequest>,
 ) -> Result<Json<OperationView>, Failure> {
     let replica = smr_model::ReplicaKey::new(&request.group, &request.name, request.index);
-    Ok(Json(Operations(&api.control).start_operation(&replica, &request, &caller.actor()).await?))
+    Ok(Json(api.control.start_operation(&replica, &request, &caller.actor()).await?))
 }

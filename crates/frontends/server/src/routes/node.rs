@@ -17,7 +17,7 @@ use crate::{
 
 pub(super) async fn health(State(api): State<Api>) -> (StatusCode, Json<Health>) {
     let mut notes = api.control.admin().notes();
-    notes.extend(smr_operations::Operations(&api.control).backup_note());
+    notes.extend(api.control.backup_note());
     let health = Health { notes, ..api.runtime.node.health().await };
     let status = if health.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(health))

@@ -21,7 +21,7 @@ pub(super) struct ReplicaPath {
 }
 
 pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<VolumeList>, Failure> {
-    Ok(Json(smr_operations::Operations(&control).volumes_with_backups().await?))
+    Ok(Json(control.volumes_with_backups().await?))
 }
 
 pub(super) async fn place(
@@ -30,8 +30,7 @@ pub(super) async fn place(
     Json(request): Json<VolumePlace>,
 ) -> Result<Json<VolumePlaced>, Failure> {
     let actor = caller.actor();
-    let operations = smr_operations::Operations(&api.control);
-    let done = operations.place_volume(&request.volume, &request.node, &actor);
+    let done = api.control.place_volume(&request.volume, &request.node, &actor);
     Ok(Json(done.await?))
 }
 
@@ -42,8 +41,7 @@ pub(super) async fn forget(
     Query(query): Query<VolumeForget>,
 ) -> Result<Json<VolumeForgotten>, Failure> {
     let actor = caller.actor();
-    let operations = smr_operations::Operations(&api.control);
-    let done = operations.forget_volumes(&group, &replica, query.volume.as_deref(), &actor);
+    let done = api.control.forget_volumes(&group, &replica, query.volume.as_deref(), &actor);
     Ok(Json(done.await?))
 }
 
@@ -52,5 +50,5 @@ pub(super) async fn change_copy(
     caller: Caller,
     Json(request): Json<CopyRequest>,
 ) -> Result<Json<CopyView>, Failure> {
-    Ok(Json(smr_operations::Operations(&api.control).change_copy(&request, &caller.actor()).await?))
+    Ok(Json(api.control.change_copy(&request, &caller.actor()).await?))
 }

@@ -5,9 +5,7 @@ use smr_model::{DataJob, JobKey, JobRun, JobState, Kind, OWN_JOB, ObjectKey, Rep
 use smr_state::Revision;
 use smr_wire::{JobAction, JobHistory, JobList, JobResponse, JobView, LogQuery};
 
-use smr_control::{Actor, Error};
-
-use crate::Operations;
+use crate::{Actor, Control, Error};
 
 /// The most manual runs that wait for the leader.
 const MAX_REQUESTS: usize = 8;
@@ -22,7 +20,7 @@ pub fn job_run_key(job: &JobKey, run: &JobRun) -> RowKey<JobRun> {
     JOB_RUNS.key((ReplicaKey::new(&job.group, &job.name, run.index), (run.number, &job.job)))
 }
 
-impl Operations<'_> {
+impl Control {
     /// Lists all jobs.
     pub async fn jobs(&self) -> Result<JobList, Error> {
         self.barrier().await?;
@@ -127,7 +125,7 @@ impl Operations<'_> {
     }
 
     /// Returns a job's state. Just after an apply, the leader has not stored one yet.
-    pub(crate) fn job_state(&self, key: &JobKey) -> Result<JobState, Error> {
+    pub(super) fn job_state(&self, key: &JobKey) -> Result<JobState, Error> {
         let object =
             self.raw_row(&OBJECTS.key(ObjectKey::new(Kind::Containers, &key.group, &key.name)))?;
         let object = object.map(|kv| self.decode(&kv)).transpose()?;

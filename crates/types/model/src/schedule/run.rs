@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use smr_values::quantity::GoDuration;
 
-use crate::{DataTask, Snapshot};
+use super::{DataTask, Snapshot};
 
 /// The name of an object's own `schedule` among its jobs. No job can have it.
 pub const OWN_JOB: &str = "-";
@@ -25,7 +25,7 @@ pub struct JobKey {
 }
 
 impl JobKey {
-    /// Returns the id of the operation that a run of a [`DataJob`](crate::DataJob) is.
+    /// Returns the id of the operation that a run of a [`DataJob`](super::DataJob) is.
     pub fn operation_id(&self, number: u64) -> String {
         format!("{}/{}/{}/{number}", self.group, self.name, self.job.trim_start_matches("volume."))
     }
@@ -148,7 +148,7 @@ pub struct JobProgress {
     pub snapshots: Vec<Snapshot>,
     /// Set once a move or an update of a standby has copied everything.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub copied: Option<crate::Copied>,
+    pub copied: Option<super::Copied>,
 }
 
 /// The state of a [`JobRun`].
@@ -214,7 +214,7 @@ impl JobRun {
     }
 
     /// Returns what was asked of it, if it is a move.
-    pub fn move_task(&self) -> Option<&crate::MoveTask> {
+    pub fn move_task(&self) -> Option<&super::MoveTask> {
         self.task.as_ref()?.transfer.as_ref()
     }
 

@@ -3,17 +3,16 @@
 use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
-use smr_control::{Actor, Error, Transaction, now};
 use smr_copies::{Candidate, CopyState, Failover, Member, VolumeCopy};
 use smr_keyspace::{COPIES, LOCATIONS, MEMBERS, NODE_SETTINGS, OBJECTS};
 use smr_model::{DataJob, JobRunState, ReplicaKey, spec::Standby};
 
-use crate::{
-    Operations,
+use super::{
     copies::{PlacedSet, StoredCopy, refused},
     data::job_of,
     job_state_key,
 };
+use crate::{Actor, Control, Error, Transaction, now};
 
 /// How soon a set that found no node for its standby looks again.
 const RETRY_DELAY: SignedDuration = SignedDuration::from_secs(15);
@@ -22,7 +21,7 @@ fn standby_of(candidate: &Candidate) -> Option<&Standby> {
     candidate.spec()?.standby.as_deref()
 }
 
-impl Operations<'_> {
+impl Control {
     /// Does what the leader owes the copies of an object's replicas. Returns when to look again, or
     /// `None` if only a run can bring more work.
     pub async fn tend_copies(&self, group: &str, name: &str) -> Result<Option<Timestamp>, Error> {
@@ -153,7 +152,7 @@ impl Operations<'_> {
     }
 
     /// Returns whether a standby on this node is about to get a successor on another.
-    pub(crate) fn relocates_standby(&self, node: u64) -> Result<bool, Error> {
+    pub(super) fn relocates_standby(&self, node: u64) -> Result<bool, Error> {
         let all = self.copies()?;
         let mut own =
             all.iter().filter(|it| it.node == node && it.copy.state == CopyState::Standby);
@@ -178,7 +177,7 @@ impl Operations<'_> {
         Ok(())
     }
 
-    pub(crate) fn record_update(
+    pub(super) fn record_update(
         &self,
         tx: &mut Transaction,
         (first, node): (&ReplicaKey, u64),
@@ -212,7 +211,7 @@ impl Operations<'_> {
     }
 
     /// Returns a replica's set and the standby that could take over now.
-    pub(crate) fn usable_standby(
+    pub(super) fn usable_standby(
         &self,
         replica: &ReplicaKey,
     ) -> Result<(PlacedSet, StoredCopy), Error> {
@@ -247,7 +246,7 @@ impl Operations<'_> {
         Ok((placed, standby))
     }
 
-    pub(crate) fn fail_over(
+    pub(super) fn fail_over(
         &self,
         tx: &mut Transaction,
         placed: &PlacedSet,

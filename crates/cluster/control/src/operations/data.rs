@@ -1,23 +1,23 @@
 //! Stores requests to back up, check and restore data, and lists what has become of them.
 
-use smr_control::{Actor, Error, Transaction, now};
 use smr_keyspace::{ASSIGNMENTS, HEALTH, JOB_RUNS, LOCATIONS, MEMBERS, OBJECTS};
 use smr_model::{
     DataJob, DataTask, Health, JobKey, JobRun, LocatedVolume, ReplicaKey, VolumeOrigin, VolumeScope,
 };
 use smr_wire::{BackupState, DataAction, DataRequest, OperationList, OperationView, VolumeList};
 
-use crate::{Operations, job_run_key, job_state_key};
+use super::{job_run_key, job_state_key};
+use crate::{Actor, Control, Error, Transaction, now};
 
 fn refused(name: &'static str, value: impl ToString, allowed: String) -> Error {
     Error::Parameter { name, value: value.to_string(), allowed }
 }
 
-pub(crate) fn job_of(replica: &ReplicaKey, job: DataJob) -> JobKey {
+pub(super) fn job_of(replica: &ReplicaKey, job: DataJob) -> JobKey {
     JobKey { group: replica.group.clone(), name: replica.name.clone(), job: job.name().to_owned() }
 }
 
-impl Operations<'_> {
+impl Control {
     /// Lists the operations that are kept, the oldest first, without the snapshots of listings.
     pub async fn operations(&self) -> Result<OperationList, Error> {
         self.barrier().await?;
@@ -217,7 +217,7 @@ impl Operations<'_> {
         Ok(moves)
     }
 
-    pub(crate) fn store_moves(&self, tx: &mut Transaction, moves: Vec<Move>) -> Result<(), Error> {
+    pub(super) fn store_moves(&self, tx: &mut Transaction, moves: Vec<Move>) -> Result<(), Error> {
         let (mut old, mut new) = (Vec::new(), Vec::new());
         for (replica, before, after) in moves {
             if tx.get(&LOCATIONS.key(&replica))?.as_ref() != Some(&before) {
@@ -234,7 +234,7 @@ impl Operations<'_> {
 }
 
 /// A replica's record before and after its data has come to another node.
-pub(crate) type Move = (ReplicaKey, smr_model::ReplicaVolumes, smr_model::ReplicaVolumes);
+pub(super) type Move = (ReplicaKey, smr_model::ReplicaVolumes, smr_model::ReplicaVolumes);
 
 /// These become arguments and paths.
 fn check_names(request: &DataRequest) -> Result<(), Error> {

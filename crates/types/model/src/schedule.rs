@@ -1,5 +1,5 @@
 //! When a job runs ([`Schedule`]), the records of its runs ([`JobRun`]), and the jobs that a [`Backup`]
-//! stands for. `smr-model` exports all of it again.
+//! stands for.
 //!
 //! Out of scope: which runs a job gets (`smr-jobs`).
 //!

@@ -2,22 +2,19 @@
 
 use std::cmp::Reverse;
 
-use smr_control::{ClusterView, Error, Transaction, now};
 use smr_copies::{CopyState, VolumeCopy};
 use smr_keyspace::{COPIES, NODES};
 use smr_scheduler::Scheduler;
 
-use crate::{
-    Operations,
-    copies::{PlacedSet, StoredCopy, refused},
-};
+use super::copies::{PlacedSet, StoredCopy, refused};
+use crate::{ClusterView, Control, Error, Transaction, now};
 
 /// The most nodes that are tried for one copy. Each try schedules the whole cluster.
 const MAX_TRIED: usize = 32;
 
-impl Operations<'_> {
+impl Control {
     /// Returns the first of the best nodes that fits, or only tries `wanted`.
-    pub(crate) async fn choose_target(
+    pub(super) async fn choose_target(
         &self,
         placed: &PlacedSet,
         wanted: Option<u64>,
@@ -103,7 +100,7 @@ impl Operations<'_> {
     }
 
     /// Records that a node receives a set. A standby stays one, so that its updates remain atomic.
-    pub(crate) fn begin_copy(
+    pub(super) fn begin_copy(
         tx: &mut Transaction,
         placed: &PlacedSet,
         node: u64,

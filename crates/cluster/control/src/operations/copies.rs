@@ -1,41 +1,40 @@
 //! The records of copies: listing them, deleting one, and making one the data.
 
 use jiff::Timestamp;
-use smr_control::{Actor, Error, Transaction, now, volume_view};
 use smr_copies::{Candidate, CopyState, DataSet, Member, VolumeCopy};
 use smr_keyspace::{ASSIGNMENTS, COPIES, HEALTH, LOCATIONS, MEMBERS, OBJECTS};
 use smr_model::{Feature, LocatedVolume, ReplicaKey, VolumeOrigin};
 use smr_wire::{CopyAction, CopyRequest, CopyView, VolumePlace, VolumePlaced};
 
-use crate::Operations;
+use crate::{Actor, Control, Error, Transaction, now, volume_view};
 
-pub(crate) fn refused(message: String, hint: &str) -> Error {
+pub(super) fn refused(message: String, hint: &str) -> Error {
     Error::VolumeRefused { message, hint: hint.to_owned() }
 }
 
 /// A copy, with the parts of its key.
 #[derive(Debug, Clone)]
-pub(crate) struct StoredCopy {
-    pub(crate) first: ReplicaKey,
-    pub(crate) node: u64,
-    pub(crate) copy: VolumeCopy,
+pub(super) struct StoredCopy {
+    pub(super) first: ReplicaKey,
+    pub(super) node: u64,
+    pub(super) copy: VolumeCopy,
 }
 
 /// A set, and the node that has its data.
 #[derive(Debug, Clone)]
-pub(crate) struct PlacedSet {
-    pub(crate) node: u64,
-    pub(crate) set: DataSet,
+pub(super) struct PlacedSet {
+    pub(super) node: u64,
+    pub(super) set: DataSet,
 }
 
 impl PlacedSet {
-    pub(crate) fn first(&self) -> &ReplicaKey {
+    pub(super) fn first(&self) -> &ReplicaKey {
         &self.set.members[0].key
     }
 }
 
-impl Operations<'_> {
-    pub(crate) fn candidate(&self, key: &ReplicaKey) -> Option<Candidate> {
+impl Control {
+    pub(super) fn candidate(&self, key: &ReplicaKey) -> Option<Candidate> {
         self.has_row(&ASSIGNMENTS.key(key)).ok()?.then_some(())?;
         let object = self.decode(&self.raw_row(&OBJECTS.key(key.object())).ok()??).ok()?;
         let member = Member { key: key.clone(), uid: object.uid, generation: object.generation };
@@ -43,7 +42,7 @@ impl Operations<'_> {
     }
 
     /// Returns the set of a replica, or `None` if no data pins it.
-    pub(crate) fn placed_set(&self, replica: &ReplicaKey) -> Result<Option<PlacedSet>, Error> {
+    pub(super) fn placed_set(&self, replica: &ReplicaKey) -> Result<Option<PlacedSet>, Error> {
         let is_restricted = |node| self.member(node).ok().flatten().is_some_and(|it| it.restricted);
         let found = smr_copies::data_set(
             replica,
@@ -58,25 +57,25 @@ impl Operations<'_> {
         Ok(found.map(|(node, set)| PlacedSet { node, set }))
     }
 
-    pub(crate) fn name_of(&self, node: u64) -> String {
+    pub(super) fn name_of(&self, node: u64) -> String {
         self.member(node).ok().flatten().map_or_else(|| format!("node {node}"), |it| it.name)
     }
 
     /// Returns the copies on members.
-    pub(crate) fn copies(&self) -> Result<Vec<StoredCopy>, Error> {
+    pub(super) fn copies(&self) -> Result<Vec<StoredCopy>, Error> {
         let all = self.rows(&COPIES)?.into_iter();
         let all = all.map(|((first, node), copy)| StoredCopy { first, node, copy });
         Ok(all.filter(|it| self.has_row(&MEMBERS.key(it.node)).unwrap_or(true)).collect())
     }
 
     /// Reads a copy again for a change that depends on it.
-    pub(crate) fn guard(tx: &mut Transaction, stored: &StoredCopy) -> Result<(), Error> {
+    pub(super) fn guard(tx: &mut Transaction, stored: &StoredCopy) -> Result<(), Error> {
         let is_same =
             tx.get(&COPIES.key((&stored.first, stored.node)))?.as_ref() == Some(&stored.copy);
         if is_same { Ok(()) } else { Err(tx.retry()) }
     }
 
-    pub(crate) fn put_copy(
+    pub(super) fn put_copy(
         tx: &mut Transaction,
         stored: &StoredCopy,
         copy: &VolumeCopy,
@@ -162,7 +161,7 @@ impl Operations<'_> {
     }
 
     /// Returns a record of data on a node that copying this set there would overwrite.
-    pub(crate) fn data_within(
+    pub(super) fn data_within(
         &self,
         set: &DataSet,
         node: u64,
@@ -180,7 +179,7 @@ impl Operations<'_> {
     }
 
     /// Records that a set's data is on `to`, and that its former node has a copy in this state.
-    pub(crate) fn switch(
+    pub(super) fn switch(
         &self,
         tx: &mut Transaction,
         placed: &PlacedSet,
@@ -228,13 +227,13 @@ impl Operations<'_> {
     }
 
     /// Returns when a node was marked as down, and requires that it still is at the commit.
-    pub(crate) fn down_since(tx: &mut Transaction, node: u64) -> Result<Timestamp, Error> {
+    pub(super) fn down_since(tx: &mut Transaction, node: u64) -> Result<Timestamp, Error> {
         let health = tx.get(&HEALTH.key(node))?.filter(|it| it.state == smr_model::Health::Down);
         Ok(health.map_or_else(now, |it| it.since))
     }
 
     /// Brings the records of copies in line with a restore of a replica onto `node`.
-    pub(crate) fn replace_copies(
+    pub(super) fn replace_copies(
         &self,
         tx: &mut Transaction,
         replica: &ReplicaKey,
@@ -260,7 +259,7 @@ impl Operations<'_> {
     }
 
     /// Makes an old copy the data again, if that is what `volume place` names.
-    pub(crate) async fn revive_copy(
+    pub(super) async fn revive_copy(
         &self,
         volume: &str,
         node: &str,

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smr_values::quantity::GoDuration;
 
-use crate::{Mistake, Overlap, Schedule, backup::that_apply, spec::is_default};
+use super::{Mistake, Overlap, Schedule, backup::that_apply, spec::is_default};
 
 /// Keeps a copy of each replica's volumes on another node. A failover loses all later writes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -11,11 +11,9 @@ use smr_reconcile::named_volumes;
 use smr_state::Revision;
 use smr_wire::VolumePlaced;
 
-use smr_control::{
-    Actor, Error, Transaction, now, store_volumes as put_or_delete, volume_view as view,
+use crate::{
+    Actor, Control, Error, Transaction, now, store_volumes as put_or_delete, volume_view as view,
 };
-
-use crate::Operations;
 
 /// Maximum replicas per transaction.
 const MAX_TXN_REPLICAS: usize = 200;
@@ -23,7 +21,7 @@ const MAX_TXN_REPLICAS: usize = 200;
 /// The update for one replica: its key, its new record and the placed volume.
 type Change = (ReplicaKey, ReplicaVolumes, LocatedVolume);
 
-impl Operations<'_> {
+impl Control {
     /// Records that a node has a volume's data. Applies to replicas waiting for the volume and to
     /// those whose data was on a removed node. `volume` is an engine volume name or a host path.
     ///

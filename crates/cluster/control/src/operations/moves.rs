@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use smr_control::{Actor, Error, Transaction, now};
 use smr_copies::{CopyState, Verdict};
 use smr_keyspace::{COPIES, HEALTH, JOB_RUNS, NODE_SETTINGS};
 use smr_model::{
@@ -12,21 +11,21 @@ use smr_model::{
 };
 use smr_wire::{DataAction, DataRequest, OperationView};
 
-use crate::{
-    Operations,
+use super::{
     copies::{PlacedSet, refused},
     data::job_of,
     job_run_key, job_state_key,
 };
+use crate::{Actor, Control, Error, Transaction, now};
 
 /// The sets that leave a drained node at a time.
 const PARALLEL_MOVES: usize = 2;
 /// How often a drain starts the move of one set.
 const MAX_ATTEMPTS: usize = 3;
 
-impl Operations<'_> {
+impl Control {
     /// Returns the runs of one of a replica's jobs, with their revisions.
-    pub(crate) fn runs_of(
+    pub(super) fn runs_of(
         &self,
         replica: &ReplicaKey,
         job: DataJob,
@@ -51,11 +50,11 @@ impl Operations<'_> {
         Ok(())
     }
 
-    pub(crate) fn refuse_during_move(&self, placed: &PlacedSet) -> Result<(), Error> {
+    pub(super) fn refuse_during_move(&self, placed: &PlacedSet) -> Result<(), Error> {
         self.refuse_during(placed, DataJob::Move)
     }
 
-    pub(crate) async fn request_move(
+    pub(super) async fn request_move(
         &self,
         replica: &ReplicaKey,
         request: &DataRequest,
@@ -179,7 +178,7 @@ impl Operations<'_> {
     }
 
     /// Ends a replica's move or the update of its standby, if the time has come.
-    pub(crate) fn settle_run(
+    pub(super) fn settle_run(
         &self,
         tx: &mut Transaction,
         replica: &ReplicaKey,

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smr_values::quantity::GoDuration;
 
-use crate::{DataJob, Overlap, Schedule, spec::is_default};
+use super::{DataJob, Overlap, Schedule, spec::is_default};
 
 /// The image of a target that names none.
 const RESTIC_IMAGE: &str = "restic/restic:0.18.0";

@@ -1,13 +1,12 @@
 //! Lets replicas start without their data.
 
-use smr_control::{Actor, Error, store_volumes as put_or_delete, volume_view as view};
 use smr_keyspace::LOCATIONS;
 use smr_model::{Kind, LocatedVolume, ObjectKey, ReplicaKey};
 use smr_wire::VolumeForgotten;
 
-use crate::Operations;
+use crate::{Actor, Control, Error, store_volumes as put_or_delete, volume_view as view};
 
-impl Operations<'_> {
+impl Control {
     /// Forgets the data location of a replica, or of all replicas of an object, so that they can
     /// start on any node without their data. The volumes themselves are not deleted. `source`
     /// selects one volume; the default is all.

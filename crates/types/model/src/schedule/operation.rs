@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{BackupMode, spec::is_default};
+use super::{BackupMode, spec::is_default};
 
 /// The jobs that work on the data of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub struct DataTask {
     pub into: String,
     /// Set for a move.
     #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
-    pub transfer: Option<crate::MoveTask>,
+    pub transfer: Option<super::MoveTask>,
 }
 
 /// A snapshot that can be restored.
