@@ -15,11 +15,11 @@
     {
       packages = forEachSystem (pkgs: rec {
         default = smr;
-        smr = pkgs.callPackage ./nix/package.nix { };
+        smr = pkgs.callPackage ./nix/package.nix { commit = self.shortRev or ""; };
         image = pkgs.callPackage ./nix/image.nix { inherit smr; };
       });
 
-      overlays.default = final: _: { smr = final.callPackage ./nix/package.nix { }; };
+      overlays.default = final: _: { smr = final.callPackage ./nix/package.nix { commit = self.shortRev or ""; }; };
 
       nixosModules.default.imports = [ ./nix/module.nix ];
 

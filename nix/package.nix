@@ -4,6 +4,8 @@
   stdenv,
   rustPlatform,
   installShellFiles,
+  # What `smr version` shows; the source has no `.git`.
+  commit ? "",
 }:
 let
   inherit (lib.importTOML ../Cargo.toml) workspace;
@@ -26,6 +28,7 @@ rustPlatform.buildRustPackage {
     ];
   };
   cargoLock.lockFile = ../Cargo.lock;
+  env.SMR_BUILD_COMMIT = commit;
 
   # Most tests want a Docker engine, which a build has not; `cargo xtask test` runs them all.
   doCheck = false;

@@ -65,10 +65,10 @@ fn startup_report(control: &Control, rollback: Option<&str>) -> Report {
         node: control.node_name().to_owned(),
         message,
     };
-    let version = smr_wire::program_version();
+    let version = smr_wire::version_label(smr_wire::program_version(), smr_wire::program_commit());
     let rollback =
-        rollback.map(|why| event("upgrade_failed", format!("rolled back to v{version}: {why}")));
-    let running = event("cluster_started", format!("running v{version}"));
+        rollback.map(|why| event("upgrade_failed", format!("rolled back to {version}: {why}")));
+    let running = event("cluster_started", format!("running {version}"));
     Report { events: rollback.into_iter().chain([running]).collect(), ..Report::default() }
 }
 
@@ -143,6 +143,7 @@ pub(crate) async fn run(
             name: control.node_name().to_owned(),
             addresses: bound.iter().map(SocketAddr::to_string).collect(),
             version: smr_wire::program_version().to_owned(),
+            commit: smr_wire::program_commit().map(str::to_owned),
             engine: format!("{} {}", info.name, info.version).trim().to_owned(),
             engine_ready: now == EngineStatus::Ready,
             engine_message: match now {

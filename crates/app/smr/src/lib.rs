@@ -13,7 +13,7 @@ pub fn run(version: &'static str) -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|it| it == smr_copier::ARGUMENT) {
         return smr_copier::main(std::env::args().nth(2).as_deref());
     }
-    smr_wire::set_program_version(version);
+    smr_wire::set_program_version(version, option_env!("SMR_BUILD_COMMIT"));
     let starts_node = std::env::args_os().nth(1).is_some_and(|command| command == "start");
     if std::process::id() == 1 && starts_node {
         return smr_node::run_as_init().unwrap_or_else(|error| {

@@ -183,6 +183,7 @@ fn placeholder_status(member: &Member) -> NodeStatus {
         name: member.name.clone(),
         addresses: Vec::new(),
         version: String::new(),
+        commit: None,
         engine: String::new(),
         engine_ready: false,
         engine_message: "the node has not started yet".to_owned(),

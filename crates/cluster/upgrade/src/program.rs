@@ -130,6 +130,7 @@ impl Program {
         Ok(ProgramInfo {
             node: node.to_owned(),
             version: program_version().to_owned(),
+commit: smr_wire::program_commit().map(str::to_owned),
             machine: std::env::consts::ARCH.to_owned(),
             path: self.binary_path.display().to_string(),
             sha256: sha256.await?.clone(),
@@ -189,7 +190,14 @@ impl Program {
         self.restart.send_replace(true);
         let previous = Some(program_version().to_owned());
         let sha256 = query.sha256.to_ascii_lowercase();
-        Ok(ProgramInfo { version, sha256, previous_version: previous, undone: None, ..running })
+        Ok(ProgramInfo {
+            version,
+            commit: None,
+            sha256,
+            previous_version: previous,
+            undone: None,
+            ..running
+        })
     }
 
     /// Writes the file, verifies it and returns the version it reports.

@@ -148,6 +148,7 @@ impl NodeState for RunningNode {
         let info = self.engine_info.borrow();
         Version {
             version: program_version().to_owned(),
+            commit: smr_wire::program_commit().map(str::to_owned),
             node: self.control.node_name().to_owned(),
             engine: format!("{} {}", info.name, info.version).trim().to_owned(),
         }

@@ -73,7 +73,7 @@ fn version(file: &Path) -> Result<String, Error> {
     let file =
         fs::canonicalize(file).map_err(|source| Error::Read { path: file.to_owned(), source })?;
     let output = Command::new(&file)
-        .args(["version", "--client"])
+        .args(["version", "--client", "-o", "wide"])
         .env_clear()
         .stdin(Stdio::null())
         .output()

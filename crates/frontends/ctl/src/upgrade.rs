@@ -55,6 +55,8 @@ struct Step {
     node: String,
     leader: bool,
     before: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    before_commit: Option<String>,
     /// The architecture of the node's binary; empty if the node did not answer.
     #[serde(skip_serializing_if = "String::is_empty")]
     machine: String,
@@ -63,11 +65,23 @@ struct Step {
     sha256: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    commit: Option<String>,
     action: Action,
     #[serde(skip_serializing_if = "String::is_empty")]
     message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     seconds: Option<f64>,
+}
+
+impl Step {
+    /// Returns the version and commit that the node runs now.
+    fn running(&self) -> String {
+        match &self.version {
+            Some(version) => smr_wire::version_label(version, self.commit.as_deref()),
+            None => smr_wire::version_label(&self.before, self.before_commit.as_deref()),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -136,9 +150,11 @@ async fn plan(client: &Client, files: &[Program], selected: &[String]) -> Result
             node: node.status.name,
             leader: node.leader,
             before: node.status.version,
+            before_commit: node.status.commit,
             sha256: file_for(files, &machine).map(|it| it.sha256.clone()).unwrap_or_default(),
             machine,
             version: None,
+            commit: None,
             action,
             message,
             seconds: None,
@@ -221,14 +237,16 @@ async fn upgrade_all(
         let file = file_for(files, &step.machine).expect("`check` refuses a node without a binary");
         let started = Instant::now();
         match upgrade(settings, client, file, &step.node, &label, timeout).await {
-            Ok((version, kept)) => {
+            Ok((program, kept)) => {
+                let before = step.running();
+                step.version = Some(program.version);
+                step.commit = program.commit;
                 let seconds = started.elapsed().as_secs_f64();
                 settings.printer.note(format_args!(
-                    "{label}: v{} -> v{version} in {seconds:.1} s, {} untouched",
-                    step.before,
+                    "{label}: {before} -> {} in {seconds:.1} s, {} untouched",
+                    step.running(),
                     count(kept, "container"),
                 ));
-                step.version = Some(version);
                 step.action = Action::Upgraded;
                 step.seconds = Some((seconds * 10.0).round() / 10.0);
             }
@@ -268,7 +286,7 @@ impl<E: Into<Error>> From<E> for UpgradeFailure {
     }
 }
 
-/// Upgrades one node. Returns its new version and the number of containers that stayed untouched.
+/// Upgrades one node. Returns its new binary and the number of containers that stayed untouched.
 async fn upgrade(
     settings: &Settings,
     client: &Client,
@@ -276,7 +294,7 @@ async fn upgrade(
     node: &str,
     label: &str,
     timeout: Duration,
-) -> Result<(String, usize), UpgradeFailure> {
+) -> Result<(ProgramInfo, usize), UpgradeFailure> {
     let mut before = capture_baseline(client, node).await?;
     if before.cluster.leader == Some(before.node.status.id) && before.cluster.voters.len() > 1 {
         settings.printer.note(format_args!("{label}: transferring leadership"));
@@ -306,7 +324,7 @@ async fn upgrade(
         .version;
     settings.printer.note(format_args!("{label}: restarting with v{version}"));
     match wait(client, node, &before, &file.sha256, timeout).await {
-        Ok(kept) => Ok((version, kept)),
+        Ok(upgraded) => Ok(upgraded),
         Err(missing) => {
             let state = roll_back(settings, client, node, label, &before, timeout).await;
             Err(UpgradeFailure { state, missing, source: None })
@@ -358,14 +376,15 @@ pub async fn transfer_leadership(
 }
 
 /// Waits until the node works with the new binary and the cluster is as healthy as before, then
-/// confirms the upgrade. Returns the number of untouched containers, or the unmet conditions.
+/// confirms the upgrade. Returns the binary and the number of untouched containers, or the unmet
+/// conditions.
 async fn wait(
     client: &Client,
     node: &str,
     before: &Baseline,
     sha256: &str,
     timeout: Duration,
-) -> Result<usize, Vec<String>> {
+) -> Result<(ProgramInfo, usize), Vec<String>> {
     let deadline = Instant::now() + timeout;
     loop {
         let missing = match current_state(client, node).await {
@@ -375,10 +394,12 @@ async fn wait(
                 Verdict::RolledBack(why) => return Err(vec![why]),
                 Verdict::Healthy { kept } => {
                     match client.end_trial(node, TrialEnd::Confirm).await {
-                        Ok(_) => return Ok(kept),
+                        Ok(_) => return Ok((now.program, kept)),
                         // The trial is over, so an earlier confirmation succeeded and only its response
                         // was lost.
-                        Err(_) if now.program.previous_version.is_none() => return Ok(kept),
+                        Err(_) if now.program.previous_version.is_none() => {
+                            return Ok((now.program, kept));
+                        }
                         Err(err) => vec![err.to_string()],
                     }
                 }
@@ -457,10 +478,9 @@ fn table(steps: &[Step]) -> Table {
             Action::Unchanged => "unchanged",
             Action::Refused => "refused",
         };
-        let version = step.version.as_ref().unwrap_or(&step.before);
         table.row([
             (step.node.clone(), CellColour::Plain),
-            (format!("v{version}"), CellColour::Plain),
+            (step.running(), CellColour::Plain),
             (action.to_owned(), colour),
             (step.message.clone(), CellColour::Plain),
         ]);

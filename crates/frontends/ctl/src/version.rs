@@ -7,19 +7,22 @@ use smr_cli_runtime::{
     output::{CellColour, Table},
     settings::Settings,
 };
-use smr_wire::{Health, Version};
+use smr_wire::{Health, Version, version_label};
 
 use super::{DONE, Outcome};
 
 #[derive(Serialize)]
 struct Versions {
     client: &'static str,
+    #[serde(rename = "clientCommit", skip_serializing_if = "Option::is_none")]
+    commit: Option<&'static str>,
     server: Option<Version>,
 }
 
 /// Prints the client version, and the node's version if it is reachable.
 pub(crate) async fn run(settings: &Settings, args: VersionArgs) -> Outcome {
     let own = smr_wire::program_version();
+    let commit = smr_wire::program_commit();
     let (server, missing) = match args.client {
         true => (None, None),
         false => match server(settings).await {
@@ -29,16 +32,19 @@ pub(crate) async fn run(settings: &Settings, args: VersionArgs) -> Outcome {
     };
     let printer = settings.printer;
     match args.output.output {
-        Output::Json => printer.json(&Versions { client: own, server })?,
-        Output::Yaml => printer.yaml(&Versions { client: own, server })?,
+        Output::Json => printer.json(&Versions { client: own, commit, server })?,
+        Output::Yaml => printer.yaml(&Versions { client: own, commit, server })?,
+        // Scripts read this line, and so does a node that is given this binary.
+        Output::Table | Output::Name if args.client => printer.line(format_args!("v{own}"))?,
         Output::Table | Output::Wide | Output::Name => {
-            printer.line(format_args!("v{own}"))?;
+            printer.line(version_label(own, commit))?;
             if let Some(server) = server {
                 let engine = match server.engine.as_str() {
                     "" => String::new(),
                     engine => format!(", {engine}"),
                 };
-                printer.line(format_args!("v{} on {}{engine}", server.version, server.node))?;
+                let version = version_label(&server.version, server.commit.as_deref());
+                printer.line(format_args!("{version} on {}{engine}", server.node))?;
             }
             if let Some(err) = missing {
                 printer.note(format_args!("note: cannot get the node's version: {err}"));

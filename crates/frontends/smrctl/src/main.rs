@@ -22,7 +22,7 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(exit::USAGE);
     }
-    smr_wire::set_program_version(VERSION);
+    smr_wire::set_program_version(VERSION, option_env!("SMR_BUILD_COMMIT"));
     let _ = rustls::crypto::ring::default_provider().install_default();
     smrctl::main(&arguments, smrctl::command, |matches| smrctl::run(matches, false))
 }

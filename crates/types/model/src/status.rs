@@ -518,6 +518,9 @@ pub struct NodeStatus {
     pub addresses: Vec<String>,
     /// Version of smr.
     pub version: String,
+    /// Git commit that smr was built from; absent if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// Engine name and version, for example `docker 20.10.24`; empty when not reached yet.
     pub engine: String,
     /// Whether the engine responds.

@@ -94,7 +94,10 @@ pub use rollout::{
 };
 pub use secret::Secret;
 pub use stream::{EventList, EventQuery, StreamItem, WatchEvent, WatchKind, WatchQuery, Watched};
-pub use upgrade::{ProgramInfo, ProgramQuery, TrialEnd, program_version, set_program_version};
+pub use upgrade::{
+    ProgramInfo, ProgramQuery, TrialEnd, program_commit, program_version, set_program_version,
+    version_label,
+};
 pub use usage::{NodeUsage, ReplicaUsage, SilentNode, UsageList, UsageQuery, UsageSample};
 pub use volumes::{
     CopyAction, CopyRequest, CopyView, VolumeForget, VolumeForgotten, VolumeList, VolumePlace,

@@ -217,6 +217,9 @@ pub struct StoreInfo {
 pub struct Version {
     /// Version of smr, for example `0.1.0`.
     pub version: String,
+    /// Git commit that smr was built from; absent if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// Name of the node.
     pub node: String,
     /// Engine and version.

@@ -6,15 +6,30 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 static VERSION: OnceLock<&'static str> = OnceLock::new();
+static COMMIT: OnceLock<Option<&'static str>> = OnceLock::new();
 
 /// Sets the version of this binary. Call it first at startup; later calls have no effect.
-pub fn set_program_version(version: &'static str) {
+pub fn set_program_version(version: &'static str, commit: Option<&'static str>) {
     let _ = VERSION.set(version);
+    let _ = COMMIT.set(commit.filter(|commit| !commit.is_empty()));
 }
 
 /// Returns the version of this binary, such as `0.1.0`. The node and its CLI share it.
 pub fn program_version() -> &'static str {
     VERSION.get().copied().unwrap_or(env!("CARGO_PKG_VERSION"))
+}
+
+/// Returns the abbreviated Git commit that this binary was built from, if the build knew it.
+pub fn program_commit() -> Option<&'static str> {
+    COMMIT.get().copied().flatten()
+}
+
+/// Formats a version for people, such as `v0.1.0 (6f08f85)`. Many builds share one version number.
+pub fn version_label(version: &str, commit: Option<&str>) -> String {
+    match commit {
+        Some(commit) => format!("v{version} ({commit})"),
+        None => format!("v{version}"),
+    }
 }
 
 /// The binary that a node runs.
@@ -25,6 +40,9 @@ pub struct ProgramInfo {
     pub node: String,
     /// Version of smr it runs.
     pub version: String,
+    /// Git commit that the binary was built from; absent if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// CPU architecture of the binary, for example `x86_64`.
     pub machine: String,
     /// Path of the binary on the node.

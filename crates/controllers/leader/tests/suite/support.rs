@@ -191,6 +191,7 @@ pub(crate) async fn tell_engine(control: &Control, id: u64, engine_ready: bool) 
         name: format!("node-{id}"),
         addresses: Vec::new(),
         version: "0.1.0".to_owned(),
+        commit: None,
         engine: "docker 20.10.24".to_owned(),
         engine_ready,
         engine_message: String::new(),

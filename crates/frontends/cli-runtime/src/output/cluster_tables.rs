@@ -28,7 +28,7 @@ pub fn node_table(nodes: &[NodeView], wide: bool, now: Timestamp) -> Table {
         "DISK FREE",
     ];
     if wide {
-        header.extend(["CPUS", "MEMORY", "LAG", "OS", "KERNEL", "ARCH", "LABELS"]);
+        header.extend(["CPUS", "MEMORY", "LAG", "OS", "KERNEL", "ARCH", "COMMIT", "LABELS"]);
     }
     let mut table = Table::new(header);
     for view in nodes {
@@ -59,6 +59,7 @@ pub fn node_table(nodes: &[NodeView], wide: bool, now: Timestamp) -> Table {
                 or_dash(node.os.clone()),
                 or_dash(node.kernel.clone()),
                 or_dash(node.arch.clone()),
+                or_dash(node.commit.clone().unwrap_or_default()),
                 or_dash(pairs(&view.effective_labels)),
             ];
             cells.extend(plain.map(|text| (text, CellColour::Plain)));

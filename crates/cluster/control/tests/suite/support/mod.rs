@@ -73,6 +73,7 @@ pub(crate) fn node_status(id: u64) -> NodeStatus {
         name: format!("node-{id}"),
         addresses: vec!["127.0.0.1:1443".to_owned()],
         version: "0".to_owned(),
+        commit: None,
         engine: String::new(),
         engine_ready: false,
         engine_message: String::new(),

@@ -206,7 +206,7 @@ impl NodeState for Pretend {
     }
 
     fn version(&self) -> Version {
-        Version { version: "0.1.0".into(), node: "node-1".into(), engine: String::new() }
+        Version { version: "0.1.0".into(), node: "node-1".into(), ..Version::default() }
     }
 }
 
