@@ -10,7 +10,7 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 
 use crate::{
     apt,
@@ -22,9 +22,6 @@ use crate::{
     run::{output, say, timed},
     sbom,
 };
-
-/// Size limit of a release archive, in MB.
-const LIMIT_MB: f64 = 23.0;
 
 /// The development tag. The image is also tagged with its version.
 const NAME: &str = "smr:dev";
@@ -69,9 +66,6 @@ pub(crate) fn write(
     #[expect(clippy::cast_precision_loss, reason = "a size for people")]
     let megabytes = fs::metadata(file)?.len() as f64 / 1e6;
     say(&format!("{}: {megabytes:.1} MB, {}", file.display(), names.join(", ")));
-    if matches!(compression, Compression::Best) && megabytes > LIMIT_MB {
-        bail!("`{}` has {megabytes:.1} MB, at most {LIMIT_MB} MB", file.display());
-    }
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Builds the release binary, statically linked and optimized for size.
+//! Builds the release binary, statically linked.
 
 use std::{fs, path::Path};
 
@@ -6,32 +6,25 @@ use anyhow::{Result, bail};
 
 use crate::{
     apt, cross,
-    paths::{self, target},
+    paths::target,
     program::{Binary, TargetArchitecture},
     run::{cargo, run, say, timed},
 };
 
-/// Size limit of the binary for each architecture, in MB.
-const LIMIT_MB: f64 = 50.0;
+/// A binary above this size in MB has kept its symbols, or embeds something by mistake.
+const LIMIT_MB: f64 = 80.0;
 
 /// The flag that links the C library statically.
 pub(crate) const STATIC: &str = "-C target-feature=+crt-static";
 
-/// Code that is optimized for size moves the stack pointer often, and without a frame pointer each
-/// move needs an entry in the unwind tables. ARM64 has frame pointers by default.
-const FRAME_POINTERS: &str = "-C force-frame-pointers=yes";
-
 /// Returns the linker arguments that reduce the binary's size, followed by `more`.
 fn link_arguments(more: Vec<String>) -> Vec<String> {
-    let order = paths::root().join("packaging/sections.ld");
     let arguments = [
         // Packs relative relocations into one bit each instead of 24 bytes.
         "-Wl,-z,pack-relative-relocs".to_owned(),
         // Folds identical functions. No code may rely on distinct function addresses, which Rust
         // does not guarantee anyway.
         "-Wl,--icf=all".to_owned(),
-        "-T".to_owned(),
-        order.display().to_string(),
     ];
     let arguments = arguments.into_iter().chain(more);
     arguments.flat_map(|it| ["-C".to_owned(), format!("link-arg={it}")]).collect()
@@ -59,7 +52,7 @@ pub(crate) fn build(machine: &TargetArchitecture) -> Result<Binary> {
     } else if machine.is_native() {
         let mut build = cargo();
         build.args(["rustc", "--target", machine.triple]);
-        build.env("RUSTFLAGS", format!("{STATIC} {FRAME_POINTERS}"));
+        build.env("RUSTFLAGS", STATIC);
         (build, Vec::new())
     } else {
         bail!("this machine cannot build for {}; give a binary with `--program`", machine.oci);

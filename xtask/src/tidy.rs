@@ -46,7 +46,7 @@ fn problems() -> Result<Vec<String>> {
     problems.extend(purity::problems(&root));
     problems.extend(watches::problems(&root));
     problems.extend(sources::problems(&root));
-    problems.extend(ceilings::problems(&root, &metadata));
+    problems.extend(ceilings::problems(&root));
     problems.extend(documents::problems(&root));
     problems.extend(manual::problems(&root));
     problems.extend(generate::problems());

@@ -73,7 +73,7 @@ fn describe(binary: &Path) -> Result<String> {
             "System",
             shell(". /etc/os-release; echo $PRETTY_NAME, Linux $(uname -r | cut -d. -f1,2)")?,
         ),
-        ("Engine", shell("dockerd --version | cut -d, -f1")?),
+        ("Engine", format!("Docker {}", smr_integration::DockerVersion::selected()?)),
     ];
     let rows = rows.map(|(name, value)| format!("| {name} | {value} |\n"));
     Ok(format!("| | |\n| --- | --- |\n{}", rows.concat()))

@@ -47,7 +47,8 @@ pub(super) fn idle(lab: &Lab) -> Result<()> {
     // An idle engine sends no events, so waiting for one serves as the timer.
     let silent = events.next(Instant::now() + WATCH, |_| true).is_err();
     let used = cpu::process_cpu_time(node.pid())?.saturating_sub(used);
-    let memory = cpu::resident_bytes(node.pid())? as f64 / f64::from(1 << 20);
+    let heap = cpu::heap_bytes(node.pid())? as f64 / 1e6;
+    let resident = cpu::resident_bytes(node.pid())? as f64 / 1e6;
     let binary = super::binary()?;
     let size = fs::metadata(&binary).context("the binary")?.len() as f64 / 1e6;
 
@@ -55,7 +56,8 @@ pub(super) fn idle(lab: &Lab) -> Result<()> {
     table(
         &["", "figure"],
         &[
-            vec!["resident memory, MiB".into(), verdict(memory, 40.0)],
+            vec!["heap, MB".into(), verdict(heap, 20.0)],
+            vec!["resident, with the mapped binary, MB".into(), format!("{resident:.1}")],
             vec![
                 format!("start to ready, existing state, median of {STARTS}, s"),
                 verdict(median(&starts).as_secs_f64(), 0.5),

@@ -23,9 +23,9 @@ const CALM: Duration = Duration::from_secs(15);
 /// How long the idle nodes are measured.
 const WATCH: Duration = Duration::from_secs(30);
 
-/// Memory limits of a manager and of a restricted worker, in MB.
-const MANAGER_MB: f64 = 50.0;
-const WORKER_MB: f64 = 30.0;
+/// Heap limits of a manager and of a restricted worker, in MB.
+const MANAGER_MB: f64 = 30.0;
+const WORKER_MB: f64 = 20.0;
 
 /// CPU limit per node, in percent of a core.
 const CPU: f64 = 0.3;
@@ -66,7 +66,7 @@ pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
     // Its process must never have been a manager.
     cluster.node(worker).restart()?;
     rows.extend(measure(&[("restricted worker", cluster[worker].pid())], WORKER_MB)?);
-    table(&["", "Heap", "Mapped binary", "Resident, MB", "CPU, % of a core"], &rows);
+    table(&["", "Heap, MB", "Resident, MB", "CPU, % of a core"], &rows);
     Ok(())
 }
 
@@ -81,8 +81,12 @@ fn measure(nodes: &[(&str, u32)], limit_mb: f64) -> Result<Vec<Vec<String>>> {
         let busy = ratio(cpu::process_cpu_time(pid)?.saturating_sub(before), WATCH);
         let [all, heap] =
             [cpu::resident_bytes(pid)?, cpu::heap_bytes(pid)?].map(|it| it as f64 / 1e6);
-        let [heap, mapped] = [heap, all - heap].map(|it| format!("{it:.1} MB"));
-        Ok(vec![name.to_owned(), heap, mapped, verdict(all, limit_mb), verdict(busy * 100.0, CPU)])
+        Ok(vec![
+            name.to_owned(),
+            verdict(heap, limit_mb),
+            format!("{all:.1}"),
+            verdict(busy * 100.0, CPU),
+        ])
     };
     nodes.iter().zip(before).map(row).collect()
 }

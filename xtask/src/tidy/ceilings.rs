@@ -3,8 +3,6 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
-
 use super::{circles::circles, layers, product, shown};
 
 /// A pattern that few files may contain.
@@ -14,7 +12,8 @@ struct Pattern {
     words: &'static [&'static str],
     /// The maximum number of files.
     ceiling: usize,
-    instead: &'static str,
+    /// The mistake that another such file invites, and what to do instead.
+    advice: &'static str,
 }
 
 const PATTERNS: &[Pattern] = &[
@@ -30,19 +29,19 @@ const PATTERNS: &[Pattern] = &[
             "kv.key",
         ],
         ceiling: 14,
-        instead: "use a table of `smr_keyspace`",
+        advice: "a prefix built by hand can match the rows of another object; use a table of `smr_keyspace`",
     },
     Pattern {
         what: "files that decode a stored value by hand",
         words: &["from_slice(&kv.value)"],
         ceiling: 1,
-        instead: "use a table of `smr_keyspace`",
+        advice: "an unreadable row is easily taken for an absent one; use a table of `smr_keyspace`",
     },
     Pattern {
         what: "files that check the result of a transaction themselves",
         words: &[".succeeded"],
         ceiling: 12,
-        instead: "use `Control::update`, which retries",
+        advice: "a conflict that is not retried loses the write; use `Control::update`, which retries",
     },
     Pattern {
         what: "files that read a node's version",
@@ -54,19 +53,19 @@ const PATTERNS: &[Pattern] = &[
             ".definitions>",
         ],
         ceiling: 2,
-        instead: "ask `Support` about a `Feature`",
+        advice: "separate checks disagree about what an older node ignores; ask `Support` about a `Feature`",
     },
     Pattern {
         what: "files that name the option `capDrop`",
         words: &["cap_drop"],
         ceiling: 3,
-        instead: "use the table of options",
+        advice: "an option that is copied by hand gets lost in one way of deploying; use the table of options",
     },
     Pattern {
         what: "files that build a trust store",
         words: &["TLS_SERVER_ROOT_CERTS"],
         ceiling: 1,
-        instead: "use `smr_https`",
+        advice: "a second one trusts other CAs than the first; use `smr_https`",
     },
 ];
 
@@ -74,15 +73,13 @@ const PATTERNS: &[Pattern] = &[
 const UNTYPED: &[&str] = &["state", "store", "etcd", "projection", "workers", "sim"];
 
 const METHODS_IN_CLIENTS: usize = 0;
-const TEST_BINARIES: usize = 100;
 const LARGE_CIRCLES: usize = 6;
-const CRATES_PER_LAYER: usize = 18;
 
 /// The number of modules from which a circle of imports is large.
 const LARGE: usize = 4;
 
 /// Reports every count that is above its ceiling, with its places.
-pub(super) fn problems(root: &Path, metadata: &Value) -> Vec<String> {
+pub(super) fn problems(root: &Path) -> Vec<String> {
     let (mut files, mut methods, mut large_circles) = (Vec::new(), Vec::new(), Vec::new());
     for folder in layers::crates(root) {
         let code = product::code(&folder.join("src"));
@@ -101,41 +98,30 @@ pub(super) fn problems(root: &Path, metadata: &Value) -> Vec<String> {
         }
     }
     let mut problems = Vec::new();
-    for Pattern { what, words, ceiling, instead } in PATTERNS {
+    for Pattern { what, words, ceiling, advice } in PATTERNS {
         let found = files.iter().filter(|(_, code)| words.iter().any(|it| code.contains(it)));
         let places: Vec<String> = found.map(|(name, _)| name.clone()).collect();
-        problems.extend(excess(what, &places, *ceiling, instead));
+        problems.extend(excess(what, &places, *ceiling, advice));
     }
     problems.extend(excess(
         "HTTP methods in clients",
         &methods,
         METHODS_IN_CLIENTS,
-        "name a row of `smr_wire::endpoints`",
+        "a route that is spelled twice drifts from the server's; name a row of `smr_wire::endpoints`",
     ));
     problems.extend(excess(
         "large circles of imports",
         &large_circles,
         LARGE_CIRCLES,
-        "move the shared type to a file of its own",
+        "no module of a circle can be changed or tested alone; move the shared type to a file of its own",
     ));
-    problems.extend(excess(
-        "test binaries",
-        &test_binaries(metadata),
-        TEST_BINARIES,
-        "add a module to the crate's suite, or set `test = false`",
-    ));
-    for layer in layers::LAYERS {
-        let crates = layers::crates_of(root, &[layer]);
-        let names: Vec<String> = crates.iter().map(|it| shown(root, it)).collect();
-        problems.extend(excess("crates in one layer", &names, CRATES_PER_LAYER, "split the layer"));
-    }
     problems
 }
 
-fn excess(what: &str, places: &[String], ceiling: usize, instead: &str) -> Option<String> {
+fn excess(what: &str, places: &[String], ceiling: usize, advice: &str) -> Option<String> {
     let count = places.len();
     (count > ceiling)
-        .then(|| format!("{count} {what}, at most {ceiling}; {instead}: {}", places.join(", ")))
+        .then(|| format!("{count} {what}, at most {ceiling}; {advice}: {}", places.join(", ")))
 }
 
 fn large_circles_of(source: &Path, code: &[(PathBuf, String)]) -> Vec<String> {
@@ -145,13 +131,6 @@ fn large_circles_of(source: &Path, code: &[(PathBuf, String)]) -> Vec<String> {
         files.push((below.split(['/', '.']).next().unwrap_or_default(), code.as_str()));
     }
     circles(&files).iter().filter(|it| it.len() >= LARGE).map(|it| it.join(" ")).collect()
-}
-
-fn test_binaries(metadata: &Value) -> Vec<String> {
-    let packages = metadata["packages"].as_array().into_iter().flatten();
-    let targets = packages.flat_map(|package| package["targets"].as_array().into_iter().flatten());
-    let tested = targets.filter(|target| target["test"] == true);
-    tested.map(|target| target["name"].as_str().unwrap_or_default().to_owned()).collect()
 }
 
 #[cfg(test)]

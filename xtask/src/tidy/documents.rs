@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use super::{files, shown};
 
-/// Maximum number of lines in ARCHITECTURE.md.
+/// A longer ARCHITECTURE.md repeats details of the code, and they go stale there.
 const LINES: usize = 300;
 
 pub(super) fn problems(root: &Path) -> Vec<String> {

@@ -7,7 +7,7 @@ use super::{files, shown};
 /// The page on which every measured figure stands.
 const BENCHMARKS: &str = "docs/dev/benchmarks.md";
 
-/// Maximum number of lines in a guide, which is a page directly in `docs`.
+/// A longer guide (a page directly in `docs`) buries its steps under reference material.
 const GUIDE_LINES: usize = 160;
 
 /// The generated pages among the guides.

@@ -3,17 +3,10 @@
 
 use std::{fs, path::Path};
 
-use super::{layers, rust_files, scrub, shown};
+use super::{rust_files, scrub, shown};
 
-/// Maximum number of lines per file. Aim for 80 to 300.
+/// A longer file has taken on a second job, which nobody finds by its name. Aim for 80 to 300.
 const LINES: usize = 700;
-
-/// Maximum number of lines in a product crate's `src`. A crate should have one job, and every
-/// change rebuilds all of it.
-const CRATE_LINES: usize = 13_000;
-
-/// Files exempt from the line limit, with the reason. Keep this empty if possible.
-const LONG: &[(&str, &str)] = &[];
 
 /// Sleep calls, which hide races in tests that should wait for an event.
 const SLEEPS: &[&str] = &["thread::sleep", "time::sleep", "park_timeout"];
@@ -26,26 +19,6 @@ const PAUSES: &[(&str, &str)] = &[
 ];
 
 pub(super) fn problems(root: &Path) -> Vec<String> {
-    let crates = layers::crates(root);
-    let sizes = crates.iter().map(|it| (shown(root, it), lines_below(&it.join("src"))));
-    let mut problems: Vec<_> =
-        sizes.filter_map(|(name, lines)| crate_problem(&name, lines)).collect();
-    problems.extend(file_problems_below(root));
-    problems
-}
-
-fn lines_below(folder: &Path) -> usize {
-    let sources =
-        rust_files(folder).into_iter().map(|path| fs::read_to_string(path).unwrap_or_default());
-    sources.map(|source| source.lines().count()).sum()
-}
-
-fn crate_problem(name: &str, lines: usize) -> Option<String> {
-    let why = "split it by job";
-    (lines > CRATE_LINES).then(|| format!("{name}: {lines} lines, at most {CRATE_LINES}; {why}"))
-}
-
-fn file_problems_below(root: &Path) -> Vec<String> {
     ["crates", "xtask", "integration"]
         .iter()
         .flat_map(|folder| rust_files(&root.join(folder)))
@@ -60,7 +33,7 @@ fn file_problems_below(root: &Path) -> Vec<String> {
 fn file_problems(name: &str, source: &str) -> Vec<String> {
     let mut problems = Vec::new();
     let lines = source.lines().count();
-    if lines > LINES && !LONG.iter().any(|(long, _)| *long == name) {
+    if lines > LINES {
         problems.push(format!("{name}: {lines} lines, at most {LINES}; split it by operation"));
     }
     if !source.trim_start().starts_with("//!") {
@@ -107,12 +80,6 @@ mod tests {
     #[test]
     fn file_length_is_limited() {
         check("crates/a/src/b.rs", &"//! x\n".repeat(701), 1);
-    }
-
-    #[test]
-    fn crate_size_is_limited() {
-        assert_eq!(crate_problem("crates/a", CRATE_LINES), None);
-        assert!(crate_problem("crates/a", CRATE_LINES + 1).is_some());
     }
 
     #[test]

@@ -1,11 +1,6 @@
 //! Returns memory that the node does not use to the operating system.
 
-use std::{
-    ffi::{c_int, c_void},
-    fs,
-    ops::Range,
-    time::Duration,
-};
+use std::{ffi::c_int, time::Duration};
 
 /// Releasing memory has a small cost whenever it is needed again.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -14,7 +9,6 @@ const INTERVAL: Duration = Duration::from_secs(30);
 unsafe extern "C" {
     safe fn malloc_trim(pad: usize) -> c_int;
     safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
-    fn madvise(address: *mut c_void, length: usize, advice: c_int) -> c_int;
 }
 
 /// Starts a thread that periodically releases free memory. Otherwise glibc keeps most of it, for
@@ -33,48 +27,11 @@ pub(crate) fn start_releasing() {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     mallopt(M_ARENA_MAX, cores.min(8) as c_int);
     let release = || {
-        let constants = constants().unwrap_or_default();
         loop {
             std::thread::sleep(INTERVAL);
             malloc_trim(0);
-            constants.iter().for_each(unmap);
         }
     };
     // The node also works without this thread.
     let _ = std::thread::Builder::new().name("memory".to_owned()).spawn(release);
-}
-
-/// Unmaps the pages of a range. The kernel maps far more of the binary than a node uses, and is slow to
-/// reclaim mapped code. The pages stay in the page cache, so what is needed returns without a read.
-#[expect(unsafe_code, reason = "`madvise` has no safe wrapper")]
-fn unmap(constant: &Constant) {
-    const MADV_DONTNEED: c_int = 4;
-    let start = std::ptr::without_provenance_mut(constant.0.start);
-    // SAFETY: the kernel maps the same content again on the next access.
-    unsafe { madvise(start, constant.0.len(), MADV_DONTNEED) };
-}
-
-/// A read-only mapping of the running binary that equals the file.
-struct Constant(Range<usize>);
-
-/// Returns the binary's code and constants. Relocated data is read-only too, but has private pages.
-fn constants() -> Option<Vec<Constant>> {
-    let (binary, maps) =
-        (fs::read_link("/proc/self/exe").ok()?, fs::read_to_string("/proc/self/smaps").ok()?);
-    let (binary, mut found, mut candidate) = (format!(" {}", binary.to_str()?), Vec::new(), None);
-    for line in maps.lines() {
-        match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [range, "r--p" | "r-xp", ..] if line.ends_with(&binary) => {
-                let (start, end) = range.split_once('-')?;
-                candidate = Some(
-                    usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?,
-                );
-            }
-            ["Anonymous:" | "Swap:", kib, _] if kib != "0" => candidate = None,
-            // The last line of a mapping.
-            ["VmFlags:", ..] => found.extend(candidate.take().map(Constant)),
-            _ => {}
-        }
-    }
-    Some(found)
 }
