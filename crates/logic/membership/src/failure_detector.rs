@@ -27,6 +27,8 @@ pub struct MemberState {
     pub engine_down: bool,
     /// Whether it is a restricted worker.
     pub is_restricted: bool,
+    /// The number of starts that it has registered.
+    pub epoch: u64,
 }
 
 /// A check that the leader runs against other nodes.
@@ -161,11 +163,12 @@ impl FailureDetector {
     /// Sets the members, including the leader, and their stored state.
     pub fn set_members(&mut self, now: Duration, members: &BTreeMap<u64, MemberState>) {
         // The members of the first call joined before this term.
-        let joined_at = (!self.observations.nodes.is_empty()).then_some(now);
+        let started_at = (!self.observations.nodes.is_empty()).then_some(now);
         self.observations.nodes.retain(|id, _| members.contains_key(id));
         for (id, state) in members {
-            let new = || Observation { joined_at, ..Observation::default() };
+            let new = || Observation { started_at, epoch: state.epoch, ..Observation::default() };
             let observation = self.observations.nodes.entry(*id).or_insert_with(new);
+            observation.record_epoch(now, state.epoch);
             observation.health = state.health;
             observation.is_restricted = state.is_restricted;
             observation.down_by_engine = state.down_by_engine;

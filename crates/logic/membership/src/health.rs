@@ -31,8 +31,10 @@ pub struct Observation {
     pub health: Option<Health>,
     /// Whether it is a restricted worker, whose word about other nodes does not count.
     pub is_restricted: bool,
-    /// Time it became a member, if that was in this term.
-    pub joined_at: Option<Duration>,
+    /// The number of starts that it has registered.
+    pub epoch: u64,
+    /// Time it joined or restarted, if that was in this term and it has not responded since.
+    pub started_at: Option<Duration>,
     /// Time of the last successful ping.
     pub last_pong: Option<Duration>,
     /// Current number of consecutive successful pings.
@@ -49,10 +51,23 @@ pub struct Observation {
 }
 
 impl Observation {
+    /// Records the node's epoch.
+    ///
+    /// A node that returns between two pings would be marked down while it already starts its
+    /// containers, and lose them to other nodes. So a registered start ends its silence. Only the
+    /// first one does, or a node in a crash loop would never be marked down.
+    pub fn record_epoch(&mut self, now: Duration, epoch: u64) {
+        if epoch > self.epoch {
+            self.started_at.get_or_insert(now);
+        }
+        self.epoch = epoch;
+    }
+
     /// Records the outcome of a ping sent by the leader.
     pub fn record_ping(&mut self, now: Duration, answered: bool) {
         if answered {
             self.last_pong = Some(now);
+            self.started_at = None;
             self.consecutive_pongs = self.consecutive_pongs.saturating_add(1);
             self.indirect_pings.clear();
         } else {
@@ -335,10 +350,10 @@ impl<'a> HealthEvaluator<'a> {
         }
     }
 
-    /// Returns how long a node has been unresponsive, counted from its join or the start of the term
+    /// Returns how long a node has been unresponsive, counted from its own start or that of the term
     /// if it has not responded since.
     fn silence(&self, observation: &Observation) -> Duration {
-        let since = observation.last_pong.or(observation.joined_at);
+        let since = observation.started_at.or(observation.last_pong);
         match since.filter(|since| *since >= self.seen.leading_since) {
             Some(since) => self.now.saturating_sub(since),
             None => {

@@ -30,6 +30,7 @@ impl Nodes {
             down_by_engine: self.is_down_by_engine(id),
             engine_down: self.is_engine_down(id),
             is_restricted: self.members[&id].restricted,
+            epoch: self.members[&id].epoch,
         };
         self.members.iter().filter(is_monitored).map(|(id, _)| (*id, state_of(*id))).collect()
     }

@@ -94,12 +94,7 @@ impl World {
     fn write(&mut self, node: u64, verdict: Health, cause: Option<DownCause>) {
         self.detector.health_written(node, verdict, cause);
         let down_by_engine = cause == Some(DownCause::Engine);
-        let standing = MemberState {
-            is_restricted: false,
-            health: Some(verdict),
-            down_by_engine,
-            engine_down: false,
-        };
+        let standing = MemberState { health: Some(verdict), down_by_engine, ..self.nodes[&node] };
         self.nodes.insert(node, standing);
     }
 
@@ -127,6 +122,23 @@ fn a_joining_node_is_not_silent_since_the_start_of_the_term() {
         it.seconds(7);
         assert_eq!(it.down(), [new]);
     }
+}
+
+#[test]
+fn a_restart_ends_the_silence_of_a_node_but_a_crash_loop_does_not() {
+    let mut world = World::new(3);
+    world.seconds(10);
+    world.dead.insert(3);
+    world.seconds(3);
+    let mut restart_every_second = |count| {
+        for _ in 0..count {
+            world.nodes.get_mut(&3).unwrap().epoch += 1;
+            world.second();
+        }
+        world.down()
+    };
+    assert!(restart_every_second(4).is_empty());
+    assert_eq!(restart_every_second(2), [3]);
 }
 
 #[test]
