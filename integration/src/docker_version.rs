@@ -12,7 +12,6 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use sha2::{Digest as _, Sha256};
 
 use crate::{
     cache::cached_build,
@@ -21,9 +20,6 @@ use crate::{
 
 /// The environment variable that selects the version for all test hosts.
 const VARIABLE: &str = "SMR_ENGINE";
-
-/// The value that rotates the versions across hosts.
-const IN_TURN: &str = "in-turn";
 
 /// The binaries of the engine and client, by their paths in Debian's packages.
 const PROGRAMS: &[&str] = &[
@@ -63,29 +59,11 @@ impl DockerVersion {
         })
     }
 
-    /// Returns the version for a host of the current test. Rig hosts count from 1; 0 is a
-    /// standalone lab. `None` means the installed Docker.
-    pub(crate) fn of_host(number: u32) -> Result<Option<Self>> {
+    /// Returns the version for hosts that ask for none: `SMR_ENGINE`, or 28, which most users have.
+    pub fn selected() -> Result<Self> {
         match env::var(VARIABLE).as_deref() {
-            Ok(name) if !name.is_empty() && name != IN_TURN => Self::named(name)
-                .with_context(|| format!("`{VARIABLE}` is a version or `{IN_TURN}`"))
-                .map(Some),
-            _ => Ok(test_name().map(|test| Self::in_turn(&test, number))),
-        }
-    }
-
-    /// Picks a version deterministically from the test name, so that adjacent hosts differ.
-    fn in_turn(test: &str, host: u32) -> Self {
-        // A test keeps its versions when it moves to another file or becomes a long one.
-        let parts = test.split("::").skip(1);
-        let parts: Vec<_> = parts.filter(|it| *it != "long" && !it.starts_with("from_")).collect();
-        let digest = Sha256::digest(parts.join("::"));
-        let turn = u32::from(digest[0]) + host;
-        match turn % 3 {
-            0 => Self::V20,
-            1 => Self::V26,
-            _ if (u32::from(digest[1]) + turn / 3).is_multiple_of(2) => Self::V28,
-            _ => Self::V28Containerd,
+            Ok("") | Err(_) => Ok(Self::V28),
+            Ok(name) => Self::named(name).context(VARIABLE),
         }
     }
 
@@ -220,8 +198,6 @@ fn bind_to_libraries(place: &Path, program: &str, last: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]
@@ -231,18 +207,5 @@ mod tests {
         }
         let refused = DockerVersion::named("29").unwrap_err().to_string();
         assert!(refused.contains("`28-containerd`"), "{refused}");
-    }
-
-    #[test]
-    fn three_hosts_of_a_test_have_three_versions() {
-        let mut seen = BTreeSet::new();
-        for test in ["one", "two", "three", "four", "five", "six"] {
-            let hosts =
-                [1, 2, 3].map(|host| DockerVersion::in_turn(&format!("file::{test}"), host));
-            let suites: BTreeSet<_> = hosts.iter().map(|version| version.suite()).collect();
-            assert_eq!(suites.len(), 3, "{test}: {hosts:?}");
-            seen.extend(hosts.map(|version| version.to_string()));
-        }
-        assert_eq!(seen.len(), DockerVersion::ALL.len(), "every version is somewhere: {seen:?}");
     }
 }

@@ -1,10 +1,20 @@
 //! A firewalld for one lab, with its own configuration and D-Bus. The machine's are not touched.
 
-use std::{fs, process::Child, time::Duration};
+use std::{
+    fs,
+    path::PathBuf,
+    process::{Child, Command},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{Lab, wait};
+use crate::{
+    Lab,
+    cache::cached_build,
+    packages::{Source, WorkDir, download, make_merged_usr, unpack},
+    wait,
+};
 
 /// The variable that selects the system bus for firewalld, its client and dockerd.
 pub(crate) const BUS_VARIABLE: &str = "DBUS_SYSTEM_BUS_ADDRESS";
@@ -23,10 +33,26 @@ pub struct Firewalld<'lab> {
 }
 
 impl<'lab> Firewalld<'lab> {
-    /// Returns whether the machine has firewalld. `xtask` does not install it, because the package
-    /// starts a firewall on the machine itself.
-    pub fn is_installed() -> bool {
-        crate::lab::on_path("firewalld")
+    /// Returns the unpacked packages. Installing them would start a firewall on the machine itself.
+    pub fn tree(progress: &dyn Fn(&str)) -> Result<PathBuf> {
+        cached_build("firewalld", "1", "firewalld from its packages", progress, |tree| {
+            let work = WorkDir::create("firewalld")?;
+            let archives = work.0.join("archives");
+            make_merged_usr(tree)?;
+            let packages = download(Source::Machine, &["firewalld"], &archives, &work.0)?;
+            packages.iter().try_for_each(|package| unpack(&archives.join(package), tree))
+        })
+    }
+
+    /// Returns a command in whose `/usr` the unpacked packages fill in what the machine lacks.
+    fn command(&self, program: &str) -> Result<Command> {
+        let script = r#"mount -t overlay -o "lowerdir=/usr:$0/usr" overlay /usr && mount -t tmpfs tmpfs /run && exec "$@""#;
+        let mut command = self.lab.command("unshare");
+        command.args(["--mount", "sh", "-c", script]).arg(Self::tree(&|_| ())?).arg(program);
+        command.env(BUS_VARIABLE, bus_address(self.lab));
+        // Unpacked modules have no bytecode, and that `/usr` is read-only.
+        command.env("PYTHONPYCACHEPREFIX", self.lab.dir().join("pycache"));
+        Ok(command)
     }
 
     /// Starts firewalld with only the cluster's ports open, and restarts the engine so that it
@@ -44,19 +70,15 @@ impl<'lab> Firewalld<'lab> {
         // Kernel modules are shared with the machine, so firewalld must not unload them.
         fs::write(config.join("firewalld.conf"), "DefaultZone=public\nCleanupModulesOnExit=no\n")?;
         lab.stop_dockerd()?;
-        let mut daemon = lab.command("dbus-daemon");
+        let mut daemon = firewalld.command("dbus-daemon")?;
         daemon.args(["--nofork", "--config-file"]).arg(bus);
         firewalld.daemons.push(daemon.spawn().context("cannot run dbus-daemon")?);
         wait("the bus", START, || {
             fs::metadata(lab.dir().join("dbus.sock")).map_err(|error| error.to_string())
         })?;
-        let script = "mount -t tmpfs tmpfs /run && exec firewalld --nofork --nopid --system-config \"$0\" \
-                      --log-target file --log-file \"$0.log\"";
-        let mut daemon = lab.command("unshare");
-        daemon
-            .args(["--mount", "sh", "-c", script])
-            .arg(config)
-            .env(BUS_VARIABLE, bus_address(lab));
+        let mut daemon = firewalld.command("firewalld")?;
+        daemon.args(["--nofork", "--nopid", "--system-config"]).arg(&config);
+        daemon.args(["--log-target", "file", "--log-file"]).arg(config.with_extension("log"));
         firewalld.daemons.push(daemon.spawn().context("cannot run firewalld")?);
         wait("firewalld", START, || {
             firewalld.run("firewall-cmd --state").map_err(|it| it.to_string())
@@ -71,9 +93,7 @@ impl<'lab> Firewalld<'lab> {
 
     /// Runs a shell command in which `firewall-cmd` talks to this daemon, and returns its output.
     pub fn run(&self, script: &str) -> Result<String> {
-        let mut shell = self.lab.command("sh");
-        let output =
-            shell.args(["-c", script]).env(BUS_VARIABLE, bus_address(self.lab)).output()?;
+        let output = self.command("sh")?.args(["-c", script]).output()?;
         ensure!(output.status.success(), "`{script}` failed: {output:?}");
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }

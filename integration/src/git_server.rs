@@ -51,13 +51,7 @@ impl<'l> GitServer<'l> {
     /// # Panics
     /// If the servers fail to start although the prerequisites are met.
     pub fn require(dir: &Path, launch: &'l Launcher<'l>) -> Option<Self> {
-        let path = std::env::var("PATH").unwrap_or_default();
-        let places = || path.split(':').chain(["/usr/sbin", "/sbin"]);
-        let found = |program: &str| places().any(|dir| Path::new(dir).join(program).exists());
-        if let Some(missing) = PROGRAMS.iter().find(|program| !found(program)) {
-            let reason = format!("a Git server needs `{missing}`; see CONTRIBUTING.md");
-            assert!(std::env::var_os("SMR_LAB").is_none_or(|v| v != "required"), "{reason}");
-            eprintln!("skipped: {reason}");
+        if !smr_testkit::require_programs(PROGRAMS) {
             return None;
         }
         Some(

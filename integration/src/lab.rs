@@ -7,7 +7,6 @@
 use std::{
     ffi::OsStr,
     fs,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::{
@@ -63,7 +62,7 @@ impl Lab {
 
     /// Starts a lab with the busybox image, tagged `busybox:latest` and `smr-examples/busybox:1`.
     pub fn start() -> Result<Self> {
-        Self::start_with(0, |_| Ok(()))
+        Self::start_with(|_| Ok(()))
     }
 
     /// Like [`start`](Self::start), with a specific Docker version, for version-specific behavior.
@@ -84,10 +83,10 @@ impl Lab {
         Ok(lab)
     }
 
-    /// Like [`start`](Self::start), for the rig host with this number. `wire` is called with the
+    /// Like [`start`](Self::start), for a host of a rig. `wire` is called with the
     /// PID of the namespace holder before the engine starts, to connect the network.
-    pub(crate) fn start_with(number: u32, wire: impl FnOnce(u32) -> Result<()>) -> Result<Self> {
-        Self::start_in(DockerVersion::of_host(number)?, &[], wire)
+    pub(crate) fn start_with(wire: impl FnOnce(u32) -> Result<()>) -> Result<Self> {
+        Self::start_in(Some(DockerVersion::selected()?), &[], wire)
     }
 
     pub(crate) fn start_in(
@@ -320,15 +319,12 @@ impl Lab {
     /// Returns whether this machine has the binaries and privileges for a lab, plus the binaries in
     /// `more`. If not, prints the reason, or panics with `SMR_LAB=required`.
     pub fn is_supported(more: &[&str]) -> bool {
-        let mut missing = missing();
-        missing.extend(more.iter().filter(|program| !on_path(program)).map(|p| format!("`{p}`")));
-        if missing.is_empty() {
-            return true;
+        // `cargo xtask test` sets this after it has tried to start one.
+        if std::env::var_os("SMR_NO_ENGINE").is_some() {
+            smr_testkit::skip("needs a Docker engine");
+            return false;
         }
-        let reason = format!("a lab needs {}; see CONTRIBUTING.md", missing.join(", "));
-        assert!(std::env::var_os("SMR_LAB").is_none_or(|v| v != "required"), "{reason}");
-        eprintln!("skipped: {reason}");
-        false
+        smr_testkit::require_root() && smr_testkit::require_programs(&[PROGRAMS, more].concat())
     }
 
     fn running(&self) -> MutexGuard<'_, Option<Child>> {
@@ -375,23 +371,6 @@ pub fn in_namespace(holder: u32, program: impl AsRef<OsStr>) -> Command {
         .arg(program)
         .stdin(Stdio::null());
     command
-}
-
-/// Lists the lab prerequisites that this machine lacks.
-fn missing() -> Vec<String> {
-    let mut missing = Vec::new();
-    let root = fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0);
-    if !root {
-        missing.push("root".to_owned());
-    }
-    let absent = PROGRAMS.iter().filter(|program| !on_path(program));
-    missing.extend(absent.map(|program| format!("`{program}`")));
-    missing
-}
-
-pub(crate) fn on_path(program: &str) -> bool {
-    let path = std::env::var("PATH").unwrap_or_default();
-    path.split(':').any(|folder| Path::new(folder).join(program).exists())
 }
 
 /// Starts a process that only holds a network namespace.

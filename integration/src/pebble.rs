@@ -72,13 +72,7 @@ impl<'l> Pebble<'l> {
     /// # Panics
     /// If the servers fail to start although the prerequisites are met.
     pub fn require(dir: &Path, launch: &'l Launcher<'l>, options: &PebbleOptions) -> Option<Self> {
-        let path = std::env::var("PATH").unwrap_or_default();
-        let exists =
-            |program: &str| path.split(':').any(|dir| Path::new(dir).join(program).exists());
-        if let Some(missing) = PROGRAMS.iter().find(|program| !exists(program)) {
-            let reason = format!("an ACME server needs `{missing}`; see CONTRIBUTING.md");
-            assert!(std::env::var_os("SMR_LAB").is_none_or(|v| v != "required"), "{reason}");
-            eprintln!("skipped: {reason}");
+        if !smr_testkit::require_programs(PROGRAMS) {
             return None;
         }
         let started = Self::start(&dir.join("pebble"), launch, options);

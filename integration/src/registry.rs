@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::Write as _,
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -40,13 +40,7 @@ impl<'lab> Registry<'lab> {
     /// # Panics
     /// If the registry fails to start although the prerequisites are met.
     pub fn require(lab: &'lab Lab, user: Option<(&str, &str)>) -> Option<Self> {
-        let path = std::env::var("PATH").unwrap_or_default();
-        let found =
-            |program: &str| path.split(':').any(|dir| Path::new(dir).join(program).exists());
-        if let Some(missing) = PROGRAMS.iter().find(|program| !found(program)) {
-            let reason = format!("a registry needs `{missing}`; see CONTRIBUTING.md");
-            assert!(std::env::var_os("SMR_LAB").is_none_or(|v| v != "required"), "{reason}");
-            eprintln!("skipped: {reason}");
+        if !smr_testkit::require_programs(PROGRAMS) {
             return None;
         }
         Some(

@@ -122,7 +122,7 @@ impl Rig {
         let switch = Switch::start()?;
         // Start them on this thread: child processes die with the thread that spawned them.
         let host = |number| {
-            let lab = Lab::start_with(number, |holder| switch.plug(number, holder))?;
+            let lab = Lab::start_with(|holder| switch.plug(number, holder))?;
             Ok(Host { number, lab })
         };
         let hosts = (1..=hosts).map(host).collect::<Result<_>>()?;

@@ -188,18 +188,7 @@ impl Drop for Vm {
 /// Returns whether the binaries exist and `prepare` succeeds. If not, prints the reason, or panics
 /// with `SMR_LAB=required`.
 fn possible(programs: &[&str], prepare: impl FnOnce() -> Result<()>) -> bool {
-    let path = std::env::var("PATH").unwrap_or_default();
-    let has = |program: &str| path.split(':').any(|it| Path::new(it).join(program).exists());
-    let reason = match programs.iter().find(|program| !has(program)) {
-        Some(program) => format!("a machine of its own needs `{program}`; see CONTRIBUTING.md"),
-        None => match prepare() {
-            Ok(()) => return true,
-            Err(error) => format!("a machine of its own cannot be prepared: {error:#}"),
-        },
-    };
-    assert!(std::env::var_os("SMR_LAB").is_none_or(|it| it != "required"), "{reason}");
-    eprintln!("skipped: {reason}");
-    false
+    smr_testkit::require_programs(programs) && smr_testkit::require(prepare()).is_some()
 }
 
 /// Creates the machine's directory, which is removed with the rig.

@@ -85,42 +85,37 @@ fn wait_for_row(node: &Node, replica: &str, state: &str) {
     .unwrap();
 }
 
-mod long {
-    use super::*;
+#[test]
+fn every_acknowledged_object_survives_kills_in_a_stream_of_applies() {
+    let Some(lab) = Lab::require() else { return };
+    let kills = smr_testkit::size(15, 100);
+    let mut node = Node::start(&lab, "").unwrap();
+    let client = (*node).clone();
+    let (acknowledge, acknowledged) = mpsc::channel();
+    let (end, ended) = mpsc::channel::<()>();
+    let writer = thread::spawn(move || write_until(&client, &ended, &acknowledge));
 
-    /// `SMR_KILLS` sets the number of kills; the default is the number that the product promises.
-    #[test]
-    fn every_acknowledged_object_survives_kills_in_a_stream_of_applies() {
-        let Some(lab) = Lab::require() else { return };
-        let kills = std::env::var("SMR_KILLS").ok().and_then(|it| it.parse().ok()).unwrap_or(100);
-        let mut node = Node::start(&lab, "").unwrap();
-        let client = (*node).clone();
-        let (acknowledge, acknowledged) = mpsc::channel();
-        let (end, ended) = mpsc::channel::<()>();
-        let writer = thread::spawn(move || write_until(&client, &ended, &acknowledge));
-
-        let mut names = Vec::new();
-        for kill in 0..kills {
-            // Kill the node with a write in progress, at a point that varies between rounds.
-            for _ in 0..=kill % 4 {
-                names.push(acknowledged.recv_timeout(LIMIT).unwrap());
-            }
-            node.kill().unwrap();
-            node.restart().unwrap();
+    let mut names = Vec::new();
+    for kill in 0..kills {
+        // Kill the node with a write in progress, at a point that varies between rounds.
+        for _ in 0..=kill % 4 {
+            names.push(acknowledged.recv_timeout(LIMIT).unwrap());
         }
-        drop(end);
-        writer.join().unwrap();
-        names.extend(acknowledged.try_iter());
-
-        let stored = node.ok(&["list", "configuration", "--output", "name"]).unwrap();
-        let lost: Vec<_> =
-            names.iter().filter(|name| !stored.lines().any(|line| line.ends_with(*name))).collect();
-        assert!(
-            lost.is_empty(),
-            "{} of {} acknowledged objects lost: {lost:?}",
-            lost.len(),
-            names.len()
-        );
-        assert!(names.len() >= kills, "{} acknowledged in {kills} rounds", names.len());
+        node.kill().unwrap();
+        node.restart().unwrap();
     }
+    drop(end);
+    writer.join().unwrap();
+    names.extend(acknowledged.try_iter());
+
+    let stored = node.ok(&["list", "configuration", "--output", "name"]).unwrap();
+    let lost: Vec<_> =
+        names.iter().filter(|name| !stored.lines().any(|line| line.ends_with(*name))).collect();
+    assert!(
+        lost.is_empty(),
+        "{} of {} acknowledged objects lost: {lost:?}",
+        lost.len(),
+        names.len()
+    );
+    assert!(names.len() >= kills, "{} acknowledged in {kills} rounds", names.len());
 }

@@ -112,51 +112,47 @@ fn count(messages: &[Value], list: &str, object: &str) -> usize {
     alerts.filter(|it| it["object"].as_str().is_some_and(|name| name.starts_with(object))).count()
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn a_new_leader_resolves_an_alert_that_the_lost_one_fired() {
-        const PORT: u16 = 9999;
-        let Some(rig) = Rig::require(3) else { return };
-        let address = format!("{}:{PORT}", rig.hosts()[0].address());
-        let config = format!(
-            "[alerts]\nafter = \"1s\"\nwaiting = \"1s\"\nquiet = \"2s\"\n\
-         [alerts.receivers.ops]\ntype = \"webhook\"\nurl = \"http://{address}/\"\n"
-        );
-        let mut cluster = Cluster::form(&rig, &config).unwrap();
-        cluster.wait_voters(3).unwrap();
-        let (_, received) = receiver(&cluster[1], &address);
-        let leader = cluster.leader(1).unwrap();
-        let other = leader % 3 + 1;
-        let output = cluster[other].ok(&["alerts", "test"]).unwrap();
-        assert!(output.contains("responded with 200 OK"), "the leader is asked: {output}");
-        let mut messages = vec![received.recv_timeout(LIMIT).unwrap()];
-        let web = cluster[other].file("web.yaml", WEB).unwrap();
-        cluster[other].ok(&["apply", &web]).unwrap();
-        while count(&messages, "begun", "containers/shop/") == 0 {
-            messages.push(received.recv_timeout(LIMIT).unwrap());
-        }
-        // If the leader failed before recording the notification, its successor would send it again.
-        wait("the message to be noted", LIMIT, || {
-            let text = cluster[other].ok(&["alerts", "--output", "json"]);
-            let list = text.map_err(|error| format!("{error:#}"))?;
-            let alerts: Value = serde_json::from_str(&list).unwrap_or_default();
-            let state = &alerts["items"][0]["told"]["ops"]["state"];
-            if state == "begin" { Ok(()) } else { Err(list) }
-        })
-        .unwrap();
-        cluster.node(leader).kill().unwrap();
-        while count(&messages, "begun", "node/") == 0 {
-            messages.push(received.recv_timeout(LIMIT).unwrap());
-        }
-        let late = cluster[other].file("late.yaml", LATE).unwrap();
-        cluster[other].ok(&["apply", &late]).unwrap();
-        while count(&messages, "ended", "containers/shop/") == 0 {
-            messages.push(received.recv_timeout(LIMIT).unwrap());
-        }
-        assert_eq!(count(&messages, "begun", "containers/shop/"), 1, "{messages:?}");
-        assert_eq!(count(&messages, "begun", "node/"), 1, "{messages:?}");
-        assert_ne!(messages.first().unwrap()["node"], messages.last().unwrap()["node"]);
+#[test]
+fn a_new_leader_resolves_an_alert_that_the_lost_one_fired() {
+    const PORT: u16 = 9999;
+    let Some(rig) = Rig::require(3) else { return };
+    let address = format!("{}:{PORT}", rig.hosts()[0].address());
+    let config = format!(
+        "[alerts]\nafter = \"1s\"\nwaiting = \"1s\"\nquiet = \"2s\"\n\
+     [alerts.receivers.ops]\ntype = \"webhook\"\nurl = \"http://{address}/\"\n"
+    );
+    let mut cluster = Cluster::form(&rig, &config).unwrap();
+    cluster.wait_voters(3).unwrap();
+    let (_, received) = receiver(&cluster[1], &address);
+    let leader = cluster.leader(1).unwrap();
+    let other = leader % 3 + 1;
+    let output = cluster[other].ok(&["alerts", "test"]).unwrap();
+    assert!(output.contains("responded with 200 OK"), "the leader is asked: {output}");
+    let mut messages = vec![received.recv_timeout(LIMIT).unwrap()];
+    let web = cluster[other].file("web.yaml", WEB).unwrap();
+    cluster[other].ok(&["apply", &web]).unwrap();
+    while count(&messages, "begun", "containers/shop/") == 0 {
+        messages.push(received.recv_timeout(LIMIT).unwrap());
     }
+    // If the leader failed before recording the notification, its successor would send it again.
+    wait("the message to be noted", LIMIT, || {
+        let text = cluster[other].ok(&["alerts", "--output", "json"]);
+        let list = text.map_err(|error| format!("{error:#}"))?;
+        let alerts: Value = serde_json::from_str(&list).unwrap_or_default();
+        let state = &alerts["items"][0]["told"]["ops"]["state"];
+        if state == "begin" { Ok(()) } else { Err(list) }
+    })
+    .unwrap();
+    cluster.node(leader).kill().unwrap();
+    while count(&messages, "begun", "node/") == 0 {
+        messages.push(received.recv_timeout(LIMIT).unwrap());
+    }
+    let late = cluster[other].file("late.yaml", LATE).unwrap();
+    cluster[other].ok(&["apply", &late]).unwrap();
+    while count(&messages, "ended", "containers/shop/") == 0 {
+        messages.push(received.recv_timeout(LIMIT).unwrap());
+    }
+    assert_eq!(count(&messages, "begun", "containers/shop/"), 1, "{messages:?}");
+    assert_eq!(count(&messages, "begun", "node/"), 1, "{messages:?}");
+    assert_ne!(messages.first().unwrap()["node"], messages.last().unwrap()["node"]);
 }

@@ -5,21 +5,25 @@ mod faults;
 mod reports;
 mod ways;
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
-use smr_integration::{BackupServer, Client, Lab, Node, wait};
+use smr_integration::{BackupServer, Client, Lab, Node, smr_binary, wait};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Starts a node with the target `ops/offsite`, whose server is on the same host.
 fn start(lab: &Lab) -> Result<(Node<'_>, BackupServer)> {
+    start_binary(lab, &smr_binary()?)
+}
+
+fn start_binary<'lab>(lab: &'lab Lab, binary: &Path) -> Result<(Node<'lab>, BackupServer)> {
     BackupServer::install_restic(lab)?;
     let bridge = lab.docker().call("GET", "/networks/bridge", None)?;
     let subnet = bridge["IPAM"]["Config"][0]["Subnet"].as_str().context("the bridge's subnet")?;
     let server = BackupServer::start(lab.namespace(), &subnet.replace("0/16", "1"), lab.dir())?;
-    let node = Node::start(lab, "[alerts]\nafter = \"1s\"\n")?;
+    let node = Node::start_binary(lab, binary, "[alerts]\nafter = \"1s\"\n")?;
     node.apply(&server.target(""))?;
     Ok((node, server))
 }
@@ -144,4 +148,27 @@ fn a_mistake_is_refused_at_the_apply_or_reported_at_once() -> Result<()> {
     wait_output(&node, &["alerts", "-o", "json"], "password does not open", true)?;
     node.apply(&server.target(""))?;
     wait_output(&node, &["alerts"], "volume.snapshots", false)
+}
+
+mod from_6f08f85 {
+    use super::*;
+
+    #[test]
+    fn a_backup_of_the_release_is_restored_after_an_upgrade() -> Result<()> {
+        let Some(lab) = Lab::require() else { return Ok(()) };
+        let (mut node, _server) =
+            start_binary(&lab, &smr_integration::released_binary("6f08f85")?)?;
+        node.apply(&files(""))?;
+        let replica = "shop/shop-files-1";
+        sh(&node, replica, "echo released > /data/file")?;
+        operate(&node, "backup", "shop/files", &[])?;
+        node.stop()?;
+        node.install_private_binary(&smr_binary()?)?;
+        node.restart()?;
+        operate(&node, "check", "shop/files", &[])?;
+        sh(&node, replica, "rm /data/file")?;
+        operate(&node, "restore", "shop/files", &["--yes"])?;
+        assert_eq!(sh(&node, replica, "cat /data/file")?, "released\n");
+        Ok(())
+    }
 }

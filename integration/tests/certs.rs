@@ -173,89 +173,85 @@ fn an_imported_context_works_while_its_node_is_down() {
     assert!(is_ok && notes.contains(&format!("https://{api} is not responding; using")), "{notes}");
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn certificates_of_nodes_are_renewed_while_they_run() {
-        let Some(rig) = Rig::require(3) else { return };
-        let short = "[certificates]\nnode = \"1h\"\n";
-        let mut cluster = Cluster::prepare(&rig, short).unwrap();
-        let minutes = |minutes: i64| minutes * 60;
-        for number in 1..=3 {
-            cluster.node(number).set_clock(minutes(-50)).unwrap();
-        }
-        cluster.bootstrap().unwrap();
-        for number in 2..=3 {
-            cluster.node(number).restart().unwrap();
-        }
-        cluster.wait_ready().unwrap();
-        let before = with_three(&cluster);
-        let soon = Timestamp::now() + SignedDuration::from_mins(15);
-        assert!(ends(&cluster).iter().all(|end| *end < soon), "{:?}", ends(&cluster));
-        let pids: Vec<u32> = cluster.nodes().iter().map(Node::pid).collect();
-
-        // Ten minutes of the one-hour lifetime remain.
-        for node in cluster.nodes() {
-            node.move_clock(0).unwrap();
-        }
-        wait("new certificates", LIMIT, || {
-            let ends = ends(&cluster);
-            if ends.iter().all(|end| *end > soon) { Ok(()) } else { Err(format!("{ends:?}")) }
-        })
-        .unwrap();
-        // The previous certificates have expired; new connections see the renewed ones.
-        for node in cluster.nodes() {
-            node.move_clock(minutes(20)).unwrap();
-        }
-        assert_eq!(cluster.nodes().iter().map(Node::pid).collect::<Vec<_>>(), pids, "no restart");
-        cluster.node(3).restart().unwrap();
-        if let Err(error) = cluster.wait_ready() {
-            let logs: Vec<String> = cluster.nodes().iter().map(|node| node.log()).collect();
-            panic!("{error:#}\n{}", logs.join("\n---\n"));
-        }
-        cluster[3].apply(&THREE.replace("sleepers", "others")).unwrap();
-        let kept = ids(&cluster);
-        assert!(before.iter().all(|it| kept.contains(it)), "{kept:?}");
+#[test]
+fn certificates_of_nodes_are_renewed_while_they_run() {
+    let Some(rig) = Rig::require(3) else { return };
+    let short = "[certificates]\nnode = \"1h\"\n";
+    let mut cluster = Cluster::prepare(&rig, short).unwrap();
+    let minutes = |minutes: i64| minutes * 60;
+    for number in 1..=3 {
+        cluster.node(number).set_clock(minutes(-50)).unwrap();
     }
-
-    #[test]
-    fn the_ca_is_rotated_while_everything_runs() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        let before = with_three(&cluster);
-        add_user(&cluster, "bob", "viewer");
-        let leader = cluster.leader(1).unwrap();
-        let term = cluster.status(1).unwrap()["term"].clone();
-
-        // The rotation stops before it would lock users out.
-        let refused = cluster[1].smrctl(&["cert", "rotate-ca"]).unwrap();
-        assert_eq!(refused.code, 1, "{refused:?}");
-        assert!(refused.stderr.contains("bob"), "{refused:?}");
-        // A user created during the rotation gets a certificate from the new CA.
-        add_user(&cluster, "eve", "viewer");
-        cluster[1].ok(&["cert", "rotate-ca", "finish", "--force"]).unwrap();
-        wait("the old authority to be refused", LIMIT, || {
-            let output = cluster[2].smrctl(&["--context", "bob", "ps"]).unwrap();
-            if output.code == 0 { Err(format!("{output:?}")) } else { Ok(()) }
-        })
-        .unwrap();
-        for node in cluster.nodes() {
-            node.ok(&["--context", "eve", "ps"]).unwrap();
-            node.ok(&["ps"]).unwrap();
-        }
-        cluster.wait_ready().unwrap();
-        assert_eq!(ids(&cluster), before, "no container was touched");
-        assert_eq!(cluster.leader(1).unwrap(), leader);
-        assert_eq!(cluster.status(1).unwrap()["term"], term);
-        // A restarted node has only the new CA.
-        let other = leader % 3 + 1;
-        cluster.node(other).restart().unwrap();
-        cluster.wait_ready().unwrap();
-        cluster[other].apply(&THREE.replace("sleepers", "more")).unwrap();
-        cluster.wait_running("three more", "three-more-", LIMIT, |found| found.len() == 3).unwrap();
-        let kept = ids(&cluster);
-        assert!(before.iter().all(|it| kept.contains(it)), "{kept:?}");
-        a_node_that_was_off_learns_the_next_one(&mut cluster);
+    cluster.bootstrap().unwrap();
+    for number in 2..=3 {
+        cluster.node(number).restart().unwrap();
     }
+    cluster.wait_ready().unwrap();
+    let before = with_three(&cluster);
+    let soon = Timestamp::now() + SignedDuration::from_mins(15);
+    assert!(ends(&cluster).iter().all(|end| *end < soon), "{:?}", ends(&cluster));
+    let pids: Vec<u32> = cluster.nodes().iter().map(Node::pid).collect();
+
+    // Ten minutes of the one-hour lifetime remain.
+    for node in cluster.nodes() {
+        node.move_clock(0).unwrap();
+    }
+    wait("new certificates", LIMIT, || {
+        let ends = ends(&cluster);
+        if ends.iter().all(|end| *end > soon) { Ok(()) } else { Err(format!("{ends:?}")) }
+    })
+    .unwrap();
+    // The previous certificates have expired; new connections see the renewed ones.
+    for node in cluster.nodes() {
+        node.move_clock(minutes(20)).unwrap();
+    }
+    assert_eq!(cluster.nodes().iter().map(Node::pid).collect::<Vec<_>>(), pids, "no restart");
+    cluster.node(3).restart().unwrap();
+    if let Err(error) = cluster.wait_ready() {
+        let logs: Vec<String> = cluster.nodes().iter().map(|node| node.log()).collect();
+        panic!("{error:#}\n{}", logs.join("\n---\n"));
+    }
+    cluster[3].apply(&THREE.replace("sleepers", "others")).unwrap();
+    let kept = ids(&cluster);
+    assert!(before.iter().all(|it| kept.contains(it)), "{kept:?}");
+}
+
+#[test]
+fn the_ca_is_rotated_while_everything_runs() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    let before = with_three(&cluster);
+    add_user(&cluster, "bob", "viewer");
+    let leader = cluster.leader(1).unwrap();
+    let term = cluster.status(1).unwrap()["term"].clone();
+
+    // The rotation stops before it would lock users out.
+    let refused = cluster[1].smrctl(&["cert", "rotate-ca"]).unwrap();
+    assert_eq!(refused.code, 1, "{refused:?}");
+    assert!(refused.stderr.contains("bob"), "{refused:?}");
+    // A user created during the rotation gets a certificate from the new CA.
+    add_user(&cluster, "eve", "viewer");
+    cluster[1].ok(&["cert", "rotate-ca", "finish", "--force"]).unwrap();
+    wait("the old authority to be refused", LIMIT, || {
+        let output = cluster[2].smrctl(&["--context", "bob", "ps"]).unwrap();
+        if output.code == 0 { Err(format!("{output:?}")) } else { Ok(()) }
+    })
+    .unwrap();
+    for node in cluster.nodes() {
+        node.ok(&["--context", "eve", "ps"]).unwrap();
+        node.ok(&["ps"]).unwrap();
+    }
+    cluster.wait_ready().unwrap();
+    assert_eq!(ids(&cluster), before, "no container was touched");
+    assert_eq!(cluster.leader(1).unwrap(), leader);
+    assert_eq!(cluster.status(1).unwrap()["term"], term);
+    // A restarted node has only the new CA.
+    let other = leader % 3 + 1;
+    cluster.node(other).restart().unwrap();
+    cluster.wait_ready().unwrap();
+    cluster[other].apply(&THREE.replace("sleepers", "more")).unwrap();
+    cluster.wait_running("three more", "three-more-", LIMIT, |found| found.len() == 3).unwrap();
+    let kept = ids(&cluster);
+    assert!(before.iter().all(|it| kept.contains(it)), "{kept:?}");
+    a_node_that_was_off_learns_the_next_one(&mut cluster);
 }

@@ -96,108 +96,100 @@ fn a_drained_node_is_evacuated_and_a_removed_one_is_refused() {
     assert!(output.contains("removed from the cluster"), "{output}");
 }
 
-mod long {
-    use super::*;
+#[test]
+fn a_node_that_was_removed_while_it_was_off_drops_its_state() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    cluster[1].apply(&busybox(6, "spread: {spread: uniform}")).unwrap();
+    cluster.wait_running("six", "example-", LIMIT, |found| found.len() == 6).unwrap();
+    cluster.node(3).kill().unwrap();
+    assert_eq!(cluster[3].containers("example-").unwrap().len(), 2);
+    cluster[1].ok(&["node", "rm", "n3", "--force"]).unwrap();
+    let elsewhere = |found: &[(String, u32)]| found.iter().filter(|(_, at)| *at != 3).count() == 6;
+    cluster.wait_running("six on hosts 1 and 2", "example-", LIMIT, elsewhere).unwrap();
+    assert_eq!(cluster[3].containers("example-").unwrap().len(), 2, "nobody could tell it");
 
-    #[test]
-    fn a_node_that_was_removed_while_it_was_off_drops_its_state() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        cluster.wait_voters(3).unwrap();
-        cluster[1].apply(&busybox(6, "spread: {spread: uniform}")).unwrap();
-        cluster.wait_running("six", "example-", LIMIT, |found| found.len() == 6).unwrap();
-        cluster.node(3).kill().unwrap();
-        assert_eq!(cluster[3].containers("example-").unwrap().len(), 2);
-        cluster[1].ok(&["node", "rm", "n3", "--force"]).unwrap();
-        let elsewhere =
-            |found: &[(String, u32)]| found.iter().filter(|(_, at)| *at != 3).count() == 6;
-        cluster.wait_running("six on hosts 1 and 2", "example-", LIMIT, elsewhere).unwrap();
-        assert_eq!(cluster[3].containers("example-").unwrap().len(), 2, "nobody could tell it");
+    let outcome = cluster.node(3).restart();
+    let output = format!("{:#}", outcome.unwrap_err());
+    assert!(output.contains("removed from the cluster"), "{output}");
+    let log = cluster[3].log();
+    assert!(log.contains("its containers were removed and its volumes kept"), "{log}");
+    assert_eq!(cluster[3].containers("example-").unwrap(), []);
+    cluster.wait_running("six, each once", "example-", LIMIT, |found| found.len() == 6).unwrap();
+}
 
-        let outcome = cluster.node(3).restart();
-        let output = format!("{:#}", outcome.unwrap_err());
-        assert!(output.contains("removed from the cluster"), "{output}");
-        let log = cluster[3].log();
-        assert!(log.contains("its containers were removed and its volumes kept"), "{log}");
-        assert_eq!(cluster[3].containers("example-").unwrap(), []);
-        cluster
-            .wait_running("six, each once", "example-", LIMIT, |found| found.len() == 6)
-            .unwrap();
-    }
-
-    #[test]
-    fn a_drain_leaves_a_database_running_where_its_data_are() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        cluster[1].apply(&busybox(3, "spread: {spread: uniform}")).unwrap();
-        let database = busybox(1, "volumes: [{type: volume, name: data, mountPoint: /data}]");
-        cluster[3].apply(&database.replace("name: busybox}", "name: db}")).unwrap();
-        let there = |host: u32| {
-            move |found: &[(String, u32)]| {
-                let db = found.iter().find(|(name, _)| name == "example-db-1");
-                found.len() == 4 && db.is_some_and(|(_, at)| *at == host)
-            }
-        };
-        cluster.wait_running("a database on host 3", "example-", LIMIT, there(3)).unwrap();
-
-        let output = cluster[1].smrctl(&["node", "drain", "n3", "--wait"]).unwrap();
-        assert_eq!(output.code, 0, "{}", output.stderr);
-        let names =
-            output.stderr.contains("example-db-1") && output.stderr.contains("no other node fits");
-        assert!(names, "{}", output.stderr);
-        let left = cluster[3].containers("example-").unwrap();
-        assert_eq!(left.len(), 1, "only the database is left: {left:?}");
-        cluster.wait_running("the database as before", "example-", LIMIT, there(3)).unwrap();
-        cluster[1].ok(&["events", "--wait", "drain_success", "--node", "n3"]).unwrap();
-
-        // `--stop`, used before a power-off, also stops the database. It starts again once the node is
-        // uncordoned.
-        cluster[1].ok(&["node", "drain", "n3", "--stop", "--wait"]).unwrap();
-        assert_eq!(cluster[3].containers("example-").unwrap(), []);
-        cluster[1].ok(&["node", "uncordon", "n3"]).unwrap();
-        cluster.wait_running("the database again", "example-", LIMIT, there(3)).unwrap();
-    }
-
-    #[test]
-    fn five_nodes_join_at_once_and_agree() {
-        let Some(rig) = Rig::require(5) else { return };
-        let cluster = Cluster::form_at_once(&rig, "").unwrap();
-        let mut tables: Vec<String> = Vec::new();
-        for node in cluster.nodes() {
-            tables.push(node.ok(&["cluster", "status", "--output", "json"]).unwrap());
+#[test]
+fn a_drain_leaves_a_database_running_where_its_data_are() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    cluster[1].apply(&busybox(3, "spread: {spread: uniform}")).unwrap();
+    let database = busybox(1, "volumes: [{type: volume, name: data, mountPoint: /data}]");
+    cluster[3].apply(&database.replace("name: busybox}", "name: db}")).unwrap();
+    let there = |host: u32| {
+        move |found: &[(String, u32)]| {
+            let db = found.iter().find(|(name, _)| name == "example-db-1");
+            found.len() == 4 && db.is_some_and(|(_, at)| *at == host)
         }
-        for table in tables {
-            let status: serde_json::Value = serde_json::from_str(&table).unwrap();
-            assert_eq!(status["members"].as_array().unwrap().len(), 5, "{table}");
-        }
-        wait("five voters", LIMIT, || {
-            let text = cluster[2].ok(&["cluster", "status", "--output", "json"]);
-            let text = text.map_err(|error| format!("{error:#}"))?;
-            let status: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-            let voters = status["voters"].as_array().map_or(0, Vec::len);
-            if voters == 5 { Ok(()) } else { Err(text) }
-        })
-        .unwrap();
-    }
+    };
+    cluster.wait_running("a database on host 3", "example-", LIMIT, there(3)).unwrap();
 
-    #[test]
-    fn replicas_are_rebalanced_continuously_if_enabled() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let settings = ["cluster", "settings", "rebalance=continuous", "moves_per_minute=600"];
-        cluster[1].ok(&settings).unwrap();
-        cluster[1].ok(&["node", "pause", "n3"]).unwrap();
-        cluster[1].apply(&busybox(6, "placement: {strategy: spread}")).unwrap();
-        let six =
-            |found: &[(String, u32)]| found.len() == 6 && found.iter().all(|(_, at)| *at != 3);
-        let before = cluster.wait_running("six on hosts 1 and 2", "example-", LIMIT, six).unwrap();
-        cluster[1].ok(&["node", "activate", "n3"]).unwrap();
-        let even = |found: &[(String, u32)]| {
-            let on = |host: u32| found.iter().filter(|(_, at)| *at == host).count();
-            found.len() == 6 && (1..=3).all(|host| on(host) == 2)
-        };
-        let after = cluster.wait_running("two on each host", "example-", LIMIT, even).unwrap();
-        let moved = before.iter().filter(|it| !after.contains(it)).count();
-        assert_eq!(moved, 2, "no more than had to: {before:?}, {after:?}");
+    let output = cluster[1].smrctl(&["node", "drain", "n3", "--wait"]).unwrap();
+    assert_eq!(output.code, 0, "{}", output.stderr);
+    let names =
+        output.stderr.contains("example-db-1") && output.stderr.contains("no other node fits");
+    assert!(names, "{}", output.stderr);
+    let left = cluster[3].containers("example-").unwrap();
+    assert_eq!(left.len(), 1, "only the database is left: {left:?}");
+    cluster.wait_running("the database as before", "example-", LIMIT, there(3)).unwrap();
+    cluster[1].ok(&["events", "--wait", "drain_success", "--node", "n3"]).unwrap();
+
+    // `--stop`, used before a power-off, also stops the database. It starts again once the node is
+    // uncordoned.
+    cluster[1].ok(&["node", "drain", "n3", "--stop", "--wait"]).unwrap();
+    assert_eq!(cluster[3].containers("example-").unwrap(), []);
+    cluster[1].ok(&["node", "uncordon", "n3"]).unwrap();
+    cluster.wait_running("the database again", "example-", LIMIT, there(3)).unwrap();
+}
+
+#[test]
+fn five_nodes_join_at_once_and_agree() {
+    let Some(rig) = Rig::require(5) else { return };
+    let cluster = Cluster::form_at_once(&rig, "").unwrap();
+    let mut tables: Vec<String> = Vec::new();
+    for node in cluster.nodes() {
+        tables.push(node.ok(&["cluster", "status", "--output", "json"]).unwrap());
     }
+    for table in tables {
+        let status: serde_json::Value = serde_json::from_str(&table).unwrap();
+        assert_eq!(status["members"].as_array().unwrap().len(), 5, "{table}");
+    }
+    wait("five voters", LIMIT, || {
+        let text = cluster[2].ok(&["cluster", "status", "--output", "json"]);
+        let text = text.map_err(|error| format!("{error:#}"))?;
+        let status: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        let voters = status["voters"].as_array().map_or(0, Vec::len);
+        if voters == 5 { Ok(()) } else { Err(text) }
+    })
+    .unwrap();
+}
+
+#[test]
+fn replicas_are_rebalanced_continuously_if_enabled() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let settings = ["cluster", "settings", "rebalance=continuous", "moves_per_minute=600"];
+    cluster[1].ok(&settings).unwrap();
+    cluster[1].ok(&["node", "pause", "n3"]).unwrap();
+    cluster[1].apply(&busybox(6, "placement: {strategy: spread}")).unwrap();
+    let six = |found: &[(String, u32)]| found.len() == 6 && found.iter().all(|(_, at)| *at != 3);
+    let before = cluster.wait_running("six on hosts 1 and 2", "example-", LIMIT, six).unwrap();
+    cluster[1].ok(&["node", "activate", "n3"]).unwrap();
+    let even = |found: &[(String, u32)]| {
+        let on = |host: u32| found.iter().filter(|(_, at)| *at == host).count();
+        found.len() == 6 && (1..=3).all(|host| on(host) == 2)
+    };
+    let after = cluster.wait_running("two on each host", "example-", LIMIT, even).unwrap();
+    let moved = before.iter().filter(|it| !after.contains(it)).count();
+    assert_eq!(moved, 2, "no more than had to: {before:?}, {after:?}");
 }

@@ -128,18 +128,8 @@ fn compare_text(program: &Path, text: &str) -> Vec<String> {
 }
 
 /// Returns the binary of a version, or `None` if the test should be skipped.
-#[expect(clippy::print_stderr, reason = "a test that skips itself says so")]
 fn require(version: Version) -> Option<PathBuf> {
-    match version.program() {
-        Ok(program) => Some(program),
-        Err(error) if std::env::var("SMR_LAB").is_ok_and(|it| it == "required") => {
-            panic!("there is no Compose: {error:#}")
-        }
-        Err(error) => {
-            eprintln!("skipped, there is no Compose: {error:#}");
-            None
-        }
-    }
+    smr_testkit::require(version.program())
 }
 
 #[test]

@@ -192,7 +192,8 @@ impl Compose<'_> {
 
 fn projects() -> Vec<PathBuf> {
     let root = fs::canonicalize("compose").unwrap();
-    let wanted = std::env::var("SMR_PROJECTS").unwrap_or_else(|_| SOME.join(" "));
+    let wanted = std::env::var("SMR_PROJECTS")
+        .unwrap_or_else(|_| smr_testkit::size(SOME.join(" "), "all".to_owned()));
     let all = fs::read_dir(&root).unwrap().map(|entry| entry.unwrap().path());
     let name = |dir: &Path| dir.file_name().unwrap().to_string_lossy().into_owned();
     let is_wanted = |dir: &PathBuf| {
@@ -310,32 +311,28 @@ fn a_project_is_taken_over_with_its_data_and_handed_back_to_compose() {
     compose.run(&dir, &["down", "--volumes", "--timeout", "1"]).unwrap();
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn projects_behave_on_three_nodes_as_with_compose_on_one() {
-        let Some(rig) = Rig::require(3) else { return };
-        let program = compose::program().unwrap_or_else(|error| panic!("no Compose: {error:#}"));
-        let alone = Lab::start().unwrap();
-        for image in IMAGES {
-            alone.image(image).unwrap();
-            rig.hosts().iter().for_each(|host| host.image(image).unwrap());
-        }
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let compose = Compose { program, lab: &alone };
-        let mut differ = Vec::new();
-        let projects = projects();
-        assert!(!projects.is_empty(), "no project is called so");
-        for dir in projects {
-            let project = dir.file_name().unwrap().to_string_lossy().into_owned();
-            if let Err(why) = compare(&compose, &rig, &cluster, &dir) {
-                eprintln!("{project}: {why}");
-                differ.push(format!("{project}: {why}"));
-            } else {
-                eprintln!("{project}: alike");
-            }
-        }
-        assert!(differ.is_empty(), "{}", differ.join("\n\n"));
+#[test]
+fn projects_behave_on_three_nodes_as_with_compose_on_one() {
+    let Some(rig) = Rig::require(3) else { return };
+    let program = compose::program().unwrap_or_else(|error| panic!("no Compose: {error:#}"));
+    let alone = Lab::start().unwrap();
+    for image in IMAGES {
+        alone.image(image).unwrap();
+        rig.hosts().iter().for_each(|host| host.image(image).unwrap());
     }
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let compose = Compose { program, lab: &alone };
+    let mut differ = Vec::new();
+    let projects = projects();
+    assert!(!projects.is_empty(), "no project is called so");
+    for dir in projects {
+        let project = dir.file_name().unwrap().to_string_lossy().into_owned();
+        if let Err(why) = compare(&compose, &rig, &cluster, &dir) {
+            eprintln!("{project}: {why}");
+            differ.push(format!("{project}: {why}"));
+        } else {
+            eprintln!("{project}: alike");
+        }
+    }
+    assert!(differ.is_empty(), "{}", differ.join("\n\n"));
 }

@@ -77,87 +77,79 @@ const LOST: &str = "import(document.querySelector('link[href*=\"session.js\"]').
   return api('nodes/1', { method: 'PATCH', body: '{\"labels\":{\"disk\":\"quick\"}}' }).then((node) => node.effectiveLabels.disk, (error) => error);
 })";
 
-mod long {
-    use super::*;
+#[test]
+fn no_text_is_executed_as_script_and_every_page_fits_a_phone() {
+    if !Lab::is_supported(browser::PROGRAMS) {
+        return;
+    }
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    node.apply(&web(&format!("echo '{}'; sleep 3600", HOSTILE.replace('\'', "")))).unwrap();
+    // This object's failure reason contains user text.
+    let lost = "kind: containers\nmeta: {group: shop, name: lost}\nspec: {image: busybox, tag: latest, configurations: [{group: shop, name: none}]}\n";
+    apply(&node, lost);
 
-    #[test]
-    fn no_text_is_executed_as_script_and_every_page_fits_a_phone() {
-        if !Lab::is_supported(browser::PROGRAMS) {
-            return;
+    let dashboard = Dashboard::start(&node, &["--read-only"]).unwrap();
+    let browser = Browser::start(&node).unwrap();
+    browser.resize(360, 740).unwrap();
+    browser.open(dashboard.link()).unwrap();
+    browser.wait_text("h1", "Overview").unwrap();
+    let pages = [
+        ("", "shop/web"),
+        ("/workloads", "shop/lost"),
+        ("/containers/shop/web", "web-2"),
+        ("/containers/shop/web/logs", "onerror"),
+        ("/containers/shop/web/changes", "1 (current)"),
+        ("/containers/shop/web/definition", "onerror"),
+        ("/containers/shop/lost", "none"),
+        ("/objects", "shop/web"),
+        ("/nodes", "leader"),
+        ("/alerts", "No notifications are sent"),
+        ("/routes", "No published ports"),
+        ("/events", "applied"),
+        ("/network", "Peers"),
+        ("/gitops", "No repositories"),
+        ("/settings", "read-only"),
+    ];
+    for scheme in ["light", "dark"] {
+        browser.prefer(scheme).unwrap();
+        for (path, text) in pages {
+            browser.open(&dashboard.page(path)).unwrap();
+            browser.wait_text("main", text).unwrap();
+            let wide = browser.eval("document.documentElement.scrollWidth - innerWidth").unwrap();
+            assert!(wide.as_i64().unwrap() <= 0, "{path} is {wide} pixels too wide");
+            assert!(browser.eval("window.ran ?? null").unwrap().is_null(), "{path} ran a script");
+            // Read-only: nothing that changes the cluster is offered.
+            let offers = "[...document.querySelectorAll('main button')].filter((it) => /Restart|Scale|Delete|Edit|Drain/.test(it.textContent)).length";
+            assert_eq!(browser.eval(offers).unwrap(), 0, "{path}");
         }
-        let Some(lab) = Lab::require() else { return };
-        let node = Node::start(&lab, "").unwrap();
-        node.apply(&web(&format!("echo '{}'; sleep 3600", HOSTILE.replace('\'', "")))).unwrap();
-        // This object's failure reason contains user text.
-        let lost = "kind: containers\nmeta: {group: shop, name: lost}\nspec: {image: busybox, tag: latest, configurations: [{group: shop, name: none}]}\n";
-        apply(&node, lost);
+    }
+}
 
-        let dashboard = Dashboard::start(&node, &["--read-only"]).unwrap();
-        let browser = Browser::start(&node).unwrap();
-        browser.resize(360, 740).unwrap();
-        browser.open(dashboard.link()).unwrap();
+/// Browsers abort loading when a network interface appears or disappears, and each container has
+/// one.
+#[test]
+fn a_page_opens_while_network_interfaces_change() {
+    if !Lab::is_supported(browser::PROGRAMS) {
+        return;
+    }
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    let dashboard = Dashboard::start(&node, &[]).unwrap();
+    let browser = Browser::start(&node).unwrap();
+    browser.open(dashboard.link()).unwrap();
+    browser.wait_text(".live.on", "live").unwrap();
+    let page = browser.eval("location.href").unwrap().as_str().unwrap().to_owned();
+
+    let change = "for i in $(seq 600); do ip link add card type veth peer name drac; ip link set drac up; ip address add 10.99.0.1/32 dev card; \
+              ip link set card up; sleep 0.$((i % 9)); ip link delete card; done";
+    let mut changes = lab.command("sh").args(["-c", change]).spawn().unwrap();
+    for _ in 0..15 {
+        browser.open(&page).unwrap();
         browser.wait_text("h1", "Overview").unwrap();
-        let pages = [
-            ("", "shop/web"),
-            ("/workloads", "shop/lost"),
-            ("/containers/shop/web", "web-2"),
-            ("/containers/shop/web/logs", "onerror"),
-            ("/containers/shop/web/changes", "1 (current)"),
-            ("/containers/shop/web/definition", "onerror"),
-            ("/containers/shop/lost", "none"),
-            ("/objects", "shop/web"),
-            ("/nodes", "leader"),
-            ("/alerts", "No notifications are sent"),
-            ("/routes", "No published ports"),
-            ("/events", "applied"),
-            ("/network", "Peers"),
-            ("/gitops", "No repositories"),
-            ("/settings", "read-only"),
-        ];
-        for scheme in ["light", "dark"] {
-            browser.prefer(scheme).unwrap();
-            for (path, text) in pages {
-                browser.open(&dashboard.page(path)).unwrap();
-                browser.wait_text("main", text).unwrap();
-                let wide =
-                    browser.eval("document.documentElement.scrollWidth - innerWidth").unwrap();
-                assert!(wide.as_i64().unwrap() <= 0, "{path} is {wide} pixels too wide");
-                assert!(
-                    browser.eval("window.ran ?? null").unwrap().is_null(),
-                    "{path} ran a script"
-                );
-                // Read-only: nothing that changes the cluster is offered.
-                let offers = "[...document.querySelectorAll('main button')].filter((it) => /Restart|Scale|Delete|Edit|Drain/.test(it.textContent)).length";
-                assert_eq!(browser.eval(offers).unwrap(), 0, "{path}");
-            }
-        }
     }
-
-    /// Browsers abort loading when a network interface appears or disappears, and each container has
-    /// one.
-    #[test]
-    fn a_page_opens_while_network_interfaces_change() {
-        if !Lab::is_supported(browser::PROGRAMS) {
-            return;
-        }
-        let Some(lab) = Lab::require() else { return };
-        let node = Node::start(&lab, "").unwrap();
-        let dashboard = Dashboard::start(&node, &[]).unwrap();
-        let browser = Browser::start(&node).unwrap();
-        browser.open(dashboard.link()).unwrap();
-        browser.wait_text(".live.on", "live").unwrap();
-        let page = browser.eval("location.href").unwrap().as_str().unwrap().to_owned();
-
-        let change = "for i in $(seq 600); do ip link add card type veth peer name drac; ip link set drac up; ip address add 10.99.0.1/32 dev card; \
-                  ip link set card up; sleep 0.$((i % 9)); ip link delete card; done";
-        let mut changes = lab.command("sh").args(["-c", change]).spawn().unwrap();
-        for _ in 0..15 {
-            browser.open(&page).unwrap();
-            browser.wait_text("h1", "Overview").unwrap();
-        }
-        assert!(changes.try_wait().unwrap().is_none(), "they went on all the time");
-        changes.kill().unwrap();
-        changes.wait().unwrap();
-        assert_eq!(browser.eval(LOST).unwrap(), "quick", "the page asks again for a change");
-    }
+    assert!(changes.try_wait().unwrap().is_none(), "they went on all the time");
+    changes.kill().unwrap();
+    changes.wait().unwrap();
+    assert_eq!(browser.eval(LOST).unwrap(), "quick", "the page asks again for a change");
 }

@@ -38,88 +38,83 @@ fn a_certificate_that_cannot_be_used_keeps_the_node_from_starting() {
     assert!(message.contains("cannot read `/none/web.crt` (`dashboard.certificate`)"), "{message}");
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn a_link_signs_in_one_browser_as_long_as_its_user_is_valid() {
-        if !Lab::is_supported(browser::PROGRAMS) {
-            return;
-        }
-        let Some(lab) = Lab::require() else { return };
-        let mut node = Node::start(&lab, PAGES).unwrap();
-        node.apply(WEB).unwrap();
-        let config = node.dir().join("smr.toml");
-        let mut user = node.program("smr");
-        user.args(["user", "create", "kim", "--role", "operator", "--save", "--config"])
-            .arg(config);
-        let made = user.output().unwrap();
-        assert!(made.status.success(), "{made:?}");
-
-        // The link defaults to the viewer role, even for an operator: everything is visible, nothing is
-        // editable.
-        let first = link(&node, &["containers/shop/web"]);
-        let browser = Browser::start_with(&node, ARGUMENTS).unwrap();
-        browser.open(&first).unwrap();
-        browser.wait_text("h1", "shop / web").unwrap();
-        browser.wait_text("main", "1 of 1 ready").unwrap();
-        browser.wait_text("header", "kim, read-only").unwrap();
-        assert_eq!(browser.eval("location.hash").unwrap(), "", "the code is gone from the address");
-        assert_eq!(browser.eval(OFFERS).unwrap(), 0);
-        browser.click("header a", "Overview").unwrap();
-        browser.wait_text(".calm", "Everything is running").unwrap();
-        assert_eq!(browser.eval(OFFERS).unwrap(), 0);
-        browser.screenshot("dashboard-node").unwrap();
-        let page = browser.eval("location.href").unwrap().as_str().unwrap().to_owned();
-
-        // The link cannot be reused, but the browser that it signed in keeps its session.
-        browser.open("about:blank").unwrap();
-        browser.open(&first).unwrap();
-        browser.wait_text("main", "this link has already been used").unwrap();
-        browser.wait_text("main", "smrctl dashboard --at").unwrap();
-        browser.open("about:blank").unwrap();
-        browser.open(&page).unwrap();
-        browser.wait_text(".calm", "Everything is running").unwrap();
-
-        // Requests for a foreign host name (DNS rebinding) are rejected.
-        browser.open("https://evil.example:8443/").unwrap();
-        let refusal = "the dashboard does not accept requests for the host `evil.example:8443`";
-        browser.wait_text("body", refusal).unwrap();
-
-        // After a node restart, the page reconnects and shows the new state.
-        browser.open(&page).unwrap();
-        browser.wait_text(".live.on", "live").unwrap();
-        node.stop().unwrap();
-        browser.wait_text(".live", "not live").unwrap();
-        node.restart().unwrap();
-        browser.wait_text(".live.on", "live").unwrap();
-        node.apply(&WEB.replace("name: web", "name: other")).unwrap();
-        browser.click("header a", "Workloads").unwrap();
-        browser.wait_text("main", "other").unwrap();
-
-        // With the operator role, the user runs a command and reads logs through the node's in-process
-        // API.
-        browser.open("about:blank").unwrap();
-        browser.open(&link(&node, &["--role", "operator", "containers/shop/web"])).unwrap();
-        browser.wait_text("header", "kim, operator").unwrap();
-        browser.wait_text("main button", "Restart").unwrap();
-        // Chromium aborts requests while the new container's network interface appears.
-        let run = "(function run() { return fetch('/-/exec/' + location.pathname.split('/')[1] + '/shop/shop-web-1', {method: 'POST', \
-                   headers: {authorization: 'Bearer ' + localStorage.getItem('smr.token')}, \
-                   body: JSON.stringify({command: ['echo', 'hello']})}).then((it) => it.text(), run); })()";
-        let message = browser.eval(run).unwrap();
-        assert!(message.as_str().unwrap().contains("hello\\n"), "{message}");
-        browser.click("main a", "Logs").unwrap();
-        browser.wait_text(".line", "started").unwrap();
-
-        // Revoking the certificate signs the user out, even on an open page.
-        node.ok(&["cert", "revoke", "kim"]).unwrap();
-        browser.wait_text("main", "signed in by `kim`, whose certificate is revoked").unwrap();
-        let refused = node.smrctl(&["--context", "kim", "dashboard", "--at", "1"]).unwrap();
-        assert_ne!(refused.code, 0, "{refused:?}");
-
-        // Given a node number or name, the link uses the port from that node's configuration.
-        let own = node.ok(&["dashboard", "--at", "1", "--for", "1h"]).unwrap();
-        assert!(own.starts_with("https://") && own.contains(":8443/"), "{own}");
+#[test]
+fn a_link_signs_in_one_browser_as_long_as_its_user_is_valid() {
+    if !Lab::is_supported(browser::PROGRAMS) {
+        return;
     }
+    let Some(lab) = Lab::require() else { return };
+    let mut node = Node::start(&lab, PAGES).unwrap();
+    node.apply(WEB).unwrap();
+    let config = node.dir().join("smr.toml");
+    let mut user = node.program("smr");
+    user.args(["user", "create", "kim", "--role", "operator", "--save", "--config"]).arg(config);
+    let made = user.output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+
+    // The link defaults to the viewer role, even for an operator: everything is visible, nothing is
+    // editable.
+    let first = link(&node, &["containers/shop/web"]);
+    let browser = Browser::start_with(&node, ARGUMENTS).unwrap();
+    browser.open(&first).unwrap();
+    browser.wait_text("h1", "shop / web").unwrap();
+    browser.wait_text("main", "1 of 1 ready").unwrap();
+    browser.wait_text("header", "kim, read-only").unwrap();
+    assert_eq!(browser.eval("location.hash").unwrap(), "", "the code is gone from the address");
+    assert_eq!(browser.eval(OFFERS).unwrap(), 0);
+    browser.click("header a", "Overview").unwrap();
+    browser.wait_text(".calm", "Everything is running").unwrap();
+    assert_eq!(browser.eval(OFFERS).unwrap(), 0);
+    browser.screenshot("dashboard-node").unwrap();
+    let page = browser.eval("location.href").unwrap().as_str().unwrap().to_owned();
+
+    // The link cannot be reused, but the browser that it signed in keeps its session.
+    browser.open("about:blank").unwrap();
+    browser.open(&first).unwrap();
+    browser.wait_text("main", "this link has already been used").unwrap();
+    browser.wait_text("main", "smrctl dashboard --at").unwrap();
+    browser.open("about:blank").unwrap();
+    browser.open(&page).unwrap();
+    browser.wait_text(".calm", "Everything is running").unwrap();
+
+    // Requests for a foreign host name (DNS rebinding) are rejected.
+    browser.open("https://evil.example:8443/").unwrap();
+    let refusal = "the dashboard does not accept requests for the host `evil.example:8443`";
+    browser.wait_text("body", refusal).unwrap();
+
+    // After a node restart, the page reconnects and shows the new state.
+    browser.open(&page).unwrap();
+    browser.wait_text(".live.on", "live").unwrap();
+    node.stop().unwrap();
+    browser.wait_text(".live", "not live").unwrap();
+    node.restart().unwrap();
+    browser.wait_text(".live.on", "live").unwrap();
+    node.apply(&WEB.replace("name: web", "name: other")).unwrap();
+    browser.click("header a", "Workloads").unwrap();
+    browser.wait_text("main", "other").unwrap();
+
+    // With the operator role, the user runs a command and reads logs through the node's in-process
+    // API.
+    browser.open("about:blank").unwrap();
+    browser.open(&link(&node, &["--role", "operator", "containers/shop/web"])).unwrap();
+    browser.wait_text("header", "kim, operator").unwrap();
+    browser.wait_text("main button", "Restart").unwrap();
+    // Chromium aborts requests while the new container's network interface appears.
+    let run = "(function run() { return fetch('/-/exec/' + location.pathname.split('/')[1] + '/shop/shop-web-1', {method: 'POST', \
+               headers: {authorization: 'Bearer ' + localStorage.getItem('smr.token')}, \
+               body: JSON.stringify({command: ['echo', 'hello']})}).then((it) => it.text(), run); })()";
+    let message = browser.eval(run).unwrap();
+    assert!(message.as_str().unwrap().contains("hello\\n"), "{message}");
+    browser.click("main a", "Logs").unwrap();
+    browser.wait_text(".line", "started").unwrap();
+
+    // Revoking the certificate signs the user out, even on an open page.
+    node.ok(&["cert", "revoke", "kim"]).unwrap();
+    browser.wait_text("main", "signed in by `kim`, whose certificate is revoked").unwrap();
+    let refused = node.smrctl(&["--context", "kim", "dashboard", "--at", "1"]).unwrap();
+    assert_ne!(refused.code, 0, "{refused:?}");
+
+    // Given a node number or name, the link uses the port from that node's configuration.
+    let own = node.ok(&["dashboard", "--at", "1", "--for", "1h"]).unwrap();
+    assert!(own.starts_with("https://") && own.contains(":8443/"), "{own}");
 }

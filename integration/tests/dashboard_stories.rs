@@ -13,9 +13,6 @@ use smr_integration::{
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// Seconds to watch a constantly changing page, unless `SMR_STORY_SECONDS` is set.
-const BUSY: u64 = 60;
-
 /// The allowed memory growth of that page, in bytes.
 const GROWTH: f64 = 2e6;
 
@@ -212,167 +209,162 @@ fn a_commit_that_changes_a_tag_is_seen_compared_and_synced() {
     .unwrap();
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn open_tabs_keep_working_after_a_dashboard_restart() {
-        if !Lab::is_supported(browser::PROGRAMS) {
-            return;
-        }
-        let Some(lab) = Lab::require() else { return };
-        let node = Node::start(&lab, "").unwrap();
-        node.apply(&busybox("web", 1, "exec sleep 3600", "")).unwrap();
-        let (dashboard, browser) = open(&node, &["containers/shop/web"]);
-        browser.wait_text("main", "1 of 1 ready").unwrap();
-
-        let port = dashboard.port().to_owned();
-        drop(dashboard);
-        browser.wait_text(".notice", "the dashboard is not responding").unwrap();
-        browser.wait_text("main", "1 of 1 ready").unwrap();
-        // Meanwhile the cluster changes.
-        node.apply(&busybox("web", 2, "exec sleep 3600", "")).unwrap();
-
-        let dashboard = Dashboard::start(&node, &["--port", &port]).unwrap();
-        browser.wait_text("h1", "Sign in").unwrap();
-        let first = browser.new_tab().unwrap();
-        browser.open(dashboard.link()).unwrap();
-        browser.wait_text("h1", "Overview").unwrap();
-        browser.to_tab(&first).unwrap();
-        browser.wait_text("h1", "shop / web").unwrap();
-        browser.wait_text("main", "2 of 2 ready").unwrap();
+#[test]
+fn open_tabs_keep_working_after_a_dashboard_restart() {
+    if !Lab::is_supported(browser::PROGRAMS) {
+        return;
     }
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    node.apply(&busybox("web", 1, "exec sleep 3600", "")).unwrap();
+    let (dashboard, browser) = open(&node, &["containers/shop/web"]);
+    browser.wait_text("main", "1 of 1 ready").unwrap();
 
-    #[test]
-    fn everything_is_done_by_keyboard_alone() {
-        if !Lab::is_supported(browser::PROGRAMS) {
-            return;
-        }
-        let Some(lab) = Lab::require() else { return };
-        let node = Node::start(&lab, "").unwrap();
-        node.apply(&busybox("web", 1, "echo it runs; exec sleep 3600", "")).unwrap();
-        node.apply(&busybox("other", 1, "exec sleep 3600", "")).unwrap();
-        let (_dashboard, browser) = open(&node, &[]);
-        let heading = |text: &str| browser.wait_text("h1", text).unwrap();
+    let port = dashboard.port().to_owned();
+    drop(dashboard);
+    browser.wait_text(".notice", "the dashboard is not responding").unwrap();
+    browser.wait_text("main", "1 of 1 ready").unwrap();
+    // Meanwhile the cluster changes.
+    node.apply(&busybox("web", 2, "exec sleep 3600", "")).unwrap();
 
-        // Navigate to every page.
-        for (key, title) in [
-            ("n", "Nodes"),
-            ("a", "Alerts"),
-            ("p", "Routes and ports"),
-            ("e", "Events"),
-            ("b", "Objects"),
-            ("i", "GitOps"),
-            ("r", "Network"),
-            ("o", "Overview"),
-            ("w", "Workloads"),
-        ] {
-            browser.press(&["g", key]).unwrap();
-            heading(title);
-        }
-        // Search, select, open, read and go back.
-        browser.press(&["/", "w", "e", "b"]).unwrap();
-        let found = "document.querySelectorAll('.table .row:not(.head)').length === 1";
-        browser.wait("one workload", found).unwrap();
-        browser.press(&[ESCAPE, "j", ENTER]).unwrap();
-        heading("shop / web");
-        browser.press(&["l"]).unwrap();
-        browser.wait_text(".line", "it runs").unwrap();
-        browser.press(&[ESCAPE]).unwrap();
-        browser.wait_text("main", "1 of 1 ready").unwrap();
-        browser.press(&["?"]).unwrap();
-        browser.wait_text("dialog", "next or previous row").unwrap();
-        browser.press(&[ESCAPE]).unwrap();
-        let closed = "document.querySelector('dialog') === null";
-        browser.wait("an end of the question", closed).unwrap();
+    let dashboard = Dashboard::start(&node, &["--port", &port]).unwrap();
+    browser.wait_text("h1", "Sign in").unwrap();
+    let first = browser.new_tab().unwrap();
+    browser.open(dashboard.link()).unwrap();
+    browser.wait_text("h1", "Overview").unwrap();
+    browser.to_tab(&first).unwrap();
+    browser.wait_text("h1", "shop / web").unwrap();
+    browser.wait_text("main", "2 of 2 ready").unwrap();
+}
 
-        // Restart.
-        let before = node.containers("shop-web").unwrap().remove(0).id;
-        browser.tab_to(".title button", "Restart").unwrap();
-        browser.press(&[ENTER]).unwrap();
-        browser.tab_to("dialog button", "Restart").unwrap();
-        browser.press(&[ENTER]).unwrap();
-        wait("another container", LIMIT, || {
-            let all = node.containers("shop-web").map_err(|error| format!("{error:#}"))?;
-            let is_new = all.len() == 1 && all[0].id != before && all[0].state == "running";
-            if is_new { Ok(()) } else { Err(format!("{all:?}")) }
-        })
-        .unwrap();
-        browser.wait("an end of the question", closed).unwrap();
-
-        // Scale: the number field has the focus.
-        browser.tab_to(".title button", "Scale").unwrap();
-        browser.press(&[ENTER]).unwrap();
-        browser.wait("a number", "document.activeElement.type === 'number'").unwrap();
-        browser.press(&[UP, ENTER]).unwrap();
-        browser.wait_text("main", "2 of 2 ready").unwrap();
-
-        // Change the definition as text.
-        browser.tab_to(".tabs a", "Definition").unwrap();
-        browser.press(&[ENTER]).unwrap();
-        browser.tab_to("main button", "Edit").unwrap();
-        browser.press(&[ENTER]).unwrap();
-        browser.tab_to("textarea", "").unwrap();
-        // Move the cursor to the end of that line by script; it would take many arrow keys.
-        let place = "(() => { const it = document.activeElement, at = it.value.indexOf('replicas: 2') + 11; \
-                 it.setSelectionRange(at, at); return at > 11; })()";
-        browser.wait("the definition", place).unwrap();
-        browser.press(&[BACKSPACE, "1"]).unwrap();
-        browser.tab_to("main button:enabled", "Apply").unwrap();
-        browser.press(&[ENTER]).unwrap();
-        node.wait_running("shop-web", 1, LIMIT).unwrap();
+#[test]
+fn everything_is_done_by_keyboard_alone() {
+    if !Lab::is_supported(browser::PROGRAMS) {
+        return;
     }
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    node.apply(&busybox("web", 1, "echo it runs; exec sleep 3600", "")).unwrap();
+    node.apply(&busybox("other", 1, "exec sleep 3600", "")).unwrap();
+    let (_dashboard, browser) = open(&node, &[]);
+    let heading = |text: &str| browser.wait_text("h1", text).unwrap();
 
-    #[test]
-    fn rollouts_logs_and_lost_nodes_are_shown_on_a_cluster_of_three() {
-        if !Lab::is_supported(browser::PROGRAMS) {
-            return;
-        }
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        cluster.wait_voters(3).unwrap();
-        cluster[1].apply(&six("one")).unwrap();
-        let (dashboard, browser) = open(&cluster[1], &["containers/shop/web"]);
-        a_change_is_paused_and_taken_back(&cluster, &browser);
-        logs_of_three_nodes_are_one(&cluster, &rig, &dashboard, &browser);
-        lost_nodes_and_a_lost_quorum_are_told(&rig, &dashboard, &browser);
+    // Navigate to every page.
+    for (key, title) in [
+        ("n", "Nodes"),
+        ("a", "Alerts"),
+        ("p", "Routes and ports"),
+        ("e", "Events"),
+        ("b", "Objects"),
+        ("i", "GitOps"),
+        ("r", "Network"),
+        ("o", "Overview"),
+        ("w", "Workloads"),
+    ] {
+        browser.press(&["g", key]).unwrap();
+        heading(title);
     }
+    // Search, select, open, read and go back.
+    browser.press(&["/", "w", "e", "b"]).unwrap();
+    let found = "document.querySelectorAll('.table .row:not(.head)').length === 1";
+    browser.wait("one workload", found).unwrap();
+    browser.press(&[ESCAPE, "j", ENTER]).unwrap();
+    heading("shop / web");
+    browser.press(&["l"]).unwrap();
+    browser.wait_text(".line", "it runs").unwrap();
+    browser.press(&[ESCAPE]).unwrap();
+    browser.wait_text("main", "1 of 1 ready").unwrap();
+    browser.press(&["?"]).unwrap();
+    browser.wait_text("dialog", "next or previous row").unwrap();
+    browser.press(&[ESCAPE]).unwrap();
+    let closed = "document.querySelector('dialog') === null";
+    browser.wait("an end of the question", closed).unwrap();
 
-    #[test]
-    fn a_page_with_a_hundred_changes_a_second_does_not_grow() {
-        if !Lab::is_supported(browser::PROGRAMS) {
-            return;
-        }
-        let Some(lab) = Lab::require() else { return };
-        // The node never runs; only its directory is needed.
-        let binary = smr_binary().unwrap();
-        let played = binary.with_file_name("examples").join("played");
-        assert!(played.is_file(), "run `cargo build --workspace --example played` first");
-        let place = Node::prepare(&lab, &binary, "").unwrap();
-        let dashboard = Dashboard::run(lab.command(&played).args(["200", "1000", "100"])).unwrap();
-        let browser = Browser::start(&place).unwrap();
-        browser.open(dashboard.link()).unwrap();
-        browser.wait_text(".tile", "replicas ready").unwrap();
-        browser.click("header a", "Workloads").unwrap();
-        browser.wait_text(".table", "shop/web").unwrap();
+    // Restart.
+    let before = node.containers("shop-web").unwrap().remove(0).id;
+    browser.tab_to(".title button", "Restart").unwrap();
+    browser.press(&[ENTER]).unwrap();
+    browser.tab_to("dialog button", "Restart").unwrap();
+    browser.press(&[ENTER]).unwrap();
+    wait("another container", LIMIT, || {
+        let all = node.containers("shop-web").map_err(|error| format!("{error:#}"))?;
+        let is_new = all.len() == 1 && all[0].id != before && all[0].state == "running";
+        if is_new { Ok(()) } else { Err(format!("{all:?}")) }
+    })
+    .unwrap();
+    browser.wait("an end of the question", closed).unwrap();
 
-        let kept = || {
-            browser.collect_garbage().unwrap();
-            let all = browser.metrics().unwrap();
-            (all["JSHeapUsedSize"], all["Nodes"], all["JSEventListeners"])
-        };
-        let seconds = std::env::var("SMR_STORY_SECONDS").ok().and_then(|it| it.parse().ok());
-        let seconds = seconds.unwrap_or(BUSY);
-        // Warm up first, so that one-time allocations such as compiled code do not count.
-        pace(Duration::from_secs(10));
-        let before = kept();
-        pace(Duration::from_secs(seconds));
-        let after = kept();
-        println!("kept after {seconds} s: {after:?}, before: {before:?} (bytes, nodes, listeners)");
-        let drawn = browser.eval("document.querySelectorAll('*').length").unwrap();
-        assert!(drawn.as_u64().unwrap() > 1000, "it was drawn: {drawn}");
-        assert!(after.0 - before.0 < GROWTH, "memory grew from {before:?} to {after:?}");
-        assert!(after.1 < before.1 * 1.05 + 100.0, "nodes are kept: {before:?}, {after:?}");
-        assert!(after.2 < before.2 * 1.05 + 100.0, "listeners are kept: {before:?}, {after:?}");
+    // Scale: the number field has the focus.
+    browser.tab_to(".title button", "Scale").unwrap();
+    browser.press(&[ENTER]).unwrap();
+    browser.wait("a number", "document.activeElement.type === 'number'").unwrap();
+    browser.press(&[UP, ENTER]).unwrap();
+    browser.wait_text("main", "2 of 2 ready").unwrap();
+
+    // Change the definition as text.
+    browser.tab_to(".tabs a", "Definition").unwrap();
+    browser.press(&[ENTER]).unwrap();
+    browser.tab_to("main button", "Edit").unwrap();
+    browser.press(&[ENTER]).unwrap();
+    browser.tab_to("textarea", "").unwrap();
+    // Move the cursor to the end of that line by script; it would take many arrow keys.
+    let place = "(() => { const it = document.activeElement, at = it.value.indexOf('replicas: 2') + 11; \
+             it.setSelectionRange(at, at); return at > 11; })()";
+    browser.wait("the definition", place).unwrap();
+    browser.press(&[BACKSPACE, "1"]).unwrap();
+    browser.tab_to("main button:enabled", "Apply").unwrap();
+    browser.press(&[ENTER]).unwrap();
+    node.wait_running("shop-web", 1, LIMIT).unwrap();
+}
+
+#[test]
+fn rollouts_logs_and_lost_nodes_are_shown_on_a_cluster_of_three() {
+    if !Lab::is_supported(browser::PROGRAMS) {
+        return;
     }
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    cluster[1].apply(&six("one")).unwrap();
+    let (dashboard, browser) = open(&cluster[1], &["containers/shop/web"]);
+    a_change_is_paused_and_taken_back(&cluster, &browser);
+    logs_of_three_nodes_are_one(&cluster, &rig, &dashboard, &browser);
+    lost_nodes_and_a_lost_quorum_are_told(&rig, &dashboard, &browser);
+}
+
+#[test]
+fn a_page_with_a_hundred_changes_a_second_does_not_grow() {
+    if !Lab::is_supported(browser::PROGRAMS) {
+        return;
+    }
+    let Some(lab) = Lab::require() else { return };
+    // The node never runs; only its directory is needed.
+    let binary = smr_binary().unwrap();
+    let played = binary.with_file_name("examples").join("played");
+    assert!(played.is_file(), "run `cargo build --workspace --example played` first");
+    let place = Node::prepare(&lab, &binary, "").unwrap();
+    let dashboard = Dashboard::run(lab.command(&played).args(["200", "1000", "100"])).unwrap();
+    let browser = Browser::start(&place).unwrap();
+    browser.open(dashboard.link()).unwrap();
+    browser.wait_text(".tile", "replicas ready").unwrap();
+    browser.click("header a", "Workloads").unwrap();
+    browser.wait_text(".table", "shop/web").unwrap();
+
+    let kept = || {
+        browser.collect_garbage().unwrap();
+        let all = browser.metrics().unwrap();
+        (all["JSHeapUsedSize"], all["Nodes"], all["JSEventListeners"])
+    };
+    let seconds = smr_testkit::size(15, 60);
+    // Warm up first, so that one-time allocations such as compiled code do not count.
+    pace(Duration::from_secs(10));
+    let before = kept();
+    pace(Duration::from_secs(seconds));
+    let after = kept();
+    println!("kept after {seconds} s: {after:?}, before: {before:?} (bytes, nodes, listeners)");
+    let drawn = browser.eval("document.querySelectorAll('*').length").unwrap();
+    assert!(drawn.as_u64().unwrap() > 1000, "it was drawn: {drawn}");
+    assert!(after.0 - before.0 < GROWTH, "memory grew from {before:?} to {after:?}");
+    assert!(after.1 < before.1 * 1.05 + 100.0, "nodes are kept: {before:?}, {after:?}");
+    assert!(after.2 < before.2 * 1.05 + 100.0, "listeners are kept: {before:?}, {after:?}");
 }

@@ -1,293 +1,279 @@
 //! PostgreSQL loses no acknowledged row through renames, failed releases, rollbacks and removals.
 
-mod long {
-    use std::{
-        collections::BTreeSet,
-        sync::{
-            Mutex,
-            atomic::{AtomicBool, Ordering},
-        },
-        thread,
-        time::Duration,
-    };
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
 
-    use serde_json::json;
-    use smr_integration::{Docker, GitServer, Lab, Node, Registry, images::image_name, pace, wait};
+use serde_json::json;
+use smr_integration::{Docker, GitServer, Lab, Node, Registry, images::image_name, pace, wait};
 
-    const LIMIT: Duration = Duration::from_mins(2);
-    const ROLLOUT: &[&str] = &["rollout", "status", "containers/shop/renamed"];
-    /// An image that the lab's registry does not have.
-    const UNPUSHED: (&str, &str) = ("localhost:5000/postgres", "unpushed");
+const LIMIT: Duration = Duration::from_mins(2);
+const ROLLOUT: &[&str] = &["rollout", "status", "containers/shop/renamed"];
+/// An image that the lab's registry does not have.
+const UNPUSHED: (&str, &str) = ("localhost:5000/postgres", "unpushed");
 
-    /// A version of the database service of the group `shop`.
-    #[derive(Clone, Copy)]
-    struct Release<'a> {
-        name: &'a str,
-        image: (&'a str, &'a str),
-        command: &'a str,
+/// A version of the database service of the group `shop`.
+#[derive(Clone, Copy)]
+struct Release<'a> {
+    name: &'a str,
+    image: (&'a str, &'a str),
+    command: &'a str,
+}
+
+impl Release<'_> {
+    fn definition(self) -> String {
+        let Self { name, image: (image, tag), command } = self;
+        format!(
+            "kind: containers\nmeta: {{group: shop, name: {name}}}\nspec:\n  image: {image}\n  tag: '{tag}'\n  \
+             args: ['{command}']\n  envs: [POSTGRES_PASSWORD=x]\n  stopTimeout: 60s\n  \
+             volumes: [{{type: volume, name: data, mountPoint: /var/lib/postgresql/data}}]\n"
+        )
     }
 
-    impl Release<'_> {
-        fn definition(self) -> String {
-            let Self { name, image: (image, tag), command } = self;
-            format!(
-                "kind: containers\nmeta: {{group: shop, name: {name}}}\nspec:\n  image: {image}\n  tag: '{tag}'\n  \
-                 args: ['{command}']\n  envs: [POSTGRES_PASSWORD=x]\n  stopTimeout: 60s\n  \
-                 volumes: [{{type: volume, name: data, mountPoint: /var/lib/postgresql/data}}]\n"
-            )
-        }
+    fn compose_file(self) -> String {
+        let Self { name, image: (image, tag), command } = self;
+        format!(
+            "services:\n  {name}:\n    image: {image}:{tag}\n    command: ['{command}']\n    \
+             environment: {{POSTGRES_PASSWORD: x}}\n    stop_grace_period: 60s\n    \
+             volumes: ['data:/var/lib/postgresql/data']\nvolumes:\n  data:\n"
+        )
+    }
+}
 
-        fn compose_file(self) -> String {
-            let Self { name, image: (image, tag), command } = self;
-            format!(
-                "services:\n  {name}:\n    image: {image}:{tag}\n    command: ['{command}']\n    \
-                 environment: {{POSTGRES_PASSWORD: x}}\n    stop_grace_period: 60s\n    \
-                 volumes: ['data:/var/lib/postgresql/data']\nvolumes:\n  data:\n"
-            )
-        }
+/// The commands of one way to deploy.
+struct Way<'a> {
+    /// Deploys a release, and removes the service that it renames.
+    deploy: &'a dyn Fn(Release<'_>),
+    /// Returns from a failed release to this one.
+    roll_back: &'a dyn Fn(Release<'_>),
+    /// Removes this release without waiting.
+    remove: &'a dyn Fn(Release<'_>),
+}
+
+/// Clients of every server that runs.
+struct Clients<'a> {
+    engine: &'a Docker,
+    acknowledged: Mutex<BTreeSet<u32>>,
+    saw_two_servers: AtomicBool,
+    is_done: AtomicBool,
+}
+
+impl Clients<'_> {
+    /// Returns the names and ids of the running containers.
+    fn servers(&self) -> Vec<(String, String)> {
+        let all = self.engine.containers(&json!({"status": ["running"]})).unwrap_or_default();
+        all.into_iter().map(|it| (it.name, it.id)).collect()
     }
 
-    /// The commands of one way to deploy.
-    struct Way<'a> {
-        /// Deploys a release, and removes the service that it renames.
-        deploy: &'a dyn Fn(Release<'_>),
-        /// Returns from a failed release to this one.
-        roll_back: &'a dyn Fn(Release<'_>),
-        /// Removes this release without waiting.
-        remove: &'a dyn Fn(Release<'_>),
+    fn query(&self, server: &str, sql: &str) -> Result<String, String> {
+        let done = self.engine.exec(server, &["psql", "-U", "postgres", "-Atc", sql]);
+        let done = done.map_err(|error| format!("{error:#}"))?;
+        if done.code == 0 { Ok(done.output) } else { Err(done.output) }
     }
 
-    /// Clients of every server that runs.
-    struct Clients<'a> {
-        engine: &'a Docker,
-        acknowledged: Mutex<BTreeSet<u32>>,
-        saw_two_servers: AtomicBool,
-        is_done: AtomicBool,
-    }
-
-    impl Clients<'_> {
-        /// Returns the names and ids of the running containers.
-        fn servers(&self) -> Vec<(String, String)> {
-            let all = self.engine.containers(&json!({"status": ["running"]})).unwrap_or_default();
-            all.into_iter().map(|it| (it.name, it.id)).collect()
-        }
-
-        fn query(&self, server: &str, sql: &str) -> Result<String, String> {
-            let done = self.engine.exec(server, &["psql", "-U", "postgres", "-Atc", sql]);
-            let done = done.map_err(|error| format!("{error:#}"))?;
-            if done.code == 0 { Ok(done.output) } else { Err(done.output) }
-        }
-
-        fn insert(&self) {
-            let mut row = 0;
-            while !self.is_done.load(Ordering::Relaxed) {
-                let servers = self.servers();
-                self.saw_two_servers.fetch_or(servers.len() > 1, Ordering::Relaxed);
-                for (_, id) in servers {
-                    row += 1;
-                    let sql = format!(
-                        "create table if not exists t (n int); insert into t values ({row})"
-                    );
-                    if self.query(&id, &sql).is_ok_and(|it| it.contains("INSERT 0 1")) {
-                        self.acknowledged.lock().unwrap().insert(row);
-                    }
+    fn insert(&self) {
+        let mut row = 0;
+        while !self.is_done.load(Ordering::Relaxed) {
+            let servers = self.servers();
+            self.saw_two_servers.fetch_or(servers.len() > 1, Ordering::Relaxed);
+            for (_, id) in servers {
+                row += 1;
+                let sql =
+                    format!("create table if not exists t (n int); insert into t values ({row})");
+                if self.query(&id, &sql).is_ok_and(|it| it.contains("INSERT 0 1")) {
+                    self.acknowledged.lock().unwrap().insert(row);
                 }
-                pace(Duration::from_millis(100));
             }
-        }
-
-        /// Keeps a session open, as a connection pool does. The server waits for it when it stops.
-        fn hold_session(&self) {
-            while !self.is_done.load(Ordering::Relaxed) {
-                for (_, id) in self.servers() {
-                    drop(self.query(&id, "select pg_sleep(5)"));
-                }
-                pace(Duration::from_millis(20));
-            }
-        }
-
-        /// Waits until a server of this name has taken new rows, checks that it has all that were
-        /// ever acknowledged, and returns its container id.
-        #[track_caller]
-        fn check(&self, step: &str, name: &str, other_than: &str) -> String {
-            let count = || self.acknowledged.lock().unwrap().len();
-            let id = wait(step, LIMIT, || match self.servers().as_slice() {
-                [(found, id)] if found.contains(name) && id != other_than => {
-                    self.query(id, "select 1").map(|_| id.clone())
-                }
-                servers => Err(format!("{servers:?}")),
-            });
-            let (id, before) = (id.unwrap(), count());
-            wait(step, LIMIT, || {
-                if count() >= before + 5 { Ok(()) } else { Err("no new rows".to_owned()) }
-            })
-            .unwrap();
-            let acknowledged = self.acknowledged.lock().unwrap().clone();
-            let stored = self.query(&id, "select n from t").unwrap();
-            let stored: BTreeSet<u32> = stored.lines().map(|it| it.parse().unwrap()).collect();
-            let lost: Vec<_> = acknowledged.difference(&stored).collect();
-            assert!(lost.is_empty(), "{step}: lost {lost:?} of {} rows", acknowledged.len());
-            assert!(!self.saw_two_servers.load(Ordering::Relaxed), "{step}: two servers ran");
-            id
+            pace(Duration::from_millis(100));
         }
     }
 
-    /// Stops the clients, also when the test fails.
-    struct Done<'a>(&'a AtomicBool);
-
-    impl Drop for Done<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
+    /// Keeps a session open, as a connection pool does. The server waits for it when it stops.
+    fn hold_session(&self) {
+        while !self.is_done.load(Ordering::Relaxed) {
+            for (_, id) in self.servers() {
+                drop(self.query(&id, "select pg_sleep(5)"));
+            }
+            pace(Duration::from_millis(20));
         }
     }
 
-    /// Waits until the JSON output of a command has this string.
-    fn wait_for(node: &Node<'_>, command: &[&str], text: &str) {
-        wait(text, LIMIT, || {
-            let said = node.smrctl(&[command, &["-o", "json"]].concat()).unwrap();
-            if said.stdout.contains(&format!("\"{text}\"")) {
-                Ok(())
-            } else {
-                Err(said.stdout + &said.stderr)
+    /// Waits until a server of this name has taken new rows, checks that it has all that were
+    /// ever acknowledged, and returns its container id.
+    #[track_caller]
+    fn check(&self, step: &str, name: &str, other_than: &str) -> String {
+        let count = || self.acknowledged.lock().unwrap().len();
+        let id = wait(step, LIMIT, || match self.servers().as_slice() {
+            [(found, id)] if found.contains(name) && id != other_than => {
+                self.query(id, "select 1").map(|_| id.clone())
             }
+            servers => Err(format!("{servers:?}")),
+        });
+        let (id, before) = (id.unwrap(), count());
+        wait(step, LIMIT, || {
+            if count() >= before + 5 { Ok(()) } else { Err("no new rows".to_owned()) }
         })
         .unwrap();
+        let acknowledged = self.acknowledged.lock().unwrap().clone();
+        let stored = self.query(&id, "select n from t").unwrap();
+        let stored: BTreeSet<u32> = stored.lines().map(|it| it.parse().unwrap()).collect();
+        let lost: Vec<_> = acknowledged.difference(&stored).collect();
+        assert!(lost.is_empty(), "{step}: lost {lost:?} of {} rows", acknowledged.len());
+        assert!(!self.saw_two_servers.load(Ordering::Relaxed), "{step}: two servers ran");
+        id
     }
+}
 
-    fn lose_no_row(lab: &Lab, node: &Node<'_>, way: &Way<'_>) {
-        let Some(_registry) = Registry::require(lab, None) else { return };
-        lab.image("postgres").unwrap();
-        let image = image_name("postgres");
-        let first =
-            Release { name: "db", image: image.split_once(':').unwrap(), command: "postgres" };
-        let good = Release { name: "renamed", ..first };
-        let (acknowledged, saw_two_servers, is_done) = Default::default();
-        let clients = Clients { engine: lab.docker(), acknowledged, saw_two_servers, is_done };
-        thread::scope(|scope| {
-            let _done = Done(&clients.is_done);
-            scope.spawn(|| clients.insert());
-            scope.spawn(|| clients.hold_session());
-            (way.deploy)(first);
-            clients.check("the first release", "db", "");
-            (way.deploy)(good);
-            let id = clients.check("a rename", "renamed", "");
+/// Stops the clients, also when the test fails.
+struct Done<'a>(&'a AtomicBool);
 
-            (way.deploy)(Release { image: UNPUSHED, ..good });
-            wait_for(node, &["ps"], "ImagePullFailed");
-            assert_eq!(clients.check("a release without an image", "renamed", ""), id);
-            (way.roll_back)(good);
-            assert_eq!(clients.check("its rollback", "renamed", ""), id);
+impl Drop for Done<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
 
-            (way.deploy)(Release { command: "false", ..good });
-            let is_stopped = || clients.servers().iter().all(|it| it.1 != id);
-            wait("the stop", LIMIT, || is_stopped().then_some(()).ok_or_else(String::new)).unwrap();
-            wait_for(node, ROLLOUT, "paused");
-            (way.roll_back)(good);
-            let id = clients.check("the rollback of a release that crashes", "renamed", &id);
+/// Waits until the JSON output of a command has this string.
+fn wait_for(node: &Node<'_>, command: &[&str], text: &str) {
+    wait(text, LIMIT, || {
+        let said = node.smrctl(&[command, &["-o", "json"]].concat()).unwrap();
+        if said.stdout.contains(&format!("\"{text}\"")) {
+            Ok(())
+        } else {
+            Err(said.stdout + &said.stderr)
+        }
+    })
+    .unwrap();
+}
 
-            (way.remove)(good);
-            (way.deploy)(first);
-            let id = clients.check("remove, and at once apply under another name", "db", &id);
-            (way.remove)(first);
-            wait("the removal", LIMIT, || {
-                clients.servers().is_empty().then_some(()).ok_or_else(String::new)
-            })
+fn lose_no_row(lab: &Lab, node: &Node<'_>, way: &Way<'_>) {
+    let Some(_registry) = Registry::require(lab, None) else { return };
+    lab.image("postgres").unwrap();
+    let image = image_name("postgres");
+    let first = Release { name: "db", image: image.split_once(':').unwrap(), command: "postgres" };
+    let good = Release { name: "renamed", ..first };
+    let (acknowledged, saw_two_servers, is_done) = Default::default();
+    let clients = Clients { engine: lab.docker(), acknowledged, saw_two_servers, is_done };
+    thread::scope(|scope| {
+        let _done = Done(&clients.is_done);
+        scope.spawn(|| clients.insert());
+        scope.spawn(|| clients.hold_session());
+        (way.deploy)(first);
+        clients.check("the first release", "db", "");
+        (way.deploy)(good);
+        let id = clients.check("a rename", "renamed", "");
+
+        (way.deploy)(Release { image: UNPUSHED, ..good });
+        wait_for(node, &["ps"], "ImagePullFailed");
+        assert_eq!(clients.check("a release without an image", "renamed", ""), id);
+        (way.roll_back)(good);
+        assert_eq!(clients.check("its rollback", "renamed", ""), id);
+
+        (way.deploy)(Release { command: "false", ..good });
+        let is_stopped = || clients.servers().iter().all(|it| it.1 != id);
+        wait("the stop", LIMIT, || is_stopped().then_some(()).ok_or_else(String::new)).unwrap();
+        wait_for(node, ROLLOUT, "paused");
+        (way.roll_back)(good);
+        let id = clients.check("the rollback of a release that crashes", "renamed", &id);
+
+        (way.remove)(good);
+        (way.deploy)(first);
+        let id = clients.check("remove, and at once apply under another name", "db", &id);
+        (way.remove)(first);
+        wait("the removal", LIMIT, || {
+            clients.servers().is_empty().then_some(()).ok_or_else(String::new)
+        })
+        .unwrap();
+        (way.deploy)(first);
+        clients.check("remove and apply", "db", &id);
+    });
+}
+
+fn roll_back(node: &Node<'_>) {
+    node.ok(&["rollback", "containers/shop/renamed", "--yes", "--wait"]).unwrap();
+}
+
+#[test]
+fn a_definition_loses_no_row() {
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    let file = |release: Release<'_>| node.file("db.yaml", &release.definition()).unwrap();
+    let deploy = |release: Release<'_>| {
+        let said = node.smrctl(&["apply", &file(release)]).unwrap();
+        assert_eq!(said.code, 0, "{}", said.stderr);
+        if said.stderr.contains("`smrctl remove containers/shop/db`") {
+            node.ok(&["remove", "containers/shop/db"]).unwrap();
+        }
+    };
+    let remove = |release: Release<'_>| drop(node.ok(&["remove", &file(release)]).unwrap());
+    lose_no_row(
+        &lab,
+        &node,
+        &Way { deploy: &deploy, roll_back: &|_| roll_back(&node), remove: &remove },
+    );
+}
+
+#[test]
+fn a_compose_file_loses_no_row() {
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    let file = |release: Release<'_>| {
+        node.file("compose.yaml", &format!("name: shop\n{}", release.compose_file())).unwrap()
+    };
+    let deploy =
+        |it: Release<'_>| drop(node.ok(&["apply", &file(it), "--remove-orphans"]).unwrap());
+    let remove = |it: Release<'_>| drop(node.ok(&["remove", &file(it)]).unwrap());
+    lose_no_row(
+        &lab,
+        &node,
+        &Way { deploy: &deploy, roll_back: &|_| roll_back(&node), remove: &remove },
+    );
+}
+
+#[test]
+fn a_stack_loses_no_row() {
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    let docker = |arguments: &[&str]| drop(node.docker_ok(arguments).unwrap());
+    docker(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
+    let deploy = |release: Release<'_>| {
+        let file = node
+            .file("stack.yaml", &format!("version: '3.8'\n{}", release.compose_file()))
             .unwrap();
-            (way.deploy)(first);
-            clients.check("remove and apply", "db", &id);
-        });
-    }
+        docker(&["stack", "deploy", "--prune", "--resolve-image", "never", "-c", &file, "shop"]);
+    };
+    let roll_back = |_: Release<'_>| docker(&["service", "rollback", "--detach", "shop_renamed"]);
+    let remove = |_: Release<'_>| docker(&["stack", "rm", "shop"]);
+    lose_no_row(&lab, &node, &Way { deploy: &deploy, roll_back: &roll_back, remove: &remove });
+}
 
-    fn roll_back(node: &Node<'_>) {
-        node.ok(&["rollback", "containers/shop/renamed", "--yes", "--wait"]).unwrap();
-    }
-
-    #[test]
-    fn a_definition_loses_no_row() {
-        let Some(lab) = Lab::require() else { return };
-        let node = Node::start(&lab, "").unwrap();
-        let file = |release: Release<'_>| node.file("db.yaml", &release.definition()).unwrap();
-        let deploy = |release: Release<'_>| {
-            let said = node.smrctl(&["apply", &file(release)]).unwrap();
-            assert_eq!(said.code, 0, "{}", said.stderr);
-            if said.stderr.contains("`smrctl remove containers/shop/db`") {
-                node.ok(&["remove", "containers/shop/db"]).unwrap();
-            }
-        };
-        let remove = |release: Release<'_>| drop(node.ok(&["remove", &file(release)]).unwrap());
-        lose_no_row(
-            &lab,
-            &node,
-            &Way { deploy: &deploy, roll_back: &|_| roll_back(&node), remove: &remove },
-        );
-    }
-
-    #[test]
-    fn a_compose_file_loses_no_row() {
-        let Some(lab) = Lab::require() else { return };
-        let node = Node::start(&lab, "").unwrap();
-        let file = |release: Release<'_>| {
-            node.file("compose.yaml", &format!("name: shop\n{}", release.compose_file())).unwrap()
-        };
-        let deploy =
-            |it: Release<'_>| drop(node.ok(&["apply", &file(it), "--remove-orphans"]).unwrap());
-        let remove = |it: Release<'_>| drop(node.ok(&["remove", &file(it)]).unwrap());
-        lose_no_row(
-            &lab,
-            &node,
-            &Way { deploy: &deploy, roll_back: &|_| roll_back(&node), remove: &remove },
-        );
-    }
-
-    #[test]
-    fn a_stack_loses_no_row() {
-        let Some(lab) = Lab::require() else { return };
-        let node = Node::start(&lab, "").unwrap();
-        let docker = |arguments: &[&str]| drop(node.docker_ok(arguments).unwrap());
-        docker(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
-        let deploy = |release: Release<'_>| {
-            let file = node
-                .file("stack.yaml", &format!("version: '3.8'\n{}", release.compose_file()))
-                .unwrap();
-            docker(&[
-                "stack",
-                "deploy",
-                "--prune",
-                "--resolve-image",
-                "never",
-                "-c",
-                &file,
-                "shop",
-            ]);
-        };
-        let roll_back =
-            |_: Release<'_>| docker(&["service", "rollback", "--detach", "shop_renamed"]);
-        let remove = |_: Release<'_>| docker(&["stack", "rm", "shop"]);
-        lose_no_row(&lab, &node, &Way { deploy: &deploy, roll_back: &roll_back, remove: &remove });
-    }
-
-    #[test]
-    fn gitops_loses_no_row() {
-        let Some(lab) = Lab::require() else { return };
-        let launch = |program: &str| lab.command(program);
-        let Some(server) = GitServer::require(lab.dir(), &launch) else { return };
-        let repository = server.repository("shop").unwrap();
-        let node = Node::start(&lab, "").unwrap();
-        let application = format!(
-            "kind: gitops\nmeta: {{group: apps, name: shop}}\n\
-             spec: {{repoURL: '{}', revision: main, directoryPath: deploy, automaticSync: true, poolingInterval: 1s}}\n",
-            server.daemon(&repository)
-        );
-        let application = node.file("application.yaml", &application).unwrap();
-        let deploy = |release: Release<'_>| {
-            repository.commit("Release", &[("deploy/db.yaml", &release.definition())]).unwrap();
-            node.ok(&["apply", &application]).unwrap();
-        };
-        let revert = |release: Release<'_>| {
-            repository.commit("Revert", &[("deploy/db.yaml", &release.definition())]).unwrap();
-            wait_for(&node, ROLLOUT, "completed");
-        };
-        let remove = |_: Release<'_>| drop(node.ok(&["remove", "--yes", &application]).unwrap());
-        lose_no_row(&lab, &node, &Way { deploy: &deploy, roll_back: &revert, remove: &remove });
-    }
+#[test]
+fn gitops_loses_no_row() {
+    let Some(lab) = Lab::require() else { return };
+    let launch = |program: &str| lab.command(program);
+    let Some(server) = GitServer::require(lab.dir(), &launch) else { return };
+    let repository = server.repository("shop").unwrap();
+    let node = Node::start(&lab, "").unwrap();
+    let application = format!(
+        "kind: gitops\nmeta: {{group: apps, name: shop}}\n\
+         spec: {{repoURL: '{}', revision: main, directoryPath: deploy, automaticSync: true, poolingInterval: 1s}}\n",
+        server.daemon(&repository)
+    );
+    let application = node.file("application.yaml", &application).unwrap();
+    let deploy = |release: Release<'_>| {
+        repository.commit("Release", &[("deploy/db.yaml", &release.definition())]).unwrap();
+        node.ok(&["apply", &application]).unwrap();
+    };
+    let revert = |release: Release<'_>| {
+        repository.commit("Revert", &[("deploy/db.yaml", &release.definition())]).unwrap();
+        wait_for(&node, ROLLOUT, "completed");
+    };
+    let remove = |_: Release<'_>| drop(node.ok(&["remove", "--yes", &application]).unwrap());
+    lose_no_row(&lab, &node, &Way { deploy: &deploy, roll_back: &revert, remove: &remove });
 }

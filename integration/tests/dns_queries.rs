@@ -1,7 +1,5 @@
 //! Pinned `dig` queries against the DNS server, with unbound and dnsmasq as upstreams.
 
-#![expect(clippy::print_stderr, reason = "a skipped test says so")]
-
 use std::{
     collections::BTreeSet,
     fs,
@@ -139,15 +137,7 @@ struct Folder(std::path::PathBuf);
 impl World {
     /// Starts the servers. If a binary is missing, prints the reason and returns `None`.
     fn start() -> Option<Self> {
-        let programs =
-            [("dig", "bind9-dnsutils"), ("unbound", "unbound"), ("dnsmasq", "dnsmasq-base")];
-        let missing = programs.iter().find(|(program, _)| find(program).is_none());
-        if let Some((program, package)) = missing {
-            assert!(
-                std::env::var_os("SMR_LAB").is_none_or(|it| it != "required"),
-                "`{program}` is missing; install {package}"
-            );
-            eprintln!("skipped: no `{program}`; install {package}");
+        if !smr_testkit::require_programs(&["dig", "unbound", "dnsmasq"]) {
             return None;
         }
         let folder = Folder::new();
@@ -198,7 +188,7 @@ impl Drop for World {
 
 impl Process {
     fn start(program: &str, arguments: &[&str]) -> Self {
-        let path = find(program).unwrap();
+        let path = smr_testkit::find_program(program).unwrap();
         let mut command = Command::new(path);
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         Self(command.spawn().unwrap())
@@ -331,10 +321,4 @@ fn summary(printed: &str) -> String {
     }
     records.sort();
     format!("{} {}{}", after("status: ", ','), after(";; flags: ", ';'), records.concat())
-}
-
-fn find(program: &str) -> Option<std::path::PathBuf> {
-    let path = std::env::var("PATH").unwrap_or_default();
-    let folders = path.split(':').chain(["/usr/sbin", "/sbin"]);
-    folders.map(|folder| Path::new(folder).join(program)).find(|path| path.exists())
 }

@@ -37,16 +37,12 @@ fn come_back_after(failure: impl FnOnce(&Lab) -> anyhow::Result<()>) {
     assert_eq!(node.pid(), pid);
 }
 
-mod long {
-    use super::*;
+#[test]
+fn replicas_come_back_after_the_engine_is_killed() {
+    come_back_after(Lab::kill_dockerd);
+}
 
-    #[test]
-    fn replicas_come_back_after_the_engine_is_killed() {
-        come_back_after(Lab::kill_dockerd);
-    }
-
-    #[test]
-    fn replicas_come_back_after_the_engine_is_restarted() {
-        come_back_after(Lab::stop_dockerd);
-    }
+#[test]
+fn replicas_come_back_after_the_engine_is_restarted() {
+    come_back_after(Lab::stop_dockerd);
 }

@@ -147,53 +147,47 @@ fn credentials_of_a_registry_are_kept_once_and_shown_to_nobody() {
     }
 }
 
-mod long {
-    use super::*;
+#[test]
+fn a_pushed_image_runs_everywhere_and_a_newer_one_after_a_restart() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    // The third host, which runs no replicas, acts as the user's Docker.
+    let own = rig[3].docker();
+    let push = |version: &str| {
+        make(own, "web:dev", version);
+        let mut command = cluster[1].program("smrctl");
+        command.env("DOCKER_HOST", format!("unix://{}", own.socket().display()));
+        let done = command.args(["image", "push", "web:dev"]).output().unwrap();
+        let printed = format!(
+            "{}{}",
+            String::from_utf8_lossy(&done.stdout),
+            String::from_utf8_lossy(&done.stderr)
+        );
+        assert!(done.status.success(), "{printed}");
+        own.call("DELETE", "/images/web:dev?force=true", None).unwrap();
+        printed
+    };
+    let printed = push("first");
+    assert!(printed.contains("sending 1 of 2 layers"), "busybox is there already: {printed}");
+    cluster[2].apply(&definition("web", "web:dev", "1, 2", "")).unwrap();
+    let versions = || {
+        [(1, "copy-web-1"), (2, "copy-web-2")].map(|(host, name)| version(rig[host].docker(), name))
+    };
+    assert_eq!(versions(), ["first", "first"]);
 
-    #[test]
-    fn a_pushed_image_runs_everywhere_and_a_newer_one_after_a_restart() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        // The third host, which runs no replicas, acts as the user's Docker.
-        let own = rig[3].docker();
-        let push = |version: &str| {
-            make(own, "web:dev", version);
-            let mut command = cluster[1].program("smrctl");
-            command.env("DOCKER_HOST", format!("unix://{}", own.socket().display()));
-            let done = command.args(["image", "push", "web:dev"]).output().unwrap();
-            let printed = format!(
-                "{}{}",
-                String::from_utf8_lossy(&done.stdout),
-                String::from_utf8_lossy(&done.stderr)
-            );
-            assert!(done.status.success(), "{printed}");
-            own.call("DELETE", "/images/web:dev?force=true", None).unwrap();
-            printed
-        };
-        let printed = push("first");
-        assert!(printed.contains("sending 1 of 2 layers"), "busybox is there already: {printed}");
-        cluster[2].apply(&definition("web", "web:dev", "1, 2", "")).unwrap();
-        let versions = || {
-            [(1, "copy-web-1"), (2, "copy-web-2")]
-                .map(|(host, name)| version(rig[host].docker(), name))
-        };
-        assert_eq!(versions(), ["first", "first"]);
-
-        let printed = push("second");
-        assert!(printed.contains("smrctl restart containers/copy/web"), "{printed}");
-        assert_eq!(versions(), ["first", "first"], "nothing is rolled out by itself");
-        cluster[1].ok(&["restart", "containers/copy/web"]).unwrap();
-        wait("the second image on both nodes", LIMIT, || match versions() {
-            versions if versions == ["second", "second"] => Ok(()),
-            versions => Err(format!("{versions:?}")),
-        })
-        .unwrap();
-        let list: Value =
-            serde_json::from_str(&cluster[2].ok(&["image", "ls", "--output", "json"]).unwrap())
-                .unwrap();
-        let items = list["items"].as_array().unwrap();
-        let web =
-            items.iter().find(|it| it["image"] == "web:dev" && it["pushed"].is_string()).unwrap();
-        assert_eq!(web["nodes"].as_array().unwrap().len(), 2, "{list}");
-    }
+    let printed = push("second");
+    assert!(printed.contains("smrctl restart containers/copy/web"), "{printed}");
+    assert_eq!(versions(), ["first", "first"], "nothing is rolled out by itself");
+    cluster[1].ok(&["restart", "containers/copy/web"]).unwrap();
+    wait("the second image on both nodes", LIMIT, || match versions() {
+        versions if versions == ["second", "second"] => Ok(()),
+        versions => Err(format!("{versions:?}")),
+    })
+    .unwrap();
+    let list: Value =
+        serde_json::from_str(&cluster[2].ok(&["image", "ls", "--output", "json"]).unwrap())
+            .unwrap();
+    let items = list["items"].as_array().unwrap();
+    let web = items.iter().find(|it| it["image"] == "web:dev" && it["pushed"].is_string()).unwrap();
+    assert_eq!(web["nodes"].as_array().unwrap().len(), 2, "{list}");
 }

@@ -46,78 +46,72 @@ fn every_section_of_the_page_is_run_by_a_test() {
     assert_eq!(page::sections(), known);
 }
 
-mod long {
-    use super::*;
+#[test]
+fn smrmgr_installs_starts_and_leaves_nothing() {
+    let Some(machine) = Machine::require() else { return };
+    let before = machine.state();
+    let (install, uninstall) = page::with_removal("With smrmgr", "sudo smrmgr uninstall");
+    answers(&machine, &install, "smrctl");
+    let output = machine.ok(&uninstall);
+    assert!(output.contains("was completely removed"), "{output}");
+    assert_eq!(machine.state(), before);
+}
 
-    #[test]
-    fn smrmgr_installs_starts_and_leaves_nothing() {
-        let Some(machine) = Machine::require() else { return };
-        let before = machine.state();
-        let (install, uninstall) = page::with_removal("With smrmgr", "sudo smrmgr uninstall");
-        answers(&machine, &install, "smrctl");
-        let output = machine.ok(&uninstall);
-        assert!(output.contains("was completely removed"), "{output}");
-        assert_eq!(machine.state(), before);
-    }
+#[test]
+fn a_container_is_a_whole_node() {
+    let Some(machine) = Machine::require() else { return };
+    let before = machine.state();
+    let (install, uninstall) = page::with_removal("In a container", "docker stop smr");
+    answers(&machine, &install, IN_CONTAINER);
+    let output = machine.ok("docker exec smr /smrctl net status");
+    assert!(output.contains("subnet:    10."), "{output}");
+    machine.ok(&uninstall);
+    assert_eq!(machine.state(), before);
+}
 
-    #[test]
-    fn a_container_is_a_whole_node() {
-        let Some(machine) = Machine::require() else { return };
-        let before = machine.state();
-        let (install, uninstall) = page::with_removal("In a container", "docker stop smr");
-        answers(&machine, &install, IN_CONTAINER);
-        let output = machine.ok("docker exec smr /smrctl net status");
-        assert!(output.contains("subnet:    10."), "{output}");
-        machine.ok(&uninstall);
-        assert_eq!(machine.state(), before);
-    }
-
-    #[test]
-    fn a_container_with_published_ports_is_reachable_on_them() {
-        let Some(machine) = Machine::require() else { return };
-        answers(&machine, &page::commands("In a container with published ports"), IN_CONTAINER);
-        let output = machine.run("docker exec smr /smrctl net status");
-        assert!(output.stderr.contains("without host networking"), "{output:?}");
-        let output = machine.ok(
-            "ETCDCTL_API=3 etcdctl --endpoints 127.0.0.1:2379 endpoint status --write-out fields",
-        );
-        assert!(output.contains("\"Version\""), "{output}");
-        // Orphaned processes are reaped, and a signal stops the node gracefully.
-        machine.ok("docker cp $(command -v busybox) smr:/busybox
+#[test]
+fn a_container_with_published_ports_is_reachable_on_them() {
+    let Some(machine) = Machine::require() else { return };
+    answers(&machine, &page::commands("In a container with published ports"), IN_CONTAINER);
+    let output = machine.run("docker exec smr /smrctl net status");
+    assert!(output.stderr.contains("without host networking"), "{output:?}");
+    let output = machine
+        .ok("ETCDCTL_API=3 etcdctl --endpoints 127.0.0.1:2379 endpoint status --write-out fields");
+    assert!(output.contains("\"Version\""), "{output}");
+    // Orphaned processes are reaped, and a signal stops the node gracefully.
+    machine.ok("docker cp $(command -v busybox) smr:/busybox
                 docker exec smr /busybox sh -c '/busybox sleep 0.1 & /busybox true'");
-        smr_integration::wait("no zombies", std::time::Duration::from_secs(10), || {
-            let processes = machine.ok("docker exec smr /busybox ps -o stat,comm");
-            let is_left =
-                processes.lines().any(|line| line.starts_with('Z') || line.contains("sleep"));
-            if is_left { Err(processes) } else { Ok(()) }
-        })
-        .unwrap();
-        let code = machine
-            .ok("docker stop smr >/dev/null; docker inspect --format '{{.State.ExitCode}}' smr");
-        assert_eq!(code, "0\n");
-        // The restarted container is the same node.
-        machine.ok(
-            "docker start smr && docker exec smr /smr agent events --wait cluster_started --timeout 1m",
-        );
-        let output = machine.ok("docker exec smr /smrctl ps");
-        assert!(output.contains("node-1") && output.contains("running"), "{output}");
-    }
+    smr_integration::wait("no zombies", std::time::Duration::from_secs(10), || {
+        let processes = machine.ok("docker exec smr /busybox ps -o stat,comm");
+        let is_left = processes.lines().any(|line| line.starts_with('Z') || line.contains("sleep"));
+        if is_left { Err(processes) } else { Ok(()) }
+    })
+    .unwrap();
+    let code =
+        machine.ok("docker stop smr >/dev/null; docker inspect --format '{{.State.ExitCode}}' smr");
+    assert_eq!(code, "0\n");
+    // The restarted container is the same node.
+    machine.ok(
+        "docker start smr && docker exec smr /smr agent events --wait cluster_started --timeout 1m",
+    );
+    let output = machine.ok("docker exec smr /smrctl ps");
+    assert!(output.contains("node-1") && output.contains("running"), "{output}");
+}
 
-    #[test]
-    fn a_container_used_as_a_machine_is_not_stopped_with_the_node_in_it() {
-        let Some(machine) = Machine::require() else { return };
-        machine.release();
-        // Run the binary without its image's labels and under a different main process.
-        machine.ok(
-            "docker load --quiet --input smr-*-linux-amd64-image.tar
+#[test]
+fn a_container_used_as_a_machine_is_not_stopped_with_the_node_in_it() {
+    let Some(machine) = Machine::require() else { return };
+    machine.release();
+    // Run the binary without its image's labels and under a different main process.
+    machine.ok(
+        "docker load --quiet --input smr-*-linux-amd64-image.tar
          docker create --name made smr:dev; docker cp $(command -v busybox) made:/busybox
          docker export made | docker import - plain; docker rm made
          docker run --detach --name work --volume /var/run/docker.sock:/var/run/docker.sock plain /busybox sleep 600
          docker exec --detach work /smr start --name n1
          docker exec work /smr agent events --wait cluster_started --timeout 1m
          docker exec work /smr stop",
-        );
-        assert_eq!(machine.ok("docker inspect --format '{{.State.Running}}' work"), "true\n");
-        assert_ne!(machine.run("docker exec work /smr status").code, 0, "the node has ended");
-    }
+    );
+    assert_eq!(machine.ok("docker inspect --format '{{.State.Running}}' work"), "true\n");
+    assert_ne!(machine.run("docker exec work /smr status").code, 0, "the node has ended");
 }

@@ -240,43 +240,39 @@ fn a_job_runs_once_a_minute_while_the_leader_loses_power_around_due_times() -> R
     wait_states(&cluster[1], "ops/tick", &vec!["completed"; counts.len()]).map(drop)
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn a_job_on_a_shared_host_path_runs_on_another_node_once_its_own_is_lost() -> Result<()> {
-        let Some(rig) = Rig::require_on(&[smr_integration::DockerVersion::V26; 3]) else {
-            return Ok(());
-        };
-        let mut cluster = Cluster::form(&rig, "")?;
-        cluster.wait_voters(3)?;
-        // Each host has built its own, and a replica that writes data takes no other image than its release's.
-        let image = rig.dir().join("image.tar");
-        rig[1].docker_cli().args(["save", "busybox:latest", "-o"]).arg(&image).output()?;
-        for host in rig.hosts() {
-            host.docker_cli().args(["load", "-i"]).arg(&image).output()?;
-        }
-        let share = rig.dir().join("share");
-        fs::create_dir(&share)?;
-        let volume = format!(
-            "  volumes: [{{type: bind, hostPath: {}, mountPoint: /share, movable: true}}]\n",
-            share.display()
-        );
-        cluster[1].apply(
-            &(yearly("tick", "", "echo run >> /share/runs")
-                + &volume
-                + "  spread: {spread: uniform}\n"),
-        )?;
-        cluster[1].ok(&["job", "run", "ops/tick", "--wait"])?;
-        let lost = runs(&cluster[1], "ops/tick")?[0]["nodeId"].as_u64().context("its node")? as u32;
-        cluster.node(lost).kill()?;
-        rig[lost].power_off()?;
-        let other = &cluster[lost % 3 + 1];
-        wait("a leader", LIMIT, || other.ok(&["job", "ls"]).map_err(|it| it.to_string()))?;
-        other
-            .ok(&["job", "run", "ops/tick", "--wait"])
-            .with_context(|| format!("{:?}", other.ok(&["ps", "-o", "json"])))?;
-        assert_eq!(fs::read_to_string(share.join("runs"))?, "run\nrun\n");
-        Ok(())
+#[test]
+fn a_job_on_a_shared_host_path_runs_on_another_node_once_its_own_is_lost() -> Result<()> {
+    let Some(rig) = Rig::require_on(&[smr_integration::DockerVersion::V26; 3]) else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::form(&rig, "")?;
+    cluster.wait_voters(3)?;
+    // Each host has built its own, and a replica that writes data takes no other image than its release's.
+    let image = rig.dir().join("image.tar");
+    rig[1].docker_cli().args(["save", "busybox:latest", "-o"]).arg(&image).output()?;
+    for host in rig.hosts() {
+        host.docker_cli().args(["load", "-i"]).arg(&image).output()?;
     }
+    let share = rig.dir().join("share");
+    fs::create_dir(&share)?;
+    let volume = format!(
+        "  volumes: [{{type: bind, hostPath: {}, mountPoint: /share, movable: true}}]\n",
+        share.display()
+    );
+    cluster[1].apply(
+        &(yearly("tick", "", "echo run >> /share/runs")
+            + &volume
+            + "  spread: {spread: uniform}\n"),
+    )?;
+    cluster[1].ok(&["job", "run", "ops/tick", "--wait"])?;
+    let lost = runs(&cluster[1], "ops/tick")?[0]["nodeId"].as_u64().context("its node")? as u32;
+    cluster.node(lost).kill()?;
+    rig[lost].power_off()?;
+    let other = &cluster[lost % 3 + 1];
+    wait("a leader", LIMIT, || other.ok(&["job", "ls"]).map_err(|it| it.to_string()))?;
+    other
+        .ok(&["job", "run", "ops/tick", "--wait"])
+        .with_context(|| format!("{:?}", other.ok(&["ps", "-o", "json"])))?;
+    assert_eq!(fs::read_to_string(share.join("runs"))?, "run\nrun\n");
+    Ok(())
 }

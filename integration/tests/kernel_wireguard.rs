@@ -208,41 +208,34 @@ fn node(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
     assert!(!left.contains("smr0") && !left.contains("10.10."), "{left}");
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn kernel_wireguard_works_as_a_peer_and_as_a_backend() {
-        let Some(rig) = Rig::require(2) else { return };
-        if !Vm::possible() {
-            return;
-        }
-        let begun = Instant::now();
-        let cluster = Cluster::form(&rig, "").unwrap();
-        wait_mesh(&cluster, 2);
-        cluster[1].apply(&web("1, 2", "first")).unwrap();
-        let each = |found: &[(String, u32)]| found.len() == 2;
-        cluster.wait_running("one web server on each host", "shop-web-", LIMIT, each).unwrap();
-        let token = cluster[1].ok(&["token", "create", "--uses", "1", "--quiet"]).unwrap();
-        let smr = rig[1].dir().join("smr-stripped");
-        stripped(&smr_binary().unwrap(), &smr).unwrap();
-        let contents = Contents {
-            programs: vec![(smr, "bin/smr".to_owned())],
-            links: vec![("bin/smrctl".to_owned(), "smr".to_owned())],
-            files: vec![
-                ("etc/smr.toml".to_owned(), CONFIG.to_owned()),
-                ("etc/token".to_owned(), token),
-            ],
-            ..Contents::default()
-        };
-        let mut vm = Vm::start(&rig, NUMBER, &contents).unwrap();
-        eprintln!("the machine's shell was there after {:.1} s", begun.elapsed().as_secs_f64());
-        flannel_peer(&rig, &cluster, &mut vm);
-        eprintln!(
-            "a flannel peer with the kernel's WireGuard: {:.1} s",
-            begun.elapsed().as_secs_f64()
-        );
-        node(&rig, &cluster, &mut vm);
-        eprintln!("a node with the kernel's WireGuard: {:.1} s", begun.elapsed().as_secs_f64());
+#[test]
+fn kernel_wireguard_works_as_a_peer_and_as_a_backend() {
+    let Some(rig) = Rig::require(2) else { return };
+    if !Vm::possible() {
+        return;
     }
+    let begun = Instant::now();
+    let cluster = Cluster::form(&rig, "").unwrap();
+    wait_mesh(&cluster, 2);
+    cluster[1].apply(&web("1, 2", "first")).unwrap();
+    let each = |found: &[(String, u32)]| found.len() == 2;
+    cluster.wait_running("one web server on each host", "shop-web-", LIMIT, each).unwrap();
+    let token = cluster[1].ok(&["token", "create", "--uses", "1", "--quiet"]).unwrap();
+    let smr = rig[1].dir().join("smr-stripped");
+    stripped(&smr_binary().unwrap(), &smr).unwrap();
+    let contents = Contents {
+        programs: vec![(smr, "bin/smr".to_owned())],
+        links: vec![("bin/smrctl".to_owned(), "smr".to_owned())],
+        files: vec![
+            ("etc/smr.toml".to_owned(), CONFIG.to_owned()),
+            ("etc/token".to_owned(), token),
+        ],
+        ..Contents::default()
+    };
+    let mut vm = Vm::start(&rig, NUMBER, &contents).unwrap();
+    eprintln!("the machine's shell was there after {:.1} s", begun.elapsed().as_secs_f64());
+    flannel_peer(&rig, &cluster, &mut vm);
+    eprintln!("a flannel peer with the kernel's WireGuard: {:.1} s", begun.elapsed().as_secs_f64());
+    node(&rig, &cluster, &mut vm);
+    eprintln!("a node with the kernel's WireGuard: {:.1} s", begun.elapsed().as_secs_f64());
 }

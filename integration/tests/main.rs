@@ -1,11 +1,11 @@
 //! Tests of the real binary on real engines. They are modules of one test binary, because every
 //! further binary would link the whole product again.
 //!
-//! A test in a module `long` runs in a share, and one in a module `from_COMMIT` needs the binary of
-//! that release; see `docs/dev/testing.md`.
+//! `.config/nextest.toml` lists the main flows; `cargo xtask test --long` runs the others. A test in a
+//! module `from_COMMIT` needs the binary of that release.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![allow(clippy::wildcard_imports, reason = "modules such as `long` only label tests")]
+#![allow(clippy::wildcard_imports, reason = "modules such as `from_198f035` only label tests")]
 
 mod access;
 mod adoption;

@@ -149,8 +149,13 @@ impl<'a> Postgres<'a> {
                         hosts.len() < 2 || hosts_of(self.rig, "shop-db-1") != hosts,
                         "it runs on {hosts:?}"
                     );
-                    let insert = format!("insert into t values ({next}) on conflict do nothing");
-                    if hosts.first().is_some_and(|host| self.sql_on(*host, &insert).is_ok()) {
+                    // The exit code of `docker exec` is the engine's word; only the database can acknowledge.
+                    let insert = format!(
+                        "insert into t values ({next}) on conflict do nothing; select 'stored'"
+                    );
+                    if hosts.first().is_some_and(|host| {
+                        self.sql_on(*host, &insert).is_ok_and(|answer| answer == "stored")
+                    }) {
                         self.acknowledged.store(next, Relaxed);
                     }
                     pace(Duration::from_millis(100));
@@ -164,10 +169,13 @@ impl<'a> Postgres<'a> {
         })
     }
 
+    #[track_caller]
     fn assert_rows(&self, count: u64) -> Result<()> {
         assert_eq!(
             self.sql(&format!("select count(*) from t where n <= {count}"))?,
-            count.to_string()
+            count.to_string(),
+            "a gap is a lost write, a missing end an old copy: {:?}",
+            self.sql("select array_agg(n order by n) from t")
         );
         Ok(())
     }
@@ -241,66 +249,56 @@ fn replicas_that_share_a_volume_move_with_an_exact_copy_and_back() -> Result<()>
     })
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn postgres_moves_ten_times_among_a_manager_and_two_restricted_workers() -> Result<()> {
-        let Some(rig) = Rig::require(3) else { return Ok(()) };
-        let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
-        crate::workers::join(&mut cluster, 1)?;
-        let database = Postgres::start(&rig, &cluster[1], "")?;
-        database.under_load(|| {
-            for host in (0..10).map(|it| (it + 1) % 3 + 1) {
-                let before = database.acknowledged.load(Relaxed);
-                operate(&cluster[1], "move", "shop/db", &[&format!("n{host}")])?;
-                assert_eq!(hosts_of(&rig, "shop-db-1"), [host]);
-                database.assert_all_rows()?;
-                assert!(database.acknowledged.load(Relaxed) > before);
-            }
-            Ok(())
-        })
-    }
-
-    #[test]
-    fn a_drain_moves_volumes_and_standbys_and_names_what_stays() -> Result<()> {
-        let Some(rig) = Rig::require(3) else { return Ok(()) };
-        let cluster = Cluster::form(&rig, "")?;
-        let client = &cluster[1];
-        let bound = files("bound", "bound", "placement: {constraints: [node.hostname == n1]}");
-        let declared = "kind: volume\nmeta: {group: shop, name: bb}\n---\n";
-        client.apply(
-            &[
-                declared,
-                &files("aa", "aa", ""),
-                &files("bb", "bb", ""),
-                &files("cc", "cc", ""),
-                &bound,
-            ]
-            .concat(),
-        )?;
-        cluster[2].apply(&files("safe", "safe", "standby: {every: 1h}"))?;
-        wait_copies(client, &["n3 standby"])?;
-        for name in ["aa", "bb", "cc"] {
-            sh(client, &format!("shop/shop-{name}-1"), &format!("echo {name} > /data/file"))?;
+#[test]
+fn postgres_moves_among_a_manager_and_two_restricted_workers() -> Result<()> {
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    crate::workers::join(&mut cluster, 1)?;
+    let database = Postgres::start(&rig, &cluster[1], "")?;
+    database.under_load(|| {
+        for host in (0..smr_testkit::size(3, 10)).map(|it| (it + 1) % 3 + 1) {
+            let before = database.acknowledged.load(Relaxed);
+            operate(&cluster[1], "move", "shop/db", &[&format!("n{host}")])?;
+            assert_eq!(hosts_of(&rig, "shop-db-1"), [host]);
+            database.assert_all_rows()?;
+            assert!(database.acknowledged.load(Relaxed) > before);
         }
-        let refused = refusal(client, "node drain n1 --move-volumes --wait")?;
-        assert!(
-            refused.contains("still has `bound` of shop/shop-bound-1\n")
-                && refused.contains("cannot run on"),
-            "{refused}"
-        );
-        client.apply(&files("bound", "bound", ""))?;
-        client.ok(&["node", "drain", "n1", "--move-volumes", "--wait"])?;
-        client.ok(&["node", "activate", "n1"])?;
-        client.ok(&["node", "drain", "n3", "--move-volumes", "--wait"])?;
-        for name in ["aa", "bb", "cc"] {
-            assert_ne!(hosts_of(&rig, &format!("shop-{name}-1")), [3]);
-            assert_eq!(sh(client, &format!("shop/shop-{name}-1"), "cat /data/file")?.trim(), name);
-        }
-        assert!(copies(client)?.contains(&"n1 standby".to_owned()));
         Ok(())
+    })
+}
+
+#[test]
+fn a_drain_moves_volumes_and_standbys_and_names_what_stays() -> Result<()> {
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    let cluster = Cluster::form(&rig, "")?;
+    let client = &cluster[1];
+    let bound = files("bound", "bound", "placement: {constraints: [node.hostname == n1]}");
+    let declared = "kind: volume\nmeta: {group: shop, name: bb}\n---\n";
+    client.apply(
+        &[declared, &files("aa", "aa", ""), &files("bb", "bb", ""), &files("cc", "cc", ""), &bound]
+            .concat(),
+    )?;
+    cluster[2].apply(&files("safe", "safe", "standby: {every: 1h}"))?;
+    wait_copies(client, &["n3 standby"])?;
+    for name in ["aa", "bb", "cc"] {
+        sh(client, &format!("shop/shop-{name}-1"), &format!("echo {name} > /data/file"))?;
     }
+    let refused = refusal(client, "node drain n1 --move-volumes --wait")?;
+    assert!(
+        refused.contains("still has `bound` of shop/shop-bound-1\n")
+            && refused.contains("cannot run on"),
+        "{refused}"
+    );
+    client.apply(&files("bound", "bound", ""))?;
+    client.ok(&["node", "drain", "n1", "--move-volumes", "--wait"])?;
+    client.ok(&["node", "activate", "n1"])?;
+    client.ok(&["node", "drain", "n3", "--move-volumes", "--wait"])?;
+    for name in ["aa", "bb", "cc"] {
+        assert_ne!(hosts_of(&rig, &format!("shop-{name}-1")), [3]);
+        assert_eq!(sh(client, &format!("shop/shop-{name}-1"), "cat /data/file")?.trim(), name);
+    }
+    assert!(copies(client)?.contains(&"n1 standby".to_owned()));
+    Ok(())
 }
 
 /// Returns the step that an operation has reported last, or `None` once it has ended.

@@ -4,8 +4,6 @@
 //! `nix/lib.nix` stands in for nixpkgs' `lib`. Set `SMR_NIXPKGS_LIB` to the `lib` directory of a
 //! checkout to use the real one, which must give the same result.
 
-#![expect(clippy::print_stderr, reason = "a test says that it skips itself")]
-
 mod evaluator;
 
 use std::{
@@ -19,7 +17,7 @@ use std::{
 use serde_json::{Map, Value};
 use smr_integration::{Cluster, Rig, smr_binary, wait};
 
-use self::evaluator::{Nix, files, on_path};
+use self::evaluator::{Nix, files};
 use crate::firewall::Opened;
 
 const GOLDEN: &str = "tests/nix/golden";
@@ -86,7 +84,7 @@ fn every_nix_file_is_formatted() {
             assert!(line.chars().count() <= 120, "{place}: longer than 120");
         }
     }
-    if on_path("nixfmt") {
+    if smr_testkit::find_program("nixfmt").is_some() {
         let output = Command::new("nixfmt").arg("--check").args(nix_files()).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }

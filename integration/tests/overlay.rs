@@ -1,8 +1,5 @@
 //! The overlay network under stress: large transfers, packet loss, hosts that fail, return or
 //! change address, NAT, rollouts, restarts, foreign firewall rules and foreign peers.
-//!
-//! `SMR_TRANSFER_MB` (50), `SMR_LOSSY_MB` (a tenth of that, at most 20) and `SMR_ROLLOUTS` (3) set
-//! the size of the tests.
 
 #![expect(clippy::print_stderr, reason = "how long it took is worth knowing")]
 

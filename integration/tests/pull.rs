@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
-use smr_integration::{Lab, Node, Registry, wait};
+use smr_integration::{Cluster, Lab, Node, Registry, Rig, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
 
@@ -253,40 +253,34 @@ fn pull_always_follows_a_moved_tag_and_pull_never_skips_the_registry() {
     assert_eq!(version(&lab, "pull-never-1"), "other");
 }
 
-mod long {
-    use smr_integration::{Cluster, Rig};
+#[test]
+fn a_pack_comes_from_a_registry_without_tls_only_on_request() {
+    let Some(rig) = Rig::require(1) else { return };
+    let Some(_registry) = Registry::require(&rig[1], None) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let (node, dir) = (&cluster[1], rig.dir().join("shop"));
+    fs::create_dir_all(dir.join("definitions")).unwrap();
+    fs::write(dir.join("Pack.yaml"), "name: shop\nversion: 1.4.0+build.7\n").unwrap();
+    let page = "kind: configuration\nmeta: {group: shop, name: page}\nspec: {data: {a: b}}\n";
+    fs::write(dir.join("definitions/page.yaml"), page).unwrap();
+    let name = format!("{}:5000/team/shop", rig.address_of(1));
+    let mut push = node.program("smrctl");
+    let pushed = push.args(["pack", "push", "--plain-http", &name]).current_dir(rig.dir());
+    let pushed = pushed.output().unwrap();
+    assert!(pushed.status.success(), "{pushed:?}");
 
-    use super::*;
+    let source = format!("oci://{name}:1.4.0+build.7");
+    let refused = node.smrctl(&["apply", &source]).unwrap();
+    assert!(refused.code != 0 && refused.stderr.contains("--plain-http"), "{refused:?}");
+    node.ok(&["apply", &source, "--plain-http"]).unwrap();
+    node.ok(&["get", "configuration/shop/page"]).unwrap();
+    node.ok(&["remove", &source, "--plain-http"]).unwrap();
 
-    #[test]
-    fn a_pack_comes_from_a_registry_without_tls_only_on_request() {
-        let Some(rig) = Rig::require(1) else { return };
-        let Some(_registry) = Registry::require(&rig[1], None) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let (node, dir) = (&cluster[1], rig.dir().join("shop"));
-        fs::create_dir_all(dir.join("definitions")).unwrap();
-        fs::write(dir.join("Pack.yaml"), "name: shop\nversion: 1.4.0+build.7\n").unwrap();
-        let page = "kind: configuration\nmeta: {group: shop, name: page}\nspec: {data: {a: b}}\n";
-        fs::write(dir.join("definitions/page.yaml"), page).unwrap();
-        let name = format!("{}:5000/team/shop", rig.address_of(1));
-        let mut push = node.program("smrctl");
-        let pushed = push.args(["pack", "push", "--plain-http", &name]).current_dir(rig.dir());
-        let pushed = pushed.output().unwrap();
-        assert!(pushed.status.success(), "{pushed:?}");
-
-        let source = format!("oci://{name}:1.4.0+build.7");
-        let refused = node.smrctl(&["apply", &source]).unwrap();
-        assert!(refused.code != 0 && refused.stderr.contains("--plain-http"), "{refused:?}");
-        node.ok(&["apply", &source, "--plain-http"]).unwrap();
-        node.ok(&["get", "configuration/shop/page"]).unwrap();
-        node.ok(&["remove", &source, "--plain-http"]).unwrap();
-
-        let gitops = format!(
-            "kind: gitops\nmeta: {{group: shop, name: pack}}\n\
-             spec: {{repoURL: 'oci://{name}', revision: 1.4.0+build.7, plainHttp: true, automaticSync: true}}"
-        );
-        apply(node, &gitops);
-        let get = || node.ok(&["get", "configuration/shop/page"]).map_err(|it| it.to_string());
-        wait("the pack's object", LIMIT, get).unwrap();
-    }
+    let gitops = format!(
+        "kind: gitops\nmeta: {{group: shop, name: pack}}\n\
+         spec: {{repoURL: 'oci://{name}', revision: 1.4.0+build.7, plainHttp: true, automaticSync: true}}"
+    );
+    apply(node, &gitops);
+    let get = || node.ok(&["get", "configuration/shop/page"]).map_err(|it| it.to_string());
+    wait("the pack's object", LIMIT, get).unwrap();
 }

@@ -222,108 +222,98 @@ fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: 
     wait_each_once(cluster);
 }
 
-mod long {
-    use super::*;
+#[test]
+fn one_survivor_of_three_continues_with_all_data() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = form(&rig);
 
-    #[test]
-    fn one_survivor_of_three_continues_with_all_data() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = form(&rig);
+    // Recovery is refused while the node is running or could continue normally.
+    let runs = recover(&cluster[3], &["--yes"]);
+    assert!(!runs.status.success(), "{}", shown(&runs));
+    assert!(shown(&runs).contains("a node is already running in"), "{}", shown(&runs));
+    cluster.node(3).stop().unwrap();
+    let needless = recover(&cluster[3], &["--yes"]);
+    assert!(!needless.status.success(), "{}", shown(&needless));
+    assert!(shown(&needless).contains("so quorum is not lost"), "{}", shown(&needless));
+    cluster.node(3).restart().unwrap();
+    cluster.wait_ready().unwrap();
+    // On a slow machine, the node may have been down long enough to lose its replicas.
+    wait_each_once(&cluster);
 
-        // Recovery is refused while the node is running or could continue normally.
-        let runs = recover(&cluster[3], &["--yes"]);
-        assert!(!runs.status.success(), "{}", shown(&runs));
-        assert!(shown(&runs).contains("a node is already running in"), "{}", shown(&runs));
-        cluster.node(3).stop().unwrap();
-        let needless = recover(&cluster[3], &["--yes"]);
-        assert!(!needless.status.success(), "{}", shown(&needless));
-        assert!(shown(&needless).contains("so quorum is not lost"), "{}", shown(&needless));
-        cluster.node(3).restart().unwrap();
-        cluster.wait_ready().unwrap();
-        // On a slow machine, the node may have been down long enough to lose its replicas.
-        wait_each_once(&cluster);
+    cluster.node(1).kill().unwrap();
+    cluster.node(2).kill().unwrap();
+    cluster.node(3).stop().unwrap();
+    let own = container(&cluster[3], "keep-");
+    let before = fs::read(cluster[3].data_dir().join("node.json")).unwrap();
+    let asked = recover(&cluster[3], &[]);
+    let text = shown(&asked);
+    assert_eq!(asked.status.code(), Some(2), "nobody is there to say yes: {text}");
+    assert_eq!(text.matches("cannot be queried").count(), 2, "{text}");
+    assert!(text.contains("May be lost") && text.contains("--yes"), "{text}");
+    assert_eq!(fs::read(cluster[3].data_dir().join("node.json")).unwrap(), before);
 
-        cluster.node(1).kill().unwrap();
-        cluster.node(2).kill().unwrap();
-        cluster.node(3).stop().unwrap();
-        let own = container(&cluster[3], "keep-");
-        let before = fs::read(cluster[3].data_dir().join("node.json")).unwrap();
-        let asked = recover(&cluster[3], &[]);
-        let text = shown(&asked);
-        assert_eq!(asked.status.code(), Some(2), "nobody is there to say yes: {text}");
-        assert_eq!(text.matches("cannot be queried").count(), 2, "{text}");
-        assert!(text.contains("May be lost") && text.contains("--yes"), "{text}");
-        assert_eq!(fs::read(cluster[3].data_dir().join("node.json")).unwrap(), before);
+    let done = recover(&cluster[3], &["--yes"]);
+    assert!(done.status.success(), "{}", shown(&done));
+    cluster.node(3).restart().unwrap();
+    let three = &cluster[3];
+    has_everything(three);
+    for id in own {
+        assert!(container(three, "keep-").contains(&id), "containers of this node keep running");
+    }
+    let nodes = three.ok(&["node", "ls"]).unwrap();
+    assert!(nodes.contains("n3") && !nodes.contains("n1") && !nodes.contains("n2"), "{nodes}");
 
-        let done = recover(&cluster[3], &["--yes"]);
-        assert!(done.status.success(), "{}", shown(&done));
-        cluster.node(3).restart().unwrap();
-        let three = &cluster[3];
-        has_everything(three);
-        for id in own {
-            assert!(
-                container(three, "keep-").contains(&id),
-                "containers of this node keep running"
-            );
-        }
-        let nodes = three.ok(&["node", "ls"]).unwrap();
-        assert!(nodes.contains("n3") && !nodes.contains("n1") && !nodes.contains("n2"), "{nodes}");
+    // With empty data directories, the others join as new members.
+    let token = three.ok(&["token", "create", "--quiet"]).unwrap();
+    fs::write(cluster[2].dir().parent().unwrap().join("token"), token).unwrap();
+    let two = cluster.node(2);
+    fs::remove_dir_all(two.data_dir()).unwrap();
+    let config = two.dir().join("smr.toml");
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(&config, text.replace(&rig[1].address(), &rig[3].address())).unwrap();
+    let left = container(&cluster[2], "keep-");
+    assert!(!left.is_empty(), "what ran there runs on without a node");
+    let stranger = rig[2].docker().run("stranger", "smr-examples/busybox:1", &["sleep", "3600"]);
+    let stranger = stranger.unwrap();
+    cluster.node(2).restart().unwrap();
+    cluster.wait_ready_of(&[2, 3], &[2, 3]).unwrap();
+    // Leftover containers and networks are recognized by their labels and removed.
+    let now = container(&cluster[2], "");
+    assert!(!left.iter().any(|id| now.contains(id)) && now.contains(&stranger), "{now:?}");
+    let events = cluster[3].ok(&["events", "--no-follow"]).unwrap();
+    let mut cleaned = events.lines().filter(|it| it.contains("from when this machine was node 2"));
+    assert!(cleaned.any(|it| it.contains("wire")), "{events}");
+    cluster[2].apply(GLOBAL).unwrap();
+}
 
-        // With empty data directories, the others join as new members.
-        let token = three.ok(&["token", "create", "--quiet"]).unwrap();
-        fs::write(cluster[2].dir().parent().unwrap().join("token"), token).unwrap();
-        let two = cluster.node(2);
-        fs::remove_dir_all(two.data_dir()).unwrap();
-        let config = two.dir().join("smr.toml");
-        let text = fs::read_to_string(&config).unwrap();
-        fs::write(&config, text.replace(&rig[1].address(), &rig[3].address())).unwrap();
-        let left = container(&cluster[2], "keep-");
-        assert!(!left.is_empty(), "what ran there runs on without a node");
-        let stranger =
-            rig[2].docker().run("stranger", "smr-examples/busybox:1", &["sleep", "3600"]);
-        let stranger = stranger.unwrap();
-        cluster.node(2).restart().unwrap();
-        cluster.wait_ready_of(&[2, 3], &[2, 3]).unwrap();
-        // Leftover containers and networks are recognized by their labels and removed.
-        let now = container(&cluster[2], "");
-        assert!(!left.iter().any(|id| now.contains(id)) && now.contains(&stranger), "{now:?}");
-        let events = cluster[3].ok(&["events", "--no-follow"]).unwrap();
-        let mut cleaned =
-            events.lines().filter(|it| it.contains("from when this machine was node 2"));
-        assert!(cleaned.any(|it| it.contains("wire")), "{events}");
-        cluster[2].apply(GLOBAL).unwrap();
+#[test]
+fn a_backup_of_three_nodes_becomes_one_node() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = form(&rig);
+    let phrase = rig[1].dir().join("phrase");
+    fs::write(&phrase, "correct horse battery").unwrap();
+    let phrase = phrase.to_string_lossy().into_owned();
+    let file = rig[1].dir().join("cluster.backup").to_string_lossy().into_owned();
+    // Any node can create the backup, not only the leader.
+    let mut create = cluster[2].program("smr");
+    let created = create.args(["backup", "create", &file, "--passphrase-file", &phrase]).output();
+    let created = created.unwrap();
+    assert!(created.status.success(), "{}", shown(&created));
+    a_damaged_member_harms_nobody(&mut cluster, &file, &phrase);
+    cluster[1].ok(&["remove", "secret/keep/key"]).unwrap();
+    for number in 1..=3 {
+        cluster.node(number).kill().unwrap();
     }
 
-    #[test]
-    fn a_backup_of_three_nodes_becomes_one_node() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = form(&rig);
-        let phrase = rig[1].dir().join("phrase");
-        fs::write(&phrase, "correct horse battery").unwrap();
-        let phrase = phrase.to_string_lossy().into_owned();
-        let file = rig[1].dir().join("cluster.backup").to_string_lossy().into_owned();
-        // Any node can create the backup, not only the leader.
-        let mut create = cluster[2].program("smr");
-        let created =
-            create.args(["backup", "create", &file, "--passphrase-file", &phrase]).output();
-        let created = created.unwrap();
-        assert!(created.status.success(), "{}", shown(&created));
-        a_damaged_member_harms_nobody(&mut cluster, &file, &phrase);
-        cluster[1].ok(&["remove", "secret/keep/key"]).unwrap();
-        for number in 1..=3 {
-            cluster.node(number).kill().unwrap();
-        }
-
-        let own = container(&cluster[1], "keep-");
-        let restored = restore(&cluster[1], &file, &phrase, &["--force"]);
-        assert!(restored.status.success(), "{}", shown(&restored));
-        cluster.node(1).restart().unwrap();
-        let one = &cluster[1];
-        has_everything(one);
-        for id in own {
-            assert!(container(one, "keep-").contains(&id), "containers of this node keep running");
-        }
-        let nodes = one.ok(&["node", "ls"]).unwrap();
-        assert!(nodes.contains("n1") && !nodes.contains("n2") && !nodes.contains("n3"), "{nodes}");
+    let own = container(&cluster[1], "keep-");
+    let restored = restore(&cluster[1], &file, &phrase, &["--force"]);
+    assert!(restored.status.success(), "{}", shown(&restored));
+    cluster.node(1).restart().unwrap();
+    let one = &cluster[1];
+    has_everything(one);
+    for id in own {
+        assert!(container(one, "keep-").contains(&id), "containers of this node keep running");
     }
+    let nodes = one.ok(&["node", "ls"]).unwrap();
+    assert!(nodes.contains("n1") && !nodes.contains("n2") && !nodes.contains("n3"), "{nodes}");
 }

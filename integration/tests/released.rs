@@ -4,8 +4,6 @@
 //! A release's fixtures are in a directory named after its commit; `make.sh` generates them with a
 //! given binary.
 
-#![expect(clippy::print_stderr, reason = "a test that skips itself says so")]
-
 mod answers;
 mod facts;
 mod keys;
@@ -202,4 +200,5 @@ tests! {
     of_170e024 "170e024" "@2026-12-21 12:00:00",
     of_aa79796 "aa79796" "@2026-12-28 12:00:00",
     of_198f035 "198f035" "@2026-12-28 12:00:00",
+    of_6f08f85 "6f08f85" "@2026-12-30 12:00:00",
 }

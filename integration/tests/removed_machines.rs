@@ -177,57 +177,51 @@ fn check_removal(remove: impl FnOnce(&mut Cluster<'_>)) {
     assert!(current.private.len() >= 5 && current.private.is_disjoint(&copy.private));
 }
 
-mod long {
-    use super::*;
+#[test]
+fn after_node_rm() {
+    check_removal(|cluster| {
+        cluster.node(2).stop().unwrap();
+        wait_for(&cluster[1], "node rm n2", |_| true);
+    });
+}
 
-    #[test]
-    fn after_node_rm() {
-        check_removal(|cluster| {
-            cluster.node(2).stop().unwrap();
-            wait_for(&cluster[1], "node rm n2", |_| true);
-        });
-    }
+#[test]
+fn after_node_rm_of_a_running_node() {
+    check_removal(|cluster| drop(cluster[1].ok(&["node", "rm", "--force", "n2"]).unwrap()));
+}
 
-    #[test]
-    fn after_node_rm_of_a_running_node() {
-        check_removal(|cluster| drop(cluster[1].ok(&["node", "rm", "--force", "n2"]).unwrap()));
-    }
+#[test]
+fn after_docker_node_rm() {
+    check_removal(|cluster| {
+        cluster[1].docker_ok(&["node", "demote", "n2"]).unwrap();
+        cluster[1].docker_ok(&["node", "rm", "--force", "n2"]).unwrap();
+    });
+}
 
-    #[test]
-    fn after_docker_node_rm() {
-        check_removal(|cluster| {
-            cluster[1].docker_ok(&["node", "demote", "n2"]).unwrap();
-            cluster[1].docker_ok(&["node", "rm", "--force", "n2"]).unwrap();
-        });
-    }
+#[test]
+fn after_docker_swarm_leave() {
+    check_removal(|cluster| drop(cluster[2].docker_ok(&["swarm", "leave", "--force"]).unwrap()));
+}
 
-    #[test]
-    fn after_docker_swarm_leave() {
-        check_removal(|cluster| {
-            drop(cluster[2].docker_ok(&["swarm", "leave", "--force"]).unwrap())
-        });
-    }
+#[test]
+fn after_a_recovery() {
+    check_removal(|cluster| {
+        cluster.node(2).kill().unwrap();
+        cluster.node(1).stop().unwrap();
+        let notes = smr(&cluster[1], "recover --survivor --yes --force");
+        assert!(notes.contains("credentials of node 2"), "{notes}");
+        cluster.node(1).restart().unwrap();
+    });
+}
 
-    #[test]
-    fn after_a_recovery() {
-        check_removal(|cluster| {
-            cluster.node(2).kill().unwrap();
-            cluster.node(1).stop().unwrap();
-            let notes = smr(&cluster[1], "recover --survivor --yes --force");
-            assert!(notes.contains("credentials of node 2"), "{notes}");
-            cluster.node(1).restart().unwrap();
-        });
-    }
-
-    #[test]
-    fn after_a_restore() {
-        check_removal(|cluster| {
-            cluster[1].program("smr").args(["backup", "create", "saved"]).output().unwrap();
-            cluster.node(2).kill().unwrap();
-            cluster.node(1).stop().unwrap();
-            let notes = smr(&cluster[1], "backup restore saved --force");
-            assert!(notes.contains("administrator certificates"), "{notes}");
-            cluster.node(1).restart().unwrap();
-        });
-    }
+#[test]
+fn after_a_restore() {
+    check_removal(|cluster| {
+        cluster[1].program("smr").args(["backup", "create", "saved"]).output().unwrap();
+        cluster.node(2).kill().unwrap();
+        cluster.node(1).stop().unwrap();
+        let notes = smr(&cluster[1], "backup restore saved --force");
+        assert!(notes.contains("administrator certificates"), "{notes}");
+        cluster.node(1).restart().unwrap();
+    });
 }

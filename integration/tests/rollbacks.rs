@@ -97,23 +97,19 @@ fn a_rollback_restores_the_password_of_a_route() {
     assert_good_is_in_force(&rig, &cluster, &running);
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn a_rollback_ends_a_rollout_that_a_user_has_paused() {
-        let Some(rig) = Rig::require(2) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        cluster[1].apply(&release("good")).unwrap();
-        let running = containers(&rig);
-        let never_ready = release("stuck").replace("httpd -f -h /www", "sleep 600");
-        cluster[1].ok(&["apply", &cluster[1].file("stuck.yaml", &never_ready).unwrap()]).unwrap();
-        cluster.wait_running("a successor", "shop-", LIMIT, |found| found.len() == 3).unwrap();
-        cluster[1].ok(&["rollout", "pause", WEB]).unwrap();
-        cluster[1].ok(&["rollback", WEB, "--yes"]).unwrap();
-        cluster.wait_running("no successor", "shop-", LIMIT, |found| found.len() == 2).unwrap();
-        assert_good_is_in_force(&rig, &cluster, &running);
-    }
+#[test]
+fn a_rollback_ends_a_rollout_that_a_user_has_paused() {
+    let Some(rig) = Rig::require(2) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    cluster[1].apply(&release("good")).unwrap();
+    let running = containers(&rig);
+    let never_ready = release("stuck").replace("httpd -f -h /www", "sleep 600");
+    cluster[1].ok(&["apply", &cluster[1].file("stuck.yaml", &never_ready).unwrap()]).unwrap();
+    cluster.wait_running("a successor", "shop-", LIMIT, |found| found.len() == 3).unwrap();
+    cluster[1].ok(&["rollout", "pause", WEB]).unwrap();
+    cluster[1].ok(&["rollback", WEB, "--yes"]).unwrap();
+    cluster.wait_running("no successor", "shop-", LIMIT, |found| found.len() == 2).unwrap();
+    assert_good_is_in_force(&rig, &cluster, &running);
 }
 
 mod from_198f035 {

@@ -163,171 +163,162 @@ fn draining_a_node_moves_its_replicas_without_a_gap() {
     assert_eq!(before.fewest_served(&rig), 6);
 }
 
-mod long {
-    use super::*;
+#[test]
+fn a_change_that_fails_stops_and_the_old_replicas_serve() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = formed(&rig);
+    let before = Moment::note(&rig);
+    let path = cluster[1].file("broken.yaml", &broken("broken")).unwrap();
+    let applied = cluster[1].smrctl(&["apply", &path, "--wait"]).unwrap();
+    assert_eq!(applied.code, 1, "{applied:?}");
+    let view = wait_state(&cluster, "paused");
+    let message = view["rollout"]["message"].as_str().unwrap();
+    assert!(message.starts_with("replica ") && message.contains(" is in state "), "{message}");
+    assert_eq!(view["rollout"]["changed"].as_object().unwrap().len(), 1, "{view}");
+    let waited = cluster[3].smrctl(&["rollout", "status", WEB, "--wait"]).unwrap();
+    assert_eq!(waited.code, 1, "{waited:?}");
 
-    #[test]
-    fn a_change_that_fails_stops_and_the_old_replicas_serve() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = formed(&rig);
-        let before = Moment::note(&rig);
-        let path = cluster[1].file("broken.yaml", &broken("broken")).unwrap();
-        let applied = cluster[1].smrctl(&["apply", &path, "--wait"]).unwrap();
-        assert_eq!(applied.code, 1, "{applied:?}");
+    cluster[3].ok(&["rollout", "undo", WEB]).unwrap();
+    wait_state(&cluster, "completed");
+    all_say(&rig, "one");
+
+    // A missing image stops no running container, and a corrected definition supersedes it.
+    let absent = web("absent", "").replace("tag: latest", "tag: absent");
+    let path = cluster[1].file("absent.yaml", &absent).unwrap();
+    cluster[1].ok(&["apply", &path]).unwrap();
+    wait("a replica that wants the image", LIMIT, || {
+        let view = rollout(&cluster);
+        let changed = view["rollout"]["changed"].as_object().map_or(0, serde_json::Map::len);
+        let is_current = view["rollout"]["to"] == view["generation"];
+        if is_current && changed == 1 { Ok(()) } else { Err(view.to_string()) }
+    })
+    .unwrap();
+    cluster[1].apply(&web("better", "")).unwrap();
+    wait_state(&cluster, "completed");
+    all_say(&rig, "better");
+    assert_eq!(before.fewest_served(&rig), 6, "all the time");
+
+    // With `onFailure: rollback`, it rolls back automatically.
+    let path = cluster[1]
+        .file(
+            "back.yaml",
+            &broken("worse").replace("envs:", "update: {onFailure: rollback}\n  envs:"),
+        )
+        .unwrap();
+    let applied = cluster[1].smrctl(&["apply", &path, "--wait"]).unwrap();
+    assert_eq!(applied.code, 1, "{applied:?}");
+    wait_state(&cluster, "rolled_back");
+    all_say(&rig, "better");
+}
+
+#[test]
+fn a_rolling_update_and_its_undo_keep_every_replica_served() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = formed(&rig);
+    all_say(&rig, "one");
+    let before = Moment::note(&rig);
+    cluster[1].apply(&web("two", "")).unwrap();
+    wait_state(&cluster, "completed");
+    all_say(&rig, "two");
+    assert_eq!(before.fewest_served(&rig), 6, "during the change");
+
+    let before = Moment::note(&rig);
+    cluster[2].ok(&["rollout", "undo", WEB]).unwrap();
+    cluster[2].ok(&["rollout", "status", WEB, "--wait"]).unwrap();
+    wait_state(&cluster, "completed");
+    all_say(&rig, "one");
+    assert_eq!(before.fewest_served(&rig), 6, "during the undoing");
+    let history = cluster[3].ok(&["rollout", "history", WEB, "--output", "name"]).unwrap();
+    assert_eq!(history.lines().collect::<Vec<_>>(), ["3", "2", "1"]);
+
+    // Parallel updates also keep every replica served.
+    let before = Moment::note(&rig);
+    cluster[1].apply(&web("three", "update: {parallelism: 3}")).unwrap();
+    wait_state(&cluster, "completed");
+    all_say(&rig, "three");
+    assert_eq!(before.fewest_served(&rig), 6, "three at a time");
+    // With stop-first, one replica at a time is unavailable.
+    let before = Moment::note(&rig);
+    cluster[1].apply(&web("four", "update: {order: stop-first}")).unwrap();
+    wait_state(&cluster, "completed");
+    all_say(&rig, "four");
+    assert_eq!(before.fewest_served(&rig), 5, "stop-first");
+}
+
+#[test]
+fn a_changed_secret_and_a_restart_keep_every_replica_served() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let secret = |say: &str| {
+        let meta = "meta: {group: six, name: words}";
+        format!("kind: secret\n{meta}\nspec: {{data: {{say: {say}}}}}\n")
+    };
+    let web = web(r#"(( lookup "secret/six/words:say" ))"#, "update: {onFailure: rollback}")
+        .replace("sleep 1;", "[ $SAY != bad ] || exit 7; sleep 1;");
+    cluster[1].apply(&format!("{}---\n{web}", secret("one"))).unwrap();
+    all_say(&rig, "one");
+
+    let before = Moment::note(&rig);
+    cluster[2].apply(&secret("two")).unwrap();
+    wait_state(&cluster, "completed");
+    all_say(&rig, "two");
+    // A bad secret reaches only the first replica, which is rolled back to the previous value.
+    let path = cluster[3].file("bad.yaml", &secret("bad")).unwrap();
+    let applied = cluster[3].smrctl(&["apply", &path, "--wait"]).unwrap();
+    assert_eq!(applied.code, 1, "{applied:?}");
+    wait_state(&cluster, "rolled_back");
+    all_say(&rig, "two");
+    assert_eq!(before.fewest_served(&rig), 6, "while the secret changed");
+
+    cluster[3].apply(&secret("three")).unwrap();
+    wait_state(&cluster, "completed");
+    all_say(&rig, "three");
+    let before = Moment::note(&rig);
+    let former = before.running.clone();
+    cluster[2].ok(&["restart", WEB]).unwrap();
+    wait_state(&cluster, "completed");
+    let after = Moment::note(&rig).running;
+    assert!(after.len() == 6 && after.keys().all(|id| !former.contains_key(id)), "{after:?}");
+    assert_eq!(before.fewest_served(&rig), 6, "during the restart");
+}
+
+#[test]
+fn a_change_waits_when_paused_and_tries_a_canary_first() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = formed(&rig);
+    let before = Moment::note(&rig);
+    let path = cluster[1].file("two.yaml", &web("two", "")).unwrap();
+    cluster[1].ok(&["apply", &path]).unwrap();
+    wait("a replica that is changed", LIMIT, || {
+        let found = said(&rig);
+        if found.iter().any(|(_, say)| say == "two") { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+    .unwrap();
+    cluster[3].ok(&["rollout", "pause", WEB]).unwrap();
+    let at_rest = |view: &Value| {
+        let replicas = view["replicas"].as_array().unwrap();
+        replicas.iter().all(|it| it["ready"] == true && it["generation"] == it["wanted"])
+    };
+    let view = wait("replicas at rest", LIMIT, || {
         let view = wait_state(&cluster, "paused");
-        let message = view["rollout"]["message"].as_str().unwrap();
-        assert!(message.starts_with("replica ") && message.contains(" is in state "), "{message}");
-        assert_eq!(view["rollout"]["changed"].as_object().unwrap().len(), 1, "{view}");
-        let waited = cluster[3].smrctl(&["rollout", "status", WEB, "--wait"]).unwrap();
-        assert_eq!(waited.code, 1, "{waited:?}");
+        if at_rest(&view) { Ok(view) } else { Err(view["replicas"].to_string()) }
+    })
+    .unwrap();
+    let new = view["replicas"].as_array().unwrap().iter().filter(|it| it["wanted"] == 2).count();
+    assert!((1..6).contains(&new), "some are changed, some are not: {view}");
+    let back = cluster[2].smrctl(&["rollout", "undo", WEB]).unwrap();
+    assert!(back.code == 0 && back.stderr.contains("still paused"), "{back:?}");
+    cluster[2].ok(&["rollout", "undo", WEB]).unwrap();
+    cluster[2].ok(&["rollout", "resume", WEB]).unwrap();
+    wait_state(&cluster, "completed");
+    all_say(&rig, "two");
 
-        cluster[3].ok(&["rollout", "undo", WEB]).unwrap();
-        wait_state(&cluster, "completed");
-        all_say(&rig, "one");
-
-        // A missing image stops no running container, and a corrected definition supersedes it.
-        let absent = web("absent", "").replace("tag: latest", "tag: absent");
-        let path = cluster[1].file("absent.yaml", &absent).unwrap();
-        cluster[1].ok(&["apply", &path]).unwrap();
-        wait("a replica that wants the image", LIMIT, || {
-            let view = rollout(&cluster);
-            let changed = view["rollout"]["changed"].as_object().map_or(0, serde_json::Map::len);
-            let is_current = view["rollout"]["to"] == view["generation"];
-            if is_current && changed == 1 { Ok(()) } else { Err(view.to_string()) }
-        })
-        .unwrap();
-        cluster[1].apply(&web("better", "")).unwrap();
-        wait_state(&cluster, "completed");
-        all_say(&rig, "better");
-        assert_eq!(before.fewest_served(&rig), 6, "all the time");
-
-        // With `onFailure: rollback`, it rolls back automatically.
-        let path = cluster[1]
-            .file(
-                "back.yaml",
-                &broken("worse").replace("envs:", "update: {onFailure: rollback}\n  envs:"),
-            )
-            .unwrap();
-        let applied = cluster[1].smrctl(&["apply", &path, "--wait"]).unwrap();
-        assert_eq!(applied.code, 1, "{applied:?}");
-        wait_state(&cluster, "rolled_back");
-        all_say(&rig, "better");
-    }
-
-    #[test]
-    fn a_rolling_update_and_its_undo_keep_every_replica_served() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = formed(&rig);
-        all_say(&rig, "one");
-        let before = Moment::note(&rig);
-        cluster[1].apply(&web("two", "")).unwrap();
-        wait_state(&cluster, "completed");
-        all_say(&rig, "two");
-        assert_eq!(before.fewest_served(&rig), 6, "during the change");
-
-        let before = Moment::note(&rig);
-        cluster[2].ok(&["rollout", "undo", WEB]).unwrap();
-        cluster[2].ok(&["rollout", "status", WEB, "--wait"]).unwrap();
-        wait_state(&cluster, "completed");
-        all_say(&rig, "one");
-        assert_eq!(before.fewest_served(&rig), 6, "during the undoing");
-        let history = cluster[3].ok(&["rollout", "history", WEB, "--output", "name"]).unwrap();
-        assert_eq!(history.lines().collect::<Vec<_>>(), ["3", "2", "1"]);
-
-        // Parallel updates also keep every replica served.
-        let before = Moment::note(&rig);
-        cluster[1].apply(&web("three", "update: {parallelism: 3}")).unwrap();
-        wait_state(&cluster, "completed");
-        all_say(&rig, "three");
-        assert_eq!(before.fewest_served(&rig), 6, "three at a time");
-        // With stop-first, one replica at a time is unavailable.
-        let before = Moment::note(&rig);
-        cluster[1].apply(&web("four", "update: {order: stop-first}")).unwrap();
-        wait_state(&cluster, "completed");
-        all_say(&rig, "four");
-        assert_eq!(before.fewest_served(&rig), 5, "stop-first");
-    }
-
-    #[test]
-    fn a_changed_secret_and_a_restart_keep_every_replica_served() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let secret = |say: &str| {
-            let meta = "meta: {group: six, name: words}";
-            format!("kind: secret\n{meta}\nspec: {{data: {{say: {say}}}}}\n")
-        };
-        let web = web(r#"(( lookup "secret/six/words:say" ))"#, "update: {onFailure: rollback}")
-            .replace("sleep 1;", "[ $SAY != bad ] || exit 7; sleep 1;");
-        cluster[1].apply(&format!("{}---\n{web}", secret("one"))).unwrap();
-        all_say(&rig, "one");
-
-        let before = Moment::note(&rig);
-        cluster[2].apply(&secret("two")).unwrap();
-        wait_state(&cluster, "completed");
-        all_say(&rig, "two");
-        // A bad secret reaches only the first replica, which is rolled back to the previous value.
-        let path = cluster[3].file("bad.yaml", &secret("bad")).unwrap();
-        let applied = cluster[3].smrctl(&["apply", &path, "--wait"]).unwrap();
-        assert_eq!(applied.code, 1, "{applied:?}");
-        wait_state(&cluster, "rolled_back");
-        all_say(&rig, "two");
-        assert_eq!(before.fewest_served(&rig), 6, "while the secret changed");
-
-        cluster[3].apply(&secret("three")).unwrap();
-        wait_state(&cluster, "completed");
-        all_say(&rig, "three");
-        let before = Moment::note(&rig);
-        let former = before.running.clone();
-        cluster[2].ok(&["restart", WEB]).unwrap();
-        wait_state(&cluster, "completed");
-        let after = Moment::note(&rig).running;
-        assert!(after.len() == 6 && after.keys().all(|id| !former.contains_key(id)), "{after:?}");
-        assert_eq!(before.fewest_served(&rig), 6, "during the restart");
-    }
-
-    #[test]
-    fn a_change_waits_when_paused_and_tries_a_canary_first() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = formed(&rig);
-        let before = Moment::note(&rig);
-        let path = cluster[1].file("two.yaml", &web("two", "")).unwrap();
-        cluster[1].ok(&["apply", &path]).unwrap();
-        wait("a replica that is changed", LIMIT, || {
-            let found = said(&rig);
-            if found.iter().any(|(_, say)| say == "two") {
-                Ok(())
-            } else {
-                Err(format!("{found:?}"))
-            }
-        })
-        .unwrap();
-        cluster[3].ok(&["rollout", "pause", WEB]).unwrap();
-        let at_rest = |view: &Value| {
-            let replicas = view["replicas"].as_array().unwrap();
-            replicas.iter().all(|it| it["ready"] == true && it["generation"] == it["wanted"])
-        };
-        let view = wait("replicas at rest", LIMIT, || {
-            let view = wait_state(&cluster, "paused");
-            if at_rest(&view) { Ok(view) } else { Err(view["replicas"].to_string()) }
-        })
-        .unwrap();
-        let new =
-            view["replicas"].as_array().unwrap().iter().filter(|it| it["wanted"] == 2).count();
-        assert!((1..6).contains(&new), "some are changed, some are not: {view}");
-        let back = cluster[2].smrctl(&["rollout", "undo", WEB]).unwrap();
-        assert!(back.code == 0 && back.stderr.contains("still paused"), "{back:?}");
-        cluster[2].ok(&["rollout", "undo", WEB]).unwrap();
-        cluster[2].ok(&["rollout", "resume", WEB]).unwrap();
-        wait_state(&cluster, "completed");
-        all_say(&rig, "two");
-
-        cluster[1].apply(&web("three", "update: {canary: 2}")).unwrap();
-        wait_state(&cluster, "canary");
-        let three = said(&rig).into_iter().filter(|(_, say)| say == "three").count();
-        assert_eq!(three, 2, "{:?}", said(&rig));
-        cluster[2].ok(&["rollout", "promote", WEB]).unwrap();
-        wait_state(&cluster, "completed");
-        all_say(&rig, "three");
-        assert_eq!(before.fewest_served(&rig), 6);
-    }
+    cluster[1].apply(&web("three", "update: {canary: 2}")).unwrap();
+    wait_state(&cluster, "canary");
+    let three = said(&rig).into_iter().filter(|(_, say)| say == "three").count();
+    assert_eq!(three, 2, "{:?}", said(&rig));
+    cluster[2].ok(&["rollout", "promote", WEB]).unwrap();
+    wait_state(&cluster, "completed");
+    all_say(&rig, "three");
+    assert_eq!(before.fewest_served(&rig), 6);
 }

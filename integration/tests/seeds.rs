@@ -216,75 +216,70 @@ spec:
     - {type: bind, hostPath: DIRECTORY/not/there/yet, mountPoint: /media}
 ";
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn machines_that_had_simplecontainer_are_accepted_as_they_are() {
-        let Some(rig) = Rig::require(2) else { return };
-        let machines = machines(&rig);
-        let [one, two] = &machines[..] else { panic!("two machines") };
-        for (machine, subnet) in [(one, "10.10.23.0/24"), (two, "10.10.77.0/24")] {
-            let create = ["network", "create", "--subnet", subnet, "cluster"];
-            let created =
-                machine.lab.docker_cli().args(create).stdout(Stdio::null()).status().unwrap();
-            assert!(created.success());
-        }
-        one.ok("smrmgr start -n node-1 -a 10.77.0.1");
-        let exported = one.ok("smrctl context export --api 10.77.0.1:1443");
-        two.ok(&format!("smr agent import {exported}"));
-        two.ok("smrmgr start -n node-2 -j -p 10.77.0.1");
-        one.node.file("exports.yaml", EXPORTS).unwrap();
-        one.ok("smrctl apply exports.yaml");
-        let directory = one.node.dir().parent().unwrap().display().to_string();
-        one.node.file("media.yaml", &MEDIA.replace("DIRECTORY", &directory)).unwrap();
-        one.ok("smrctl apply media.yaml --wait --timeout 30s");
-        let ping = "ping -c1 -W3 cluster.demo-media-2.private";
-        wait("one replica to reach the other", LIMIT, || {
-            let ran = one.run(&format!("smrctl exec containers/demo/demo-media-1 -- {ping}"));
-            if ran.code == 0 { Ok(()) } else { Err(format!("{ran:?}")) }
-        })
-        .unwrap();
-        for machine in &machines {
-            machine.ok("smrmgr stop --now");
-        }
+#[test]
+fn machines_that_had_simplecontainer_are_accepted_as_they_are() {
+    let Some(rig) = Rig::require(2) else { return };
+    let machines = machines(&rig);
+    let [one, two] = &machines[..] else { panic!("two machines") };
+    for (machine, subnet) in [(one, "10.10.23.0/24"), (two, "10.10.77.0/24")] {
+        let create = ["network", "create", "--subnet", subnet, "cluster"];
+        let created = machine.lab.docker_cli().args(create).stdout(Stdio::null()).status().unwrap();
+        assert!(created.success());
     }
-
-    #[test]
-    fn the_older_instructions_with_names_and_a_peer_work_too() {
-        let Some(rig) = Rig::require(2) else { return };
-        let machines = machines(&rig);
-        let [one, two] = &machines[..] else { panic!("two machines") };
-        one.ok("smrmgr start -n smr-node-1 -d node-1.simplecontainer.io");
-        let exported = one.ok("smrctl context export --api node-1.simplecontainer.io:1443");
-        let exported = exported.trim();
-        two.ok(&format!("smr agent import {exported} --node smr-node-2 -y"));
-        two.ok("smrmgr start -n smr-node-2 -d node-2.simplecontainer.io -j \
-         -p https://node-1.simplecontainer.io:1443");
-        two.ok("smr agent events --wait cluster_started --node smr-node-2");
-        two.ok("smrctl context import $(smr agent export --node smr-node-2) -y");
-        apply_busybox(one);
-        let table = same_table(&machines, &["example-busybox-1", "example-busybox-2"]);
-        assert!(table.contains("smr-node-1") && table.contains("smr-node-2"), "{table}");
-        for machine in &machines {
-            machine.ok("smrmgr stop --now");
-        }
+    one.ok("smrmgr start -n node-1 -a 10.77.0.1");
+    let exported = one.ok("smrctl context export --api 10.77.0.1:1443");
+    two.ok(&format!("smr agent import {exported}"));
+    two.ok("smrmgr start -n node-2 -j -p 10.77.0.1");
+    one.node.file("exports.yaml", EXPORTS).unwrap();
+    one.ok("smrctl apply exports.yaml");
+    let directory = one.node.dir().parent().unwrap().display().to_string();
+    one.node.file("media.yaml", &MEDIA.replace("DIRECTORY", &directory)).unwrap();
+    one.ok("smrctl apply media.yaml --wait --timeout 30s");
+    let ping = "ping -c1 -W3 cluster.demo-media-2.private";
+    wait("one replica to reach the other", LIMIT, || {
+        let ran = one.run(&format!("smrctl exec containers/demo/demo-media-1 -- {ping}"));
+        if ran.code == 0 { Ok(()) } else { Err(format!("{ran:?}")) }
+    })
+    .unwrap();
+    for machine in &machines {
+        machine.ok("smrmgr stop --now");
     }
+}
 
-    #[test]
-    fn ip_addresses_work_in_place_of_host_names() {
-        let Some(rig) = Rig::require(2) else { return };
-        let machines = machines(&rig);
-        let [one, two] = &machines[..] else { panic!("two machines") };
-        // Both machines have the same host name, so the cluster names the second node.
-        one.ok("smrmgr start -a 10.77.0.1");
-        let exported = one.ok("smrctl context export --api 10.77.0.1:1443");
-        two.ok(&format!("smr agent import {exported}"));
-        two.ok("smrmgr start -a 10.77.0.2 -j");
-        apply_busybox(one);
-        same_table(&machines, &["example-busybox-1", "example-busybox-2"]);
-        for machine in &machines {
-            machine.ok("smrmgr stop --now");
-        }
+#[test]
+fn the_older_instructions_with_names_and_a_peer_work_too() {
+    let Some(rig) = Rig::require(2) else { return };
+    let machines = machines(&rig);
+    let [one, two] = &machines[..] else { panic!("two machines") };
+    one.ok("smrmgr start -n smr-node-1 -d node-1.simplecontainer.io");
+    let exported = one.ok("smrctl context export --api node-1.simplecontainer.io:1443");
+    let exported = exported.trim();
+    two.ok(&format!("smr agent import {exported} --node smr-node-2 -y"));
+    two.ok("smrmgr start -n smr-node-2 -d node-2.simplecontainer.io -j \
+     -p https://node-1.simplecontainer.io:1443");
+    two.ok("smr agent events --wait cluster_started --node smr-node-2");
+    two.ok("smrctl context import $(smr agent export --node smr-node-2) -y");
+    apply_busybox(one);
+    let table = same_table(&machines, &["example-busybox-1", "example-busybox-2"]);
+    assert!(table.contains("smr-node-1") && table.contains("smr-node-2"), "{table}");
+    for machine in &machines {
+        machine.ok("smrmgr stop --now");
+    }
+}
+
+#[test]
+fn ip_addresses_work_in_place_of_host_names() {
+    let Some(rig) = Rig::require(2) else { return };
+    let machines = machines(&rig);
+    let [one, two] = &machines[..] else { panic!("two machines") };
+    // Both machines have the same host name, so the cluster names the second node.
+    one.ok("smrmgr start -a 10.77.0.1");
+    let exported = one.ok("smrctl context export --api 10.77.0.1:1443");
+    two.ok(&format!("smr agent import {exported}"));
+    two.ok("smrmgr start -a 10.77.0.2 -j");
+    apply_busybox(one);
+    same_table(&machines, &["example-busybox-1", "example-busybox-2"]);
+    for machine in &machines {
+        machine.ok("smrmgr stop --now");
     }
 }

@@ -47,28 +47,24 @@ fn example(name: &str) -> String {
     path.canonicalize().unwrap().to_string_lossy().into_owned()
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn a_new_version_behind_nginx_is_reached_without_a_restart_of_nginx() {
-        let Some(lab) = Lab::require() else { return };
-        for image in ["nginx", "app", "postgres", "redis"] {
-            lab.image(image).unwrap();
-        }
-        let node = Node::start(&lab, "").unwrap();
-        node.ok(&["apply", &example("compose"), "--wait"]).unwrap();
-        let page = || lab.curl(&["-f", "--max-time", "10", "http://127.0.0.1:8091/"]);
-        let first = page().unwrap();
-        assert!(first.starts_with("version 1, visit ") && first.contains("PostgreSQL"), "{first}");
-        let nginx = node.containers("visits-web-").unwrap();
-
-        node.ok(&["apply", &example("compose"), "--set", "VERSION=2", "--wait"]).unwrap();
-        // nginx resolved `app` only once, at startup.
-        for _ in 0..10 {
-            let answer = page().unwrap();
-            assert!(answer.starts_with("version 2, visit "), "{answer}");
-        }
-        assert_eq!(node.containers("visits-web-").unwrap(), nginx);
+#[test]
+fn a_new_version_behind_nginx_is_reached_without_a_restart_of_nginx() {
+    let Some(lab) = Lab::require() else { return };
+    for image in ["nginx", "app", "postgres", "redis"] {
+        lab.image(image).unwrap();
     }
+    let node = Node::start(&lab, "").unwrap();
+    node.ok(&["apply", &example("compose"), "--wait"]).unwrap();
+    let page = || lab.curl(&["-f", "--max-time", "10", "http://127.0.0.1:8091/"]);
+    let first = page().unwrap();
+    assert!(first.starts_with("version 1, visit ") && first.contains("PostgreSQL"), "{first}");
+    let nginx = node.containers("visits-web-").unwrap();
+
+    node.ok(&["apply", &example("compose"), "--set", "VERSION=2", "--wait"]).unwrap();
+    // nginx resolved `app` only once, at startup.
+    for _ in 0..10 {
+        let answer = page().unwrap();
+        assert!(answer.starts_with("version 2, visit "), "{answer}");
+    }
+    assert_eq!(node.containers("visits-web-").unwrap(), nginx);
 }

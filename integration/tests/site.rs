@@ -168,65 +168,57 @@ fn open_shop(rig: &Rig) -> Cluster<'_> {
     cluster
 }
 
-mod long {
-    use super::*;
+#[test]
+fn after_a_power_cut_no_request_waits_much_longer_than_down_after() {
+    let Some(mut rig) = Rig::require(3) else { return };
+    let front = rig.add_bare_machine(FRONT).unwrap();
+    let mut cluster = open_shop(&rig);
+    let web = cluster.running("shop-web-").unwrap();
+    let victim = web[0].1;
+    assert_ne!(victim, web[1].1, "{web:?}");
+    // The worst case: the others have to elect a leader before one can mark the node down.
+    if cluster.leader(1).unwrap() != victim {
+        cluster[1].ok(&["cluster", "transfer", &format!("n{victim}")]).unwrap();
+    }
+    let live = (1..=3).filter(|it| *it != victim);
+    let live: Vec<String> = live.map(|it| format!("{}:80", rig.address_of(it))).collect();
+    let live: Vec<&str> = live.iter().map(String::as_str).collect();
+    wait_served(front, &live, STATIC);
+    let longest = under_load(front, &live.repeat(3), STATIC, || {
+        rig.cut(victim).unwrap();
+        cluster.node(victim).kill().unwrap();
+        rig[victim].power_off().unwrap();
+        let two = |found: &[(String, u32)]| found.len() == 2;
+        cluster.wait_running("both web replicas", "shop-web-", LIMIT, two).unwrap();
+    });
+    assert!(longest <= time_allowance(DOWN_AFTER + Duration::from_secs(2)), "{longest:?}");
+}
 
-    #[test]
-    fn after_a_power_cut_no_request_waits_much_longer_than_down_after() {
-        let Some(mut rig) = Rig::require(3) else { return };
-        let front = rig.add_bare_machine(FRONT).unwrap();
-        let mut cluster = open_shop(&rig);
-        let web = cluster.running("shop-web-").unwrap();
-        let victim = web[0].1;
-        assert_ne!(victim, web[1].1, "{web:?}");
-        // The worst case: the others have to elect a leader before one can mark the node down.
-        if cluster.leader(1).unwrap() != victim {
-            cluster[1].ok(&["cluster", "transfer", &format!("n{victim}")]).unwrap();
-        }
-        let live = (1..=3).filter(|it| *it != victim);
-        let live: Vec<String> = live.map(|it| format!("{}:80", rig.address_of(it))).collect();
-        let live: Vec<&str> = live.iter().map(String::as_str).collect();
-        wait_served(front, &live, STATIC);
-        let longest = under_load(front, &live.repeat(3), STATIC, || {
-            rig.cut(victim).unwrap();
-            cluster.node(victim).kill().unwrap();
-            rig[victim].power_off().unwrap();
-            let two = |found: &[(String, u32)]| found.len() == 2;
-            cluster.wait_running("both web replicas", "shop-web-", LIMIT, two).unwrap();
+#[test]
+fn draining_rebooting_and_upgrading_each_node_loses_no_request() {
+    let Some(mut rig) = Rig::require(3) else { return };
+    let front = rig.add_bare_machine(FRONT).unwrap();
+    let mut cluster = open_shop(&rig);
+    let _balancer = Balancer::start(&rig, front);
+    // The balancer takes the nodes in turn.
+    wait_served(front, &[BALANCER; 3], VISITS);
+    let next = next_binary().unwrap();
+    for number in 1..=3 {
+        let (name, other) = (format!("n{number}"), number % 3 + 1);
+        under_load(front, &[BALANCER; 2], VISITS, || {
+            cluster[other].ok(&["node", "drain", &name, "--stop", "--wait"]).unwrap();
+            cluster.node(number).stop().unwrap();
+            rig[number].power_off().unwrap();
+            rig[number].start_dockerd().unwrap();
+            cluster.node(number).restart().unwrap();
+            cluster.wait_ready().unwrap();
+            cluster[other].ok(&["node", "uncordon", &name]).unwrap();
+            let all = |found: &[(String, u32)]| found.len() == 4;
+            cluster.wait_running("the whole shop", "shop-", LIMIT, all).unwrap();
         });
-        assert!(longest <= time_allowance(DOWN_AFTER + Duration::from_secs(2)), "{longest:?}");
     }
-
-    mod alone {
-        use super::*;
-
-        #[test]
-        fn draining_rebooting_and_upgrading_each_node_loses_no_request() {
-            let Some(mut rig) = Rig::require(3) else { return };
-            let front = rig.add_bare_machine(FRONT).unwrap();
-            let mut cluster = open_shop(&rig);
-            let _balancer = Balancer::start(&rig, front);
-            // The balancer takes the nodes in turn.
-            wait_served(front, &[BALANCER; 3], VISITS);
-            let next = next_binary().unwrap();
-            for number in 1..=3 {
-                let (name, other) = (format!("n{number}"), number % 3 + 1);
-                under_load(front, &[BALANCER; 2], VISITS, || {
-                    cluster[other].ok(&["node", "drain", &name, "--stop", "--wait"]).unwrap();
-                    cluster.node(number).stop().unwrap();
-                    rig[number].power_off().unwrap();
-                    rig[number].start_dockerd().unwrap();
-                    cluster.node(number).restart().unwrap();
-                    cluster.wait_ready().unwrap();
-                    cluster[other].ok(&["node", "uncordon", &name]).unwrap();
-                    let all = |found: &[(String, u32)]| found.len() == 4;
-                    cluster.wait_running("the whole shop", "shop-", LIMIT, all).unwrap();
-                });
-            }
-            under_load(front, &[BALANCER; 2], VISITS, || {
-                cluster[1].ok(&["upgrade", next.to_str().unwrap()]).unwrap();
-                cluster.wait_ready().unwrap();
-            });
-        }
-    }
+    under_load(front, &[BALANCER; 2], VISITS, || {
+        cluster[1].ok(&["upgrade", next.to_str().unwrap()]).unwrap();
+        cluster.wait_ready().unwrap();
+    });
 }

@@ -178,137 +178,125 @@ fn wait_for(client: &Client, node: &str, sha256: &str, on_trial: bool) -> Progra
     .unwrap()
 }
 
-mod long {
-    use super::*;
+#[test]
+fn an_upgrade_of_all_nodes_under_load_disturbs_no_container() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = with_six(&rig);
+    let next = text(&next_binary().unwrap());
+    let old = versions(&cluster)[0].clone();
+    let (before, begun) = (untouched(&cluster), SystemTime::now());
+    let plan = cluster[1].ok(&["upgrade", &next, "--dry-run", "--output", "json"]).unwrap();
+    let plan: Value = serde_json::from_str(&plan).unwrap();
+    let leader = format!("n{}", cluster.leader(1).unwrap());
+    assert_eq!(plan["nodes"][2]["node"], leader.as_str(), "who leads comes last: {plan}");
+    assert_eq!(versions(&cluster), [&*old, &*old, &*old], "nothing was done");
 
-    #[test]
-    fn an_upgrade_of_all_nodes_under_load_disturbs_no_container() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = with_six(&rig);
-        let next = text(&next_binary().unwrap());
-        let old = versions(&cluster)[0].clone();
-        let (before, begun) = (untouched(&cluster), SystemTime::now());
-        let plan = cluster[1].ok(&["upgrade", &next, "--dry-run", "--output", "json"]).unwrap();
-        let plan: Value = serde_json::from_str(&plan).unwrap();
-        let leader = format!("n{}", cluster.leader(1).unwrap());
-        assert_eq!(plan["nodes"][2]["node"], leader.as_str(), "who leads comes last: {plan}");
-        assert_eq!(versions(&cluster), [&*old, &*old, &*old], "nothing was done");
-
-        under_load(&mut cluster, |cluster| {
-            // Run a mixed-version cluster with each version as the leader in turn.
-            let first = plan["nodes"][0]["node"].as_str().unwrap();
-            cluster[1].ok(&["upgrade", &next, "--node", first]).unwrap();
-            let mixed = versions(cluster);
-            assert_eq!(mixed.iter().filter(|it| **it == old).count(), 2, "{mixed:?}");
-            cluster[2].ok(&["cluster", "transfer", first]).unwrap();
-            cluster[3].apply(&SIX.replace("3600", "3601").replace("six", "seven")).unwrap();
-            cluster.wait_ready().unwrap();
-
-            let message = cluster[2].smrctl(&["upgrade", &next, "--output", "json"]).unwrap();
-            assert_eq!(message.code, 0, "{}{}", message.stdout, message.stderr);
-            let report: Value = serde_json::from_str(&message.stdout).unwrap();
-            let actions: Vec<&Value> =
-                report["nodes"].as_array().unwrap().iter().map(|it| &it["action"]).collect();
-            assert_eq!(actions, ["upgraded", "upgraded", "unchanged"], "{report}");
-        });
+    under_load(&mut cluster, |cluster| {
+        // Run a mixed-version cluster with each version as the leader in turn.
+        let first = plan["nodes"][0]["node"].as_str().unwrap();
+        cluster[1].ok(&["upgrade", &next, "--node", first]).unwrap();
+        let mixed = versions(cluster);
+        assert_eq!(mixed.iter().filter(|it| **it == old).count(), 2, "{mixed:?}");
+        cluster[2].ok(&["cluster", "transfer", first]).unwrap();
+        cluster[3].apply(&SIX.replace("3600", "3601").replace("six", "seven")).unwrap();
         cluster.wait_ready().unwrap();
-        let now = versions(&cluster);
-        assert!(now.iter().all(|it| *it == now[0] && *it != old), "{now:?}");
-        assert_eq!(untouched(&cluster), before);
-        let events = engine_events(&rig, begun);
-        assert!(events.is_empty(), "{events:?}");
-        // The upgrade is confirmed, so it survives a restart.
-        cluster.node(2).restart().unwrap();
-        assert_eq!(versions(&cluster), now);
-        let started = cluster[3].ok(&["events", "--past", "--output", "wide"]).unwrap();
-        assert!(started.contains(&format!("running v{}", now[0])), "{started}");
-    }
 
-    #[test]
-    fn a_version_that_does_not_start_is_rolled_back_and_the_upgrade_stops() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = with_six(&rig);
-        let (before, begun, old) = (untouched(&cluster), SystemTime::now(), versions(&cluster));
-        let program = text(&forgetful(cluster[1].dir()));
-        let message = cluster[1].smrctl(&["upgrade", &program]).unwrap();
-        assert_eq!(message.code, 1, "{}{}", message.stdout, message.stderr);
-        assert!(
-            message.stderr.contains("rolled back to the previous binary; unchanged: "),
-            "{}",
-            message.stderr
-        );
-        cluster.wait_ready().unwrap();
-        assert_eq!(versions(&cluster), old);
-        assert_eq!(untouched(&cluster), before);
-        let events = engine_events(&rig, begun);
-        assert!(events.is_empty(), "{events:?}");
-        let reported = cluster[3].ok(&["events", "--past", "--output", "wide"]).unwrap();
-        assert!(reported.contains("upgrade_failed"), "{reported}");
+        let message = cluster[2].smrctl(&["upgrade", &next, "--output", "json"]).unwrap();
+        assert_eq!(message.code, 0, "{}{}", message.stdout, message.stderr);
+        let report: Value = serde_json::from_str(&message.stdout).unwrap();
+        let actions: Vec<&Value> =
+            report["nodes"].as_array().unwrap().iter().map(|it| &it["action"]).collect();
+        assert_eq!(actions, ["upgraded", "upgraded", "unchanged"], "{report}");
+    });
+    cluster.wait_ready().unwrap();
+    let now = versions(&cluster);
+    assert!(now.iter().all(|it| *it == now[0] && *it != old), "{now:?}");
+    assert_eq!(untouched(&cluster), before);
+    let events = engine_events(&rig, begun);
+    assert!(events.is_empty(), "{events:?}");
+    // The upgrade is confirmed, so it survives a restart.
+    cluster.node(2).restart().unwrap();
+    assert_eq!(versions(&cluster), now);
+    let started = cluster[3].ok(&["events", "--past", "--output", "wide"]).unwrap();
+    assert!(started.contains(&format!("running v{}", now[0])), "{started}");
+}
 
-        // A binary for another architecture is also rejected without any change.
-        let mut other = fs::read(smr_binary().unwrap()).unwrap();
-        other[18] = if cfg!(target_arch = "aarch64") { 62 } else { 183 };
-        let path = cluster[1].dir().join("other");
-        fs::write(&path, other).unwrap();
-        let message = cluster[1].smrctl(&["upgrade", &text(&path)]).unwrap();
-        assert!(
-            message.code == 1 && message.stderr.contains("no binary for "),
-            "{}",
-            message.stderr
-        );
-        let message = cluster[1].smrctl(&["upgrade", "/etc/hostname"]).unwrap();
-        assert!(
-            message.code == 1 && message.stderr.contains("not a Linux binary"),
-            "{}",
-            message.stderr
-        );
-        let message = cluster[1].smrctl(&["upgrade", "--image", "smr:2"]).unwrap();
-        assert!(
-            message.code == 2 && message.stderr.contains("smr agent drain"),
-            "{}",
-            message.stderr
-        );
-        assert_eq!(untouched(&cluster), before);
-    }
+#[test]
+fn a_version_that_does_not_start_is_rolled_back_and_the_upgrade_stops() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = with_six(&rig);
+    let (before, begun, old) = (untouched(&cluster), SystemTime::now(), versions(&cluster));
+    let program = text(&forgetful(cluster[1].dir()));
+    let message = cluster[1].smrctl(&["upgrade", &program]).unwrap();
+    assert_eq!(message.code, 1, "{}{}", message.stdout, message.stderr);
+    assert!(
+        message.stderr.contains("rolled back to the previous binary; unchanged: "),
+        "{}",
+        message.stderr
+    );
+    cluster.wait_ready().unwrap();
+    assert_eq!(versions(&cluster), old);
+    assert_eq!(untouched(&cluster), before);
+    let events = engine_events(&rig, begun);
+    assert!(events.is_empty(), "{events:?}");
+    let reported = cluster[3].ok(&["events", "--past", "--output", "wide"]).unwrap();
+    assert!(reported.contains("upgrade_failed"), "{reported}");
 
-    #[test]
-    fn an_unconfirmed_or_crashing_binary_is_rolled_back() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = with_six(&rig);
-        let (next, before) = (next_binary().unwrap(), untouched(&cluster));
-        let (old, new) = (sha256(&smr_binary().unwrap()), sha256(&next));
+    // A binary for another architecture is also rejected without any change.
+    let mut other = fs::read(smr_binary().unwrap()).unwrap();
+    other[18] = if cfg!(target_arch = "aarch64") { 62 } else { 183 };
+    let path = cluster[1].dir().join("other");
+    fs::write(&path, other).unwrap();
+    let message = cluster[1].smrctl(&["upgrade", &text(&path)]).unwrap();
+    assert!(message.code == 1 && message.stderr.contains("no binary for "), "{}", message.stderr);
+    let message = cluster[1].smrctl(&["upgrade", "/etc/hostname"]).unwrap();
+    assert!(
+        message.code == 1 && message.stderr.contains("not a Linux binary"),
+        "{}",
+        message.stderr
+    );
+    let message = cluster[1].smrctl(&["upgrade", "--image", "smr:2"]).unwrap();
+    assert!(message.code == 2 && message.stderr.contains("smr agent drain"), "{}", message.stderr);
+    assert_eq!(untouched(&cluster), before);
+}
 
-        // Upload through another node, which stays available. The trial is long enough to observe on a
-        // busy machine.
-        let given = give(&cluster[1], "n2", &next, 30);
-        assert_eq!(given.sha256, new);
-        wait_for(&cluster[1], "n2", &new, true);
-        let again = api::within(&cluster[1], async |api| {
-            let query = ProgramQuery { sha256: new.clone(), confirm: None };
-            api.put_program("n2", &query, stream::empty::<Result<_, Infallible>>().boxed()).await
-        });
-        assert_eq!(again.unwrap_err().code(), Some(Code::Conflict), "one at a time");
-        let back = wait_for(&cluster[1], "n2", &old, false);
-        assert!(back.undone.unwrap().contains("was not confirmed within"));
-        cluster.wait_ready().unwrap();
-        assert_eq!(untouched(&cluster), before);
+#[test]
+fn an_unconfirmed_or_crashing_binary_is_rolled_back() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = with_six(&rig);
+    let (next, before) = (next_binary().unwrap(), untouched(&cluster));
+    let (old, new) = (sha256(&smr_binary().unwrap()), sha256(&next));
 
-        // After a power cut during the trial, the node starts with the previous binary.
-        give(&cluster[1], "n3", &next, 300);
-        wait_for(&cluster[1], "n3", &new, true);
-        cluster.node(3).kill().unwrap();
-        cluster.node(3).restart().unwrap();
-        let back = wait_for(&cluster[1], "n3", &old, false);
-        assert!(back.undone.unwrap().contains("exited before the upgrade was confirmed"));
-        cluster.wait_ready().unwrap();
-        assert_eq!(untouched(&cluster).1, before.1);
+    // Upload through another node, which stays available. The trial is long enough to observe on a
+    // busy machine.
+    let given = give(&cluster[1], "n2", &next, 30);
+    assert_eq!(given.sha256, new);
+    wait_for(&cluster[1], "n2", &new, true);
+    let again = api::within(&cluster[1], async |api| {
+        let query = ProgramQuery { sha256: new.clone(), confirm: None };
+        api.put_program("n2", &query, stream::empty::<Result<_, Infallible>>().boxed()).await
+    });
+    assert_eq!(again.unwrap_err().code(), Some(Code::Conflict), "one at a time");
+    let back = wait_for(&cluster[1], "n2", &old, false);
+    assert!(back.undone.unwrap().contains("was not confirmed within"));
+    cluster.wait_ready().unwrap();
+    assert_eq!(untouched(&cluster), before);
 
-        // A truncated or altered upload is rejected.
-        let refused = api::within(&cluster[1], async |api| {
-            let query = ProgramQuery { sha256: new.clone(), confirm: None };
-            let pieces = stream::iter([Ok::<_, Infallible>(bytes::Bytes::from_static(b"\x7fELF"))]);
-            api.put_program("n2", &query, pieces.boxed()).await.unwrap_err()
-        });
-        assert!(refused.to_string().contains("SHA-256 mismatch"), "{refused}");
-    }
+    // After a power cut during the trial, the node starts with the previous binary.
+    give(&cluster[1], "n3", &next, 300);
+    wait_for(&cluster[1], "n3", &new, true);
+    cluster.node(3).kill().unwrap();
+    cluster.node(3).restart().unwrap();
+    let back = wait_for(&cluster[1], "n3", &old, false);
+    assert!(back.undone.unwrap().contains("exited before the upgrade was confirmed"));
+    cluster.wait_ready().unwrap();
+    assert_eq!(untouched(&cluster).1, before.1);
+
+    // A truncated or altered upload is rejected.
+    let refused = api::within(&cluster[1], async |api| {
+        let query = ProgramQuery { sha256: new.clone(), confirm: None };
+        let pieces = stream::iter([Ok::<_, Infallible>(bytes::Bytes::from_static(b"\x7fELF"))]);
+        api.put_program("n2", &query, pieces.boxed()).await.unwrap_err()
+    });
+    assert!(refused.to_string().contains("SHA-256 mismatch"), "{refused}");
 }

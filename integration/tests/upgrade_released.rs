@@ -153,7 +153,9 @@ fn metrics(host: &Lab) -> BTreeSet<String> {
 fn wait_metrics(host: &Lab, before: &BTreeSet<String>) {
     wait("the metrics of before", LIMIT, || {
         let now = metrics(host);
-        let gone: Vec<_> = before.difference(&now).collect();
+        // A refusal before the upgrade, such as a handshake that timed out, need not recur.
+        let gone: Vec<_> =
+            before.difference(&now).filter(|name| !name.contains("_refused_total")).collect();
         if gone.is_empty() { Ok(()) } else { Err(format!("{gone:?} are gone")) }
     })
     .unwrap();
@@ -258,9 +260,9 @@ fn a_compose_file_of_the_release_is_applied_again(release: &str) {
     assert_eq!(on(&lab), kept, "{printed}");
 }
 
-/// Generates the tests for each release.
+/// Generates the tests for a release: the two for all releases, and those named.
 macro_rules! tests {
-    ($($module:ident $release:literal),*) => {$(
+    ($module:ident, $release:literal $(, $more:ident)*) => {
         mod $module {
             #[test]
             fn a_single_node_of_the_release_is_upgraded_in_place() {
@@ -271,24 +273,16 @@ macro_rules! tests {
             fn a_cluster_of_the_release_is_upgraded_node_by_node() {
                 super::a_cluster_of_the_release_is_upgraded_node_by_node($release);
             }
+
+            $(#[test]
+            fn $more() {
+                super::$more($release);
+            })*
         }
-    )*};
+    };
 }
 
-tests!(from_170e024 "170e024", from_aa79796 "aa79796", from_198f035 "198f035");
-
-mod long {
-    mod from_aa79796 {
-        #[test]
-        fn a_compose_file_of_the_release_is_applied_again() {
-            super::super::a_compose_file_of_the_release_is_applied_again("aa79796");
-        }
-    }
-
-    mod from_198f035 {
-        #[test]
-        fn a_compose_file_of_the_release_is_applied_again() {
-            super::super::a_compose_file_of_the_release_is_applied_again("198f035");
-        }
-    }
-}
+tests!(from_170e024, "170e024");
+tests!(from_aa79796, "aa79796", a_compose_file_of_the_release_is_applied_again);
+tests!(from_198f035, "198f035", a_compose_file_of_the_release_is_applied_again);
+tests!(from_6f08f85, "6f08f85", a_compose_file_of_the_release_is_applied_again);

@@ -144,95 +144,87 @@ impl Drop for End<'_> {
     }
 }
 
-mod long {
-    use super::*;
+#[test]
+fn a_lost_node_costs_only_the_requests_that_were_sent_to_it() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    scale(&cluster, "v0", 3);
+    let lost = cluster.leader(1).unwrap();
+    let survivors: Vec<u32> = (1..=3).filter(|host| *host != lost).collect();
+    let service = (address(&rig, survivors[0]), 8000).into();
+    let (load, host) = (Load::default(), rig[survivors[0]].namespace());
+    thread::scope(|scope| {
+        scope.spawn(|| load.ask(host, "host", service, "fast"));
+        let _end = End(&load);
+        load.wait_answered(20);
+        rig.cut(lost).unwrap();
+        cluster.node(lost).kill().unwrap();
+        rig[lost].power_off().unwrap();
+        cluster.wait_ready_of(&survivors, &survivors).unwrap();
+        cluster.wait_running("a replacement", "shop-app-", LIMIT, |it| it.len() == 3).unwrap();
+        load.wait_answered(50);
+    });
+    // One request was in flight, and one more may have timed out waiting for the node.
+    let failed = load.failed.into_inner().unwrap();
+    eprintln!("{} requests failed", failed.len());
+    assert!(failed.len() <= 2, "{failed:#?}");
+}
 
-    #[test]
-    fn a_lost_node_costs_only_the_requests_that_were_sent_to_it() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        cluster.wait_voters(3).unwrap();
-        scale(&cluster, "v0", 3);
-        let lost = cluster.leader(1).unwrap();
-        let survivors: Vec<u32> = (1..=3).filter(|host| *host != lost).collect();
-        let service = (address(&rig, survivors[0]), 8000).into();
-        let (load, host) = (Load::default(), rig[survivors[0]].namespace());
-        thread::scope(|scope| {
-            scope.spawn(|| load.ask(host, "host", service, "fast"));
-            let _end = End(&load);
-            load.wait_answered(20);
-            rig.cut(lost).unwrap();
-            cluster.node(lost).kill().unwrap();
-            rig[lost].power_off().unwrap();
-            cluster.wait_ready_of(&survivors, &survivors).unwrap();
-            cluster.wait_running("a replacement", "shop-app-", LIMIT, |it| it.len() == 3).unwrap();
-            load.wait_answered(50);
-        });
-        // One request was in flight, and one more may have timed out waiting for the node.
-        let failed = load.failed.into_inner().unwrap();
-        eprintln!("{} requests failed", failed.len());
-        assert!(failed.len() <= 2, "{failed:#?}");
-    }
-
-    #[test]
-    fn no_request_is_lost_while_a_service_changes() {
-        let Some(rig) = Rig::require(3) else { return };
-        rig.hosts().iter().for_each(|host| host.image("nginx").unwrap());
-        let releases: usize = std::env::var("SMR_RELEASES").map_or(3, |it| it.parse().unwrap());
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        scale(&cluster, "v0", 3);
-        cluster[1].apply(PROXIES).unwrap();
-        let address = address(&rig, 1);
-        let load = Load::default();
-        thread::scope(|scope| {
-            for host in 1..=3 {
-                assert_eq!(
-                    self::address(&rig, host),
-                    address,
-                    "host {host} leads to the same address"
-                );
-                let process = rig[host].container_pid(&format!("shop-proxy-{host}")).unwrap();
-                let load = &load;
-                for (port, page) in [(80, "fast"), (80, "slow"), (81, "fast")] {
-                    let name = format!("nginx {host}:{port}");
-                    let proxy = (Ipv4Addr::LOCALHOST, port).into();
-                    scope.spawn(move || load.ask(process, &name, proxy, page));
-                }
-            }
-            let host = rig[1].namespace();
+#[test]
+fn no_request_is_lost_while_a_service_changes() {
+    let Some(rig) = Rig::require(3) else { return };
+    rig.hosts().iter().for_each(|host| host.image("nginx").unwrap());
+    let releases: usize = smr_testkit::size(2, 10);
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    scale(&cluster, "v0", 3);
+    cluster[1].apply(PROXIES).unwrap();
+    let address = address(&rig, 1);
+    let load = Load::default();
+    thread::scope(|scope| {
+        for host in 1..=3 {
+            assert_eq!(self::address(&rig, host), address, "host {host} leads to the same address");
+            let process = rig[host].container_pid(&format!("shop-proxy-{host}")).unwrap();
             let load = &load;
-            scope.spawn(move || load.ask(host, "host 1", (address, 8000).into(), "fast"));
-            // Stop the threads even if the test fails.
-            let _end = End(load);
-            load.wait_answered(20);
-            load.assert_complete("at first");
-            for say in (1..=releases).map(|release| format!("v{release}")) {
-                cluster[1].apply(&app(&say, 3)).unwrap();
-                cluster[1].ok(&["rollout", "status", APP, "--wait"]).unwrap();
-                load.wait_answered(10);
-                load.assert_complete(&format!("release {say}"));
+            for (port, page) in [(80, "fast"), (80, "slow"), (81, "fast")] {
+                let name = format!("nginx {host}:{port}");
+                let proxy = (Ipv4Addr::LOCALHOST, port).into();
+                scope.spawn(move || load.ask(process, &name, proxy, page));
             }
-            for replicas in [5, 2].repeat(releases.div_ceil(4)) {
-                scale(&cluster, &format!("v{releases}"), replicas);
-                load.wait_answered(10);
-                load.assert_complete(&format!("{replicas} replicas"));
-            }
-            for number in 1..=3 {
-                cluster.node(number).restart().unwrap();
-                cluster.wait_ready().unwrap();
-                load.wait_answered(10);
-                load.assert_complete(&format!("restart of node {number}"));
-            }
-            let (_, host) = cluster.running("shop-app-").unwrap().pop().unwrap();
-            let by = if host == 1 { 2 } else { 1 };
-            cluster[by].ok(&["node", "drain", &format!("n{host}")]).unwrap();
-            let moved =
-                |found: &[(String, u32)]| found.len() == 2 && found.iter().all(|it| it.1 != host);
-            cluster.wait_running("all web servers elsewhere", "shop-app-", LIMIT, moved).unwrap();
+        }
+        let host = rig[1].namespace();
+        let load = &load;
+        scope.spawn(move || load.ask(host, "host 1", (address, 8000).into(), "fast"));
+        // Stop the threads even if the test fails.
+        let _end = End(load);
+        load.wait_answered(20);
+        load.assert_complete("at first");
+        for say in (1..=releases).map(|release| format!("v{release}")) {
+            cluster[1].apply(&app(&say, 3)).unwrap();
+            cluster[1].ok(&["rollout", "status", APP, "--wait"]).unwrap();
             load.wait_answered(10);
-            load.assert_complete("a drain");
-        });
-        load.assert_complete("the last requests");
-        eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
-    }
+            load.assert_complete(&format!("release {say}"));
+        }
+        for replicas in [5, 2].repeat(releases.div_ceil(4)) {
+            scale(&cluster, &format!("v{releases}"), replicas);
+            load.wait_answered(10);
+            load.assert_complete(&format!("{replicas} replicas"));
+        }
+        for number in 1..=3 {
+            cluster.node(number).restart().unwrap();
+            cluster.wait_ready().unwrap();
+            load.wait_answered(10);
+            load.assert_complete(&format!("restart of node {number}"));
+        }
+        let (_, host) = cluster.running("shop-app-").unwrap().pop().unwrap();
+        let by = if host == 1 { 2 } else { 1 };
+        cluster[by].ok(&["node", "drain", &format!("n{host}")]).unwrap();
+        let moved =
+            |found: &[(String, u32)]| found.len() == 2 && found.iter().all(|it| it.1 != host);
+        cluster.wait_running("all web servers elsewhere", "shop-app-", LIMIT, moved).unwrap();
+        load.wait_answered(10);
+        load.assert_complete("a drain");
+    });
+    load.assert_complete("the last requests");
+    eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
 }

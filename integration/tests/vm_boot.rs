@@ -77,22 +77,16 @@ fn after_a_power_cut_the_workload_is_back_and_nothing_acknowledged_is_lost() {
     });
 }
 
-mod long {
-    mod alone {
-        use super::super::*;
-
-        /// In a VM the kernel dies too, so unflushed data is lost.
-        #[test]
-        fn a_kernel_that_loses_its_power_loses_nothing_acknowledged_either() {
-            if !Guest::possible(Release::Bookworm) {
-                return;
-            }
-            let Some(rig) = Rig::require(0) else { return };
-            let guest = Guest::new(&rig, NUMBER, Release::Bookworm).unwrap();
-            survives(guest.boot(&contents(&rig)).unwrap(), |vm| {
-                vm.cut_power();
-                guest.boot(&Contents::default()).unwrap()
-            });
-        }
+/// In a VM the kernel dies too, so unflushed data is lost.
+#[test]
+fn a_kernel_that_loses_its_power_loses_nothing_acknowledged_either() {
+    if !Guest::possible(Release::Bookworm) {
+        return;
     }
+    let Some(rig) = Rig::require(0) else { return };
+    let guest = Guest::new(&rig, NUMBER, Release::Bookworm).unwrap();
+    survives(guest.boot(&contents(&rig)).unwrap(), |vm| {
+        vm.cut_power();
+        guest.boot(&Contents::default()).unwrap()
+    });
 }

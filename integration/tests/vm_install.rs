@@ -72,16 +72,12 @@ fn cargo_installs_a_program_that_runs_a_node() {
     assert!(message.ends_with("hello\n"), "{message}");
 }
 
-mod long {
-    use super::*;
+#[test]
+fn the_debian_package_is_installed_as_the_page_says() {
+    holds(&["Debian package"]);
+}
 
-    #[test]
-    fn the_debian_package_is_installed_as_the_page_says() {
-        holds(&["Debian package"]);
-    }
-
-    #[test]
-    fn a_service_is_made_by_hand_as_the_page_says() {
-        holds(&["By hand"]);
-    }
+#[test]
+fn a_service_is_made_by_hand_as_the_page_says() {
+    holds(&["By hand"]);
 }

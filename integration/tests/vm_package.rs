@@ -75,19 +75,14 @@ fn purge(machine: &mut SystemContainer) {
     assert!(!volume.is_empty());
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn a_purge_leaves_nothing_but_volumes_which_it_lists() {
-        if !SystemContainer::possible(Release::Bookworm) {
-            return;
-        }
-        let Some(rig) = Rig::require(0) else { return };
-        let contents =
-            contents(&[(package(rig.dir(), &smr_binary().unwrap(), "0.1.0"), "smr.deb")]);
-        purge(&mut SystemContainer::start(&rig, NUMBER, Release::Bookworm, &contents).unwrap());
+#[test]
+fn a_purge_leaves_nothing_but_volumes_which_it_lists() {
+    if !SystemContainer::possible(Release::Bookworm) {
+        return;
     }
+    let Some(rig) = Rig::require(0) else { return };
+    let contents = contents(&[(package(rig.dir(), &smr_binary().unwrap(), "0.1.0"), "smr.deb")]);
+    purge(&mut SystemContainer::start(&rig, NUMBER, Release::Bookworm, &contents).unwrap());
 }
 
 mod from_170e024 {

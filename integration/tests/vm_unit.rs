@@ -194,6 +194,4 @@ macro_rules! tests {
 
 tests!(debian_13 Trixie);
 
-mod long {
-    tests!(debian_12 Bookworm);
-}
+tests!(debian_12 Bookworm);

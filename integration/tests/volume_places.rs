@@ -58,62 +58,56 @@ fn wait_starts(rig: &Rig, cluster: &Cluster, container: &str, host: u32, starts:
     found.unwrap_or_else(|error| panic!("{error:#}"));
 }
 
-mod long {
-    use super::*;
+#[test]
+fn a_replica_goes_to_its_volume_regardless_of_who_created_it() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let labels = |project: &str| json!({"com.docker.compose.project": project, "com.docker.compose.volume": "data"});
 
-    #[test]
-    fn a_replica_goes_to_its_volume_regardless_of_who_created_it() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let labels = |project: &str| json!({"com.docker.compose.project": project, "com.docker.compose.volume": "data"});
-
-        // A project that Compose ran on host 3, applied there and at another node.
-        for (project_name, at) in [("here", 3), ("there", 1)] {
-            leave_volume(&rig, 3, &format!("{project_name}_data"), &labels(project_name));
-            apply(&rig, &cluster, at, project_name, &project("db", "{}"));
-            wait_starts(&rig, &cluster, &format!("{project_name}-db-1"), 3, 2);
-        }
-
-        // Rename the service: the old one is removed, but its volume stays.
-        cluster[1].ok(&["remove", "containers/here/db", "--wait"]).unwrap();
-        apply(&rig, &cluster, 1, "here", &project("store", "{}"));
-        wait_starts(&rig, &cluster, "here-store-1", 3, 3);
-
-        // The replica waits for an external volume to appear.
-        apply(&rig, &cluster, 1, "outer", &project("db", "{external: true, name: kept}"));
-        let reported = wait("the volume to be missed", LIMIT, || {
-            let reported = cluster[1]
-                .ok(&["explain", "containers/outer/db"])
-                .map_err(|it| format!("{it:#}"))?;
-            if reported.contains("external volume `kept` not found on any node") {
-                Ok(())
-            } else {
-                Err(reported)
-            }
-        });
-        reported.unwrap_or_else(|error| panic!("{error:#}"));
-        leave_volume(&rig, 2, "kept", &json!({}));
-        wait_starts(&rig, &cluster, "outer-db-1", 2, 2);
-
-        // If two nodes have the volume, the user must choose.
-        for host in [1, 2] {
-            leave_volume(&rig, host, "twice_data", &labels("twice"));
-        }
-        apply(&rig, &cluster, 3, "twice", &project("db", "{}"));
-        let reported = wait("both to be named", LIMIT, || {
-            let reported = cluster[1]
-                .ok(&["explain", "containers/twice/db"])
-                .map_err(|it| format!("{it:#}"))?;
-            let is_told = reported.contains("several nodes have a volume `twice_data`: n1, n2");
-            if is_told { Ok(()) } else { Err(reported) }
-        });
-        reported.unwrap_or_else(|error| panic!("{error:#}"));
-        let refused = cluster[1].smrctl(&["volume", "place", "twice_data", "n3"]).unwrap();
-        assert!(
-            refused.stderr.contains("a node that has a volume `twice_data`: n1, n2"),
-            "{refused:?}"
-        );
-        cluster[1].ok(&["volume", "place", "twice_data", "n2"]).unwrap();
-        wait_starts(&rig, &cluster, "twice-db-1", 2, 2);
+    // A project that Compose ran on host 3, applied there and at another node.
+    for (project_name, at) in [("here", 3), ("there", 1)] {
+        leave_volume(&rig, 3, &format!("{project_name}_data"), &labels(project_name));
+        apply(&rig, &cluster, at, project_name, &project("db", "{}"));
+        wait_starts(&rig, &cluster, &format!("{project_name}-db-1"), 3, 2);
     }
+
+    // Rename the service: the old one is removed, but its volume stays.
+    cluster[1].ok(&["remove", "containers/here/db", "--wait"]).unwrap();
+    apply(&rig, &cluster, 1, "here", &project("store", "{}"));
+    wait_starts(&rig, &cluster, "here-store-1", 3, 3);
+
+    // The replica waits for an external volume to appear.
+    apply(&rig, &cluster, 1, "outer", &project("db", "{external: true, name: kept}"));
+    let reported = wait("the volume to be missed", LIMIT, || {
+        let reported =
+            cluster[1].ok(&["explain", "containers/outer/db"]).map_err(|it| format!("{it:#}"))?;
+        if reported.contains("external volume `kept` not found on any node") {
+            Ok(())
+        } else {
+            Err(reported)
+        }
+    });
+    reported.unwrap_or_else(|error| panic!("{error:#}"));
+    leave_volume(&rig, 2, "kept", &json!({}));
+    wait_starts(&rig, &cluster, "outer-db-1", 2, 2);
+
+    // If two nodes have the volume, the user must choose.
+    for host in [1, 2] {
+        leave_volume(&rig, host, "twice_data", &labels("twice"));
+    }
+    apply(&rig, &cluster, 3, "twice", &project("db", "{}"));
+    let reported = wait("both to be named", LIMIT, || {
+        let reported =
+            cluster[1].ok(&["explain", "containers/twice/db"]).map_err(|it| format!("{it:#}"))?;
+        let is_told = reported.contains("several nodes have a volume `twice_data`: n1, n2");
+        if is_told { Ok(()) } else { Err(reported) }
+    });
+    reported.unwrap_or_else(|error| panic!("{error:#}"));
+    let refused = cluster[1].smrctl(&["volume", "place", "twice_data", "n3"]).unwrap();
+    assert!(
+        refused.stderr.contains("a node that has a volume `twice_data`: n1, n2"),
+        "{refused:?}"
+    );
+    cluster[1].ok(&["volume", "place", "twice_data", "n2"]).unwrap();
+    wait_starts(&rig, &cluster, "twice-db-1", 2, 2);
 }

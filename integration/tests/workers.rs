@@ -3,7 +3,6 @@
 mod conversion;
 mod failures;
 mod isolation;
-mod mirror_file;
 mod running;
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};

@@ -1,6 +1,4 @@
 //! No acknowledged write is lost when one or all of three nodes are killed at any moment.
-//!
-//! `SMR_WRITES` sets the number of writes; `SMR_SEED` reproduces the choice of victims and moments.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +7,7 @@ use std::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use smr_client::Client as Api;
@@ -26,10 +24,6 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Minimum number of single-node kills.
 const KILLS: usize = 8;
 const GROUP: &str = "stream";
-
-fn number(variable: &str) -> Option<usize> {
-    Some(std::env::var(variable).ok()?.parse().unwrap())
-}
 
 /// The state shared by the writers.
 #[derive(Default)]
@@ -106,64 +100,40 @@ impl Drop for End<'_> {
     }
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn no_acknowledged_write_is_lost_when_nodes_are_killed_at_any_moment() {
-        let Some(rig) = Rig::require(3) else { return };
-        let writes = number("SMR_WRITES").unwrap_or(1000);
-        let seed = number("SMR_SEED").map_or_else(
-            || SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros() as u64,
-            |seed| seed as u64,
-        );
-        eprintln!("SMR_WRITES={writes} SMR_SEED={seed}");
-        let mut dice = Random::new(seed | 1);
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        cluster.wait_voters(3).unwrap();
-        let clients: Vec<Client> = cluster.nodes().iter().map(|node| (**node).clone()).collect();
-        let stream = Stream::default();
-        let begun = Instant::now();
-        thread::scope(|scope| {
-            for client in &clients {
-                scope.spawn(|| {
-                    within(client, async |api: Api| {
-                        let writers = (0..WRITERS).map(|_| stream.write(&api));
-                        futures_util::future::join_all(writers).await;
-                    });
-                });
-            }
-            // Stop the writers even if the test fails.
-            let end = End(&stream.ended);
-            let mut kills = 0;
-            while kills < KILLS || stream.count() < writes {
-                stream.more(dice.below(40) as usize + 1);
-                let victim = dice.below(3) as u32 + 1;
-                cluster.node(victim).kill().unwrap();
-                kills += 1;
-                stream.more(dice.below(40) as usize + 1);
-                cluster.node(victim).restart().unwrap();
-                cluster.wait_ready_of(&[victim], &[1, 2, 3]).unwrap();
-            }
-            let rate = stream.count() as f64 / begun.elapsed().as_secs_f64();
-            eprintln!("{} writes acknowledged, {kills} kills, {rate:.0} writes/s", stream.count());
-
-            for number in 1..=3 {
-                cluster.node(number).kill().unwrap();
-            }
-            for number in 1..=3 {
-                cluster.node(number).spawn().unwrap();
-            }
-            for number in 1..=3 {
-                cluster.node(number).wait_ready().unwrap();
-            }
-            stream.more(20);
-            drop(end);
-        });
+#[test]
+fn no_acknowledged_write_is_lost_when_nodes_are_killed_at_any_moment() {
+    let Some(rig) = Rig::require(3) else { return };
+    let writes: usize = smr_testkit::size(400, 3000);
+    let mut dice = Random::new(smr_testkit::seed());
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    let clients: Vec<Client> = cluster.nodes().iter().map(|node| (**node).clone()).collect();
+    let stream = Stream::default();
+    let begun = Instant::now();
+    thread::scope(|scope| {
         for client in &clients {
-            stream.assert_stored(client);
+            scope.spawn(|| {
+                within(client, async |api: Api| {
+                    let writers = (0..WRITERS).map(|_| stream.write(&api));
+                    futures_util::future::join_all(writers).await;
+                });
+            });
         }
-        // Check again after restarting all nodes from disk.
+        // Stop the writers even if the test fails.
+        let end = End(&stream.ended);
+        let mut kills = 0;
+        while kills < KILLS || stream.count() < writes {
+            stream.more(dice.below(40) as usize + 1);
+            let victim = dice.below(3) as u32 + 1;
+            cluster.node(victim).kill().unwrap();
+            kills += 1;
+            stream.more(dice.below(40) as usize + 1);
+            cluster.node(victim).restart().unwrap();
+            cluster.wait_ready_of(&[victim], &[1, 2, 3]).unwrap();
+        }
+        let rate = stream.count() as f64 / begun.elapsed().as_secs_f64();
+        eprintln!("{} writes acknowledged, {kills} kills, {rate:.0} writes/s", stream.count());
+
         for number in 1..=3 {
             cluster.node(number).kill().unwrap();
         }
@@ -173,8 +143,23 @@ mod long {
         for number in 1..=3 {
             cluster.node(number).wait_ready().unwrap();
         }
-        for client in &clients {
-            stream.assert_stored(client);
-        }
+        stream.more(20);
+        drop(end);
+    });
+    for client in &clients {
+        stream.assert_stored(client);
+    }
+    // Check again after restarting all nodes from disk.
+    for number in 1..=3 {
+        cluster.node(number).kill().unwrap();
+    }
+    for number in 1..=3 {
+        cluster.node(number).spawn().unwrap();
+    }
+    for number in 1..=3 {
+        cluster.node(number).wait_ready().unwrap();
+    }
+    for client in &clients {
+        stream.assert_stored(client);
     }
 }

@@ -1,8 +1,9 @@
 //! Installs missing programs from Debian packages.
 
-use std::{path::Path, process::Command};
+use std::process::Command;
 
 use anyhow::{Result, bail};
+pub(crate) use smr_testkit::is_root;
 
 use crate::run::{output, say, timed};
 
@@ -85,6 +86,8 @@ pub(crate) const TESTS: &[Tool] = &[
     ("nix-instantiate", "nix-bin"),
     ("chromium", "chromium"),
     ("chromedriver", "chromium-driver"),
+    ("strace", "strace"),
+    ("node", "nodejs"),
     ("tsc", "node-typescript"),
     ("script", "bsdutils"),
     ("/usr/lib/python3/dist-packages/docker", "python3-docker"),
@@ -149,14 +152,7 @@ fn install(mut packages: Vec<&str>) -> Result<()> {
     })
 }
 
-/// Returns whether this process runs as root.
-pub(crate) fn is_root() -> bool {
-    use std::os::unix::fs::MetadataExt;
-    std::fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
-}
-
 /// Returns whether a program is on `PATH` or in `/usr/sbin` or `/sbin`.
 pub(crate) fn on_path(program: &str) -> bool {
-    let path = std::env::var("PATH").unwrap_or_default();
-    path.split(':').chain(["/usr/sbin", "/sbin"]).any(|dir| Path::new(dir).join(program).exists())
+    smr_testkit::find_program(program).is_some()
 }

@@ -48,9 +48,13 @@ Developer commands; run as `cargo xtask COMMAND`.
                        start a node on this machine with examples/hello; again: changes nothing; the engine that
                        it starts where none answers is of this version (20, 26, 28, 28-containerd)
   down [--purge]       stop it; --purge removes its data and the examples' containers too
-  test [--long] [--shares all|none|NAME,...]
-                       everything CI runs: fmt, clippy, tidy, the regular tests with real Docker engines, and
-                       shares of the long tests (one, and more for up to 30 minutes); --long runs only shares (all)
+  test                 lints, crate tests, the simulator and the main flows on real Docker hosts; without root or
+                       an engine, it lists what it left out
+  test --long          all other tests; needs root, and a test that cannot run fails
+  test --guards        the part of --long that CI runs, with all tests that guard invariants
+  test NAME...         the tests whose paths contain one of these names, without a retry
+  explore [--minutes 30] [--seed S] [--only NAME]
+                       generated tests with new seeds and at full size, in rounds until the time has passed
   test --arm [--program FILE]
                        the ARM64 program and the tests of state, store and wire, in an emulator
   macos                type-check the client, `smrctl`, for macOS on ARM64; installs the target
@@ -79,8 +83,7 @@ Developer commands; run as `cargo xtask COMMAND`.
   bench all [--resume] all of them with the release binary; rewrites that page's tables and the README's figures
 
 `up` and `test` install missing Debian packages (Docker among them), which needs root.
-Environment: SMR_TARGET_DIR (build folder for `test`), SMR_SHARES (default of --shares),
-SMR_CACHE (images and packages, ~/.cache/smr).";
+Environment: SMR_TARGET_DIR (build folder for `test`), SMR_CACHE (images and packages, ~/.cache/smr).";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -91,6 +94,7 @@ fn main() -> ExitCode {
         ["down", "--purge"] => down::down(true),
         ["test", "--arm", rest @ ..] => suite::arm::test(rest),
         ["test", rest @ ..] => suite::test(rest),
+        ["explore", rest @ ..] => suite::explore::explore(rest),
         ["prepare"] => suite::prepare(),
         ["macos"] => macos::check(),
         ["tidy"] => tidy::tidy(),

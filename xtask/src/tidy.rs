@@ -5,7 +5,7 @@ mod arrows;
 mod ceilings;
 mod circles;
 mod client;
-mod documents;
+pub(crate) mod documents;
 pub(crate) mod layers;
 mod manual;
 mod product;

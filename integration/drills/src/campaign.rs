@@ -85,15 +85,7 @@ impl Campaign {
 
     fn run_one(&self, sequence: &Sequence, prints: bool) -> Result<(), Failure> {
         let (started, name) = (Instant::now(), sequence.name());
-        // The name of the thread selects the versions of Docker.
-        let thread = thread::Builder::new().name(format!("drills::{name}"));
-        let result = thread::scope(|scope| {
-            let running = thread.spawn_scoped(scope, || run(sequence, self, &self.logs(sequence)));
-            running
-                .expect("a thread can be started")
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        });
+        let result = run(sequence, self, &self.logs(sequence));
         if prints {
             let outcome = result.as_ref().map_or_else(
                 |it| format!("FAILED in step {}: {:#}", it.steps, it.error),

@@ -11,11 +11,11 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
-use smr_integration::{Node, Rig, wait};
+use smr_integration::{Node, RELEASES, Rig, wait};
 
 use crate::{
     memory::MemoryEngine,
-    operations::release_of,
+    operations::FIRST_WITH_ALL_WAYS,
     operator::Operator,
     registry::{ADDRESS, Registry},
     soak::TELEMETRY,
@@ -157,7 +157,7 @@ impl<'a> Hosts<'a> {
             config += &format!("[telemetry]\nlisten = [\"{TELEMETRY}\"]\n");
         }
         let node = Node::prepare(host, binary, &config)?;
-        if binary == release_of(u32::MAX).binary_path() {
+        if RELEASES[FIRST_WITH_ALL_WAYS..].iter().any(|release| binary == release.binary_path()) {
             give_own_socket(&node)?;
         }
         self.nodes.entry(number).or_insert(node).restart()

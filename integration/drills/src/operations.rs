@@ -18,7 +18,7 @@ mod upgrade;
 
 use anyhow::Result;
 
-pub(crate) use self::upgrade::{UPGRADE, release_of, was_deployable};
+pub(crate) use self::upgrade::{FIRST_WITH_ALL_WAYS, UPGRADE, release_of, was_deployable};
 use crate::{
     applications::Application,
     drill::{Drill, Target},

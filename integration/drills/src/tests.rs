@@ -1,14 +1,12 @@
 //! Tests of the generator, and the drills that CI runs.
 
-use std::process::Command;
-
 use smr_integration::Lab;
 
 use crate::{Campaign, Engines, Sequence, coverage::Coverage};
 
-/// Returns a campaign that does not shrink, or `None` if this machine cannot run one.
+/// Returns a campaign that leaves CPU time for other tests, or `None` if this machine cannot run one.
 fn campaign(engines: Engines) -> Option<Campaign> {
-    let campaign = || Campaign { shrinks: false, ..Campaign::new(engines).unwrap() };
+    let campaign = || Campaign { shrinks: false, jobs: 3, ..Campaign::new(engines).unwrap() };
     Lab::is_supported(&["nft", "git", "docker-registry"]).then(campaign)
 }
 
@@ -73,83 +71,84 @@ fn a_short_drill_passes_in_memory() {
     campaign.run(&parse(&["shop=stack:database; crashing-release shop/database"])).unwrap();
 }
 
-mod long {
+/// The shrunk sequences of faults that drills have found.
+const FOUND: &[&str] = &[
+    // `gitops sync --wait` exited with 0 after a rollback.
+    "shop=gitops:web; unpullable-release shop/web",
+    // `remove --wait` did not wait for the objects of a repository.
+    "shop=gitops:database; reapply shop/database",
+    // `docker stack deploy` returned after the first task of a global service.
+    "shop=stack:agent; release shop/agent; release shop/agent",
+    // `docker service update` brought back the config of a release that was rolled back.
+    "shop=stack:web; unpullable-release shop/web; restart shop/web",
+    // A failed release returned to the one that the user had just rolled back.
+    "shop=stack:web; rollback shop/web; unpullable-release shop/web",
+    // `--wait` waited for the rollout of a config to an orphan that it had removed.
+    "shop=compose:database; unhealthy-release shop/database; rename shop/database",
+    // A restricted worker could not give up the volume of a removed service's image.
+    "workers shop=stack:cache; rename shop/cache",
+    // A release that ran only on restricted workers had no digest.
+    "workers shop=compose:web; drain n1; moved-tag shop/web; partition n2",
+];
+
+/// Returns generated sequences that need no binary of a release.
+fn generated(count: usize, generate: fn(u64) -> Sequence) -> Vec<Sequence> {
+    let sequences = (smr_testkit::seed()..).map(generate);
+    sequences.filter(|sequence| sequence.release().is_none()).take(count).collect()
+}
+
+#[test]
+fn faults_that_were_found_stay_fixed() {
+    let Some(campaign) = campaign(Engines::Memory) else { return };
+    campaign.run(&parse(FOUND)).unwrap();
+}
+
+#[test]
+fn generated_sequences_pass_in_memory() {
+    let Some(campaign) = campaign(Engines::Memory) else { return };
+    campaign.run(&generated(smr_testkit::size(6, 24), Sequence::generate)).unwrap();
+}
+
+#[test]
+fn a_stack_behaves_as_on_swarm() {
+    let Some(campaign) = campaign(Engines::Swarm) else { return };
+    campaign.run(&generated(smr_testkit::size(1, 2), Sequence::generate_for_swarm)).unwrap();
+}
+
+#[test]
+fn generated_sequences_pass_on_real_hosts() {
+    let Some(campaign) = campaign(Engines::Real) else { return };
+    campaign.run(&generated(smr_testkit::size(1, 2), Sequence::generate_with_data)).unwrap();
+}
+
+mod from_6f08f85 {
     use super::*;
 
-    mod alone {
-        use super::*;
-
-        /// The shrunk sequences of faults that drills have found.
-        const FOUND: &[&str] = &[
-            // `gitops sync --wait` exited with 0 after a rollback.
-            "shop=gitops:web; unpullable-release shop/web",
-            // `remove --wait` did not wait for the objects of a repository.
-            "shop=gitops:database; reapply shop/database",
-            // `docker stack deploy` returned after the first task of a global service.
-            "shop=stack:agent; release shop/agent; release shop/agent",
-            // `docker service update` brought back the config of a release that was rolled back.
-            "shop=stack:web; unpullable-release shop/web; restart shop/web",
-            // A failed release returned to the one that the user had just rolled back.
-            "shop=stack:web; rollback shop/web; unpullable-release shop/web",
-            // `--wait` waited for the rollout of a config to an orphan that it had removed.
-            "shop=compose:database; unhealthy-release shop/database; rename shop/database",
-            // A restricted worker could not give up the volume of a removed service's image.
-            "workers shop=stack:cache; rename shop/cache",
-            // A release that ran only on restricted workers had no digest.
-            "workers shop=compose:web; drain n1; moved-tag shop/web; partition n2",
-        ];
-
-        /// Returns sequences whose seeds follow from the commit. An upgrade is left out unless its
-        /// release is cached, because that takes minutes to build.
-        fn new_sequences(count: u64, generate: fn(u64) -> Sequence) -> Vec<Sequence> {
-            let head = Command::new("git").args(["rev-parse", "HEAD"]).output().unwrap().stdout;
-            let digits = String::from_utf8_lossy(head.get(..7).unwrap_or(b"1"));
-            let sequences = (u64::from_str_radix(&digits, 16).unwrap()..).map(generate);
-            let can_run = |it: &Sequence| it.release().is_none_or(|old| old.binary_path().exists());
-            sequences.filter(can_run).take(count as usize).collect()
-        }
-
-        #[test]
-        fn faults_that_were_found_stay_fixed() {
-            let Some(campaign) = campaign(Engines::Memory) else { return };
-            campaign.run(&parse(FOUND)).unwrap();
-        }
-
-        #[test]
-        fn new_seeds_pass_in_memory() {
-            let Some(campaign) = campaign(Engines::Memory) else { return };
-            campaign.run(&new_sequences(24, Sequence::generate)).unwrap();
-        }
-
-        #[test]
-        fn a_stack_behaves_as_on_swarm() {
-            let Some(campaign) = campaign(Engines::Swarm) else { return };
-            campaign.run(&[1, 2].map(Sequence::generate_for_swarm)).unwrap();
-        }
-
-        #[test]
-        fn new_seeds_pass_on_real_hosts() {
-            let Some(campaign) = campaign(Engines::Real) else { return };
-            campaign.run(&new_sequences(2, Sequence::generate_with_data)).unwrap();
-        }
+    #[test]
+    fn a_generated_sequence_passes_after_an_upgrade() {
+        let Some(campaign) = campaign(Engines::Memory) else { return };
+        let upgrades =
+            |sequence: &Sequence| sequence.release().is_some_and(|old| old.name() == "6f08f85");
+        let sequence = (smr_testkit::seed()..).map(Sequence::generate).find(upgrades).unwrap();
+        campaign.run(&[sequence]).unwrap();
     }
+}
 
-    mod from_198f035 {
-        use super::*;
-        use crate::judge::Rule;
+mod from_198f035 {
+    use super::*;
+    use crate::judge::Rule;
 
-        #[test]
-        fn the_judge_finds_known_faults() {
-            let Some(mut campaign) = campaign(Engines::Memory) else { return };
-            campaign.binary = smr_integration::released_binary("198f035").unwrap();
-            let sequences = parse(&[
-                "shop=compose:database; rename shop/database",
-                "shop=compose:cache; reapply shop/cache",
-                "shop=stack:web; staging shop/web",
-            ]);
-            let results = campaign.run_all(&sequences, true);
-            let rules: Vec<_> = results.iter().map(|it| it.as_ref().err()?.rule()).collect();
-            assert_eq!(rules, [Rule::TwoWriters, Rule::LostRows, Rule::MixedRelease].map(Some));
-        }
+    #[test]
+    fn the_judge_finds_known_faults() {
+        let Some(mut campaign) = campaign(Engines::Memory) else { return };
+        campaign.binary = smr_integration::released_binary("198f035").unwrap();
+        let sequences = parse(&[
+            "shop=compose:database; rename shop/database",
+            "shop=compose:cache; reapply shop/cache",
+            "shop=stack:web; staging shop/web",
+        ]);
+        let results = campaign.run_all(&sequences, true);
+        let rules: Vec<_> = results.iter().map(|it| it.as_ref().err()?.rule()).collect();
+        assert_eq!(rules, [Rule::TwoWriters, Rule::LostRows, Rule::MixedRelease].map(Some));
     }
 }

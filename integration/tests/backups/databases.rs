@@ -146,34 +146,30 @@ impl Database {
     }
 }
 
-mod long {
-    use super::*;
+#[test]
+fn postgres_has_its_rows_after_a_pause_or_a_stop() -> Result<()> {
+    POSTGRES.survives(&["stop", "pause"])
+}
 
-    #[test]
-    fn postgres_has_its_rows_after_a_pause_or_a_stop() -> Result<()> {
-        POSTGRES.survives(&["stop", "pause"])
-    }
+#[test]
+fn mariadb_has_its_rows_after_a_pause_or_a_stop() -> Result<()> {
+    MARIADB.survives(&["pause", "stop"])
+}
 
-    #[test]
-    fn mariadb_has_its_rows_after_a_pause_or_a_stop() -> Result<()> {
-        MARIADB.survives(&["pause", "stop"])
-    }
+#[test]
+fn postgres_has_its_rows_after_a_dump() -> Result<()> {
+    POSTGRES.survives(&["dump"])
+}
 
-    #[test]
-    fn postgres_has_its_rows_after_a_dump() -> Result<()> {
-        POSTGRES.survives(&["dump"])
-    }
-
-    #[test]
-    fn mariadb_has_its_rows_after_a_dump() -> Result<()> {
-        MARIADB.survives(&["dump"])
-    }
+#[test]
+fn mariadb_has_its_rows_after_a_dump() -> Result<()> {
+    MARIADB.survives(&["dump"])
 }
 
 #[test]
 fn a_write_through_mmap_between_the_passes_is_in_the_backup() -> Result<()> {
     // The first byte makes the page dirty before the first pass reads it, so the second changes no
-    // timestamp. Another test's `sync` in between hides a fault, so run it alone after a change.
+    // timestamp. Another test's `sync` in between hides a fault, so nextest runs this one alone.
     const WRITER: &str = "import mmap, os, sys, time
 os.chdir(sys.argv[1])
 file = open('mapped', 'r+b'); pages = mmap.mmap(file.fileno(), 0)

@@ -108,7 +108,10 @@ fn no_moment_is_unsafe(kills_engine: bool) -> Result<()> {
     let saved = sh(&node, REPLICA, fill)?;
     operate(&node, "backup", "shop/files", &[])?;
     for command in ["volume backup shop/files", "volume restore shop/files --yes"] {
-        for delay in (0..).map(|it| Duration::from_millis(500) * (1 + it * it / 3 + it)) {
+        for delay in (0..)
+            .step_by(smr_testkit::size(3, 1))
+            .map(|it| Duration::from_millis(500) * (1 + it * it / 3 + it))
+        {
             let current =
                 if command.contains("restore") { sh(&node, REPLICA, fill)? } else { saved.clone() };
             let id = node.ok(&command.split(' ').collect::<Vec<_>>())?;
@@ -155,136 +158,131 @@ fn no_moment_is_unsafe(kills_engine: bool) -> Result<()> {
     })
 }
 
-mod long {
-    use super::*;
+#[test]
+fn no_fault_leaves_the_service_paused() -> Result<()> {
+    no_fault_leaves_the_service_still("pause", "paused")
+}
 
-    #[test]
-    fn no_fault_leaves_the_service_paused() -> Result<()> {
-        no_fault_leaves_the_service_still("pause", "paused")
-    }
+#[test]
+fn no_fault_leaves_the_service_stopped() -> Result<()> {
+    no_fault_leaves_the_service_still("stop", "exited")
+}
 
-    #[test]
-    fn no_fault_leaves_the_service_stopped() -> Result<()> {
-        no_fault_leaves_the_service_still("stop", "exited")
-    }
+#[test]
+fn smr_may_die_in_any_step() -> Result<()> {
+    no_moment_is_unsafe(false)
+}
 
-    #[test]
-    fn smr_may_die_in_any_step() -> Result<()> {
-        no_moment_is_unsafe(false)
-    }
+#[test]
+fn the_engine_may_die_in_any_step() -> Result<()> {
+    no_moment_is_unsafe(true)
+}
 
-    #[test]
-    fn the_engine_may_die_in_any_step() -> Result<()> {
-        no_moment_is_unsafe(true)
-    }
+#[test]
+fn a_full_target_fails_the_backup_and_keeps_the_last_one() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (node, _server) = start(&lab)?;
+    // The engine mounts this small disk, and keeps it mounted for the other container.
+    let docker = |arguments: &str| lab.docker_cli().args(arguments.split(' ')).output();
+    docker("volume create -o type=tmpfs -o device=tmpfs -o o=size=8m small")?;
+    docker("run -d -v small:/small busybox sleep 3600")?;
+    let disk = String::from_utf8(docker("volume inspect -f {{.Mountpoint}} small")?.stdout)?;
+    let spec = format!("{{url: {}, password: secret-words}}", disk.trim());
+    node.apply(&format!(
+        "kind: backuptarget\nmeta: {{group: ops, name: offsite}}\nspec: {spec}\n"
+    ))?;
+    node.apply(&files("keep: {last: 1}"))?;
+    sh(&node, REPLICA, "echo good > /data/file")?;
+    operate(&node, "backup", "shop/files", &[])?;
+    sh(&node, REPLICA, "head -c 20000000 /dev/urandom > /data/file")?;
+    let failed = node.smrctl(&["volume", "backup", "shop/files", "--wait"])?;
+    assert!(failed.code != 0 && failed.stderr.contains("no space"), "{failed:?}");
+    wait_output(&node, &["alerts", "-o", "json"], "no space", true)?;
+    wait_state(&lab, "running")?;
+    assert_eq!(snapshots(&node, "shop/files")?.len(), 1);
+    Ok(())
+}
 
-    #[test]
-    fn a_full_target_fails_the_backup_and_keeps_the_last_one() -> Result<()> {
-        let Some(lab) = Lab::require() else { return Ok(()) };
-        let (node, _server) = start(&lab)?;
-        // The engine mounts this small disk, and keeps it mounted for the other container.
-        let docker = |arguments: &str| lab.docker_cli().args(arguments.split(' ')).output();
-        docker("volume create -o type=tmpfs -o device=tmpfs -o o=size=8m small")?;
-        docker("run -d -v small:/small busybox sleep 3600")?;
-        let disk = String::from_utf8(docker("volume inspect -f {{.Mountpoint}} small")?.stdout)?;
-        let spec = format!("{{url: {}, password: secret-words}}", disk.trim());
-        node.apply(&format!(
-            "kind: backuptarget\nmeta: {{group: ops, name: offsite}}\nspec: {spec}\n"
-        ))?;
-        node.apply(&files("keep: {last: 1}"))?;
-        sh(&node, REPLICA, "echo good > /data/file")?;
-        operate(&node, "backup", "shop/files", &[])?;
-        sh(&node, REPLICA, "head -c 20000000 /dev/urandom > /data/file")?;
+#[test]
+fn a_backup_goes_on_when_the_leader_dies_during_its_pause() -> Result<()> {
+    let Some(mut rig) = Rig::require(3) else { return Ok(()) };
+    let server = BackupServer::start(rig.add_bare_machine(9)?, &rig.address_of(9), rig.dir())?;
+    let mut cluster = Cluster::form(&rig, "")?;
+    cluster.wait_voters(3)?;
+    let leader = cluster.leader(1)?;
+    let own = leader % 3 + 1;
+    BackupServer::install_restic(&rig[own])?;
+    cluster[own].apply(&format!(
+        "{}---\n{}",
+        server.target(""),
+        files(&format!("maxPause: 5m, {GATE}"))
+    ))?;
+    let id = hang(&rig[own], &cluster[own], &server, "paused")?;
+    cluster.node(leader).kill()?;
+    server.set_frozen(false)?;
+    cluster[own].ok(&["operation", "wait", &id])?;
+    assert_eq!(snapshots(&cluster[own], "shop/files")?.len(), 1);
+    wait_state(&rig[own], "running")
+}
+
+#[test]
+fn an_empty_or_cut_off_backup_does_not_count() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (node, _server) = start(&lab)?;
+    node.apply(&files("mode: live"))?;
+    sh(&node, REPLICA, "echo good > /data/file")?;
+    operate(&node, "backup", "shop/files", &[])?;
+    sh(&node, REPLICA, "rm /data/file")?;
+    for (options, expected) in [
+        ("mode: live", "the data is empty"),
+        ("mode: dump, load: cat, dump: 'echo half; exit 4'", "exited with code 4"),
+        ("mode: dump, load: cat, dump: 'true'", "has failed"),
+        ("before: 'exit 5'", "`before` exited with code 5"),
+    ] {
+        node.apply(&files(options))?;
         let failed = node.smrctl(&["volume", "backup", "shop/files", "--wait"])?;
-        assert!(failed.code != 0 && failed.stderr.contains("no space"), "{failed:?}");
-        wait_output(&node, &["alerts", "-o", "json"], "no space", true)?;
-        wait_state(&lab, "running")?;
-        assert_eq!(snapshots(&node, "shop/files")?.len(), 1);
-        Ok(())
+        assert!(failed.code != 0 && failed.stderr.contains(expected), "{failed:?}");
     }
+    assert_eq!(snapshots(&node, "shop/files")?.len(), 1);
+    Ok(())
+}
 
-    #[test]
-    fn a_backup_goes_on_when_the_leader_dies_during_its_pause() -> Result<()> {
-        let Some(mut rig) = Rig::require(3) else { return Ok(()) };
-        let server = BackupServer::start(rig.add_bare_machine(9)?, &rig.address_of(9), rig.dir())?;
-        let mut cluster = Cluster::form(&rig, "")?;
-        cluster.wait_voters(3)?;
-        let leader = cluster.leader(1)?;
-        let own = leader % 3 + 1;
-        BackupServer::install_restic(&rig[own])?;
-        cluster[own].apply(&format!(
-            "{}---\n{}",
-            server.target(""),
-            files(&format!("maxPause: 5m, {GATE}"))
-        ))?;
-        let id = hang(&rig[own], &cluster[own], &server, "paused")?;
-        cluster.node(leader).kill()?;
-        server.set_frozen(false)?;
-        cluster[own].ok(&["operation", "wait", &id])?;
-        assert_eq!(snapshots(&cluster[own], "shop/files")?.len(), 1);
-        wait_state(&rig[own], "running")
-    }
+#[test]
+fn a_restore_onto_a_full_disk_starts_nothing_until_it_is_repeated() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (mut node, _server) = start(&lab)?;
+    // The engine mounts this small disk, and keeps it mounted for the other container.
+    let docker = |arguments: &str| lab.docker_cli().args(arguments.split(' ')).output();
+    docker("volume create -o type=tmpfs -o device=tmpfs -o o=size=8m data")?;
+    let filler = docker("run -d --name filler -v data:/data busybox sleep 3600")?;
+    assert!(filler.status.success(), "{filler:?}");
+    node.apply(&files(""))?;
+    let sum = sh(&node, REPLICA, "head -c 5000000 /dev/urandom > /data/file; md5sum /data/file")?;
+    operate(&node, "backup", "shop/files", &[])?;
+    // An open file keeps its space although it is deleted.
+    docker("exec filler rm /data/file")?;
+    let hog = "exec 3> /data/hog; head -c 6000000 /dev/urandom >&3; rm /data/hog; touch /full; exec sleep 3599";
+    lab.docker_cli().args(["exec", "-d", "filler", "sh", "-c", hog]).output()?;
+    wait("the full disk", LIMIT, || {
+        docker("exec filler ls /full")
+            .unwrap()
+            .status
+            .success()
+            .then_some(())
+            .ok_or_else(String::new)
+    })?;
 
-    #[test]
-    fn an_empty_or_cut_off_backup_does_not_count() -> Result<()> {
-        let Some(lab) = Lab::require() else { return Ok(()) };
-        let (node, _server) = start(&lab)?;
-        node.apply(&files("mode: live"))?;
-        sh(&node, REPLICA, "echo good > /data/file")?;
-        operate(&node, "backup", "shop/files", &[])?;
-        sh(&node, REPLICA, "rm /data/file")?;
-        for (options, expected) in [
-            ("mode: live", "the data is empty"),
-            ("mode: dump, load: cat, dump: 'echo half; exit 4'", "exited with code 4"),
-            ("mode: dump, load: cat, dump: 'true'", "has failed"),
-            ("before: 'exit 5'", "`before` exited with code 5"),
-        ] {
-            node.apply(&files(options))?;
-            let failed = node.smrctl(&["volume", "backup", "shop/files", "--wait"])?;
-            assert!(failed.code != 0 && failed.stderr.contains(expected), "{failed:?}");
-        }
-        assert_eq!(snapshots(&node, "shop/files")?.len(), 1);
-        Ok(())
-    }
+    let failed = node.smrctl(&["volume", "restore", "shop/files", "--yes", "--wait"])?;
+    assert!(failed.code != 0 && failed.stderr.contains("no space"), "{failed:?}");
+    node.kill()?;
+    node.restart()?;
+    node.ok(&["remove", "containers/shop/files", "--wait"])?;
+    node.ok(&["apply", &node.file("again.yaml", &files(""))?])?;
+    wait_output(&node, &["ps", "-o", "json"], "is not complete", true)?;
+    assert!(lab.container_pid("shop-files-1").is_err());
 
-    #[test]
-    fn a_restore_onto_a_full_disk_starts_nothing_until_it_is_repeated() -> Result<()> {
-        let Some(lab) = Lab::require() else { return Ok(()) };
-        let (mut node, _server) = start(&lab)?;
-        // The engine mounts this small disk, and keeps it mounted for the other container.
-        let docker = |arguments: &str| lab.docker_cli().args(arguments.split(' ')).output();
-        docker("volume create -o type=tmpfs -o device=tmpfs -o o=size=8m data")?;
-        let filler = docker("run -d --name filler -v data:/data busybox sleep 3600")?;
-        assert!(filler.status.success(), "{filler:?}");
-        node.apply(&files(""))?;
-        let sum =
-            sh(&node, REPLICA, "head -c 5000000 /dev/urandom > /data/file; md5sum /data/file")?;
-        operate(&node, "backup", "shop/files", &[])?;
-        // An open file keeps its space although it is deleted.
-        docker("exec filler rm /data/file")?;
-        let hog = "exec 3> /data/hog; head -c 6000000 /dev/urandom >&3; rm /data/hog; touch /full; exec sleep 3599";
-        lab.docker_cli().args(["exec", "-d", "filler", "sh", "-c", hog]).output()?;
-        wait("the full disk", LIMIT, || {
-            docker("exec filler ls /full")
-                .unwrap()
-                .status
-                .success()
-                .then_some(())
-                .ok_or_else(String::new)
-        })?;
-
-        let failed = node.smrctl(&["volume", "restore", "shop/files", "--yes", "--wait"])?;
-        assert!(failed.code != 0 && failed.stderr.contains("no space"), "{failed:?}");
-        node.kill()?;
-        node.restart()?;
-        node.ok(&["remove", "containers/shop/files", "--wait"])?;
-        node.ok(&["apply", &node.file("again.yaml", &files(""))?])?;
-        wait_output(&node, &["ps", "-o", "json"], "is not complete", true)?;
-        assert!(lab.container_pid("shop-files-1").is_err());
-
-        docker("rm -f filler")?;
-        operate(&node, "restore", "shop/files", &["--yes"])?;
-        assert_eq!(sh(&node, REPLICA, "md5sum /data/file")?, sum);
-        Ok(())
-    }
+    docker("rm -f filler")?;
+    operate(&node, "restore", "shop/files", &["--yes"])?;
+    assert_eq!(sh(&node, REPLICA, "md5sum /data/file")?, sum);
+    Ok(())
 }

@@ -1,5 +1,4 @@
-//! Compares generated projects with both Compose versions. `SMR_COMPOSE_PROJECTS` sets their number
-//! and `SMR_SEED` the first seed.
+//! Compares generated projects with both Compose versions.
 
 use smr_integration::compose::Version;
 
@@ -10,9 +9,8 @@ const BATCH: u64 = 40;
 
 fn compare_with(version: Version) {
     let Some(program) = require(version) else { return };
-    let number = |name: &str| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let first = number("SMR_SEED").unwrap_or(1);
-    let end = first + number("SMR_COMPOSE_PROJECTS").unwrap_or(400);
+    let first = smr_testkit::seed();
+    let end = first + smr_testkit::size(100, 1000);
     for start in (first..end).step_by(BATCH as usize) {
         let seeds = start..end.min(start + BATCH);
         let found = compare_text(&program, &projects(seeds.clone(), version));

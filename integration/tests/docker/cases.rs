@@ -237,30 +237,24 @@ fn check_page(suite: Suite) -> Result<()> {
     Ok(())
 }
 
-mod long {
-    mod alone {
-        use super::super::*;
+#[test]
+fn recorded_cases_give_the_same_results_on_a_cluster() -> Result<()> {
+    // The engines are fixed, because the list of differences has to be exact.
+    let Some(rig) = Rig::require_on(&[DockerVersion::V26, DockerVersion::V28]) else {
+        return Ok(());
+    };
 
-        #[test]
-        fn recorded_cases_give_the_same_results_on_a_cluster() -> Result<()> {
-            // The engines are fixed, because the list of differences has to be exact.
-            let Some(rig) = Rig::require_on(&[DockerVersion::V26, DockerVersion::V28]) else {
-                return Ok(());
-            };
+    // Both hosts have a registry on `localhost`, with the same content.
+    let Some(_first) = Registry::require(&rig[1], Some(REGISTRY_USER)) else {
+        return Ok(());
+    };
+    fs::create_dir(rig[2].dir().join("registry"))?;
+    symlink(rig[1].dir().join("registry/storage"), rig[2].dir().join("registry/storage"))?;
+    let _second = Registry::require(&rig[2], Some(REGISTRY_USER));
 
-            // Both hosts have a registry on `localhost`, with the same content.
-            let Some(_first) = Registry::require(&rig[1], Some(REGISTRY_USER)) else {
-                return Ok(());
-            };
-            fs::create_dir(rig[2].dir().join("registry"))?;
-            symlink(rig[1].dir().join("registry/storage"), rig[2].dir().join("registry/storage"))?;
-            let _second = Registry::require(&rig[2], Some(REGISTRY_USER));
-
-            // Unknown names go to a closed port of the rig instead of the machine's resolver.
-            let cluster = Cluster::form(&rig, "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n")?;
-            let endpoints = [1, 2].map(|host| (&*rig[host], cluster[host].docker_socket())).into();
-            let target = Target { endpoints, client: &client()?, api_version: API_VERSION };
-            replay(Suite::Containers, &target)
-        }
-    }
+    // Unknown names go to a closed port of the rig instead of the machine's resolver.
+    let cluster = Cluster::form(&rig, "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n")?;
+    let endpoints = [1, 2].map(|host| (&*rig[host], cluster[host].docker_socket())).into();
+    let target = Target { endpoints, client: &client()?, api_version: API_VERSION };
+    replay(Suite::Containers, &target)
 }

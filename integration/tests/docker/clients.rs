@@ -175,23 +175,19 @@ fn call_as_version_29(node: &Node) -> Result<()> {
     call("DELETE", "/containers/new?force=1", None).map(drop)
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn every_client_runs_lists_enters_reads_and_removes_containers() -> Result<()> {
-        let Some(lab) = Lab::require() else { return Ok(()) };
-        let node = Node::start(&lab, "")?;
-        for version in [DockerVersion::V20, DockerVersion::V26, DockerVersion::V28] {
-            use_command_line(&node, version).with_context(|| format!("client {version}"))?;
-        }
-        use_docker_py(&node).context("docker-py")?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime
-            .block_on(async { tokio::time::timeout(LIMIT * 2, use_bollard(&node)).await? })
-            .context("bollard")?;
-        call_as_version_29(&node).context("the calls of client 29")?;
-        ensure!(node.docker_ok(&["ps", "--all", "--quiet"])?.is_empty(), "containers remain");
-        Ok(())
+#[test]
+fn every_client_runs_lists_enters_reads_and_removes_containers() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    for version in [DockerVersion::V20, DockerVersion::V26, DockerVersion::V28] {
+        use_command_line(&node, version).with_context(|| format!("client {version}"))?;
     }
+    use_docker_py(&node).context("docker-py")?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime
+        .block_on(async { tokio::time::timeout(LIMIT * 2, use_bollard(&node)).await? })
+        .context("bollard")?;
+    call_as_version_29(&node).context("the calls of client 29")?;
+    ensure!(node.docker_ok(&["ps", "--all", "--quiet"])?.is_empty(), "containers remain");
+    Ok(())
 }

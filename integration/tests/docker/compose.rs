@@ -130,108 +130,98 @@ services:
     command: sh -c 'echo last words; exit 7'
 ";
 
-mod long {
-    use super::*;
+#[test]
+fn a_project_spans_nodes_is_left_alone_by_a_second_up_and_keeps_its_data() {
+    let Some(rig) = Rig::require(2) else { return };
+    let cluster = form(&rig);
+    let (one, two) = (&cluster[1], &cluster[2]);
+    let shop = Project::new(Version::Newer, &rig.dir().join("shop"), SHOP);
 
-    #[test]
-    fn a_project_spans_nodes_is_left_alone_by_a_second_up_and_keeps_its_data() {
-        let Some(rig) = Rig::require(2) else { return };
-        let cluster = form(&rig);
-        let (one, two) = (&cluster[1], &cluster[2]);
-        let shop = Project::new(Version::Newer, &rig.dir().join("shop"), SHOP);
+    shop.ok(one, "up -d");
+    let page = || {
+        wait("the page", LIMIT, || {
+            rig[1].curl(&["http://localhost:8080"]).map_err(|it| it.to_string())
+        })
+    };
+    assert_eq!(page().unwrap(), "hello");
+    assert_eq!(shop.ok(two, "logs --no-log-prefix web"), "started");
+    let before = containers(one);
+    shop.ok(two, "up -d");
+    assert_eq!(containers(one), before);
 
-        shop.ok(one, "up -d");
-        let page = || {
-            wait("the page", LIMIT, || {
-                rig[1].curl(&["http://localhost:8080"]).map_err(|it| it.to_string())
-            })
-        };
-        assert_eq!(page().unwrap(), "hello");
-        assert_eq!(shop.ok(two, "logs --no-log-prefix web"), "started");
+    // The new container wants the port that the old one still holds.
+    shop.write("compose.yaml", &SHOP.replace("VERSION=1", "VERSION=2"));
+    shop.ok(two, "up -d");
+    assert!(shop.ok(one, "exec -T web env").contains("VERSION=2"));
+    assert_eq!(page().unwrap(), "hello");
+
+    shop.ok(one, "down");
+    shop.write("compose.yaml", &SHOP.replace(r#""constraint:node==n2""#, ""));
+    assert_eq!(shop.ok(one, "run --rm -T db cat /data/index.html"), "started");
+    shop.ok(one, "down -v");
+    assert_eq!(
+        ok(two, "ps -aq") + &ok(two, "volume ls -q") + &ok(two, "network ls -q -f type=custom"),
+        ""
+    );
+}
+
+#[test]
+fn both_versions_of_compose_build_scale_watch_and_attach() {
+    let Some(rig) = Rig::require(2) else { return };
+    let cluster = form(&rig);
+    let (one, two) = (&cluster[1], &cluster[2]);
+    for version in Version::ALL {
+        let dir = rig.dir().join(format!("{version:?}"));
+        let tools = Project::new(version, &dir.join("tools"), TOOLS);
+        fs::create_dir(tools.dir.join("www")).unwrap();
+        tools.write("www/index.html", &format!("{version:?}"));
+        tools.write("Dockerfile", "FROM busybox\nCOPY www /www\n");
+        tools.ok(one, "build");
+        tools.ok(one, "up -d --scale worker=3");
+        assert_eq!(tools.ok(two, "exec -T sidecar wget -qO- localhost"), format!("{version:?}"));
+        assert_eq!(
+            tools.ok(two, "exec -T app nslookup -type=a worker.").matches("Address: 10.").count(),
+            3
+        );
         let before = containers(one);
-        shop.ok(two, "up -d");
+        tools.ok(two, "up -d --scale worker=3");
         assert_eq!(containers(one), before);
 
-        // The new container wants the port that the old one still holds.
-        shop.write("compose.yaml", &SHOP.replace("VERSION=1", "VERSION=2"));
-        shop.ok(two, "up -d");
-        assert!(shop.ok(one, "exec -T web env").contains("VERSION=2"));
-        assert_eq!(page().unwrap(), "hello");
-
-        shop.ok(one, "down");
-        shop.write("compose.yaml", &SHOP.replace(r#""constraint:node==n2""#, ""));
-        assert_eq!(shop.ok(one, "run --rm -T db cat /data/index.html"), "started");
-        shop.ok(one, "down -v");
-        assert_eq!(
-            ok(two, "ps -aq") + &ok(two, "volume ls -q") + &ok(two, "network ls -q -f type=custom"),
-            ""
-        );
-    }
-
-    #[test]
-    fn both_versions_of_compose_build_scale_watch_and_attach() {
-        let Some(rig) = Rig::require(2) else { return };
-        let cluster = form(&rig);
-        let (one, two) = (&cluster[1], &cluster[2]);
-        for version in Version::ALL {
-            let dir = rig.dir().join(format!("{version:?}"));
-            let tools = Project::new(version, &dir.join("tools"), TOOLS);
-            fs::create_dir(tools.dir.join("www")).unwrap();
-            tools.write("www/index.html", &format!("{version:?}"));
-            tools.write("Dockerfile", "FROM busybox\nCOPY www /www\n");
-            tools.ok(one, "build");
-            tools.ok(one, "up -d --scale worker=3");
-            assert_eq!(
-                tools.ok(two, "exec -T sidecar wget -qO- localhost"),
-                format!("{version:?}")
-            );
-            assert_eq!(
-                tools
-                    .ok(two, "exec -T app nslookup -type=a worker.")
-                    .matches("Address: 10.")
-                    .count(),
-                3
-            );
-            let before = containers(one);
-            tools.ok(two, "up -d --scale worker=3");
-            assert_eq!(containers(one), before);
-
-            tools.ok(one, "exec -T app touch /anonymous/file");
-            tools.ok(one, "up -d --force-recreate --scale worker=1");
-            assert_eq!(tools.ok(one, "ps --format {{.Service}}"), "app\nsidecar\nworker");
-            assert_eq!(tools.ok(one, "exec -T app ls /anonymous"), "file");
-            for line in [
-                "restart worker",
-                "stop worker",
-                "start worker",
-                "pause worker",
-                "unpause worker",
-                "top",
-                "images",
-            ] {
-                tools.ok(two, line);
-            }
-
-            let mut watch = tools.command(one, "watch --no-up").spawn().unwrap();
-            let synced = wait("the changed file", LIMIT, || {
-                tools.write("www/index.html", "changed");
-                let page = tools.ok(two, "exec -T worker wget -qO- app");
-                if page == "changed" { Ok(()) } else { Err(page) }
-            });
-            // `docker` passes the signal on to its plugin.
-            Command::new("kill").arg(watch.id().to_string()).status().unwrap();
-            watch.wait().unwrap();
-            synced.unwrap();
-            tools.ok(two, "down -v");
-
-            let jobs = Project::new(version, &dir.join("jobs"), JOBS);
-            // Compose attaches again only after the restart, so the second run delays its output.
-            let output = jobs.ok(one, "up flaky");
-            assert!(output.contains("second try"), "{output}");
-            let (code, stdout, stderr) = jobs.run(two, "up --exit-code-from last last");
-            assert!(code == 7 && stdout.contains("last words"), "{code}: {stdout}\n{stderr}");
-            jobs.ok(one, "down");
-            assert_eq!(ok(two, "ps -aq"), "");
+        tools.ok(one, "exec -T app touch /anonymous/file");
+        tools.ok(one, "up -d --force-recreate --scale worker=1");
+        assert_eq!(tools.ok(one, "ps --format {{.Service}}"), "app\nsidecar\nworker");
+        assert_eq!(tools.ok(one, "exec -T app ls /anonymous"), "file");
+        for line in [
+            "restart worker",
+            "stop worker",
+            "start worker",
+            "pause worker",
+            "unpause worker",
+            "top",
+            "images",
+        ] {
+            tools.ok(two, line);
         }
+
+        let mut watch = tools.command(one, "watch --no-up").spawn().unwrap();
+        let synced = wait("the changed file", LIMIT, || {
+            tools.write("www/index.html", "changed");
+            let page = tools.ok(two, "exec -T worker wget -qO- app");
+            if page == "changed" { Ok(()) } else { Err(page) }
+        });
+        // `docker` passes the signal on to its plugin.
+        Command::new("kill").arg(watch.id().to_string()).status().unwrap();
+        watch.wait().unwrap();
+        synced.unwrap();
+        tools.ok(two, "down -v");
+
+        let jobs = Project::new(version, &dir.join("jobs"), JOBS);
+        // Compose attaches again only after the restart, so the second run delays its output.
+        let output = jobs.ok(one, "up flaky");
+        assert!(output.contains("second try"), "{output}");
+        let (code, stdout, stderr) = jobs.run(two, "up --exit-code-from last last");
+        assert!(code == 7 && stdout.contains("last words"), "{code}: {stdout}\n{stderr}");
+        jobs.ok(one, "down");
+        assert_eq!(ok(two, "ps -aq"), "");
     }
 }

@@ -121,15 +121,11 @@ fn data_and_neighbors_decide_the_node(client: &Client, rig: &Rig) {
     docker(client, same_port).unwrap();
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn containers_are_created_as_requested_or_not_at_all() {
-        let Some(rig) = Rig::require(2) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        options_reach_the_engine(&cluster[1], &rig);
-        refusals_leave_nothing(&cluster[1], &cluster[2]);
-        data_and_neighbors_decide_the_node(&cluster[1], &rig);
-    }
+#[test]
+fn containers_are_created_as_requested_or_not_at_all() {
+    let Some(rig) = Rig::require(2) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    options_reach_the_engine(&cluster[1], &rig);
+    refusals_leave_nothing(&cluster[1], &cluster[2]);
+    data_and_neighbors_decide_the_node(&cluster[1], &rig);
 }

@@ -167,58 +167,51 @@ fn only_unused_images_are_removed(rig: &Rig, cluster: &Cluster<'_>) {
     assert_eq!(cluster[1].smrctl(&["image", "forget", "imported"]).unwrap().code, 1);
 }
 
-mod long {
-    use super::*;
+#[test]
+fn images_made_on_one_node_run_on_all() {
+    let Some(rig) = Rig::require_on(&ENGINES) else { return };
+    let Some(registry) = Registry::require(&rig[1], Some(("ci", PASSWORD))) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    a_rebuilt_tag_is_used_at_once(&cluster);
+    archives_and_commits_reach_other_nodes(&cluster);
+    a_pulled_tag_is_used_on_nodes_without_the_registry(&cluster, &registry);
+    secrets_stay_out_of_images(&cluster);
+    only_unused_images_are_removed(&rig, &cluster);
+}
 
-    #[test]
-    fn images_made_on_one_node_run_on_all() {
-        let Some(rig) = Rig::require_on(&ENGINES) else { return };
-        let Some(registry) = Registry::require(&rig[1], Some(("ci", PASSWORD))) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        a_rebuilt_tag_is_used_at_once(&cluster);
-        archives_and_commits_reach_other_nodes(&cluster);
-        a_pulled_tag_is_used_on_nodes_without_the_registry(&cluster, &registry);
-        secrets_stay_out_of_images(&cluster);
-        only_unused_images_are_removed(&rig, &cluster);
-    }
-
-    #[test]
-    fn buildx_builds_run_on_other_nodes_and_a_hanging_node_is_left_out() {
-        let Some(rig) = Rig::require_on(&ENGINES) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        // The client of Docker 20.10 has BuildKit built in.
-        let mut command = cluster[3].docker_command();
-        command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
-        DockerVersion::V20.programs(&|_| ()).unwrap().put_on_path(&mut command);
-        command.env("DOCKER_BUILDKIT", "1").args(["build", "-t", "base"]);
-        let output = command.arg(context(&cluster[3], "busybox", "a")).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        let mut expected = "a".to_owned();
-        for (version, letters) in Version::ALL.into_iter().zip([["b", "c", "d"], ["e", "f", "g"]]) {
-            for (number, word) in (1..).zip(letters) {
-                let plugins = cluster[number].dir().join("home/.docker/cli-plugins");
-                fs::create_dir_all(&plugins).unwrap();
-                let _ = fs::remove_file(plugins.join("docker-buildx"));
-                std::os::unix::fs::symlink(
-                    version.buildx().unwrap(),
-                    plugins.join("docker-buildx"),
-                )
+#[test]
+fn buildx_builds_run_on_other_nodes_and_a_hanging_node_is_left_out() {
+    let Some(rig) = Rig::require_on(&ENGINES) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    // The client of Docker 20.10 has BuildKit built in.
+    let mut command = cluster[3].docker_command();
+    command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+    DockerVersion::V20.programs(&|_| ()).unwrap().put_on_path(&mut command);
+    command.env("DOCKER_BUILDKIT", "1").args(["build", "-t", "base"]);
+    let output = command.arg(context(&cluster[3], "busybox", "a")).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let mut expected = "a".to_owned();
+    for (version, letters) in Version::ALL.into_iter().zip([["b", "c", "d"], ["e", "f", "g"]]) {
+        for (number, word) in (1..).zip(letters) {
+            let plugins = cluster[number].dir().join("home/.docker/cli-plugins");
+            fs::create_dir_all(&plugins).unwrap();
+            let _ = fs::remove_file(plugins.join("docker-buildx"));
+            std::os::unix::fs::symlink(version.buildx().unwrap(), plugins.join("docker-buildx"))
                 .unwrap();
-                build(&cluster[number], true, "base", "base", word);
-                expected = format!("{expected} {word}");
-                assert_eq!(
-                    words(&cluster[number], (number + 1) % 3 + 1, "base"),
-                    expected,
-                    "{version:?}"
-                );
-            }
+            build(&cluster[number], true, "base", "base", word);
+            expected = format!("{expected} {word}");
+            assert_eq!(
+                words(&cluster[number], (number + 1) % 3 + 1, "base"),
+                expected,
+                "{version:?}"
+            );
         }
-        docker(&cluster[1], "builder prune -af");
-
-        process::signal(cluster[2].pid(), "STOP").unwrap();
-        let start = Instant::now();
-        let listed = cluster[1].docker_ok(&["images", "-q", "base"]);
-        process::signal(cluster[2].pid(), "CONT").unwrap();
-        assert!(!listed.unwrap().is_empty() && start.elapsed().as_secs() < 10);
     }
+    docker(&cluster[1], "builder prune -af");
+
+    process::signal(cluster[2].pid(), "STOP").unwrap();
+    let start = Instant::now();
+    let listed = cluster[1].docker_ok(&["images", "-q", "base"]);
+    process::signal(cluster[2].pid(), "CONT").unwrap();
+    assert!(!listed.unwrap().is_empty() && start.elapsed().as_secs() < 10);
 }

@@ -149,69 +149,65 @@ fn the_container_is_kept(client: &Client, rig: &Rig) {
     );
 }
 
-mod long {
-    use super::*;
+#[test]
+fn a_drain_moves_a_container_only_if_its_user_allowed_that() {
+    let Some(rig) = Rig::require(2) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let client = &cluster[1];
+    let run = "run -d -e constraint:node==~n2 --stop-signal KILL";
+    ok(client, &format!("{run} --name stays busybox sleep 999"));
+    ok(client, &format!("{run} -e reschedule:on-node-failure --name moves busybox sleep 999"));
+    ok(client, "exec stays touch /notes");
 
-    #[test]
-    fn a_drain_moves_a_container_only_if_its_user_allowed_that() {
-        let Some(rig) = Rig::require(2) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let client = &cluster[1];
-        let run = "run -d -e constraint:node==~n2 --stop-signal KILL";
-        ok(client, &format!("{run} --name stays busybox sleep 999"));
-        ok(client, &format!("{run} -e reschedule:on-node-failure --name moves busybox sleep 999"));
-        ok(client, "exec stays touch /notes");
+    client.ok(&["node", "drain", "n2", "--wait"]).unwrap();
+    assert_eq!(on_engine(&rig, 2, "ps --format {{.Names}}"), "stays");
+    client.ok(&["node", "drain", "n2", "--stop", "--wait"]).unwrap();
+    assert_eq!(on_engine(&rig, 2, "ps -q"), "");
+    client.ok(&["node", "uncordon", "n2"]).unwrap();
+    until("it has its file", "/notes", || on_engine(&rig, 2, "exec stays ls /notes"));
+    assert_eq!(inspect(client, "moves", "Node.Name"), "n1");
+}
 
-        client.ok(&["node", "drain", "n2", "--wait"]).unwrap();
-        assert_eq!(on_engine(&rig, 2, "ps --format {{.Names}}"), "stays");
-        client.ok(&["node", "drain", "n2", "--stop", "--wait"]).unwrap();
-        assert_eq!(on_engine(&rig, 2, "ps -q"), "");
-        client.ok(&["node", "uncordon", "n2"]).unwrap();
-        until("it has its file", "/notes", || on_engine(&rig, 2, "exec stays ls /notes"));
-        assert_eq!(inspect(client, "moves", "Node.Name"), "n1");
-    }
+#[test]
+fn only_running_containers_leave_a_lost_node_and_the_old_ones_stay_there() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    let client = &cluster[1];
+    let prefers = "-e constraint:node==~n3 --stop-signal KILL";
+    let id = ok(client, &format!("run -d {prefers} --name web busybox sleep 999"));
+    ok(client, &format!("run -d {prefers} --name job busybox true"));
+    ok(client, &format!("create {prefers} --name idle busybox true"));
+    assert_eq!(ok(client, "wait job"), "0");
+    let waiting =
+        client.docker_command().args(["wait", "web"]).stdout(Stdio::piped()).spawn().unwrap();
 
-    #[test]
-    fn only_running_containers_leave_a_lost_node_and_the_old_ones_stay_there() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        cluster.wait_voters(3).unwrap();
-        let client = &cluster[1];
-        let prefers = "-e constraint:node==~n3 --stop-signal KILL";
-        let id = ok(client, &format!("run -d {prefers} --name web busybox sleep 999"));
-        ok(client, &format!("run -d {prefers} --name job busybox true"));
-        ok(client, &format!("create {prefers} --name idle busybox true"));
-        assert_eq!(ok(client, "wait job"), "0");
-        let waiting =
-            client.docker_command().args(["wait", "web"]).stdout(Stdio::piped()).spawn().unwrap();
+    rig.cut(3).unwrap();
+    let row = || {
+        client
+            .docker(&words("ps -f name=web --format {{.ID}}/{{.State}}"))
+            .unwrap()
+            .stdout
+            .trim()
+            .to_owned()
+    };
+    assert_eq!(waiting.wait_with_output().unwrap().stdout, b"-1\n");
+    until("it runs elsewhere", &format!("{}/running", &id[..12]), row);
+    fails(client, "start job", 1, "n3 is down");
 
-        rig.cut(3).unwrap();
-        let row = || {
-            client
-                .docker(&words("ps -f name=web --format {{.ID}}/{{.State}}"))
-                .unwrap()
-                .stdout
-                .trim()
-                .to_owned()
-        };
-        assert_eq!(waiting.wait_with_output().unwrap().stdout, b"-1\n");
-        until("it runs elsewhere", &format!("{}/running", &id[..12]), row);
-        fails(client, "start job", 1, "n3 is down");
+    rig.join(3).unwrap();
+    until("the old container is stopped", "exited", || {
+        on_engine(&rig, 3, "inspect -f {{.State.Status}} web")
+    });
+    assert_ne!(inspect(client, "web", "Node.Name"), "n3");
+    assert_eq!(
+        [inspect(client, "job", "Node.Name"), inspect(client, "idle", "Node.Name")],
+        ["n3", "n3"]
+    );
+    cluster.wait_ready().unwrap();
 
-        rig.join(3).unwrap();
-        until("the old container is stopped", "exited", || {
-            on_engine(&rig, 3, "inspect -f {{.State.Status}} web")
-        });
-        assert_ne!(inspect(client, "web", "Node.Name"), "n3");
-        assert_eq!(
-            [inspect(client, "job", "Node.Name"), inspect(client, "idle", "Node.Name")],
-            ["n3", "n3"]
-        );
-        cluster.wait_ready().unwrap();
-
-        client.ok(&["node", "drain", "n3"]).unwrap();
-        fails(client, "start job", 1, "is drained");
-        ok(client, "rm -f web job idle");
-        assert_eq!(on_engine(&rig, 3, "ps -aq"), "");
-    }
+    client.ok(&["node", "drain", "n3"]).unwrap();
+    fails(client, "start job", 1, "is drained");
+    ok(client, "rm -f web job idle");
+    assert_eq!(on_engine(&rig, 3, "ps -aq"), "");
 }

@@ -228,233 +228,218 @@ fn a_viewer_sees_no_secret(rig: &Rig, viewer: &User) {
     }
 }
 
-mod long {
-    use super::*;
+#[test]
+fn streams_reach_a_container_on_another_node_and_viewers_see_no_secret() {
+    let Some(rig) = Rig::require(2) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let events = Background::docker(&cluster[1], &["events", "--since", "1"]);
+    cluster[1].apply(&definitions(2)).unwrap();
+    let id = cluster[1].docker_ok(&["inspect", "--format", "{{.Id}}", BOX]).unwrap();
+    fs::write(cluster[1].dir().join("payload"), payload()).unwrap();
 
-    #[test]
-    fn streams_reach_a_container_on_another_node_and_viewers_see_no_secret() {
-        let Some(rig) = Rig::require(2) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let events = Background::docker(&cluster[1], &["events", "--since", "1"]);
-        cluster[1].apply(&definitions(2)).unwrap();
-        let id = cluster[1].docker_ok(&["inspect", "--format", "{{.Id}}", BOX]).unwrap();
-        fs::write(cluster[1].dir().join("payload"), payload()).unwrap();
+    let socket = fs::metadata(cluster[1].docker_socket()).unwrap();
+    let engine = fs::metadata(rig[1].docker().socket()).unwrap();
+    assert_eq!((socket.mode() & 0o777, socket.gid()), (0o660, engine.gid()));
+    for node in cluster.nodes() {
+        streams_on_the_socket(node, &id);
+    }
+    an_exec_of_another_container_is_unknown(&rig, &cluster[1]);
+    files_and_ports_with_smrctl(&rig, &cluster[1]);
 
-        let socket = fs::metadata(cluster[1].docker_socket()).unwrap();
-        let engine = fs::metadata(rig[1].docker().socket()).unwrap();
-        assert_eq!((socket.mode() & 0o777, socket.gid()), (0o660, engine.gid()));
-        for node in cluster.nodes() {
-            streams_on_the_socket(node, &id);
-        }
-        an_exec_of_another_container_is_unknown(&rig, &cluster[1]);
-        files_and_ports_with_smrctl(&rig, &cluster[1]);
-
-        let shown = events.shows("exec_die");
-        let start = shown.lines().find(|it| it.contains(&format!("container start {id}"))).unwrap();
-        for attribute in ["name=reach-box-1", "node.name=n2", "tier=back"] {
-            assert!(start.contains(attribute), "{start}");
-        }
-        for hidden in ["probe", "smr.", "stranger", SECRET] {
-            assert!(!shown.contains(hidden), "{hidden}: {shown}");
-        }
-
-        let operator = User::create(&cluster[1], "operator");
-        let input = fs::File::open(cluster[1].dir().join("payload")).unwrap();
-        let echoed = operator.docker(&["exec", "-i", BOX, "cat"]).stdin(input).output().unwrap();
-        assert!(echoed.status.success() && echoed.stdout == payload(), "{:?}", echoed.stderr);
-        assert!(operator.docker(&["exec", BOX, "echo", SECRET]).output().unwrap().status.success());
-        let details = format!("/containers/{BOX}/logs?stdout=1&details=1");
-        assert!(operator.curl(&rig, &details, &[]).contains(SECRET), "the check below can fail");
-        let foreign = operator.curl(&rig, "/_ping", &["-H", "Origin: https://example.test"]);
-        assert!(foreign.contains("{\"message\":\"cross-origin"), "{foreign}");
-        assert!(operator.curl(&rig, "/x", &[]).contains("\"code\":\"not_found\""));
-
-        let viewer = User::create(&cluster[1], "viewer");
-        a_viewer_sees_no_secret(&rig, &viewer);
-        let mut logs = Background::start(&cluster[1], &mut viewer.docker(&["logs", "-f", BOX]));
-        let mut events =
-            Background::start(&cluster[1], &mut viewer.docker(&["events", "--since", "1"]));
-        logs.shows("out");
-        events.shows("start");
-        cluster[1].ok(&["cert", "revoke", "viewer"]).unwrap();
-        assert_eq!(logs.exit_code(), Some(1));
-        logs.shows("is revoked");
-        assert_eq!(events.exit_code(), Some(1));
+    let shown = events.shows("exec_die");
+    let start = shown.lines().find(|it| it.contains(&format!("container start {id}"))).unwrap();
+    for attribute in ["name=reach-box-1", "node.name=n2", "tier=back"] {
+        assert!(start.contains(attribute), "{start}");
+    }
+    for hidden in ["probe", "smr.", "stranger", SECRET] {
+        assert!(!shown.contains(hidden), "{hidden}: {shown}");
     }
 
-    #[test]
-    fn streams_end_or_continue_when_a_node_is_lost() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        cluster.wait_voters(3).unwrap();
-        let leader = cluster.leader(1).unwrap();
-        let (asked, holder) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-        cluster[asked].apply(&definitions(holder)).unwrap();
-        let streams = |node: &Client| {
-            let streams = [
-                Background::docker(node, &["logs", "-f", BOX]),
-                Background::docker(node, &["exec", BOX, "sh", "-c", "echo out; exec sleep 600"]),
-            ];
-            for stream in &streams {
-                stream.shows("out");
-            }
-            streams
-        };
-        let say = |node: &Client, word: &str| {
-            node.docker_ok(&["exec", BOX, "sh", "-c", &format!("echo {word} >/proc/1/fd/1")])
-                .unwrap();
-        };
-        let mut events = Background::docker(&cluster[asked], &["events", "--since", "1"]);
-        let mut open = streams(&cluster[asked]);
+    let operator = User::create(&cluster[1], "operator");
+    let input = fs::File::open(cluster[1].dir().join("payload")).unwrap();
+    let echoed = operator.docker(&["exec", "-i", BOX, "cat"]).stdin(input).output().unwrap();
+    assert!(echoed.status.success() && echoed.stdout == payload(), "{:?}", echoed.stderr);
+    assert!(operator.docker(&["exec", BOX, "echo", SECRET]).output().unwrap().status.success());
+    let details = format!("/containers/{BOX}/logs?stdout=1&details=1");
+    assert!(operator.curl(&rig, &details, &[]).contains(SECRET), "the check below can fail");
+    let foreign = operator.curl(&rig, "/_ping", &["-H", "Origin: https://example.test"]);
+    assert!(foreign.contains("{\"message\":\"cross-origin"), "{foreign}");
+    assert!(operator.curl(&rig, "/x", &[]).contains("\"code\":\"not_found\""));
 
-        cluster.node(leader).kill().unwrap();
-        say(&cluster[asked], "without-leader");
-        open[0].shows("without-leader");
-        events.shows("without-leader");
-        assert!(open.iter_mut().all(|it| it.child.try_wait().unwrap().is_none()));
-        cluster.node(leader).restart().unwrap();
-        cluster.wait_ready().unwrap();
+    let viewer = User::create(&cluster[1], "viewer");
+    a_viewer_sees_no_secret(&rig, &viewer);
+    let mut logs = Background::start(&cluster[1], &mut viewer.docker(&["logs", "-f", BOX]));
+    let mut events =
+        Background::start(&cluster[1], &mut viewer.docker(&["events", "--since", "1"]));
+    logs.shows("out");
+    events.shows("start");
+    cluster[1].ok(&["cert", "revoke", "viewer"]).unwrap();
+    assert_eq!(logs.exit_code(), Some(1));
+    logs.shows("is revoked");
+    assert_eq!(events.exit_code(), Some(1));
+}
 
-        // A killed node closes its connections, and a node behind a cut cable does not.
-        for is_cut in [false, true] {
-            if is_cut { rig.cut(holder) } else { cluster.node(holder).kill() }.unwrap();
-            for stream in &mut open {
-                assert_eq!(stream.exit_code(), Some(1));
-                stream.shows(&format!("lost the connection to the engine of node `n{holder}`"));
-            }
-            let missed = format!("missed-{is_cut}");
-            assert!(
-                rig[holder]
-                    .docker_cli()
-                    .args(["exec", BOX, "true", &missed])
-                    .status()
-                    .unwrap()
-                    .success()
-            );
-            if is_cut { rig.join(holder) } else { cluster.node(holder).restart() }.unwrap();
-            cluster.wait_ready().unwrap();
-            let shown = events.shows(&format!("exec_start: true {missed}"));
-            assert_eq!(
-                shown.matches("exec_start: sh -c echo without-leader").count(),
-                1,
-                "{shown}"
-            );
-            open = streams(&cluster[asked]);
-        }
-
-        cluster.node(asked).kill().unwrap();
-        for stream in open.iter_mut().chain([&mut events]) {
-            assert_ne!(stream.exit_code(), Some(0));
-        }
-        let mut open = streams(&cluster[leader]);
-        cluster.node(leader).stop().unwrap();
-        for stream in &mut open {
-            assert_eq!(stream.exit_code(), Some(1));
-            stream.shows("the node is stopping");
-        }
-    }
-
-    #[test]
-    fn a_run_ends_with_its_exit_code_or_an_error_when_a_node_is_killed() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        cluster.wait_voters(3).unwrap();
-        for victim in ["leader", "holder", "asked"] {
-            let leader = cluster.leader(1).unwrap();
-            let (asked, holder) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-            let constraint = format!("constraint:node==n{holder}");
-            let script = "echo out; until [ -e /end ]; do sleep 0.1; done; exit 7";
-            let run = |node: &Client, name: &str, script: &str| {
-                Background::docker(
-                    node,
-                    &["run", "--name", name, "-e", &constraint, "busybox", "sh", "-c", script],
-                )
-            };
-            let mut attached = run(&cluster[asked], victim, script);
-            attached.shows("out");
-            // This one is somewhere between its creation and its start.
-            let early = format!("{victim}-early");
-            let mut starting = run(&cluster[asked], &early, "echo once; exit 7");
-            let count = |node: &Client, name: &str| {
-                node.docker_ok(&["ps", "-aq", "--filter", &format!("name=^{name}$")])
-                    .unwrap()
-                    .lines()
-                    .count()
-            };
-            wait("the container to be stored", LIMIT, || {
-                (count(&cluster[leader], &early) == 1).then_some(()).ok_or_else(String::new)
-            })
-            .unwrap();
-            let killed = match victim {
-                "leader" => leader,
-                "holder" => holder,
-                _ => asked,
-            };
-            cluster.node(killed).kill().unwrap();
-            if victim != "leader" {
-                assert!(!matches!(attached.exit_code(), Some(0 | 7)), "{victim}");
-            }
-            cluster.node(killed).restart().unwrap();
-            cluster.wait_ready().unwrap();
-            assert_ne!(starting.exit_code(), Some(0), "{victim}");
-            assert!(count(&cluster[asked], &early) <= 1, "{victim}");
-            let log = cluster[asked].docker_ok(&["logs", &early]).unwrap_or_default();
-            assert!(log.matches("once").count() <= 1, "{victim}: {log}");
-
-            // The container has outlived the node's process.
-            cluster[asked].docker_ok(&["exec", "-d", victim, "touch", "/end"]).unwrap();
-            assert_eq!(cluster[asked].docker_ok(&["wait", victim]).unwrap(), "7");
-            assert_eq!(cluster[asked].docker_ok(&["logs", victim]).unwrap(), "out");
-            if victim == "leader" {
-                assert_eq!(attached.exit_code(), Some(7));
-            }
-        }
-    }
-
-    #[test]
-    fn files_put_before_the_first_start_follow_a_container_or_tie_it_to_its_node() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        cluster.wait_voters(3).unwrap();
-        let node = &cluster[1];
-        let events =
-            Background::docker(node, &["events", "--since", "1", "--filter", "container=small"]);
-        let mut attached = Vec::new();
-        for (name, content) in [("small", SECRET.to_owned()), ("large", "x".repeat(2 << 20))] {
-            let create =
-                ["create", "--name", name, "--stop-signal=KILL", "-e", "constraint:node==~n3"];
-            let command = ["busybox", "sh", "-c", "echo out; exec sleep 600"];
-            node.docker_ok(&[&create[..], &command].concat()).unwrap();
-            node.docker_ok(&[
-                "cp",
-                &node.file(name, &content).unwrap(),
-                &format!("{name}:/config"),
-            ])
-            .unwrap();
-            attached.push(Background::docker(node, &["start", "--attach", name]));
-        }
-        for stream in &attached {
+#[test]
+fn streams_end_or_continue_when_a_node_is_lost() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    let leader = cluster.leader(1).unwrap();
+    let (asked, holder) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster[asked].apply(&definitions(holder)).unwrap();
+    let streams = |node: &Client| {
+        let streams = [
+            Background::docker(node, &["logs", "-f", BOX]),
+            Background::docker(node, &["exec", BOX, "sh", "-c", "echo out; exec sleep 600"]),
+        ];
+        for stream in &streams {
             stream.shows("out");
         }
-        let node_of =
-            |name| node.docker_ok(&["inspect", "--format", "{{.Node.Name}}", name]).unwrap();
-        assert_eq!((node_of("small").as_str(), node_of("large").as_str()), ("n3", "n3"));
+        streams
+    };
+    let say = |node: &Client, word: &str| {
+        node.docker_ok(&["exec", BOX, "sh", "-c", &format!("echo {word} >/proc/1/fd/1")]).unwrap();
+    };
+    let mut events = Background::docker(&cluster[asked], &["events", "--since", "1"]);
+    let mut open = streams(&cluster[asked]);
 
-        rig.cut(3).unwrap();
-        for stream in &mut attached {
-            assert_ne!(stream.exit_code(), Some(0));
+    cluster.node(leader).kill().unwrap();
+    say(&cluster[asked], "without-leader");
+    open[0].shows("without-leader");
+    events.shows("without-leader");
+    assert!(open.iter_mut().all(|it| it.child.try_wait().unwrap().is_none()));
+    cluster.node(leader).restart().unwrap();
+    cluster.wait_ready().unwrap();
+
+    // A killed node closes its connections, and a node behind a cut cable does not.
+    for is_cut in [false, true] {
+        if is_cut { rig.cut(holder) } else { cluster.node(holder).kill() }.unwrap();
+        for stream in &mut open {
+            assert_eq!(stream.exit_code(), Some(1));
+            stream.shows(&format!("lost the connection to the engine of node `n{holder}`"));
         }
-        let moved = wait("the file on another node", 2 * LIMIT, || {
-            node.docker_ok(&["exec", "small", "cat", "/config"]).map_err(|error| error.to_string())
-        });
-        assert_eq!(moved.unwrap(), SECRET);
-        assert_eq!(node_of("large"), "n3");
-
-        node.docker_ok(&["rm", "--force", "small"]).unwrap();
-        let shown = events.shows("container destroy");
-        let actions = shown.lines().filter_map(|line| line.split(' ').nth(2));
-        let actions: Vec<_> =
-            actions.filter(|it| ["create", "start", "die", "destroy"].contains(it)).collect();
-        assert_eq!(actions, ["create", "start", "start", "die", "destroy"], "{shown}");
+        let missed = format!("missed-{is_cut}");
+        assert!(
+            rig[holder]
+                .docker_cli()
+                .args(["exec", BOX, "true", &missed])
+                .status()
+                .unwrap()
+                .success()
+        );
+        if is_cut { rig.join(holder) } else { cluster.node(holder).restart() }.unwrap();
+        cluster.wait_ready().unwrap();
+        let shown = events.shows(&format!("exec_start: true {missed}"));
+        assert_eq!(shown.matches("exec_start: sh -c echo without-leader").count(), 1, "{shown}");
+        open = streams(&cluster[asked]);
     }
+
+    cluster.node(asked).kill().unwrap();
+    for stream in open.iter_mut().chain([&mut events]) {
+        assert_ne!(stream.exit_code(), Some(0));
+    }
+    let mut open = streams(&cluster[leader]);
+    cluster.node(leader).stop().unwrap();
+    for stream in &mut open {
+        assert_eq!(stream.exit_code(), Some(1));
+        stream.shows("the node is stopping");
+    }
+}
+
+#[test]
+fn a_run_ends_with_its_exit_code_or_an_error_when_a_node_is_killed() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    for victim in ["leader", "holder", "asked"] {
+        let leader = cluster.leader(1).unwrap();
+        let (asked, holder) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let constraint = format!("constraint:node==n{holder}");
+        let script = "echo out; until [ -e /end ]; do sleep 0.1; done; exit 7";
+        let run = |node: &Client, name: &str, script: &str| {
+            Background::docker(
+                node,
+                &["run", "--name", name, "-e", &constraint, "busybox", "sh", "-c", script],
+            )
+        };
+        let mut attached = run(&cluster[asked], victim, script);
+        attached.shows("out");
+        // This one is somewhere between its creation and its start.
+        let early = format!("{victim}-early");
+        let mut starting = run(&cluster[asked], &early, "echo once; exit 7");
+        let count = |node: &Client, name: &str| {
+            node.docker_ok(&["ps", "-aq", "--filter", &format!("name=^{name}$")])
+                .unwrap()
+                .lines()
+                .count()
+        };
+        wait("the container to be stored", LIMIT, || {
+            (count(&cluster[leader], &early) == 1).then_some(()).ok_or_else(String::new)
+        })
+        .unwrap();
+        let killed = match victim {
+            "leader" => leader,
+            "holder" => holder,
+            _ => asked,
+        };
+        cluster.node(killed).kill().unwrap();
+        if victim != "leader" {
+            assert!(!matches!(attached.exit_code(), Some(0 | 7)), "{victim}");
+        }
+        cluster.node(killed).restart().unwrap();
+        cluster.wait_ready().unwrap();
+        assert_ne!(starting.exit_code(), Some(0), "{victim}");
+        assert!(count(&cluster[asked], &early) <= 1, "{victim}");
+        let log = cluster[asked].docker_ok(&["logs", &early]).unwrap_or_default();
+        assert!(log.matches("once").count() <= 1, "{victim}: {log}");
+
+        // The container has outlived the node's process.
+        cluster[asked].docker_ok(&["exec", "-d", victim, "touch", "/end"]).unwrap();
+        assert_eq!(cluster[asked].docker_ok(&["wait", victim]).unwrap(), "7");
+        assert_eq!(cluster[asked].docker_ok(&["logs", victim]).unwrap(), "out");
+        if victim == "leader" {
+            assert_eq!(attached.exit_code(), Some(7));
+        }
+    }
+}
+
+#[test]
+fn files_put_before_the_first_start_follow_a_container_or_tie_it_to_its_node() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    let node = &cluster[1];
+    let events =
+        Background::docker(node, &["events", "--since", "1", "--filter", "container=small"]);
+    let mut attached = Vec::new();
+    for (name, content) in [("small", SECRET.to_owned()), ("large", "x".repeat(2 << 20))] {
+        let create = ["create", "--name", name, "--stop-signal=KILL", "-e", "constraint:node==~n3"];
+        let command = ["busybox", "sh", "-c", "echo out; exec sleep 600"];
+        node.docker_ok(&[&create[..], &command].concat()).unwrap();
+        node.docker_ok(&["cp", &node.file(name, &content).unwrap(), &format!("{name}:/config")])
+            .unwrap();
+        attached.push(Background::docker(node, &["start", "--attach", name]));
+    }
+    for stream in &attached {
+        stream.shows("out");
+    }
+    let node_of = |name| node.docker_ok(&["inspect", "--format", "{{.Node.Name}}", name]).unwrap();
+    assert_eq!((node_of("small").as_str(), node_of("large").as_str()), ("n3", "n3"));
+
+    rig.cut(3).unwrap();
+    for stream in &mut attached {
+        assert_ne!(stream.exit_code(), Some(0));
+    }
+    let moved = wait("the file on another node", 2 * LIMIT, || {
+        node.docker_ok(&["exec", "small", "cat", "/config"]).map_err(|error| error.to_string())
+    });
+    assert_eq!(moved.unwrap(), SECRET);
+    assert_eq!(node_of("large"), "n3");
+
+    node.docker_ok(&["rm", "--force", "small"]).unwrap();
+    let shown = events.shows("container destroy");
+    let actions = shown.lines().filter_map(|line| line.split(' ').nth(2));
+    let actions: Vec<_> =
+        actions.filter(|it| ["create", "start", "die", "destroy"].contains(it)).collect();
+    assert_eq!(actions, ["create", "start", "start", "die", "destroy"], "{shown}");
 }

@@ -104,103 +104,88 @@ fn a_viewer_sees_no_values(node: &Client) {
     assert!(!shown.contains("hunter2") && !shown.contains(SECRET), "{shown}");
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn docker_shows_the_containers_of_all_nodes_and_no_secret() {
-        let Some(rig) = Rig::require(2) else { return };
-        rig[2].stop_dockerd().unwrap();
-        fs::write(rig[2].dir().join("daemon.json"), r#"{"labels": ["storage=ssd"]}"#).unwrap();
-        rig[2].start_dockerd().unwrap();
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        let node: Client = (*cluster[1]).clone();
-        node.ok(&["cluster", "settings", "down_after=3s"]).unwrap();
-        node.apply(DEFINITIONS).unwrap();
-        rig[2]
-            .docker()
-            .call(
-                "POST",
-                "/containers/create?name=other",
-                Some(&json!({"Image": "busybox", "Cmd": ["true"]})),
-            )
-            .unwrap();
-        wait_for_row(&node, "running n2 Up ", "(healthy)");
-
-        // Ports, with the node's address.
-        let own = rig[2].docker().inspect("shop-web-1").unwrap();
-        let port = own["NetworkSettings"]["Ports"]["80/tcp"][0]["HostPort"].as_str().unwrap();
-        let address = format!("{}:{port}", rig[2].address());
-        let ps = |arguments: &[&str]| node.docker_ok(&[&["ps", "-a"], arguments].concat()).unwrap();
-        assert_eq!(
-            ps(&["--format", "{{.Names}} {{.Ports}}"]),
-            format!("shop-web-1 {address}->80/tcp")
-        );
-        assert_eq!(
-            node.docker_ok(&["port", "n2/shop-web-1"]).unwrap(),
-            format!("80/tcp -> {address}")
-        );
-        assert!(node.ok(&["ps"]).unwrap().contains(&format!("{port}:80")));
-        let id = ps(&["-q", "-f", "node=n2", "-f", "label=name=mine", "-f", "ancestor=busybox"]);
-        assert!(id.len() == 12 && own["Id"].as_str().unwrap().starts_with(&id), "{id}");
-        assert_eq!(ps(&["-q", "-f", "node=n1"]), "");
-        assert!(ps(&["--size", "--format", "{{.Size}}"]).contains("virtual"));
-
-        // The engine has the secret, but the cluster shows the definition.
-        assert!(own.to_string().contains(SECRET));
-        let shown = inspect(&node, &id);
-        assert!(!shown.to_string().contains(SECRET), "{shown}");
-        assert_eq!(
-            (&shown["Path"], &shown["Config"]["Env"][1]),
-            (&json!("sh"), &json!("PASSWORD=hunter2"))
-        );
-        assert_eq!(shown["State"]["Pid"], own["State"]["Pid"]);
-        assert_eq!(
-            (&shown["Config"]["Labels"]["name"], &shown["Config"]["Labels"]["managed"]),
-            (&json!("mine"), &Value::Null)
-        );
-        let network =
-            node.docker_ok(&["network", "inspect", "--format", "{{.Id}}", "bridge"]).unwrap();
-        assert_eq!(shown["NetworkSettings"]["Networks"]["bridge"]["NetworkID"], network);
-        assert_eq!(node.docker_ok(&["inspect", "-f", "{{.Node.Name}}", &id]).unwrap(), "n2");
-        assert!(
-            node.docker(&["inspect", "other"])
-                .unwrap()
-                .stderr
-                .to_lowercase()
-                .contains("no such object")
-        );
-
-        let info = node.docker_ok(&["info"]).unwrap();
-        for text in
-            ["Nodes: 2", " Running: 1", "Containers: 1 (1 Running", "storage=ssd", "Swarm: active"]
-        {
-            assert!(info.contains(text), "{text}: {info}");
-        }
-        assert_eq!(
-            node.docker_ok(&["version", "--format", "{{.Server.APIVersion}}"]).unwrap(),
-            "1.49"
-        );
-        let usage =
-            node.docker_ok(&["system", "df", "--format", "{{.Type}} {{.TotalCount}}"]).unwrap();
-        assert!(usage.contains("Containers 1\n"), "{usage}");
-
-        env_selects_the_cluster_and_leaves_the_engine_reachable(&node, &rig);
-        a_viewer_sees_no_values(&node);
-
-        // A stopped node is lost as well: nobody knows what its containers do.
-        cluster.node(2).kill().unwrap();
-        let lost = inspect(&node, "shop-web-1");
-        assert_eq!((&lost["Name"], &lost["Path"]), (&json!("/shop-web-1"), &json!("sh")));
-        wait("the container to be lost", LIMIT, || match node.docker_ok(&["ps", "-q"]).unwrap() {
-            ids if ids.is_empty() => Ok(()),
-            ids => Err(ids),
-        })
+#[test]
+fn docker_shows_the_containers_of_all_nodes_and_no_secret() {
+    let Some(rig) = Rig::require(2) else { return };
+    rig[2].stop_dockerd().unwrap();
+    fs::write(rig[2].dir().join("daemon.json"), r#"{"labels": ["storage=ssd"]}"#).unwrap();
+    rig[2].start_dockerd().unwrap();
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    let node: Client = (*cluster[1]).clone();
+    node.ok(&["cluster", "settings", "down_after=3s"]).unwrap();
+    node.apply(DEFINITIONS).unwrap();
+    rig[2]
+        .docker()
+        .call(
+            "POST",
+            "/containers/create?name=other",
+            Some(&json!({"Image": "busybox", "Cmd": ["true"]})),
+        )
         .unwrap();
-        // No other node fits, so it stays assigned to this one.
-        wait_for_row(&node, "exited n2 Exited (node `n2` is down, and no other node fits", ")");
-        assert_eq!(inspect(&node, "shop-web-1")["State"]["Status"], "exited");
-        node.apply(&DEFINITIONS.replace("engine.labels.storage==ssd", "node.name!=none")).unwrap();
-        wait_for_row(&node, "running n1 Up ", "");
+    wait_for_row(&node, "running n2 Up ", "(healthy)");
+
+    // Ports, with the node's address.
+    let own = rig[2].docker().inspect("shop-web-1").unwrap();
+    let port = own["NetworkSettings"]["Ports"]["80/tcp"][0]["HostPort"].as_str().unwrap();
+    let address = format!("{}:{port}", rig[2].address());
+    let ps = |arguments: &[&str]| node.docker_ok(&[&["ps", "-a"], arguments].concat()).unwrap();
+    assert_eq!(ps(&["--format", "{{.Names}} {{.Ports}}"]), format!("shop-web-1 {address}->80/tcp"));
+    assert_eq!(node.docker_ok(&["port", "n2/shop-web-1"]).unwrap(), format!("80/tcp -> {address}"));
+    assert!(node.ok(&["ps"]).unwrap().contains(&format!("{port}:80")));
+    let id = ps(&["-q", "-f", "node=n2", "-f", "label=name=mine", "-f", "ancestor=busybox"]);
+    assert!(id.len() == 12 && own["Id"].as_str().unwrap().starts_with(&id), "{id}");
+    assert_eq!(ps(&["-q", "-f", "node=n1"]), "");
+    assert!(ps(&["--size", "--format", "{{.Size}}"]).contains("virtual"));
+
+    // The engine has the secret, but the cluster shows the definition.
+    assert!(own.to_string().contains(SECRET));
+    let shown = inspect(&node, &id);
+    assert!(!shown.to_string().contains(SECRET), "{shown}");
+    assert_eq!(
+        (&shown["Path"], &shown["Config"]["Env"][1]),
+        (&json!("sh"), &json!("PASSWORD=hunter2"))
+    );
+    assert_eq!(shown["State"]["Pid"], own["State"]["Pid"]);
+    assert_eq!(
+        (&shown["Config"]["Labels"]["name"], &shown["Config"]["Labels"]["managed"]),
+        (&json!("mine"), &Value::Null)
+    );
+    let network = node.docker_ok(&["network", "inspect", "--format", "{{.Id}}", "bridge"]).unwrap();
+    assert_eq!(shown["NetworkSettings"]["Networks"]["bridge"]["NetworkID"], network);
+    assert_eq!(node.docker_ok(&["inspect", "-f", "{{.Node.Name}}", &id]).unwrap(), "n2");
+    assert!(
+        node.docker(&["inspect", "other"])
+            .unwrap()
+            .stderr
+            .to_lowercase()
+            .contains("no such object")
+    );
+
+    let info = node.docker_ok(&["info"]).unwrap();
+    for text in
+        ["Nodes: 2", " Running: 1", "Containers: 1 (1 Running", "storage=ssd", "Swarm: active"]
+    {
+        assert!(info.contains(text), "{text}: {info}");
     }
+    assert_eq!(node.docker_ok(&["version", "--format", "{{.Server.APIVersion}}"]).unwrap(), "1.49");
+    let usage = node.docker_ok(&["system", "df", "--format", "{{.Type}} {{.TotalCount}}"]).unwrap();
+    assert!(usage.contains("Containers 1\n"), "{usage}");
+
+    env_selects_the_cluster_and_leaves_the_engine_reachable(&node, &rig);
+    a_viewer_sees_no_values(&node);
+
+    // A stopped node is lost as well: nobody knows what its containers do.
+    cluster.node(2).kill().unwrap();
+    let lost = inspect(&node, "shop-web-1");
+    assert_eq!((&lost["Name"], &lost["Path"]), (&json!("/shop-web-1"), &json!("sh")));
+    wait("the container to be lost", LIMIT, || match node.docker_ok(&["ps", "-q"]).unwrap() {
+        ids if ids.is_empty() => Ok(()),
+        ids => Err(ids),
+    })
+    .unwrap();
+    // No other node fits, so it stays assigned to this one.
+    wait_for_row(&node, "exited n2 Exited (node `n2` is down, and no other node fits", ")");
+    assert_eq!(inspect(&node, "shop-web-1")["State"]["Status"], "exited");
+    node.apply(&DEFINITIONS.replace("engine.labels.storage==ssd", "node.name!=none")).unwrap();
+    wait_for_row(&node, "running n1 Up ", "");
 }

@@ -83,7 +83,7 @@ fn first_container(client: &Client, address: &str) {
     let published = client.docker_ok(&["port", "redis", "6379"]).unwrap();
     let port = published.strip_prefix(&format!("{address}:")).expect(&published);
     let shown = row(client, &id, "{{.State}} {{.Ports}} NODE {{.Names}}");
-    assert_eq!(shown, format!("running {published}->6379/tcp n1 redis"));
+    assert_eq!(shown, format!("running {published}->6379/tcp n3 redis"));
     let inspected =
         client.docker_ok(&["inspect", "-f", "{{json .NetworkSettings.Ports}}", "redis"]);
     let expected = serde_json::json!({"6379/tcp": [{"HostIp": address, "HostPort": port}]});
@@ -100,7 +100,7 @@ fn resources(clients: &[Client]) {
     let client = &clients[2];
     assert_refused(client, "-P -m 10g REDIS", "3 lack memory (need 10 GiB, at most free 2 GiB)");
     assert_refused(client, "--cpus 1.5 REDIS", "3 lack CPU");
-    assert_eq!([(); 3].map(|()| node_of(client, "-P -m 1g REDIS")), ["n1", "n1", "n2"]);
+    assert_eq!([(); 3].map(|()| node_of(client, "-P -m 1g REDIS")), ["n3", "n3", "n1"]);
     // Three gigabytes are left, and six clients ask for one each at the same time.
     let results: Vec<_> = thread::scope(|scope| {
         let clients = clients.iter().cycle().take(6);
@@ -173,18 +173,15 @@ fn power_cut(cluster: &mut Cluster<'_>, rig: &Rig) {
     assert_eq!(row(client, &never, columns), "exited never n1");
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn the_guide_of_docker_cluster_works_from_the_first_run_to_a_power_cut() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = form(&rig);
-        let clients: Vec<Client> = cluster.nodes().iter().map(|node| (**node).clone()).collect();
-        first_container(&clients[2], &rig[1].address());
-        resources(&clients);
-        ports(&clients[2], &rig);
-        constraints(&clients[2]);
-        power_cut(&mut cluster, &rig);
-    }
+#[test]
+fn the_guide_of_docker_cluster_works_from_the_first_run_to_a_power_cut() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = form(&rig);
+    let clients: Vec<Client> = cluster.nodes().iter().map(|node| (**node).clone()).collect();
+    // A random port opens on the client's node.
+    first_container(&clients[2], &rig[3].address());
+    resources(&clients);
+    ports(&clients[2], &rig);
+    constraints(&clients[2]);
+    power_cut(&mut cluster, &rig);
 }

@@ -11,10 +11,6 @@ use super::{
     sides::{Ours, Real},
 };
 
-/// The variable that sets the number of operations. Use 100000 for a long run.
-const OPERATIONS: &str = "SMR_ETCD_OPERATIONS";
-/// The variable that sets the seed.
-const SEED: &str = "SMR_ETCD_SEED";
 /// Number of operations between comparisons of the watch events.
 const COMPARE_EVERY: usize = 64;
 /// A marker key. Its event shows that a server has delivered all earlier events.
@@ -81,67 +77,61 @@ fn revision_of(answer: &str) -> Option<i64> {
     rest.split(',').next()?.parse().ok()
 }
 
-mod long {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn random_operations_have_the_same_results() {
-        let number = |name: &str, default: u64| {
-            std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-        };
-        let (operations, seed) = (number(OPERATIONS, 3000) as usize, number(SEED, 1));
-        let ours = Ours::start().await;
-        for n in 0..37 {
-            // Keys hidden from clients only shift the revisions.
-            ours.store.put(format!("/smr/test/{n}"), "hidden").await.unwrap();
-        }
-        let real = Real::start();
-        let mut pair = Pair {
-            ours: Runner::new(ours.clients().await).await,
-            real: Runner::new(real.clients().await).await,
-            marks: 0,
-            events: 0,
-        };
-        let mark = WatchCreateRequest { key: MARK.into(), ..WatchCreateRequest::default() };
-        pair.run(&Operation::Watch(mark)).await;
-
-        let mut generator = Generator::new(seed);
-        let began = Instant::now();
-        for n in 0..operations {
-            let operation = generator.operation();
-            if n % COMPARE_EVERY == 0
-                || matches!(operation, Operation::Compact(_) | Operation::Unwatch { .. })
-            {
-                pair.compare_events().await;
-            }
-            if matches!(operation, Operation::Compact(_)) {
-                // Otherwise watches that are still catching up would get a compaction error.
-                real.has_looked_back().await;
-            }
-            let answer = pair.run(&operation).await;
-            if let Some(revision) = revision_of(&answer) {
-                generator.revision = generator.revision.max(revision);
-            }
-            match operation {
-                Operation::Compact(request) if answer.contains("CompactionResponse") => {
-                    generator.compacted = request.revision;
-                }
-                Operation::Watch(request) if answer.contains("false") => {
-                    let id = answer[1..].split(',').next().unwrap().parse().unwrap();
-                    if request.start_revision == 0 || request.start_revision > generator.compacted {
-                        generator.watches.push(id);
-                    }
-                }
-                Operation::Unwatch { id } => generator.watches.retain(|open| *open != id),
-                _ => {}
-            }
-        }
-        pair.compare_events().await;
-        println!(
-            "{operations} operations and {} events, seed {seed}, the same on both, {:.1} s",
-            pair.events,
-            began.elapsed().as_secs_f64()
-        );
-        ours.stop().await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_operations_have_the_same_results() {
+    let operations: usize = smr_testkit::size(1500, 30_000);
+    let seed = smr_testkit::seed();
+    let ours = Ours::start().await;
+    for n in 0..37 {
+        // Keys hidden from clients only shift the revisions.
+        ours.store.put(format!("/smr/test/{n}"), "hidden").await.unwrap();
     }
+    let real = Real::start();
+    let mut pair = Pair {
+        ours: Runner::new(ours.clients().await).await,
+        real: Runner::new(real.clients().await).await,
+        marks: 0,
+        events: 0,
+    };
+    let mark = WatchCreateRequest { key: MARK.into(), ..WatchCreateRequest::default() };
+    pair.run(&Operation::Watch(mark)).await;
+
+    let mut generator = Generator::new(seed);
+    let began = Instant::now();
+    for n in 0..operations {
+        let operation = generator.operation();
+        if n % COMPARE_EVERY == 0
+            || matches!(operation, Operation::Compact(_) | Operation::Unwatch { .. })
+        {
+            pair.compare_events().await;
+        }
+        if matches!(operation, Operation::Compact(_)) {
+            // Otherwise watches that are still catching up would get a compaction error.
+            real.has_looked_back().await;
+        }
+        let answer = pair.run(&operation).await;
+        if let Some(revision) = revision_of(&answer) {
+            generator.revision = generator.revision.max(revision);
+        }
+        match operation {
+            Operation::Compact(request) if answer.contains("CompactionResponse") => {
+                generator.compacted = request.revision;
+            }
+            Operation::Watch(request) if answer.contains("false") => {
+                let id = answer[1..].split(',').next().unwrap().parse().unwrap();
+                if request.start_revision == 0 || request.start_revision > generator.compacted {
+                    generator.watches.push(id);
+                }
+            }
+            Operation::Unwatch { id } => generator.watches.retain(|open| *open != id),
+            _ => {}
+        }
+    }
+    pair.compare_events().await;
+    println!(
+        "{operations} operations and {} events, seed {seed}, the same on both, {:.1} s",
+        pair.events,
+        began.elapsed().as_secs_f64()
+    );
+    ours.stop().await;
 }

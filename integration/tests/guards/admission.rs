@@ -61,66 +61,61 @@ fn visit(host: &str) -> io::Result<(String, TcpStream)> {
     Ok((status(&mut stream, host, "/large")?, stream))
 }
 
-mod long {
-    use super::*;
+#[test]
+fn a_viewer_and_a_visitor_at_their_limits_get_no_node_marked_down() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let node = &cluster[cluster.leader(1).unwrap() % 3 + 1];
+    node.apply(SITE).unwrap();
+    wait("the route", PATIENCE, || match in_network(node.pid(), || visit("files.test")) {
+        Ok((status, _)) if status == "200" => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .unwrap();
 
-    #[test]
-    fn a_viewer_and_a_visitor_at_their_limits_get_no_node_marked_down() {
-        let maximum = getrlimit(Resource::Nofile).maximum;
-        setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let node = &cluster[cluster.leader(1).unwrap() % 3 + 1];
-        node.apply(SITE).unwrap();
-        wait("the route", PATIENCE, || match in_network(node.pid(), || visit("files.test")) {
-            Ok((status, _)) if status == "200" => Ok(()),
-            other => Err(format!("{other:?}")),
-        })
-        .unwrap();
+    let viewer = User::create(node, "viewer");
+    let mut watches = open_all(|_| {
+        let mut stream = viewer.connect()?;
+        Ok((status(&mut stream, "localhost", "/api/v1/events?follow=true&new=true")?, stream))
+    });
+    // The backend starts a process for each download, so most connections stay idle.
+    let host = |count| if count < 100 { "files.test" } else { "other.test" };
+    let visits = in_network(node.pid(), || open_all(|count| visit(host(count))));
+    eprintln!("the viewer has {} connections, the visitor {}", watches.len(), visits.len());
+    watches.truncate(watches.len() - BUSY_CONNECTIONS);
 
-        let viewer = User::create(node, "viewer");
-        let mut watches = open_all(|_| {
-            let mut stream = viewer.connect()?;
-            Ok((status(&mut stream, "localhost", "/api/v1/events?follow=true&new=true")?, stream))
-        });
-        // The backend starts a process for each download, so most connections stay idle.
-        let host = |count| if count < 100 { "files.test" } else { "other.test" };
-        let visits = in_network(node.pid(), || open_all(|count| visit(host(count))));
-        eprintln!("the viewer has {} connections, the visitor {}", watches.len(), visits.len());
-        watches.truncate(watches.len() - BUSY_CONNECTIONS);
-
-        // `{"name":["(?i)[a-z]{50}0", ...]}`
-        let patterns: Vec<_> =
-            (0..100).map(|it| format!("%22(%3Fi)%5Ba-z%5D%7B50%7D{it}%22")).collect();
-        let costly =
-            format!("/containers/json?filters=%7B%22name%22:%5B{}%5D%7D", patterns.join(","));
-        let (end, mut times) = (Instant::now() + LOAD_TIME, Vec::new());
-        let served = AtomicUsize::new(0);
-        thread::scope(|scope| {
-            for _ in 0..BUSY_CONNECTIONS {
-                scope.spawn(|| {
-                    while Instant::now() < end {
-                        // A connection that has just closed may still count.
-                        if viewer.send("GET", &costly, b"").is_ok_and(|it| it.status == 200) {
-                            served.fetch_add(1, Relaxed);
-                        }
+    // `{"name":["(?i)[a-z]{50}0", ...]}`
+    let patterns: Vec<_> =
+        (0..100).map(|it| format!("%22(%3Fi)%5Ba-z%5D%7B50%7D{it}%22")).collect();
+    let costly = format!("/containers/json?filters=%7B%22name%22:%5B{}%5D%7D", patterns.join(","));
+    let (end, mut times) = (Instant::now() + LOAD_TIME, Vec::new());
+    let served = AtomicUsize::new(0);
+    thread::scope(|scope| {
+        for _ in 0..BUSY_CONNECTIONS {
+            scope.spawn(|| {
+                while Instant::now() < end {
+                    // A connection that has just closed may still count.
+                    if viewer.send("GET", &costly, b"").is_ok_and(|it| it.status == 200) {
+                        served.fetch_add(1, Relaxed);
                     }
-                });
-            }
-            while Instant::now() < end {
-                let started = Instant::now();
-                node.ok(&["node", "ls"]).unwrap();
-                times.push(started.elapsed());
-            }
-        });
-        let served = served.into_inner();
-        eprintln!("the viewer got {served} lists");
-        assert!(served > 0);
-        times.sort();
-        let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
-        eprintln!("`smrctl node ls` took {median:?} in the median, and {longest:?} at most");
-        for node in cluster.nodes() {
-            assert!(!node.log().contains("node is down"), "{}", node.log());
+                }
+            });
         }
+        while Instant::now() < end {
+            let started = Instant::now();
+            node.ok(&["node", "ls"]).unwrap();
+            times.push(started.elapsed());
+        }
+    });
+    let served = served.into_inner();
+    eprintln!("the viewer got {served} lists");
+    assert!(served > 0);
+    times.sort();
+    let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
+    eprintln!("`smrctl node ls` took {median:?} in the median, and {longest:?} at most");
+    for node in cluster.nodes() {
+        assert!(!node.log().contains("node is down"), "{}", node.log());
     }
 }

@@ -203,16 +203,12 @@ fn check(is_chosen: fn(&Route) -> bool) {
     node.ok(&["node", "ls"]).unwrap();
 }
 
-mod long {
-    use super::*;
+#[test]
+fn no_small_request_to_the_control_api_is_costly() {
+    check(|route| !route.is_docker());
+}
 
-    #[test]
-    fn no_small_request_to_the_control_api_is_costly() {
-        check(|route| !route.is_docker());
-    }
-
-    #[test]
-    fn no_small_request_to_the_docker_api_is_costly() {
-        check(Route::is_docker);
-    }
+#[test]
+fn no_small_request_to_the_docker_api_is_costly() {
+    check(Route::is_docker);
 }

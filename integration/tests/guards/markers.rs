@@ -93,83 +93,74 @@ fn search_files(path: &Path, found: &mut BTreeSet<String>) {
     }
 }
 
-mod long {
-    use super::*;
+#[test]
+fn no_marker_reaches_a_viewer_the_log_or_the_store() {
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    let mut text = OBJECTS.to_owned();
+    for (name, .., spec) in REPLICAS {
+        let spec = spec.replace("DIR", lab.dir().to_str().unwrap());
+        text += &format!(
+            "---\nkind: containers\nmeta: {{group: m, name: {name}}}\n\
+             spec: {{image: busybox, tag: latest, stopTimeout: 1s, {spec}}}\n"
+        );
+    }
+    node.ok(&["apply", &node.file("markers.yaml", &text).unwrap()]).unwrap();
+    let docker = |line: &str| node.docker(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    for (line, code) in [
+        (
+            "run -d --name run -e A=MARK-run --health-cmd MARK-run-check busybox sh -c sleep\t1000 MARK-run-argument",
+            0,
+        ),
+        ("exec -e B=MARK-exec run true MARK-exec-argument", 0),
+        ("commit run committed:1", 0),
+        ("run -d --name of-image committed:1", 0),
+        ("run -d --name refused busybox MARK-refused", 127),
+        ("service create -d --name s --no-resolve-image -e A=MARK-service busybox MARK-task", 0),
+        ("service update -d --no-resolve-image --env-add A=MARK-updated s", 0),
+    ] {
+        let output = docker(line);
+        assert_eq!(output.code, code, "{line}: {output:?}");
+    }
+    assert!(docker("ps --no-trunc -f name=of-image").stdout.contains("MARK-run-argument"));
+    let viewer = User::create(&node, "viewer");
+    for (name, state, reason, _) in REPLICAS {
+        wait(&format!("`{name}` to be {state}"), Duration::from_secs(60), || {
+            let trace = viewer.send("GET", &format!("/api/v1/replicas/m/m-{name}-1/debug"), b"");
+            let trace = trace.unwrap().body;
+            if trace.contains(&format!("Z {state}")) && trace.contains(reason) {
+                Ok(())
+            } else {
+                Err(trace)
+            }
+        })
+        .unwrap();
+    }
 
-    #[test]
-    fn no_marker_reaches_a_viewer_the_log_or_the_store() {
-        let Some(lab) = Lab::require() else { return };
-        let node = Node::start(&lab, "").unwrap();
-        let mut text = OBJECTS.to_owned();
-        for (name, .., spec) in REPLICAS {
-            let spec = spec.replace("DIR", lab.dir().to_str().unwrap());
-            text += &format!(
-                "---\nkind: containers\nmeta: {{group: m, name: {name}}}\n\
-                 spec: {{image: busybox, tag: latest, stopTimeout: 1s, {spec}}}\n"
-            );
-        }
-        node.ok(&["apply", &node.file("markers.yaml", &text).unwrap()]).unwrap();
-        let docker = |line: &str| node.docker(&line.split(' ').collect::<Vec<_>>()).unwrap();
-        for (line, code) in [
-            (
-                "run -d --name run -e A=MARK-run --health-cmd MARK-run-check busybox sh -c sleep\t1000 MARK-run-argument",
-                0,
-            ),
-            ("exec -e B=MARK-exec run true MARK-exec-argument", 0),
-            ("commit run committed:1", 0),
-            ("run -d --name of-image committed:1", 0),
-            ("run -d --name refused busybox MARK-refused", 127),
-            (
-                "service create -d --name s --no-resolve-image -e A=MARK-service busybox MARK-task",
-                0,
-            ),
-            ("service update -d --no-resolve-image --env-add A=MARK-updated s", 0),
-        ] {
-            let output = docker(line);
-            assert_eq!(output.code, code, "{line}: {output:?}");
-        }
-        assert!(docker("ps --no-trunc -f name=of-image").stdout.contains("MARK-run-argument"));
-        let viewer = User::create(&node, "viewer");
-        for (name, state, reason, _) in REPLICAS {
-            wait(&format!("`{name}` to be {state}"), Duration::from_secs(60), || {
-                let trace =
-                    viewer.send("GET", &format!("/api/v1/replicas/m/m-{name}-1/debug"), b"");
-                let trace = trace.unwrap().body;
-                if trace.contains(&format!("Z {state}")) && trace.contains(reason) {
-                    Ok(())
-                } else {
-                    Err(trace)
-                }
-            })
-            .unwrap();
-        }
-
-        let (names, mut found) = (Names::read(&viewer), BTreeSet::new());
-        let routes: Vec<_> = routes(&viewer).into_iter().filter(|it| it.is_for_viewers).collect();
-        let mut answered = 0;
-        // `wait` answers only when a container exits.
-        for route in routes.iter().filter(|it| !it.path.ends_with("/wait")) {
-            let flags = route.query_parameters().filter(|it| it.1["type"] == "boolean");
-            let mut queries: Vec<String> = flags.map(|it| format!("{}=true", it.0)).collect();
-            queries.retain(|it| it != "follow=true");
-            let of_docker = "all=1&stdout=1&details=1&stream=0&one-shot=1&since=1";
-            queries.push(match (route.is_docker(), route.path.as_str()) {
-                (true, "/containers/json") => "all=1".to_owned(),
-                (true, _) => of_docker.to_owned(),
-                (false, _) => String::new(),
-            });
-            for path in names.paths(route) {
-                for query in &queries {
-                    let answer =
-                        viewer.send(&route.method, &format!("{path}?{query}"), b"").unwrap();
-                    answered += usize::from(answer.status == 200);
-                    found.extend(markers(&answer.body).map(|it| format!("{it} in {}", route.path)));
-                }
+    let (names, mut found) = (Names::read(&viewer), BTreeSet::new());
+    let routes: Vec<_> = routes(&viewer).into_iter().filter(|it| it.is_for_viewers).collect();
+    let mut answered = 0;
+    // `wait` answers only when a container exits.
+    for route in routes.iter().filter(|it| !it.path.ends_with("/wait")) {
+        let flags = route.query_parameters().filter(|it| it.1["type"] == "boolean");
+        let mut queries: Vec<String> = flags.map(|it| format!("{}=true", it.0)).collect();
+        queries.retain(|it| it != "follow=true");
+        let of_docker = "all=1&stdout=1&details=1&stream=0&one-shot=1&since=1";
+        queries.push(match (route.is_docker(), route.path.as_str()) {
+            (true, "/containers/json") => "all=1".to_owned(),
+            (true, _) => of_docker.to_owned(),
+            (false, _) => String::new(),
+        });
+        for path in names.paths(route) {
+            for query in &queries {
+                let answer = viewer.send(&route.method, &format!("{path}?{query}"), b"").unwrap();
+                answered += usize::from(answer.status == 200);
+                found.extend(markers(&answer.body).map(|it| format!("{it} in {}", route.path)));
             }
         }
-        found.extend(markers(&node.log()).map(|it| format!("{it} in the log")));
-        search_files(&node.data_dir(), &mut found);
-        assert!(found.is_empty(), "{found:#?}");
-        assert!(answered > 2 * routes.len(), "only {answered} requests succeeded");
     }
+    found.extend(markers(&node.log()).map(|it| format!("{it} in the log")));
+    search_files(&node.data_dir(), &mut found);
+    assert!(found.is_empty(), "{found:#?}");
+    assert!(answered > 2 * routes.len(), "only {answered} requests succeeded");
 }

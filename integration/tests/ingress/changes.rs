@@ -1,8 +1,8 @@
 //! Counts the requests through all nodes while replicas are replaced and nodes restart or fail.
 
 use std::{
-    io::{self, Read, Write},
-    net::{SocketAddr, TcpStream},
+    io::{self, BufRead as _, BufReader, Read, Write},
+    net::{SocketAddr, TcpListener, TcpStream},
     sync::{
         Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -13,7 +13,10 @@ use std::{
 
 use smr_integration::{Cluster, Rig, enter_network, in_network, pace, wait};
 
-use super::{LIMIT, PATIENCE, rig_with_client, socket_address, tls::TlsClient, wait_for_text};
+use super::{
+    LIMIT, PATIENCE, curl, idle_containers, rig_with_client, socket_address, tls::TlsClient,
+    wait_for_text,
+};
 
 /// The published port and the ports of the node's proxy.
 const PORTS: [u16; 3] = [8080, 80, 443];
@@ -131,114 +134,99 @@ impl Load {
     }
 }
 
-mod long {
-    use std::{
-        io::{BufRead as _, BufReader},
-        net::TcpListener,
-    };
-
-    use super::*;
-    use crate::ingress::{curl, idle_containers};
-
-    /// `SMR_RELEASES` sets the number of rolling updates and of scalings.
-    #[test]
-    fn no_request_through_any_node_is_lost_while_replicas_and_nodes_change() {
-        let Some((rig, client)) = rig_with_client() else { return };
-        let releases: usize = std::env::var("SMR_RELEASES").map_or(2, |it| it.parse().unwrap());
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        cluster.wait_voters(3).unwrap();
-        deploy(&cluster, 0, 3);
-        let load = Load::new(&cluster);
-        thread::scope(|scope| {
-            let _running =
-                load.start(scope, (&rig, client), &[1, 2, 3], &["/fast", "/cgi-bin/slow"]);
-            let check = |when: &str| {
-                load.wait_answered(20);
-                load.assert_nothing_lost(when);
-            };
-            for version in 1..=releases {
-                deploy(&cluster, version, 3);
-                check(&format!("release {version}"));
-            }
-            for replicas in [5, 2].repeat(releases.div_ceil(2)) {
-                deploy(&cluster, releases, replicas);
-                check(&format!("{replicas} replicas"));
-            }
-            for number in 1..=3 {
-                cluster.node(number).restart().unwrap();
-                cluster.wait_ready().unwrap();
-                check(&format!("restart of node {number}"));
-            }
-            let (_, host) = cluster.running("shop-app-").unwrap().pop().unwrap();
-            cluster[1].ok(&["node", "drain", &format!("n{host}")]).unwrap();
-            let is_moved =
-                |all: &[(String, u32)]| all.len() == 2 && all.iter().all(|it| it.1 != host);
-            cluster
-                .wait_running("all web servers elsewhere", "shop-app-", LIMIT, is_moved)
-                .unwrap();
-            check("a drain");
-        });
-        load.assert_nothing_lost("the last requests");
-        eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
-    }
-
-    #[test]
-    fn a_drained_node_fails_its_health_check_and_finishes_a_silent_request_of_another_node() {
-        let Some((rig, client)) = rig_with_client() else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let more = "routes: [{host: shop.test, tls: 'off'}]\n  stopTimeout: 2m";
-        cluster[1].apply(&idle_containers("report", &[2], more)).unwrap();
-        let pid = rig[2].container_pid("shop-report-1").unwrap();
-        let server = in_network(pid, || TcpListener::bind("0.0.0.0:80").unwrap());
-        let health = |host| curl(client, &rig, host, &["http://node/.well-known/smr/health"]);
-        wait_for_text("ok", || health(1));
-        wait_for_text("ok", || health(2));
-
-        let entry = socket_address(&rig, 1, 80);
-        let mut visitor = in_network(client, || TcpStream::connect(entry).unwrap());
-        visitor.write_all(b"POST / HTTP/1.0\r\nHost: shop.test\r\n\r\n").unwrap();
-        let (mut backend, _) = server.accept().unwrap();
-        BufReader::new(&backend).lines().map_while(Result::ok).find(String::is_empty);
-        cluster[1].ok(&["node", "drain", "n2", "--stop"]).unwrap();
-        wait_for_text("drained", || health(2));
-        assert_eq!(health(1).unwrap(), "ok\n");
-        // The backend is slower than the longest wait for busy connections.
-        pace(Duration::from_secs(8));
-        assert_eq!(rig[2].container_pid("shop-report-1").unwrap(), pid);
-
-        backend.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ndone").unwrap();
-        let mut response = String::new();
-        visitor.read_to_string(&mut response).unwrap();
-        assert!(response.ends_with("done"), "{response}");
-        let limit = Duration::from_mins(1);
-        cluster.wait_running("the stop", "shop-report-", limit, |it| it.is_empty()).unwrap();
-    }
-
-    #[test]
-    fn a_node_without_power_costs_only_the_connections_that_it_carried() {
-        let Some((rig, client)) = rig_with_client() else { return };
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        cluster.wait_voters(3).unwrap();
-        deploy(&cluster, 0, 3);
-        let lost = cluster.leader(1).unwrap();
-        let survivors: Vec<u32> = (1..=3).filter(|host| *host != lost).collect();
-        let load = Load::new(&cluster);
-        thread::scope(|scope| {
-            let _running = load.start(scope, (&rig, client), &survivors, &["/fast"]);
+#[test]
+fn no_request_through_any_node_is_lost_while_replicas_and_nodes_change() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let releases: usize = smr_testkit::size(1, 6);
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    deploy(&cluster, 0, 3);
+    let load = Load::new(&cluster);
+    thread::scope(|scope| {
+        let _running = load.start(scope, (&rig, client), &[1, 2, 3], &["/fast", "/cgi-bin/slow"]);
+        let check = |when: &str| {
             load.wait_answered(20);
-            rig.cut(lost).unwrap();
-            cluster.node(lost).kill().unwrap();
-            rig[lost].power_off().unwrap();
-            cluster.wait_ready_of(&survivors, &survivors).unwrap();
-            cluster.wait_running("a replacement", "shop-app-", LIMIT, |it| it.len() == 3).unwrap();
-            load.wait_answered(50);
-        });
-        // Each client had at most one connection open.
-        let failed = load.failed.into_inner().unwrap();
-        eprintln!("{} requests failed", failed.len());
-        assert!(failed.iter().all(|it| it.contains(":8080")), "routes retry a GET: {failed:#?}");
-        let clients: std::collections::BTreeSet<_> =
-            failed.iter().map(|it| it.split('/').next()).collect();
-        assert_eq!(clients.len(), failed.len(), "{failed:#?}");
-    }
+            load.assert_nothing_lost(when);
+        };
+        for version in 1..=releases {
+            deploy(&cluster, version, 3);
+            check(&format!("release {version}"));
+        }
+        for replicas in [5, 2].repeat(releases.div_ceil(2)) {
+            deploy(&cluster, releases, replicas);
+            check(&format!("{replicas} replicas"));
+        }
+        for number in 1..=3 {
+            cluster.node(number).restart().unwrap();
+            cluster.wait_ready().unwrap();
+            check(&format!("restart of node {number}"));
+        }
+        let (_, host) = cluster.running("shop-app-").unwrap().pop().unwrap();
+        cluster[1].ok(&["node", "drain", &format!("n{host}")]).unwrap();
+        let is_moved = |all: &[(String, u32)]| all.len() == 2 && all.iter().all(|it| it.1 != host);
+        cluster.wait_running("all web servers elsewhere", "shop-app-", LIMIT, is_moved).unwrap();
+        check("a drain");
+    });
+    load.assert_nothing_lost("the last requests");
+    eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
+}
+
+#[test]
+fn a_drained_node_fails_its_health_check_and_finishes_a_silent_request_of_another_node() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let more = "routes: [{host: shop.test, tls: 'off'}]\n  stopTimeout: 2m";
+    cluster[1].apply(&idle_containers("report", &[2], more)).unwrap();
+    let pid = rig[2].container_pid("shop-report-1").unwrap();
+    let server = in_network(pid, || TcpListener::bind("0.0.0.0:80").unwrap());
+    let health = |host| curl(client, &rig, host, &["http://node/.well-known/smr/health"]);
+    wait_for_text("ok", || health(1));
+    wait_for_text("ok", || health(2));
+
+    let entry = socket_address(&rig, 1, 80);
+    let mut visitor = in_network(client, || TcpStream::connect(entry).unwrap());
+    visitor.write_all(b"POST / HTTP/1.0\r\nHost: shop.test\r\n\r\n").unwrap();
+    let (mut backend, _) = server.accept().unwrap();
+    BufReader::new(&backend).lines().map_while(Result::ok).find(String::is_empty);
+    cluster[1].ok(&["node", "drain", "n2", "--stop"]).unwrap();
+    wait_for_text("drained", || health(2));
+    assert_eq!(health(1).unwrap(), "ok\n");
+    // The backend is slower than the longest wait for busy connections.
+    pace(Duration::from_secs(8));
+    assert_eq!(rig[2].container_pid("shop-report-1").unwrap(), pid);
+
+    backend.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ndone").unwrap();
+    let mut response = String::new();
+    visitor.read_to_string(&mut response).unwrap();
+    assert!(response.ends_with("done"), "{response}");
+    let limit = Duration::from_mins(1);
+    cluster.wait_running("the stop", "shop-report-", limit, |it| it.is_empty()).unwrap();
+}
+
+#[test]
+fn a_node_without_power_costs_only_the_connections_that_it_carried() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    deploy(&cluster, 0, 3);
+    let lost = cluster.leader(1).unwrap();
+    let survivors: Vec<u32> = (1..=3).filter(|host| *host != lost).collect();
+    let load = Load::new(&cluster);
+    thread::scope(|scope| {
+        let _running = load.start(scope, (&rig, client), &survivors, &["/fast"]);
+        load.wait_answered(20);
+        rig.cut(lost).unwrap();
+        cluster.node(lost).kill().unwrap();
+        rig[lost].power_off().unwrap();
+        cluster.wait_ready_of(&survivors, &survivors).unwrap();
+        cluster.wait_running("a replacement", "shop-app-", LIMIT, |it| it.len() == 3).unwrap();
+        load.wait_answered(50);
+    });
+    // Each client had at most one connection open.
+    let failed = load.failed.into_inner().unwrap();
+    eprintln!("{} requests failed", failed.len());
+    assert!(failed.iter().all(|it| it.contains(":8080")), "routes retry a GET: {failed:#?}");
+    let clients: std::collections::BTreeSet<_> =
+        failed.iter().map(|it| it.split('/').next()).collect();
+    assert_eq!(clients.len(), failed.len(), "{failed:#?}");
 }

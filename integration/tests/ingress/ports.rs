@@ -92,8 +92,14 @@ fn reach_both(who: &str, namespace: u32, address: SocketAddr) -> BTreeSet<String
 /// Returns the host's rules and routes, without the values of counters.
 fn host_state(rig: &Rig, host: u32) -> String {
     let script = "nft --stateless list ruleset; iptables-legacy -S; ip rule; ip -6 rule; ip -4 route show table all";
-    String::from_utf8(rig[host].command("sh").args(["-c", script]).output().unwrap().stdout)
+    let listed = rig[host].command("sh").args(["-c", script]).output().unwrap().stdout;
+    // Docker 28 has one such rule for each container, in the order of their starts.
+    let is_of_container = |line: &str| line.contains(r#"iifname != "docker0" ip daddr"#);
+    String::from_utf8(listed)
         .unwrap()
+        .split_inclusive('\n')
+        .filter(|line| !is_of_container(line))
+        .collect()
 }
 
 fn wait_for_host_states(rig: &Rig, before: [String; 3]) {
@@ -141,249 +147,231 @@ fn serve_all(rig: &Rig, cluster: &Cluster<'_>, object: &str) {
     }
 }
 
-mod long {
-    use super::*;
+#[test]
+fn every_node_answers_with_the_clients_address_behind_firewalls() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let open = json!({"firewall": {"allowedTCPPorts": [1443, 9212], "allowedUDPPorts": [51820]}});
+    rig[1].enable_ufw().unwrap();
+    Opened::by(&open).with_iptables(&rig, 2);
+    Opened::by(&open).with_nftables(&rig, 3);
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let web = |ports: &str| idle_containers("web", &[1, 2], &format!("ports: [{ports}]"));
+    let exposed = format!("{{container: '{WHO}'}}, {{container: '{WHO}/udp'}}");
+    cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
+    let before = [1, 2, 3].map(|host| host_state(&rig, host));
 
-    #[test]
-    fn every_node_answers_with_the_clients_address_behind_firewalls() {
-        let Some((rig, client)) = rig_with_client() else { return };
-        let open =
-            json!({"firewall": {"allowedTCPPorts": [1443, 9212], "allowedUDPPorts": [51820]}});
-        rig[1].enable_ufw().unwrap();
-        Opened::by(&open).with_iptables(&rig, 2);
-        Opened::by(&open).with_nftables(&rig, 3);
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let web = |ports: &str| idle_containers("web", &[1, 2], &format!("ports: [{ports}]"));
-        let exposed = format!("{{container: '{WHO}'}}, {{container: '{WHO}/udp'}}");
-        cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
-        let before = [1, 2, 3].map(|host| host_state(&rig, host));
+    let port = |container: &str, host: u16, more: &str| {
+        format!("{{container: '{container}', host: '{host}', mode: ingress, {more}}}")
+    };
+    let ports = [
+        port("70", 7000, ""),
+        port("70/udp", 7000, ""),
+        port("70", 7001, "affinity: client"),
+        port("70", 7002, &format!("allow: ['{}']", rig[3].address())),
+    ];
+    cluster[1].apply(&web(&ports.join(", "))).unwrap();
+    assert!(cluster[1].ok(&["ps"]).unwrap().contains("*:7000->70/tcp"));
+    for host in [1, 2] {
+        serve(&rig, host, &format!("shop-web-{host}"), host);
+    }
+    let containers = ["shop-client-1", "shop-web-1"].map(|it| rig[1].container_pid(it).unwrap());
+    for host in 1..=3 {
+        let address = socket_address(&rig, host, 7000);
+        assert_eq!(reach_both("outside", client, address), [rig.address_of(CLIENT)].into());
+        let seen = reach_both("host 3", rig[3].namespace(), address);
+        assert!(host == 3 || seen == [rig[3].address()].into(), "through {host}: {seen:?}");
+        reach_both("host 1", rig[1].namespace(), address);
+        reach_both("a neighbour", containers[0], address);
+        reach_both("a replica", containers[1], address);
+        reach_both("loopback", rig[host].namespace(), (Ipv4Addr::LOCALHOST, 7000).into());
+        reach_both("loopback", rig[host].namespace(), (Ipv6Addr::LOCALHOST, 7000).into());
+    }
+    in_network(client, || {
+        let through = |host| ask_tcp(socket_address(&rig, host, 7001)).unwrap();
+        let answers: BTreeSet<_> = [1, 2, 3].repeat(3).into_iter().map(through).collect();
+        assert_eq!(answers.len(), 1, "affinity holds through all nodes: {answers:?}");
+        assert!(ask_tcp(socket_address(&rig, 3, 7002)).is_err(), "the client is not allowed");
+    });
+    in_network(rig[3].namespace(), || ask_tcp(socket_address(&rig, 1, 7002)).unwrap());
+    assert!(!cluster[1].log().contains("changed in `input`"), "DNS rules went into our own table");
+    // Ports 80 and 443 are sockets of the node, so the firewalls apply to them.
+    cluster[1]
+        .apply(&idle_containers("client", &[1], "routes: [{host: a.test, tls: off}]"))
+        .unwrap();
+    wait_for_net_status(&cluster, 1, "ufw allow 80/tcp");
+    wait_for_net_status(&cluster, 2, "--dport 443");
+    wait_for_net_status(&cluster, 3, "tcp dport 443 accept");
 
-        let port = |container: &str, host: u16, more: &str| {
-            format!("{{container: '{container}', host: '{host}', mode: ingress, {more}}}")
-        };
-        let ports = [
-            port("70", 7000, ""),
-            port("70/udp", 7000, ""),
-            port("70", 7001, "affinity: client"),
-            port("70", 7002, &format!("allow: ['{}']", rig[3].address())),
-        ];
-        cluster[1].apply(&web(&ports.join(", "))).unwrap();
-        assert!(cluster[1].ok(&["ps"]).unwrap().contains("*:7000->70/tcp"));
-        for host in [1, 2] {
-            serve(&rig, host, &format!("shop-web-{host}"), host);
-        }
-        let containers =
-            ["shop-client-1", "shop-web-1"].map(|it| rig[1].container_pid(it).unwrap());
-        for host in 1..=3 {
-            let address = socket_address(&rig, host, 7000);
-            assert_eq!(reach_both("outside", client, address), [rig.address_of(CLIENT)].into());
-            let seen = reach_both("host 3", rig[3].namespace(), address);
-            assert!(host == 3 || seen == [rig[3].address()].into(), "through {host}: {seen:?}");
-            reach_both("host 1", rig[1].namespace(), address);
-            reach_both("a neighbour", containers[0], address);
-            reach_both("a replica", containers[1], address);
-            reach_both("loopback", rig[host].namespace(), (Ipv4Addr::LOCALHOST, 7000).into());
-            reach_both("loopback", rig[host].namespace(), (Ipv6Addr::LOCALHOST, 7000).into());
-        }
-        in_network(client, || {
-            let through = |host| ask_tcp(socket_address(&rig, host, 7001)).unwrap();
-            let answers: BTreeSet<_> = [1, 2, 3].repeat(3).into_iter().map(through).collect();
-            assert_eq!(answers.len(), 1, "affinity holds through all nodes: {answers:?}");
-            assert!(ask_tcp(socket_address(&rig, 3, 7002)).is_err(), "the client is not allowed");
-        });
-        in_network(rig[3].namespace(), || ask_tcp(socket_address(&rig, 1, 7002)).unwrap());
-        assert!(
-            !cluster[1].log().contains("changed in `input`"),
-            "DNS rules went into our own table"
-        );
-        // Ports 80 and 443 are sockets of the node, so the firewalls apply to them.
+    cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
+    wait_for_host_states(&rig, before);
+}
+
+#[test]
+fn ipv6_clients_keep_their_address_where_replicas_have_ipv6() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    add_ipv6(&rig, client, &[1, 2, 3]);
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let outside = BTreeSet::from([format!("fd77::{CLIENT}")]);
+    let keeps_address = |host| {
+        wait(&format!("the client's address through host {host}"), LIMIT, || {
+            let seen = reach_both("outside", client, address_v6(host));
+            if seen == outside { Ok(()) } else { Err(format!("{seen:?}")) }
+        })
+        .unwrap();
+    };
+    // Each engine runs a replica in one of the two rounds.
+    for (name, hosts) in [("old", [1, 2]), ("new", [2, 3])] {
         cluster[1]
-            .apply(&idle_containers("client", &[1], "routes: [{host: a.test, tls: off}]"))
+            .apply(&idle_containers(name, &hosts, &format!("{DUAL_STACK}\n  {PORTS}")))
             .unwrap();
-        wait_for_net_status(&cluster, 1, "ufw allow 80/tcp");
-        wait_for_net_status(&cluster, 2, "--dport 443");
-        wait_for_net_status(&cluster, 3, "tcp dport 443 accept");
-
-        cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
-        wait_for_host_states(&rig, before);
+        serve_all(&rig, &cluster, name);
+        for host in 1..=3 {
+            keeps_address(host);
+            reach_both("host 3", rig[3].namespace(), address_v6(host));
+        }
+        let replica = rig[2].container_pid(&running_on(&cluster, name, 2)).unwrap();
+        reach_both("a replica", replica, address_v6(2));
+        reach_both("host 2", rig[2].namespace(), address_v6(2));
+        // Half of these connections return to the client's own node.
+        let seen = reach_both("host 2", rig[2].namespace(), address_v6(1));
+        assert_eq!(seen, ["fd17::1", "fd77::2"].map(String::from).into());
+        if name == "old" {
+            cluster[1].ok(&["remove", "containers/shop/old"]).unwrap();
+            cluster.wait_running("no replica", "shop-old-", LIMIT, |it| it.is_empty()).unwrap();
+        }
     }
 
-    #[test]
-    fn ipv6_clients_keep_their_address_where_replicas_have_ipv6() {
-        let Some((rig, client)) = rig_with_client() else { return };
-        add_ipv6(&rig, client, &[1, 2, 3]);
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let outside = BTreeSet::from([format!("fd77::{CLIENT}")]);
-        let keeps_address = |host| {
-            wait(&format!("the client's address through host {host}"), LIMIT, || {
-                let seen = reach_both("outside", client, address_v6(host));
-                if seen == outside { Ok(()) } else { Err(format!("{seen:?}")) }
-            })
-            .unwrap();
-        };
-        // Each engine runs a replica in one of the two rounds.
-        for (name, hosts) in [("old", [1, 2]), ("new", [2, 3])] {
-            cluster[1]
-                .apply(&idle_containers(name, &hosts, &format!("{DUAL_STACK}\n  {PORTS}")))
-                .unwrap();
-            serve_all(&rig, &cluster, name);
-            for host in 1..=3 {
-                keeps_address(host);
-                reach_both("host 3", rig[3].namespace(), address_v6(host));
-            }
-            let replica = rig[2].container_pid(&running_on(&cluster, name, 2)).unwrap();
-            reach_both("a replica", replica, address_v6(2));
-            reach_both("host 2", rig[2].namespace(), address_v6(2));
-            // Half of these connections return to the client's own node.
-            let seen = reach_both("host 2", rig[2].namespace(), address_v6(1));
-            assert_eq!(seen, ["fd17::1", "fd77::2"].map(String::from).into());
-            if name == "old" {
-                cluster[1].ok(&["remove", "containers/shop/old"]).unwrap();
-                cluster.wait_running("no replica", "shop-old-", LIMIT, |it| it.is_empty()).unwrap();
-            }
+    // A node that does not forward IPv6 uses its relay, and names the setting.
+    shell(rig[1].namespace(), "echo 0 > /proc/sys/net/ipv6/conf/all/forwarding");
+    wait_for_net_status(&cluster, 1, "net.ipv6.conf.all.forwarding = 1");
+    assert!(reach_both("outside", client, address_v6(1)).is_disjoint(&outside));
+}
+
+#[test]
+fn ports_pass_firewalld_and_routes_name_its_command() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let firewalls = [1, 2, 3].map(|host| Firewalld::start(&rig[host]).unwrap());
+    add_ipv6(&rig, client, &[1, 2, 3]);
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let web = |more: &str| idle_containers("web", &[1, 2], &format!("{DUAL_STACK}\n  {more}"));
+    let exposed = "ports: [{container: '70'}, {container: '70/udp'}]";
+    cluster[1].apply(&web(exposed)).unwrap();
+    let before = [1, 2, 3].map(|host| host_state(&rig, host));
+    let reach_all = || {
+        for host in 1..=3 {
+            let seen = reach_both("outside", client, socket_address(&rig, host, 7000));
+            assert_eq!(seen, [rig.address_of(CLIENT)].into());
+            assert_eq!(
+                reach_both("outside", client, address_v6(host)),
+                [format!("fd77::{CLIENT}")].into()
+            );
         }
+    };
+    cluster[1].apply(&web(PORTS)).unwrap();
+    serve_all(&rig, &cluster, "web");
+    reach_all();
+    cluster[1].apply(&web(exposed)).unwrap();
+    wait_for_host_states(&rig, before);
 
-        // A node that does not forward IPv6 uses its relay, and names the setting.
-        shell(rig[1].namespace(), "echo 0 > /proc/sys/net/ipv6/conf/all/forwarding");
-        wait_for_net_status(&cluster, 1, "net.ipv6.conf.all.forwarding = 1");
-        assert!(reach_both("outside", client, address_v6(1)).is_disjoint(&outside));
-    }
-
-    #[test]
-    fn ports_pass_firewalld_and_routes_name_its_command() {
-        if !Firewalld::is_installed() {
-            return eprintln!("skipped: firewalld is not installed; see docs/dev/testing.md");
-        }
-        let Some((rig, client)) = rig_with_client() else { return };
-        let firewalls = [1, 2, 3].map(|host| Firewalld::start(&rig[host]).unwrap());
-        add_ipv6(&rig, client, &[1, 2, 3]);
-        let cluster = Cluster::form(&rig, "").unwrap();
-        let web = |more: &str| idle_containers("web", &[1, 2], &format!("{DUAL_STACK}\n  {more}"));
-        let exposed = "ports: [{container: '70'}, {container: '70/udp'}]";
-        cluster[1].apply(&web(exposed)).unwrap();
-        let before = [1, 2, 3].map(|host| host_state(&rig, host));
-        let reach_all = || {
-            for host in 1..=3 {
-                let seen = reach_both("outside", client, socket_address(&rig, host, 7000));
-                assert_eq!(seen, [rig.address_of(CLIENT)].into());
-                assert_eq!(
-                    reach_both("outside", client, address_v6(host)),
-                    [format!("fd77::{CLIENT}")].into()
-                );
-            }
-        };
-        cluster[1].apply(&web(PORTS)).unwrap();
-        serve_all(&rig, &cluster, "web");
-        reach_all();
-        cluster[1].apply(&web(exposed)).unwrap();
-        wait_for_host_states(&rig, before);
-
-        let redirect = "routes: [{host: a.test, redirect: b.test, tls: 'off'}]";
-        cluster[1].apply(&web(&format!("{PORTS}\n  {redirect}"))).unwrap();
-        let command = "firewall-cmd --permanent --add-port=80/tcp && firewall-cmd --reload";
-        for (host, firewall) in (1..).zip(&firewalls) {
-            let get = || curl(client, &rig, host, &["-w", "%{redirect_url}", "http://a.test/"]);
-            wait_for_net_status(&cluster, host, command);
-            assert!(get().is_err(), "firewalld blocks the port");
-            firewall.run(command).unwrap();
-            wait_for_text("b.test", get);
-            wait("the warning to disappear", LIMIT, || {
-                let status = cluster[host].ok(&["net", "status", "-o", "json"]).unwrap();
-                if status.contains(command) { Err(status) } else { Ok(()) }
-            })
-            .unwrap();
-        }
-        // The reloads flushed Docker's rules, and ours among them.
-        reach_all();
-    }
-
-    /// `SMR_TRANSFER_MB` and `SMR_IDLE_SECONDS` lengthen this test.
-    #[test]
-    fn connections_survive_restarts_and_ports_yield_to_other_programs() {
-        let Some((rig, client)) = rig_with_client() else { return };
-        let setting =
-            |name, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        let foreign = in_network(rig[2].namespace(), || TcpListener::bind("0.0.0.0:7000").unwrap());
-        let ports = format!(
-            "ports: [{{container: '{ECHO}', host: '7000', mode: ingress}}, \
-             {{container: '{ECHO}', host: '7001', mode: ingress, proxyProtocol: v1}}]"
-        );
-        cluster[1].apply(&idle_containers("web", &[2], &ports)).unwrap();
-        serve(&rig, 2, "shop-web-1", 1);
-        let connect = |address: SocketAddr| {
-            let connected = wait(&format!("a connection to {address}"), LIMIT, || {
-                in_network(client, || TcpStream::connect_timeout(&address, TIMEOUT))
-                    .map_err(|error| error.to_string())
-            });
-            let stream = connected.unwrap();
-            stream.set_read_timeout(Some(PATIENCE * 4)).unwrap();
-            stream
-        };
-        let first_line =
-            |stream: &TcpStream| BufReader::new(stream).lines().next().unwrap().unwrap();
-
-        // The other program keeps its port on node 2, whose replica still serves the other nodes.
-        wait_for_net_status(&cluster, 2, &format!("(PID {})", std::process::id()));
-        wait_for_text("port_taken", || {
-            cluster[1]
-                .ok(&["events", "--no-follow", "-o", "json"])
-                .map_err(|error| error.to_string())
-        });
-        let _to_foreign = connect(socket_address(&rig, 2, 7000));
-        assert_eq!(foreign.accept().unwrap().1.ip().to_string(), rig.address_of(CLIENT));
-        let idle = connect(socket_address(&rig, 1, 7000));
-
-        let header = first_line(&connect(socket_address(&rig, 3, 7001)));
-        let addresses = format!("PROXY TCP4 {} {} ", rig.address_of(CLIENT), rig[3].address());
-        assert!(header.starts_with(&addresses), "{header}");
-
-        add_ipv6(&rig, client, &[3]);
-        let header = first_line(&connect("[fd77::3]:7001".parse().unwrap()));
-        assert!(header.starts_with("PROXY TCP6 fd77::9 fd77::3 "), "{header}");
-
-        // Each node restarts while a quarter of the data is in flight through nodes 1 and 2.
-        let stream = connect(socket_address(&rig, 1, 7000));
-        let mut sent = Sha256::new();
-        let received = thread::scope(|scope| {
-            let reader = scope.spawn(|| {
-                let (mut sum, mut buffer) = (Sha256::new(), vec![0; 1 << 16]);
-                while let length @ 1.. = (&stream).read(&mut buffer).unwrap() {
-                    sum.update(&buffer[..length]);
-                }
-                sum.finalize()
-            });
-            let mut block: Vec<u8> = (0..1_000_000_u32).map(|index| (index % 251) as u8).collect();
-            for quarter in 0..4 {
-                if quarter > 0 {
-                    cluster.node(quarter).stop().unwrap();
-                    cluster.node(quarter).spawn().unwrap();
-                }
-                for megabyte in 0..setting("SMR_TRANSFER_MB", 4) / 4 {
-                    block[..8].copy_from_slice(&(megabyte * 4 + u64::from(quarter)).to_be_bytes());
-                    sent.update(&block);
-                    (&stream).write_all(&block).unwrap();
-                }
-                if quarter > 0 {
-                    cluster.node(quarter).wait_ready().unwrap();
-                }
-            }
-            stream.shutdown(Shutdown::Write).unwrap();
-            reader.join().unwrap()
-        });
-        assert_eq!(received, sent.finalize());
-
-        pace(Duration::from_secs(setting("SMR_IDLE_SECONDS", 0)));
-        writeln!(&idle, "still here").unwrap();
-        assert_eq!(first_line(&idle), "still here");
-
-        drop(foreign);
-        wait("node 2 to take over the port", LIMIT, || {
-            let stream = connect(socket_address(&rig, 2, 7000));
-            // The node checks that the port stays free by binding it briefly, which resets a client.
-            let echoed = writeln!(&stream, "echo").and_then(|()| (&stream).read_exact(&mut [0; 5]));
-            echoed.map_err(|error| error.to_string())
+    let redirect = "routes: [{host: a.test, redirect: b.test, tls: 'off'}]";
+    cluster[1].apply(&web(&format!("{PORTS}\n  {redirect}"))).unwrap();
+    let command = "firewall-cmd --permanent --add-port=80/tcp && firewall-cmd --reload";
+    for (host, firewall) in (1..).zip(&firewalls) {
+        let get = || curl(client, &rig, host, &["-w", "%{redirect_url}", "http://a.test/"]);
+        wait_for_net_status(&cluster, host, command);
+        assert!(get().is_err(), "firewalld blocks the port");
+        firewall.run(command).unwrap();
+        wait_for_text("b.test", get);
+        wait("the warning to disappear", LIMIT, || {
+            let status = cluster[host].ok(&["net", "status", "-o", "json"]).unwrap();
+            if status.contains(command) { Err(status) } else { Ok(()) }
         })
         .unwrap();
     }
+    // The reloads flushed Docker's rules, and ours among them.
+    reach_all();
+}
+
+#[test]
+fn connections_survive_restarts_and_ports_yield_to_other_programs() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    let foreign = in_network(rig[2].namespace(), || TcpListener::bind("0.0.0.0:7000").unwrap());
+    let ports = format!(
+        "ports: [{{container: '{ECHO}', host: '7000', mode: ingress}}, \
+         {{container: '{ECHO}', host: '7001', mode: ingress, proxyProtocol: v1}}]"
+    );
+    cluster[1].apply(&idle_containers("web", &[2], &ports)).unwrap();
+    serve(&rig, 2, "shop-web-1", 1);
+    let connect = |address: SocketAddr| {
+        let connected = wait(&format!("a connection to {address}"), LIMIT, || {
+            in_network(client, || TcpStream::connect_timeout(&address, TIMEOUT))
+                .map_err(|error| error.to_string())
+        });
+        let stream = connected.unwrap();
+        stream.set_read_timeout(Some(PATIENCE * 4)).unwrap();
+        stream
+    };
+    let first_line = |stream: &TcpStream| BufReader::new(stream).lines().next().unwrap().unwrap();
+
+    // The other program keeps its port on node 2, whose replica still serves the other nodes.
+    wait_for_net_status(&cluster, 2, &format!("(PID {})", std::process::id()));
+    wait_for_text("port_taken", || {
+        cluster[1].ok(&["events", "--no-follow", "-o", "json"]).map_err(|error| error.to_string())
+    });
+    let _to_foreign = connect(socket_address(&rig, 2, 7000));
+    assert_eq!(foreign.accept().unwrap().1.ip().to_string(), rig.address_of(CLIENT));
+    let idle = connect(socket_address(&rig, 1, 7000));
+
+    let header = first_line(&connect(socket_address(&rig, 3, 7001)));
+    let addresses = format!("PROXY TCP4 {} {} ", rig.address_of(CLIENT), rig[3].address());
+    assert!(header.starts_with(&addresses), "{header}");
+
+    add_ipv6(&rig, client, &[3]);
+    let header = first_line(&connect("[fd77::3]:7001".parse().unwrap()));
+    assert!(header.starts_with("PROXY TCP6 fd77::9 fd77::3 "), "{header}");
+
+    // Each node restarts while a quarter of the data is in flight through nodes 1 and 2.
+    let stream = connect(socket_address(&rig, 1, 7000));
+    let mut sent = Sha256::new();
+    let received = thread::scope(|scope| {
+        let reader = scope.spawn(|| {
+            let (mut sum, mut buffer) = (Sha256::new(), vec![0; 1 << 16]);
+            while let length @ 1.. = (&stream).read(&mut buffer).unwrap() {
+                sum.update(&buffer[..length]);
+            }
+            sum.finalize()
+        });
+        let mut block: Vec<u8> = (0..1_000_000_u32).map(|index| (index % 251) as u8).collect();
+        for quarter in 0..4 {
+            if quarter > 0 {
+                cluster.node(quarter).stop().unwrap();
+                cluster.node(quarter).spawn().unwrap();
+            }
+            for megabyte in 0..smr_testkit::size(1_u64, 64) {
+                block[..8].copy_from_slice(&(megabyte * 4 + u64::from(quarter)).to_be_bytes());
+                sent.update(&block);
+                (&stream).write_all(&block).unwrap();
+            }
+            if quarter > 0 {
+                cluster.node(quarter).wait_ready().unwrap();
+            }
+        }
+        stream.shutdown(Shutdown::Write).unwrap();
+        reader.join().unwrap()
+    });
+    assert_eq!(received, sent.finalize());
+
+    pace(Duration::from_secs(smr_testkit::size(0, 120)));
+    writeln!(&idle, "still here").unwrap();
+    assert_eq!(first_line(&idle), "still here");
+
+    drop(foreign);
+    wait("node 2 to take over the port", LIMIT, || {
+        let stream = connect(socket_address(&rig, 2, 7000));
+        // The node checks that the port stays free by binding it briefly, which resets a client.
+        let echoed = writeln!(&stream, "echo").and_then(|()| (&stream).read_exact(&mut [0; 5]));
+        echoed.map_err(|error| error.to_string())
+    })
+    .unwrap();
 }

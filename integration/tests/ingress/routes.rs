@@ -124,64 +124,56 @@ fn open_websocket(client: &TlsClient, address: SocketAddr) -> io::Result<BufRead
     if is_upgraded { Ok(socket) } else { Err(io::Error::other(head.join("\n"))) }
 }
 
-mod long {
-    use super::*;
+#[test]
+fn the_web_example_works_as_its_readme_says() {
+    let Some(lab) = smr_integration::Lab::require() else { return };
+    lab.image("busybox").unwrap();
+    let node = smr_integration::Node::start(&lab, "").unwrap();
+    let example = fs::canonicalize("../examples/web").unwrap();
+    node.ok(&["apply", example.to_str().unwrap(), "--wait"]).unwrap();
+    let root = node.file("root.pem", &node.ok(&["cert", "root"]).unwrap()).unwrap();
+    for url in ["https://web.localhost", "http://www.web.localhost", "http://127.0.0.1:8092"] {
+        let page = lab.curl(&["--noproxy", "*", "--location", "--cacert", &root, url]).unwrap();
+        assert!(page.starts_with("Hello from web-site-"), "{url}: {page}");
+    }
+}
 
-    #[test]
-    fn the_web_example_works_as_its_readme_says() {
-        let Some(lab) = smr_integration::Lab::require() else { return };
-        lab.image("busybox").unwrap();
-        let node = smr_integration::Node::start(&lab, "").unwrap();
-        let example = fs::canonicalize("../examples/web").unwrap();
-        node.ok(&["apply", example.to_str().unwrap(), "--wait"]).unwrap();
-        let root = node.file("root.pem", &node.ok(&["cert", "root"]).unwrap()).unwrap();
-        for url in ["https://web.localhost", "http://www.web.localhost", "http://127.0.0.1:8092"] {
-            let page = lab.curl(&["--noproxy", "*", "--location", "--cacert", &root, url]).unwrap();
-            assert!(page.starts_with("Hello from web-site-"), "{url}: {page}");
+#[test]
+fn a_websocket_stays_open_while_other_replicas_are_replaced() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    // A rolling update waits for approval before it replaces the last of three replicas.
+    let chat = |nodes: &[u32], version: u32| {
+        let more =
+            format!("routes: [chat.test]\n  envs: [VERSION={version}]\n  update: {{canary: 2}}");
+        idle_containers("chat", nodes, &more)
+    };
+    let pid = |host: u32| rig[host].container_pid(&format!("shop-chat-{host}")).ok();
+    cluster[1].apply(&chat(&[1, 2, 3], 1)).unwrap();
+    let tls = TlsClient::trusting(&cluster);
+    let mut sockets = [1, 2, 3].map(|host| {
+        // Only this replica listens, so the proxy retries until it finds it.
+        echo_one_websocket(pid(host).unwrap());
+        let open =
+            || open_websocket(&tls, socket_address(&rig, 3, 443)).map_err(|it| it.to_string());
+        (host, pid(host), wait("a WebSocket", LIMIT, || in_network(client, open)).unwrap())
+    });
+
+    let file = cluster[1].file("chat.yaml", &chat(&[1, 2, 3], 2)).unwrap();
+    cluster[1].ok(&["apply", &file]).unwrap();
+    wait("two new replicas", LIMIT, || {
+        let is_replaced =
+            |(host, old, _): &&(u32, _, _)| pid(*host).is_some_and(|new| Some(new) != *old);
+        let (replaced, running) =
+            (sockets.iter().filter(is_replaced).count(), cluster.running("shop-chat-").unwrap());
+        if (replaced, running.len()) == (2, 3) {
+            Ok(())
+        } else {
+            Err(format!("{replaced} of {running:?}"))
         }
-    }
-
-    #[test]
-    fn a_websocket_stays_open_while_other_replicas_are_replaced() {
-        let Some((rig, client)) = rig_with_client() else { return };
-        let cluster = Cluster::form(&rig, "").unwrap();
-        // A rolling update waits for approval before it replaces the last of three replicas.
-        let chat = |nodes: &[u32], version: u32| {
-            let more = format!(
-                "routes: [chat.test]\n  envs: [VERSION={version}]\n  update: {{canary: 2}}"
-            );
-            idle_containers("chat", nodes, &more)
-        };
-        let pid = |host: u32| rig[host].container_pid(&format!("shop-chat-{host}")).ok();
-        cluster[1].apply(&chat(&[1, 2, 3], 1)).unwrap();
-        let tls = TlsClient::trusting(&cluster);
-        let mut sockets = [1, 2, 3].map(|host| {
-            // Only this replica listens, so the proxy retries until it finds it.
-            echo_one_websocket(pid(host).unwrap());
-            let open =
-                || open_websocket(&tls, socket_address(&rig, 3, 443)).map_err(|it| it.to_string());
-            (host, pid(host), wait("a WebSocket", LIMIT, || in_network(client, open)).unwrap())
-        });
-
-        let file = cluster[1].file("chat.yaml", &chat(&[1, 2, 3], 2)).unwrap();
-        cluster[1].ok(&["apply", &file]).unwrap();
-        wait("two new replicas", LIMIT, || {
-            let is_replaced =
-                |(host, old, _): &&(u32, _, _)| pid(*host).is_some_and(|new| Some(new) != *old);
-            let (replaced, running) = (
-                sockets.iter().filter(is_replaced).count(),
-                cluster.running("shop-chat-").unwrap(),
-            );
-            if (replaced, running.len()) == (2, 3) {
-                Ok(())
-            } else {
-                Err(format!("{replaced} of {running:?}"))
-            }
-        })
-        .unwrap();
-        let (kept, _, socket) =
-            sockets.iter_mut().find(|(host, old, _)| pid(*host) == *old).unwrap();
-        writeln!(socket.get_mut(), "still on host {kept}").unwrap();
-        assert_eq!(socket.lines().next().unwrap().unwrap(), format!("still on host {kept}"));
-    }
+    })
+    .unwrap();
+    let (kept, _, socket) = sockets.iter_mut().find(|(host, old, _)| pid(*host) == *old).unwrap();
+    writeln!(socket.get_mut(), "still on host {kept}").unwrap();
+    assert_eq!(socket.lines().next().unwrap().unwrap(), format!("still on host {kept}"));
 }

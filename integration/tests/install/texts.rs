@@ -71,54 +71,50 @@ fn cluster_mode(one: &Machine, two: &Machine) {
     one.ok("smrctl exec containers/example/example-web-1 -- ping -c 3 -W 3 cluster.example-web-2.private");
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn the_introduction_works_for_root() {
-        let Some(machine) = Machine::require() else { return };
-        image(&machine);
-        machine.ok(
+#[test]
+fn the_introduction_works_for_root() {
+    let Some(machine) = Machine::require() else { return };
+    image(&machine);
+    machine.ok(
         "cp smr-*-linux-amd64/smr smrmgr; chmod +x smrmgr; sudo mv smrmgr /usr/local/bin; sudo smrmgr install",
     );
-        introduction(&machine);
-    }
+    introduction(&machine);
+}
 
-    #[test]
-    fn the_cluster_mode_guide_works_for_root_and_for_the_docker_group() {
-        let (Some(one), Some(two)) = (Machine::require(), Machine::require()) else { return };
-        Machine::connect([&one, &two], HOSTS);
-        for machine in [&one, &two] {
-            image(machine);
-            machine.ok("./smr-*-linux-amd64/smrmgr install");
-        }
-        let before = two.state();
-        let one = one.for_user();
-        cluster_mode(&one, &two);
-
-        // A member must leave the cluster before uninstalling, and the refusal changes nothing.
-        let refused = two.run("smrmgr uninstall");
-        assert_eq!(refused.code, 1, "{refused:?}");
-        assert!(refused.stderr.contains("is still in a cluster with 1 other node"), "{refused:?}");
-        two.ok("smr status");
-        two.ok("smrmgr stop");
-        wait("the node to be known as stopped", Duration::from_secs(30), || {
-            let removed = one.run("smrctl node rm smr-node-2");
-            if removed.code == 0 { Ok(()) } else { Err(removed.stderr) }
-        })
-        .unwrap();
-        // Uninstalling keeps contexts that the user imported.
-        two.ok("smrctl context rm node-1.simplecontainer.io; smrmgr uninstall --force");
-        assert_eq!(two.state(), before.replace("smr\nsmrctl\nsmrmgr\n", ""));
-    }
-
-    #[test]
-    fn the_introduction_works_for_a_user_in_the_docker_group() {
-        let Some(machine) = Machine::require() else { return };
-        image(&machine);
+#[test]
+fn the_cluster_mode_guide_works_for_root_and_for_the_docker_group() {
+    let (Some(one), Some(two)) = (Machine::require(), Machine::require()) else { return };
+    Machine::connect([&one, &two], HOSTS);
+    for machine in [&one, &two] {
+        image(machine);
         machine.ok("./smr-*-linux-amd64/smrmgr install");
-        let machine = machine.for_user();
-        introduction(&machine);
-        assert!(machine.lab().dir().join("work/.smrctl/smr.toml").exists());
     }
+    let before = two.state();
+    let one = one.for_user();
+    cluster_mode(&one, &two);
+
+    // A member must leave the cluster before uninstalling, and the refusal changes nothing.
+    let refused = two.run("smrmgr uninstall");
+    assert_eq!(refused.code, 1, "{refused:?}");
+    assert!(refused.stderr.contains("is still in a cluster with 1 other node"), "{refused:?}");
+    two.ok("smr status");
+    two.ok("smrmgr stop");
+    wait("the node to be known as stopped", Duration::from_secs(30), || {
+        let removed = one.run("smrctl node rm smr-node-2");
+        if removed.code == 0 { Ok(()) } else { Err(removed.stderr) }
+    })
+    .unwrap();
+    // Uninstalling keeps contexts that the user imported.
+    two.ok("smrctl context rm node-1.simplecontainer.io; smrmgr uninstall --force");
+    assert_eq!(two.state(), before.replace("smr\nsmrctl\nsmrmgr\n", ""));
+}
+
+#[test]
+fn the_introduction_works_for_a_user_in_the_docker_group() {
+    let Some(machine) = Machine::require() else { return };
+    image(&machine);
+    machine.ok("./smr-*-linux-amd64/smrmgr install");
+    let machine = machine.for_user();
+    introduction(&machine);
+    assert!(machine.lab().dir().join("work/.smrctl/smr.toml").exists());
 }

@@ -21,32 +21,27 @@ fn the_client_fails_under_the_names_with_which_a_node_tries_a_binary() {
     }
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn the_client_sends_a_linux_binary_and_applies() {
-        let Some(laptop) = Laptop::require_with_client() else { return };
-        let mut hosts = [1, 2].map(|number| laptop.rent(number));
-        let first = "smrctl machine add a --host root@10.77.0.1";
-        for (flag, expected) in [
-            ("", "hint: add `--program smr-"),
-            ("--program /usr/local/bin/smrctl", "only the client"),
-        ] {
-            let (code, printed) = laptop.run(&format!("{first} {flag}"));
-            assert!(code == 1 && printed.contains(expected), "{printed}");
-            hosts[0].sh("! ls /usr/local/bin/smr && ! command -v docker").unwrap();
-        }
-        laptop.ok(&format!("{first} --program /opt/release"));
-        // The second host gets the binary of the first.
-        laptop.ok("smrctl machine add b --host root@10.77.0.2");
-        laptop.wait_for_nodes(&["a", "b"]);
-
-        for host in &hosts {
-            images::install_as(&host.engine(), "nginx", "nginx:latest", &|_| {}).unwrap();
-        }
-        laptop.write("web.yaml", WEB);
-        laptop.ok("smrctl apply web.yaml --wait");
-        laptop.until("smrctl ps | grep -c running", "2");
+#[test]
+fn the_client_sends_a_linux_binary_and_applies() {
+    let Some(laptop) = Laptop::require_with_client() else { return };
+    let mut hosts = [1, 2].map(|number| laptop.rent(number));
+    let first = "smrctl machine add a --host root@10.77.0.1";
+    for (flag, expected) in
+        [("", "hint: add `--program smr-"), ("--program /usr/local/bin/smrctl", "only the client")]
+    {
+        let (code, printed) = laptop.run(&format!("{first} {flag}"));
+        assert!(code == 1 && printed.contains(expected), "{printed}");
+        hosts[0].sh("! ls /usr/local/bin/smr && ! command -v docker").unwrap();
     }
+    laptop.ok(&format!("{first} --program /opt/release"));
+    // The second host gets the binary of the first.
+    laptop.ok("smrctl machine add b --host root@10.77.0.2");
+    laptop.wait_for_nodes(&["a", "b"]);
+
+    for host in &hosts {
+        images::install_as(&host.engine(), "nginx", "nginx:latest", &|_| {}).unwrap();
+    }
+    laptop.write("web.yaml", WEB);
+    laptop.ok("smrctl apply web.yaml --wait");
+    laptop.until("smrctl ps | grep -c running", "2");
 }

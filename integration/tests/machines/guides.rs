@@ -77,46 +77,40 @@ fn assert_spread(hosts: &mut [SystemContainer]) {
     }
 }
 
-mod long {
-    use super::*;
+#[test]
+fn two_servers_serve_https_as_the_manual_says() {
+    let Some(laptop) = Laptop::require() else { return };
+    let (readme, guide) = (Page::read("../README.md"), Page::read("../docs/first-application.md"));
+    let mut hosts = [1, 2].map(|number| laptop.rent(number));
+    let launch = |program: &str| {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net=/proc/{}/ns/net", laptop.system.namespace()));
+        command.args(["setpriv", "--pdeathsig", "KILL", program]);
+        command
+    };
+    let Some(pebble) = start_pebble(&laptop, &launch, &mut hosts) else { return };
 
-    #[test]
-    fn two_servers_serve_https_as_the_manual_says() {
-        let Some(laptop) = Laptop::require() else { return };
-        let (readme, guide) =
-            (Page::read("../README.md"), Page::read("../docs/first-application.md"));
-        let mut hosts = [1, 2].map(|number| laptop.rent(number));
-        let launch = |program: &str| {
-            let mut command = Command::new("nsenter");
-            command.arg(format!("--net=/proc/{}/ns/net", laptop.system.namespace()));
-            command.args(["setpriv", "--pdeathsig", "KILL", program]);
-            command
-        };
-        let Some(pebble) = start_pebble(&laptop, &launch, &mut hosts) else { return };
-
-        assert_eq!(readme.machines, guide.machines);
-        laptop.ok(&readme.machines);
-        laptop.wait_for_nodes(&["node-1", "node-2"]);
-        for host in &hosts {
-            for (recipe, image) in IMAGES {
-                images::install_as(&host.engine(), recipe, image, &|_| {}).unwrap();
-            }
+    assert_eq!(readme.machines, guide.machines);
+    laptop.ok(&readme.machines);
+    laptop.wait_for_nodes(&["node-1", "node-2"]);
+    for host in &hosts {
+        for (recipe, image) in IMAGES {
+            images::install_as(&host.engine(), recipe, image, &|_| {}).unwrap();
         }
-        laptop
-            .ok(&format!("smrctl acme set --directory {} --ca-file acme.pem", pebble.directory()));
+    }
+    laptop.ok(&format!("smrctl acme set --directory {} --ca-file acme.pem", pebble.directory()));
 
-        let (removal, steps) = guide.blocks.split_last().unwrap();
-        let checked = steps.iter().filter(|block| run(&laptop, block)).count();
-        assert_eq!(checked, 4, "the first release, the database, the update and the rollback");
-        assert_spread(&mut hosts);
-        run(&laptop, removal);
+    let (removal, steps) = guide.blocks.split_last().unwrap();
+    let checked = steps.iter().filter(|block| run(&laptop, block)).count();
+    assert_eq!(checked, 4, "the first release, the database, the update and the rollback");
+    assert_spread(&mut hosts);
+    run(&laptop, removal);
 
-        let (application, others) = readme.blocks.split_first().unwrap();
-        let printed = laptop.ok(application);
-        assert!(printed.ends_with("it works\n"), "{printed}");
-        assert_spread(&mut hosts);
-        for block in others {
-            run(&laptop, block);
-        }
+    let (application, others) = readme.blocks.split_first().unwrap();
+    let printed = laptop.ok(application);
+    assert!(printed.ends_with("it works\n"), "{printed}");
+    assert_spread(&mut hosts);
+    for block in others {
+        run(&laptop, block);
     }
 }

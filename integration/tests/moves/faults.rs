@@ -31,14 +31,15 @@ enum Phase {
     Switching,
 }
 
-fn survives(victim: Victim, faults: &[Fault]) -> Result<()> {
+/// Injects each fault in its phase, or at full size in every phase.
+fn survives(victim: Victim, faults: &[(Fault, Phase)]) -> Result<()> {
     let Some(rig) = Rig::require(3) else { return Ok(()) };
     let mut cluster = Cluster::form(&rig, "")?;
     cluster.wait_voters(3)?;
     let database = Postgres::start(&rig, &cluster[1], "")?;
-    let cases = faults.iter().flat_map(|it| {
-        [Phase::Copying, Phase::LastPass, Phase::Switching].map(|phase| (*it, phase))
-    });
+    let phases = [Phase::Copying, Phase::LastPass, Phase::Switching];
+    let all = faults.iter().flat_map(|(fault, _)| phases.map(|phase| (*fault, phase)));
+    let cases = smr_testkit::size(faults.to_vec(), all.collect());
     database.under_load(|| {
         for (fault, phase) in cases {
             let (from, leader) = (hosts_of(&rig, "shop-db-1")[0], cluster.leader(1)?);
@@ -107,21 +108,34 @@ fn survives(victim: Victim, faults: &[Fault]) -> Result<()> {
     })
 }
 
-mod long {
-    use super::*;
+#[test]
+fn a_move_survives_faults_of_its_source() -> Result<()> {
+    survives(
+        Victim::Source,
+        &[
+            (Fault::Kill, Phase::Switching),
+            (Fault::KillEngine, Phase::Copying),
+            (Fault::Partition, Phase::LastPass),
+        ],
+    )
+}
 
-    #[test]
-    fn a_move_survives_faults_of_its_source() -> Result<()> {
-        survives(Victim::Source, &[Fault::Kill, Fault::KillEngine, Fault::Partition])
-    }
+#[test]
+fn a_move_survives_faults_of_its_target() -> Result<()> {
+    survives(
+        Victim::Target,
+        &[
+            (Fault::Kill, Phase::Copying),
+            (Fault::KillEngine, Phase::LastPass),
+            (Fault::Partition, Phase::Switching),
+        ],
+    )
+}
 
-    #[test]
-    fn a_move_survives_faults_of_its_target() -> Result<()> {
-        survives(Victim::Target, &[Fault::Kill, Fault::KillEngine, Fault::Partition])
-    }
-
-    #[test]
-    fn a_move_survives_faults_of_the_leader() -> Result<()> {
-        survives(Victim::Leader, &[Fault::Kill, Fault::Partition])
-    }
+#[test]
+fn a_move_survives_faults_of_the_leader() -> Result<()> {
+    survives(
+        Victim::Leader,
+        &[(Fault::Kill, Phase::LastPass), (Fault::Partition, Phase::Switching)],
+    )
 }

@@ -10,103 +10,125 @@ use super::{
     wait_output,
 };
 
-mod long {
+#[test]
+fn after_a_power_cut_the_standby_has_its_moment_and_the_old_data_is_kept() -> Result<()> {
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    crate::workers::join(&mut cluster, 1)?;
+    let fields =
+        "standby: {node: n3, every: 1h}\n  placement: {constraints: [node.role == worker]}";
+    let database = Postgres::start(&rig, &cluster[1], fields)?;
+    wait_copies(&cluster[1], &["n3 standby"])?;
+    let copied = database.under_load(|| {
+        let mut copied = 0;
+        for _ in 0..2 {
+            copied = database.acknowledged.load(Relaxed);
+            cluster[1].ok(&["job", "run", "shop/db/volume.standby", "--wait"])?;
+        }
+        Ok(copied)
+    })?;
+    database.sql("insert into t values (1000000)")?;
+    assert!(refusal(&cluster[1], "volume failover shop/db --yes")?.contains("n2 is up"));
+    cluster.node(2).kill()?;
+    rig[2].power_off()?;
+    wait_output(&cluster[1], &["node", "ls"], "down", true)?;
+    let question = refusal(&cluster[1], "volume failover shop/db")?;
+    assert!(
+        question.contains("may still run and accept writes")
+            && question.contains("lose all writes after 20"),
+        "{question}"
+    );
+    operate(&cluster[1], "failover", "shop/db", &["--yes"])?;
+    assert!(copied > 0 && database.sql("select count(*) from t where n = 1000000")? == "0");
+    database.assert_rows(copied)?;
+
+    // The node returns while there is no manager to tell it about the failover.
+    cluster.node(1).kill()?;
+    rig[2].start_dockerd()?;
+    cluster.node(2).spawn()?;
+    let is_waiting = || cluster[2].log().contains("may have gone to another node");
+    wait("the fence", LIMIT, || is_waiting().then_some(()).ok_or_else(|| cluster[2].log()))?;
+    assert_eq!(hosts_of(&rig, "shop-db-1"), [3]);
+    cluster.node(1).restart()?;
+    cluster.wait_ready_of(&[1], &[1, 2, 3])?;
+    assert_eq!(copies(&cluster[1])?, ["n2 diverged"]);
+    assert!(directory(&rig[2], "data")?.join("PG_VERSION").exists());
+    assert!(refusal(&cluster[1], "volume move shop/db n2")?.contains("never overwritten"));
+    cluster[1].ok(&["volume", "discard", "data", "n2", "--yes", "--wait"])?;
+    wait_copies(&cluster[1], &["n2 standby"])?;
+    operate(&cluster[1], "move", "shop/db", &["n2"])?;
+    database.assert_rows(copied)?;
+    wait_copies(&cluster[1], &["n3 standby"])
+}
+
+#[test]
+fn a_partitioned_node_stops_before_its_standby_takes_over() -> Result<()> {
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    let cluster = Cluster::form(&rig, "")?;
+    cluster.wait_voters(3)?;
+    let definition = files("files", "data", "standby: {node: n2, every: 10s, failoverAfter: 1m}");
+    let applied =
+        cluster[1].smrctl(&["apply", &cluster[1].file("files.yaml", &definition)?, "--wait"])?;
+    assert!(applied.code == 0 && applied.stderr.contains("without a quorum"), "{applied:?}");
+    sh(&cluster[1], "shop/shop-files-1", "echo copied > /data/file")?;
+    wait("an update", LIMIT, || {
+        let copy = directory(&rig[2], "data").and_then(|it| Ok(std::fs::read(it.join("file"))?));
+        copy.map(drop).map_err(|it| it.to_string())
+    })?;
+    wait_copies(&cluster[1], &["n2 standby"])?;
+    rig.cut(1)?;
+    wait("the failover", LIMIT, || match hosts_of(&rig, "shop-files-1") {
+        hosts if hosts.contains(&2) => Ok(hosts),
+        hosts => Err(format!("{hosts:?}")),
+    })
+    .map(|hosts| assert_eq!(hosts, [2]))?;
+    assert_eq!(
+        sh(&cluster[2], "shop/shop-files-1", "cat /data/file; echo later > /data/file")?,
+        "copied\n"
+    );
+    rig.join(1)?;
+    cluster.wait_ready()?;
+    assert_eq!(hosts_of(&rig, "shop-files-1"), [2]);
+    wait_copies(&cluster[2], &["n1 diverged", "n3 standby"])?;
+
+    // The old copy is the last resort when the new node is lost too.
+    rig.cut(2)?;
+    wait_output(&cluster[1], &["node", "ls"], "down", true)?;
+    cluster[1].ok(&["volume", "place", "data", "n1"])?;
+    wait("the old copy", LIMIT, || {
+        sh(&cluster[1], "shop/shop-files-1", "grep copied /data/file").map_err(|it| it.to_string())
+    })?;
+    Ok(())
+}
+
+mod from_6f08f85 {
+    use smr_integration::{released_binary, smr_binary};
+
     use super::*;
 
     #[test]
-    fn after_a_power_cut_the_standby_has_its_moment_and_the_old_data_is_kept() -> Result<()> {
+    fn a_standby_of_the_release_takes_over_after_an_upgrade() -> Result<()> {
         let Some(rig) = Rig::require(3) else { return Ok(()) };
-        let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
-        crate::workers::join(&mut cluster, 1)?;
-        let fields =
-            "standby: {node: n3, every: 1h}\n  placement: {constraints: [node.role == worker]}";
-        let database = Postgres::start(&rig, &cluster[1], fields)?;
-        wait_copies(&cluster[1], &["n3 standby"])?;
-        let copied = database.under_load(|| {
-            let mut copied = 0;
-            for _ in 0..2 {
-                copied = database.acknowledged.load(Relaxed);
-                cluster[1].ok(&["job", "run", "shop/db/volume.standby", "--wait"])?;
-            }
-            Ok(copied)
-        })?;
-        database.sql("insert into t values (1000000)")?;
-        assert!(refusal(&cluster[1], "volume failover shop/db --yes")?.contains("n2 is up"));
-        cluster.node(2).kill()?;
-        rig[2].power_off()?;
-        wait_output(&cluster[1], &["node", "ls"], "down", true)?;
-        let question = refusal(&cluster[1], "volume failover shop/db")?;
-        assert!(
-            question.contains("may still run and accept writes")
-                && question.contains("lose all writes after 20"),
-            "{question}"
-        );
-        operate(&cluster[1], "failover", "shop/db", &["--yes"])?;
-        assert!(copied > 0 && database.sql("select count(*) from t where n = 1000000")? == "0");
-        database.assert_rows(copied)?;
-
-        // The node returns while there is no manager to tell it about the failover.
-        cluster.node(1).kill()?;
-        rig[2].start_dockerd()?;
-        cluster.node(2).spawn()?;
-        let is_waiting = || cluster[2].log().contains("may have gone to another node");
-        wait("the fence", LIMIT, || is_waiting().then_some(()).ok_or_else(|| cluster[2].log()))?;
-        assert_eq!(hosts_of(&rig, "shop-db-1"), [3]);
-        cluster.node(1).restart()?;
-        cluster.wait_ready_of(&[1], &[1, 2, 3])?;
-        assert_eq!(copies(&cluster[1])?, ["n2 diverged"]);
-        assert!(directory(&rig[2], "data")?.join("PG_VERSION").exists());
-        assert!(refusal(&cluster[1], "volume move shop/db n2")?.contains("never overwritten"));
-        cluster[1].ok(&["volume", "discard", "data", "n2", "--yes", "--wait"])?;
-        wait_copies(&cluster[1], &["n2 standby"])?;
-        operate(&cluster[1], "move", "shop/db", &["n2"])?;
-        database.assert_rows(copied)?;
-        wait_copies(&cluster[1], &["n3 standby"])
-    }
-
-    #[test]
-    fn a_partitioned_node_stops_before_its_standby_takes_over() -> Result<()> {
-        let Some(rig) = Rig::require(3) else { return Ok(()) };
-        let cluster = Cluster::form(&rig, "")?;
+        let mut cluster = Cluster::prepare_binary(&rig, &released_binary("6f08f85")?, "")?;
+        cluster.bootstrap()?;
+        (2..=3).try_for_each(|host| cluster.node(host).restart())?;
         cluster.wait_voters(3)?;
-        let definition =
-            files("files", "data", "standby: {node: n2, every: 10s, failoverAfter: 1m}");
-        let applied = cluster[1].smrctl(&[
-            "apply",
-            &cluster[1].file("files.yaml", &definition)?,
-            "--wait",
-        ])?;
-        assert!(applied.code == 0 && applied.stderr.contains("without a quorum"), "{applied:?}");
-        sh(&cluster[1], "shop/shop-files-1", "echo copied > /data/file")?;
-        wait("an update", LIMIT, || {
-            let copy =
-                directory(&rig[2], "data").and_then(|it| Ok(std::fs::read(it.join("file"))?));
-            copy.map(drop).map_err(|it| it.to_string())
-        })?;
+        cluster[3].apply(&files("files", "data", "standby: {node: n2, every: 1h}"))?;
         wait_copies(&cluster[1], &["n2 standby"])?;
-        rig.cut(1)?;
-        wait("the failover", LIMIT, || match hosts_of(&rig, "shop-files-1") {
-            hosts if hosts.contains(&2) => Ok(hosts),
-            hosts => Err(format!("{hosts:?}")),
-        })
-        .map(|hosts| assert_eq!(hosts, [2]))?;
-        assert_eq!(
-            sh(&cluster[2], "shop/shop-files-1", "cat /data/file; echo later > /data/file")?,
-            "copied\n"
-        );
-        rig.join(1)?;
-        cluster.wait_ready()?;
-        assert_eq!(hosts_of(&rig, "shop-files-1"), [2]);
-        wait_copies(&cluster[2], &["n1 diverged", "n3 standby"])?;
-
-        // The old copy is the last resort when the new node is lost too.
-        rig.cut(2)?;
+        sh(&cluster[1], "shop/shop-files-1", "echo released > /data/file")?;
+        cluster[1].ok(&["job", "run", "shop/files/volume.standby", "--wait"])?;
+        for host in 1..=2 {
+            cluster.node(host).stop()?;
+            cluster.node(host).install_private_binary(&smr_binary()?)?;
+            cluster.node(host).restart()?;
+            cluster.wait_ready()?;
+        }
+        cluster.node(3).kill()?;
+        rig[3].power_off()?;
         wait_output(&cluster[1], &["node", "ls"], "down", true)?;
-        cluster[1].ok(&["volume", "place", "data", "n1"])?;
-        wait("the old copy", LIMIT, || {
-            sh(&cluster[1], "shop/shop-files-1", "grep copied /data/file")
-                .map_err(|it| it.to_string())
-        })?;
+        operate(&cluster[1], "failover", "shop/files", &["--yes"])?;
+        assert_eq!(hosts_of(&rig, "shop-files-1"), [2]);
+        assert_eq!(sh(&cluster[1], "shop/shop-files-1", "cat /data/file")?, "released\n");
         Ok(())
     }
 }

@@ -18,13 +18,8 @@ impl Nix {
     /// Creates an evaluator. If Nix is missing, prints the reason and returns `None`, or panics
     /// with `SMR_LAB=required`.
     pub(crate) fn require() -> Option<Self> {
-        if on_path(PROGRAM) {
-            return Some(Self { folder: tempfile::tempdir().unwrap() });
-        }
-        let reason = format!("Nix files need `{PROGRAM}`; see CONTRIBUTING.md");
-        assert!(std::env::var_os("SMR_LAB").is_none_or(|it| it != "required"), "{reason}");
-        eprintln!("skipped: {reason}");
-        None
+        smr_testkit::require_programs(&[PROGRAM])
+            .then(|| Self { folder: tempfile::tempdir().unwrap() })
     }
 
     pub(crate) fn parse(&self, file: &Path) -> Output {
@@ -60,11 +55,6 @@ impl Nix {
         command.env("NIX_REMOTE", "local").env_remove("NIX_PATH");
         command.args(["--option", "build-users-group", ""]).output().unwrap()
     }
-}
-
-pub(crate) fn on_path(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join(program).exists())
 }
 
 /// Lists all files under a directory that have this suffix.

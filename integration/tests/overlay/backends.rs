@@ -141,66 +141,59 @@ fn wait_problem(cluster: &Cluster<'_>, begin: &str) -> String {
     .unwrap()
 }
 
-mod long {
-    use super::*;
+#[test]
+fn containers_talk_through_the_kernels_vxlan() {
+    check(&Plain { name: "vxlan", mtu: 1430, outer: (17, Some(8472)) });
+}
 
-    #[test]
-    fn containers_talk_through_the_kernels_vxlan() {
-        check(&Plain { name: "vxlan", mtu: 1430, outer: (17, Some(8472)) });
+#[test]
+fn containers_of_hosts_on_one_link_talk_without_a_device() {
+    check(&Plain { name: "host-gw", mtu: 1500, outer: (6, None) });
+}
+
+#[test]
+fn an_unusable_backend_is_explained_once() {
+    let Some(rig) = Rig::require(2) else { return };
+    let mut cluster = Cluster::form(&rig, "[overlay]\nbackend = \"wireguard\"\n").unwrap();
+    wait_mesh(&cluster, 2);
+    for (backend, word) in [("vxlan", "`vxlan`"), ("none", "`host-gw`")] {
+        start_with(&mut cluster, backend);
+        let text = wait_problem(&cluster, "the cluster network is `10.10.0.0/16`");
+        let expected = format!(
+            "backend `wireguard` or `wireguard-kernel`, but this node is configured with `10.10.0.0/16`, /24, {word}"
+        );
+        assert!(text.contains(&expected), "{text}");
+        assert_eq!(status(&cluster, 2)["carries"], false);
     }
-
-    #[test]
-    fn containers_of_hosts_on_one_link_talk_without_a_device() {
-        check(&Plain { name: "host-gw", mtu: 1500, outer: (6, None) });
-    }
-
-    #[test]
-    fn an_unusable_backend_is_explained_once() {
-        let Some(rig) = Rig::require(2) else { return };
-        let mut cluster = Cluster::form(&rig, "[overlay]\nbackend = \"wireguard\"\n").unwrap();
+    start_with(&mut cluster, "wireguard-kernel");
+    let has = run(&rig, 2, "ip link add wgtest type wireguard 2>&1 && ip link del wgtest || true");
+    if has.is_empty() {
         wait_mesh(&cluster, 2);
-        for (backend, word) in [("vxlan", "`vxlan`"), ("none", "`host-gw`")] {
-            start_with(&mut cluster, backend);
-            let text = wait_problem(&cluster, "the cluster network is `10.10.0.0/16`");
-            let expected = format!(
-                "backend `wireguard` or `wireguard-kernel`, but this node is configured with `10.10.0.0/16`, /24, {word}"
-            );
-            assert!(text.contains(&expected), "{text}");
-            assert_eq!(status(&cluster, 2)["carries"], false);
-        }
-        start_with(&mut cluster, "wireguard-kernel");
-        let has =
-            run(&rig, 2, "ip link add wgtest type wireguard 2>&1 && ip link del wgtest || true");
-        if has.is_empty() {
-            wait_mesh(&cluster, 2);
-        } else {
-            let text = wait_problem(
-                &cluster,
-                "this kernel does not support WireGuard: set `overlay.backend",
-            );
-            assert!(
-                text.ends_with("containers on this node cannot reach containers on other nodes"),
-                "{text}"
-            );
-            let reported = cluster[2].ok(&["net", "status"]).unwrap();
-            assert!(reported.contains("wireguard-kernel, not forwarding packets"), "{reported}");
-        }
-        // Switch to the other backend, keeping the key and subnet.
-        start_with(&mut cluster, "wireguard");
-        wait_mesh(&cluster, 2);
-        assert_eq!(status(&cluster, 2)["problems"], Value::Array(vec![]));
-
-        // Setup that another program blocked is retried once that program is gone.
-        cluster.node(2).stop().unwrap();
-        let taken = inside(rig[2].namespace(), || UdpSocket::bind("0.0.0.0:51820")).join().unwrap();
-        cluster.node(2).restart().unwrap();
-        let text = wait_problem(&cluster, "cannot listen on UDP port `51820`");
+    } else {
+        let text =
+            wait_problem(&cluster, "this kernel does not support WireGuard: set `overlay.backend");
         assert!(
             text.ends_with("containers on this node cannot reach containers on other nodes"),
             "{text}"
         );
-        drop(taken);
-        wait_mesh(&cluster, 2);
-        assert_eq!(status(&cluster, 2)["problems"], Value::Array(vec![]));
+        let reported = cluster[2].ok(&["net", "status"]).unwrap();
+        assert!(reported.contains("wireguard-kernel, not forwarding packets"), "{reported}");
     }
+    // Switch to the other backend, keeping the key and subnet.
+    start_with(&mut cluster, "wireguard");
+    wait_mesh(&cluster, 2);
+    assert_eq!(status(&cluster, 2)["problems"], Value::Array(vec![]));
+
+    // Setup that another program blocked is retried once that program is gone.
+    cluster.node(2).stop().unwrap();
+    let taken = inside(rig[2].namespace(), || UdpSocket::bind("0.0.0.0:51820")).join().unwrap();
+    cluster.node(2).restart().unwrap();
+    let text = wait_problem(&cluster, "cannot listen on UDP port `51820`");
+    assert!(
+        text.ends_with("containers on this node cannot reach containers on other nodes"),
+        "{text}"
+    );
+    drop(taken);
+    wait_mesh(&cluster, 2);
+    assert_eq!(status(&cluster, 2)["problems"], Value::Array(vec![]));
 }

@@ -122,69 +122,65 @@ fn signal(pid: u32, name: &str) {
     assert!(sent.unwrap().success());
 }
 
-mod long {
-    use super::*;
+#[test]
+fn keys_rotate_during_an_open_stream() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = form(&rig);
+    // Use unmanaged containers, which are not rescheduled while a node is down.
+    let ends = [1, 2, 3].map(|host| probe(&rig, host));
+    let process = |host| pid(&rig, host, "probe");
+    let mut lines = Lines::start(process(1), process(2), ends[1]);
+    let pinger = Pinger::start(process(3), ends[0]);
+    pinger.back(Instant::now());
 
-    #[test]
-    fn keys_rotate_during_an_open_stream() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = form(&rig);
-        // Use unmanaged containers, which are not rescheduled while a node is down.
-        let ends = [1, 2, 3].map(|host| probe(&rig, host));
-        let process = |host| pid(&rig, host, "probe");
-        let mut lines = Lines::start(process(1), process(2), ends[1]);
-        let pinger = Pinger::start(process(3), ends[0]);
-        pinger.back(Instant::now());
-
-        // All at once.
-        let (before, begun) = (keys(&cluster), Instant::now());
-        lines.pause();
-        let reported = cluster[1].ok(&["net", "rotate-key", "--all"]).unwrap();
-        assert_eq!(reported.lines().count(), 3, "{reported}");
-        for host in 1..=3 {
-            wait_changed(&cluster, host, &before[&host]);
-        }
-        let (pause, silence) = (lines.pause(), pinger.longest(begun));
-        eprintln!("all three keys changed: longest pause {pause:?}, of echoes {silence:?}");
-        assert!(pause.max(silence) <= time_allowance(UNNOTICED), "{pause:?} {silence:?}");
-        let events = cluster[3].ok(&["events", "--past"]).unwrap();
-        assert!(events.matches("key_rotated").count() >= 3, "{events}");
-        let text = cluster[1].ok(&["net", "status"]).unwrap();
-        assert!(text.contains(" old, next rotation in "), "{text}");
-
-        // Kill either the rotating node or one of its peers at various moments.
-        for (round, delay) in [0, 5, 15, 40, 100, 300, 1000, 2100].into_iter().enumerate() {
-            let former = key(&cluster, 2);
-            cluster[1].ok(&["net", "rotate-key", "n2"]).unwrap();
-            smr_integration::pace(Duration::from_millis(delay));
-            let killed = if round % 4 == 3 { 1 } else { 2 };
-            cluster.node(killed).kill().unwrap();
-            cluster.node(killed).restart().unwrap();
-            wait_changed(&cluster, 2, &former);
-            eprintln!("n{killed} killed {delay} ms after: longest pause {:?}", lines.pause());
-        }
-
-        // A rotation waits for a peer that is alive but unresponsive, but not for one that is down.
-        let former = key(&cluster, 2);
-        let third = cluster.node(3).pid();
-        signal(third, "STOP");
-        cluster[1].ok(&["net", "rotate-key", "n2"]).unwrap();
-        wait_changed(&cluster, 2, &former);
-        signal(third, "CONT");
-        cluster.wait_ready().unwrap();
-        pinger.back(Instant::now());
-        lines.pause();
-
-        // A key is rotated automatically once it is old enough.
-        let former = key(&cluster, 3);
-        cluster.node(3).stop().unwrap();
-        let file = File::options().append(true).open(cluster[3].data_dir().join("overlay.key"));
-        let old = SystemTime::now() - Duration::from_secs(40 * 86_400);
-        file.unwrap().set_modified(old).unwrap();
-        cluster.node(3).restart().unwrap();
-        wait_changed(&cluster, 3, &former);
-        lines.pause();
-        pinger.back(Instant::now());
-        lines.end();
+    // All at once.
+    let (before, begun) = (keys(&cluster), Instant::now());
+    lines.pause();
+    let reported = cluster[1].ok(&["net", "rotate-key", "--all"]).unwrap();
+    assert_eq!(reported.lines().count(), 3, "{reported}");
+    for host in 1..=3 {
+        wait_changed(&cluster, host, &before[&host]);
     }
+    let (pause, silence) = (lines.pause(), pinger.longest(begun));
+    eprintln!("all three keys changed: longest pause {pause:?}, of echoes {silence:?}");
+    assert!(pause.max(silence) <= time_allowance(UNNOTICED), "{pause:?} {silence:?}");
+    let events = cluster[3].ok(&["events", "--past"]).unwrap();
+    assert!(events.matches("key_rotated").count() >= 3, "{events}");
+    let text = cluster[1].ok(&["net", "status"]).unwrap();
+    assert!(text.contains(" old, next rotation in "), "{text}");
+
+    // Kill either the rotating node or one of its peers at various moments.
+    for (round, delay) in [0, 5, 15, 40, 100, 300, 1000, 2100].into_iter().enumerate() {
+        let former = key(&cluster, 2);
+        cluster[1].ok(&["net", "rotate-key", "n2"]).unwrap();
+        smr_integration::pace(Duration::from_millis(delay));
+        let killed = if round % 4 == 3 { 1 } else { 2 };
+        cluster.node(killed).kill().unwrap();
+        cluster.node(killed).restart().unwrap();
+        wait_changed(&cluster, 2, &former);
+        eprintln!("n{killed} killed {delay} ms after: longest pause {:?}", lines.pause());
+    }
+
+    // A rotation waits for a peer that is alive but unresponsive, but not for one that is down.
+    let former = key(&cluster, 2);
+    let third = cluster.node(3).pid();
+    signal(third, "STOP");
+    cluster[1].ok(&["net", "rotate-key", "n2"]).unwrap();
+    wait_changed(&cluster, 2, &former);
+    signal(third, "CONT");
+    cluster.wait_ready().unwrap();
+    pinger.back(Instant::now());
+    lines.pause();
+
+    // A key is rotated automatically once it is old enough.
+    let former = key(&cluster, 3);
+    cluster.node(3).stop().unwrap();
+    let file = File::options().append(true).open(cluster[3].data_dir().join("overlay.key"));
+    let old = SystemTime::now() - Duration::from_secs(40 * 86_400);
+    file.unwrap().set_modified(old).unwrap();
+    cluster.node(3).restart().unwrap();
+    wait_changed(&cluster, 3, &former);
+    lines.pause();
+    pinger.back(Instant::now());
+    lines.end();
 }

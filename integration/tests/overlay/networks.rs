@@ -253,103 +253,93 @@ fn invalid_networks_are_explained() {
     cluster.node(2).stop().unwrap();
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn user_defined_networks_span_hosts_and_are_isolated() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        wait_mesh(&cluster, 3);
-        let definitions = [
-            network("back", ""),
-            network("front", ", ipv4AddressPool: 10.10.192.0/20"),
-            web("back", "1, 2", "{group: shop, name: back}"),
-            web("front", "2, 3", "{group: shop, name: front}"),
-            web("web", "1, 2", "{group: internal, name: cluster}"),
-            web("plain", "1", ""),
-            web("both", "2", "{group: internal, name: cluster}, {group: shop, name: back}"),
-        ];
-        cluster[1].apply(&definitions.concat()).unwrap();
-        let objects = [
-            ("back", 2, "back"),
-            ("front", 2, "front"),
-            ("web", 2, "cluster"),
-            ("plain", 1, "bridge"),
-        ];
-        let all = inhabitants(&rig, &cluster, &objects);
-        for one in all.iter().filter(|it| matches!(it.network, "back" | "front")) {
-            assert_eq!(address(&rig, one.host, &one.name), one.address, "on no other network");
-        }
-        check_names(&rig, &all);
-        check_reach(&rig, &all);
-
-        check_member_of_two(&rig, &all);
-
-        // Only hosts that need the network get a subnet, from its pool if it has one.
-        let back = subnets(&cluster, "back");
-        assert_eq!(back.keys().collect::<Vec<_>>(), ["n1", "n2"]);
-        let front = subnets(&cluster, "front");
-        assert_eq!(front.keys().collect::<Vec<_>>(), ["n2", "n3"]);
-        assert!(
-            front
-                .values()
-                .all(|subnet| subnet.starts_with("10.10.19") || subnet.starts_with("10.10.20")),
-            "{front:?}"
-        );
-        let reported = cluster[1].ok(&["net", "status"]).unwrap();
-        assert!(reported.contains("smr0-back") && reported.contains(&back["n1"]), "{reported}");
-
-        // Outbound connectivity and the MTU are the same as on `cluster`.
-        let (host, name) =
-            all.iter().find(|it| it.network == "back").map(|it| (it.host, &it.name)).unwrap();
-        eventually(&rig, host, name, "ping -c1 -W2 10.77.0.3");
-        let mtu = eventually(&rig, host, name, "cat /sys/class/net/eth0/mtu");
-        assert_eq!(mtu.trim(), status(&cluster, host)["mtu"].to_string());
-
-        // A restarted node keeps its networks.
-        let id = |host: u32, name: &str| engine_network(&rig, host, name).unwrap()["Id"].clone();
-        let before = [id(2, "back"), id(2, "front")];
-        cluster.node(2).kill().unwrap();
-        cluster.wait_ready_of(&[1, 3], &[1, 3]).unwrap();
-        cluster.node(2).restart().unwrap();
-        cluster.wait_ready().unwrap();
-        let all = inhabitants(&rig, &cluster, &objects);
-        check_names(&rig, &all);
-        check_reach(&rig, &all);
-        check_member_of_two(&rig, &all);
-        assert_eq!([id(2, "back"), id(2, "front")], before, "the same networks on the engine");
-        assert_eq!(subnets(&cluster, "back"), back);
-        assert_eq!(subnets(&cluster, "front"), front);
-
-        // A network in use cannot be removed; an unused one leaves nothing behind.
-        let refused = cluster[1].smrctl(&["remove", "network/shop/back"]).unwrap();
-        assert!(refused.code != 0 && refused.stderr.contains("is used by"), "{refused:?}");
-        cluster[1]
-            .ok(&["remove", "containers/shop/back", "containers/shop/both", "--wait"])
-            .unwrap();
-        cluster[1].ok(&["remove", "network/shop/back"]).unwrap();
-        wait_gone(&rig, &cluster, "back", &[1, 2, 3]);
-        assert_eq!(subnets(&cluster, "front"), front, "the other network is as it was");
-
-        // A purged host keeps nothing of a network that still exists for others.
-        cluster[1].ok(&["remove", "containers/shop/front", "--wait"]).unwrap();
-        cluster.node(3).stop().unwrap();
-        assert!(engine_network(&rig, 3, "front").is_some());
-        cluster[3].purge().unwrap();
-        let left = run(&rig, 3, "ip -o link; ip route; nft list ruleset; iptables-save");
-        assert!(!left.contains("smr0") && !left.contains("10.10."), "{left}");
-        assert_eq!(engine_network(&rig, 3, "front"), None);
-        assert!(engine_network(&rig, 2, "front").is_some());
+#[test]
+fn user_defined_networks_span_hosts_and_are_isolated() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    wait_mesh(&cluster, 3);
+    let definitions = [
+        network("back", ""),
+        network("front", ", ipv4AddressPool: 10.10.192.0/20"),
+        web("back", "1, 2", "{group: shop, name: back}"),
+        web("front", "2, 3", "{group: shop, name: front}"),
+        web("web", "1, 2", "{group: internal, name: cluster}"),
+        web("plain", "1", ""),
+        web("both", "2", "{group: internal, name: cluster}, {group: shop, name: back}"),
+    ];
+    cluster[1].apply(&definitions.concat()).unwrap();
+    let objects =
+        [("back", 2, "back"), ("front", 2, "front"), ("web", 2, "cluster"), ("plain", 1, "bridge")];
+    let all = inhabitants(&rig, &cluster, &objects);
+    for one in all.iter().filter(|it| matches!(it.network, "back" | "front")) {
+        assert_eq!(address(&rig, one.host, &one.name), one.address, "on no other network");
     }
+    check_names(&rig, &all);
+    check_reach(&rig, &all);
 
-    #[test]
-    fn a_user_defined_network_spans_hosts_by_vxlan() {
-        check_plain("vxlan");
-    }
+    check_member_of_two(&rig, &all);
 
-    #[test]
-    fn a_user_defined_network_spans_hosts_without_a_device() {
-        check_plain("none");
-    }
+    // Only hosts that need the network get a subnet, from its pool if it has one.
+    let back = subnets(&cluster, "back");
+    assert_eq!(back.keys().collect::<Vec<_>>(), ["n1", "n2"]);
+    let front = subnets(&cluster, "front");
+    assert_eq!(front.keys().collect::<Vec<_>>(), ["n2", "n3"]);
+    assert!(
+        front
+            .values()
+            .all(|subnet| subnet.starts_with("10.10.19") || subnet.starts_with("10.10.20")),
+        "{front:?}"
+    );
+    let reported = cluster[1].ok(&["net", "status"]).unwrap();
+    assert!(reported.contains("smr0-back") && reported.contains(&back["n1"]), "{reported}");
+
+    // Outbound connectivity and the MTU are the same as on `cluster`.
+    let (host, name) =
+        all.iter().find(|it| it.network == "back").map(|it| (it.host, &it.name)).unwrap();
+    eventually(&rig, host, name, "ping -c1 -W2 10.77.0.3");
+    let mtu = eventually(&rig, host, name, "cat /sys/class/net/eth0/mtu");
+    assert_eq!(mtu.trim(), status(&cluster, host)["mtu"].to_string());
+
+    // A restarted node keeps its networks.
+    let id = |host: u32, name: &str| engine_network(&rig, host, name).unwrap()["Id"].clone();
+    let before = [id(2, "back"), id(2, "front")];
+    cluster.node(2).kill().unwrap();
+    cluster.wait_ready_of(&[1, 3], &[1, 3]).unwrap();
+    cluster.node(2).restart().unwrap();
+    cluster.wait_ready().unwrap();
+    let all = inhabitants(&rig, &cluster, &objects);
+    check_names(&rig, &all);
+    check_reach(&rig, &all);
+    check_member_of_two(&rig, &all);
+    assert_eq!([id(2, "back"), id(2, "front")], before, "the same networks on the engine");
+    assert_eq!(subnets(&cluster, "back"), back);
+    assert_eq!(subnets(&cluster, "front"), front);
+
+    // A network in use cannot be removed; an unused one leaves nothing behind.
+    let refused = cluster[1].smrctl(&["remove", "network/shop/back"]).unwrap();
+    assert!(refused.code != 0 && refused.stderr.contains("is used by"), "{refused:?}");
+    cluster[1].ok(&["remove", "containers/shop/back", "containers/shop/both", "--wait"]).unwrap();
+    cluster[1].ok(&["remove", "network/shop/back"]).unwrap();
+    wait_gone(&rig, &cluster, "back", &[1, 2, 3]);
+    assert_eq!(subnets(&cluster, "front"), front, "the other network is as it was");
+
+    // A purged host keeps nothing of a network that still exists for others.
+    cluster[1].ok(&["remove", "containers/shop/front", "--wait"]).unwrap();
+    cluster.node(3).stop().unwrap();
+    assert!(engine_network(&rig, 3, "front").is_some());
+    cluster[3].purge().unwrap();
+    let left = run(&rig, 3, "ip -o link; ip route; nft list ruleset; iptables-save");
+    assert!(!left.contains("smr0") && !left.contains("10.10."), "{left}");
+    assert_eq!(engine_network(&rig, 3, "front"), None);
+    assert!(engine_network(&rig, 2, "front").is_some());
+}
+
+#[test]
+fn a_user_defined_network_spans_hosts_by_vxlan() {
+    check_plain("vxlan");
+}
+
+#[test]
+fn a_user_defined_network_spans_hosts_without_a_device() {
+    check_plain("none");
 }

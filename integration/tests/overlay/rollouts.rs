@@ -15,7 +15,7 @@ use smr_integration::{Docker, Rig, events::Events, wait};
 
 use super::{
     query::{Answer, ask},
-    support::{LIMIT, form, inside, number, pid, probe, status, web},
+    support::{LIMIT, form, inside, pid, probe, status, web},
 };
 
 const NAME: &str = "cluster.shop.web.private";
@@ -166,50 +166,46 @@ fn judge(lives: &[AddressLifetime], asked: &[Asked], rollouts: usize) {
     assert_eq!(unanswered, 0, "questions without an answer");
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn no_answer_is_stale_or_empty_while_a_group_is_changed() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = form(&rig);
-        let rollouts = number("SMR_ROLLOUTS", 3);
-        let stop = Arc::new(AtomicBool::new(false));
-        let followers: Vec<_> =
-            rig.hosts().iter().map(|host| following(host.docker(), host.number(), &stop)).collect();
-        let mut askers = Vec::new();
-        for host in 1..=3 {
-            probe(&rig, host);
-            let status = status(&cluster, host);
-            let bridge = status["gateway"].as_str().unwrap();
-            let server: SocketAddr = format!("{bridge}:53").parse().unwrap();
-            // Before the first change, all three addresses resolve from containers and from the host.
-            let all_told = move || {
-                wait("three addresses", LIMIT, || {
-                    let answer = ask(server, NAME, 1);
-                    let count = answer.as_ref().map_or(0, |answer| answer.addresses.len());
-                    if count == 3 { Ok(()) } else { Err(format!("{answer:?}")) }
-                })
-            };
-            inside(pid(&rig, host, "probe"), all_told).join().unwrap().unwrap();
-            let client = (*cluster[host]).clone();
-            let to_host = thread::spawn(move || client.enter().and_then(|()| all_told()));
-            to_host.join().unwrap().unwrap();
-            askers.push(asking(server, &rig, host, &stop));
-        }
-        let begun = Instant::now();
-        for round in 0..rollouts {
-            cluster[1].apply(&web("1, 2, 3", &format!("round-{round}"))).unwrap();
-        }
-        eprintln!("{rollouts} rollouts took {:.1} s", begun.elapsed().as_secs_f64());
-        // Replaced containers stop after their successors are ready, so the last ones outlive the
-        // command.
-        let one_each = |found: &[(String, u32)]| found.len() == 3;
-        cluster.wait_running("one web server on each host", "shop-web-", LIMIT, one_each).unwrap();
-        stop.store(true, Ordering::Relaxed);
-        let lives: Vec<AddressLifetime> =
-            followers.into_iter().flat_map(|it| it.join().unwrap()).collect();
-        let asked: Vec<Asked> = askers.into_iter().flat_map(|it| it.join().unwrap()).collect();
-        judge(&lives, &asked, rollouts);
+#[test]
+fn no_answer_is_stale_or_empty_while_a_group_is_changed() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = form(&rig);
+    let rollouts = smr_testkit::size(2_usize, 10);
+    let stop = Arc::new(AtomicBool::new(false));
+    let followers: Vec<_> =
+        rig.hosts().iter().map(|host| following(host.docker(), host.number(), &stop)).collect();
+    let mut askers = Vec::new();
+    for host in 1..=3 {
+        probe(&rig, host);
+        let status = status(&cluster, host);
+        let bridge = status["gateway"].as_str().unwrap();
+        let server: SocketAddr = format!("{bridge}:53").parse().unwrap();
+        // Before the first change, all three addresses resolve from containers and from the host.
+        let all_told = move || {
+            wait("three addresses", LIMIT, || {
+                let answer = ask(server, NAME, 1);
+                let count = answer.as_ref().map_or(0, |answer| answer.addresses.len());
+                if count == 3 { Ok(()) } else { Err(format!("{answer:?}")) }
+            })
+        };
+        inside(pid(&rig, host, "probe"), all_told).join().unwrap().unwrap();
+        let client = (*cluster[host]).clone();
+        let to_host = thread::spawn(move || client.enter().and_then(|()| all_told()));
+        to_host.join().unwrap().unwrap();
+        askers.push(asking(server, &rig, host, &stop));
     }
+    let begun = Instant::now();
+    for round in 0..rollouts {
+        cluster[1].apply(&web("1, 2, 3", &format!("round-{round}"))).unwrap();
+    }
+    eprintln!("{rollouts} rollouts took {:.1} s", begun.elapsed().as_secs_f64());
+    // Replaced containers stop after their successors are ready, so the last ones outlive the
+    // command.
+    let one_each = |found: &[(String, u32)]| found.len() == 3;
+    cluster.wait_running("one web server on each host", "shop-web-", LIMIT, one_each).unwrap();
+    stop.store(true, Ordering::Relaxed);
+    let lives: Vec<AddressLifetime> =
+        followers.into_iter().flat_map(|it| it.join().unwrap()).collect();
+    let asked: Vec<Asked> = askers.into_iter().flat_map(|it| it.join().unwrap()).collect();
+    judge(&lives, &asked, rollouts);
 }

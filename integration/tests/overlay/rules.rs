@@ -133,83 +133,79 @@ const CLOSED: &str = "table inet closed {
 }
 ";
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn a_blocked_port_is_reported_with_the_command_that_opens_it() {
-        let Some(rig) = Rig::require(3) else { return };
-        let file = rig[3].dir().join("closed.nft");
-        std::fs::write(&file, CLOSED).unwrap();
-        let output = rig[3].command("nft").arg("-f").arg(&file).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let cluster = form(&rig);
-        let problems = |host: u32| {
-            let status = status(&cluster, host);
-            let all = status["problems"].as_array().into_iter().flatten();
-            all.filter_map(|it| it.as_str()).map(str::to_owned).collect::<Vec<_>>()
-        };
-        let command = wait("host 3 to say what keeps others out", LIMIT, || {
-            let all = problems(3);
-            let about = all.iter().find(|it| it.contains("chain `inet closed from-outside`"));
-            let command = about.and_then(|it| it.split("with `").nth(1)?.split('`').next());
-            command.map(str::to_owned).ok_or_else(|| format!("{all:?}"))
-        })
-        .unwrap();
-        // Ignore the exit code: it signals the problem that the test expects.
-        let trace = |from: u32, to: u32| {
-            cluster[from].smrctl(&["net", "trace", &format!("n{to}")]).unwrap().stdout
-        };
-        for (from, to, what) in [
-            (3, 1, "UDP port 51820 is probably blocked on `n1` or on this node"),
-            (1, 3, "UDP 51820 is probably blocked on `n3`: this node receives"),
-        ] {
-            wait(&format!("the trace from host {from} to say so"), LIMIT, || {
-                let trace = trace(from, to);
-                if trace.contains(what) { Ok(()) } else { Err(trace) }
-            })
-            .unwrap();
-        }
-        assert!(problems(1).iter().all(|it| !it.contains("firewall")), "{:?}", problems(1));
-
-        let output = rig[3].command("sh").args(["-c", &command]).output().unwrap();
-        assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
-        for (from, to) in [(1, 3), (3, 1), (2, 3)] {
-            let get = format!("timeout 2 wget -qO- http://cluster.shop-web-{to}.private/");
-            assert!(eventually(&rig, from, &format!("shop-web-{from}"), &get).contains(MARKER));
-        }
-        wait("the problem to be gone", LIMIT, || {
-            let all = problems(3);
-            if all.iter().any(|it| it.contains("UDP port 51820")) {
-                Err(format!("{all:?}"))
-            } else {
-                Ok(())
-            }
+#[test]
+fn a_blocked_port_is_reported_with_the_command_that_opens_it() {
+    let Some(rig) = Rig::require(3) else { return };
+    let file = rig[3].dir().join("closed.nft");
+    std::fs::write(&file, CLOSED).unwrap();
+    let output = rig[3].command("nft").arg("-f").arg(&file).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let cluster = form(&rig);
+    let problems = |host: u32| {
+        let status = status(&cluster, host);
+        let all = status["problems"].as_array().into_iter().flatten();
+        all.filter_map(|it| it.as_str()).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let command = wait("host 3 to say what keeps others out", LIMIT, || {
+        let all = problems(3);
+        let about = all.iter().find(|it| it.contains("chain `inet closed from-outside`"));
+        let command = about.and_then(|it| it.split("with `").nth(1)?.split('`').next());
+        command.map(str::to_owned).ok_or_else(|| format!("{all:?}"))
+    })
+    .unwrap();
+    // Ignore the exit code: it signals the problem that the test expects.
+    let trace = |from: u32, to: u32| {
+        cluster[from].smrctl(&["net", "trace", &format!("n{to}")]).unwrap().stdout
+    };
+    for (from, to, what) in [
+        (3, 1, "UDP port 51820 is probably blocked on `n1` or on this node"),
+        (1, 3, "UDP 51820 is probably blocked on `n3`: this node receives"),
+    ] {
+        wait(&format!("the trace from host {from} to say so"), LIMIT, || {
+            let trace = trace(from, to);
+            if trace.contains(what) { Ok(()) } else { Err(trace) }
         })
         .unwrap();
     }
+    assert!(problems(1).iter().all(|it| !it.contains("firewall")), "{:?}", problems(1));
 
-    #[test]
-    fn containers_reach_each_other_after_the_engine_was_restarted() {
-        let Some(rig) = Rig::require(3) else { return };
-        let cluster = form(&rig);
-        for orderly in [true, false] {
-            if orderly {
-                rig[2].stop_dockerd().unwrap();
-            } else {
-                rig[2].kill_dockerd().unwrap();
-            }
-            rig[2].start_dockerd().unwrap();
-            let each = |found: &[(String, u32)]| found.len() == 3;
-            cluster.wait_running("one web server on each host", "shop-web-", LIMIT, each).unwrap();
-            let get = |name: &str| format!("timeout 2 wget -qO- http://{name}/");
-            for (from, to) in [(1, 2), (2, 1), (2, 3), (3, 2)] {
-                let name = format!("cluster.shop-web-{to}.private");
-                let container = format!("shop-web-{from}");
-                assert!(eventually(&rig, from, &container, &get(&name)).contains(MARKER));
-                let direct = address(&rig, to, &format!("shop-web-{to}")).to_string();
-                assert!(eventually(&rig, from, &container, &get(&direct)).contains(MARKER));
-            }
+    let output = rig[3].command("sh").args(["-c", &command]).output().unwrap();
+    assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+    for (from, to) in [(1, 3), (3, 1), (2, 3)] {
+        let get = format!("timeout 2 wget -qO- http://cluster.shop-web-{to}.private/");
+        assert!(eventually(&rig, from, &format!("shop-web-{from}"), &get).contains(MARKER));
+    }
+    wait("the problem to be gone", LIMIT, || {
+        let all = problems(3);
+        if all.iter().any(|it| it.contains("UDP port 51820")) {
+            Err(format!("{all:?}"))
+        } else {
+            Ok(())
+        }
+    })
+    .unwrap();
+}
+
+#[test]
+fn containers_reach_each_other_after_the_engine_was_restarted() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = form(&rig);
+    for orderly in [true, false] {
+        if orderly {
+            rig[2].stop_dockerd().unwrap();
+        } else {
+            rig[2].kill_dockerd().unwrap();
+        }
+        rig[2].start_dockerd().unwrap();
+        let each = |found: &[(String, u32)]| found.len() == 3;
+        cluster.wait_running("one web server on each host", "shop-web-", LIMIT, each).unwrap();
+        let get = |name: &str| format!("timeout 2 wget -qO- http://{name}/");
+        for (from, to) in [(1, 2), (2, 1), (2, 3), (3, 2)] {
+            let name = format!("cluster.shop-web-{to}.private");
+            let container = format!("shop-web-{from}");
+            assert!(eventually(&rig, from, &container, &get(&name)).contains(MARKER));
+            let direct = address(&rig, to, &format!("shop-web-{to}")).to_string();
+            assert!(eventually(&rig, from, &container, &get(&direct)).contains(MARKER));
         }
     }
 }

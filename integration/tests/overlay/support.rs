@@ -24,11 +24,6 @@ pub(crate) const LIMIT: Duration = Duration::from_mins(1);
 /// A marker that must never appear in plain text on the wire.
 pub(crate) const MARKER: &str = "~plain-text-that-nobody-may-read~";
 
-/// Reads a number from an environment variable, with a default.
-pub(crate) fn number(variable: &str, otherwise: usize) -> usize {
-    std::env::var(variable).ok().and_then(|text| text.parse().ok()).unwrap_or(otherwise)
-}
-
 /// Returns a web server for each of the hosts. Changing `say` triggers a rollout.
 pub(crate) fn web(hosts: &str, say: &str) -> String {
     let replicas = hosts.split(',').count();

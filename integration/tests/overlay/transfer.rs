@@ -11,7 +11,7 @@ use smr_integration::Rig;
 
 use super::{
     query::ask,
-    support::{MARKER, address, eventually, form, number, pid},
+    support::{MARKER, address, eventually, form, pid},
 };
 
 /// Payload bytes per datagram.
@@ -81,7 +81,7 @@ fn has_marker(frame: &[u8]) -> bool {
 /// MB/s.
 fn by_tcp(rig: &Rig, by: u32, name: &str, file: &str, bytes: usize, wanted: &str) -> f64 {
     let begun = Instant::now();
-    let limit = number("SMR_TRANSFER_SECONDS", 300);
+    let limit = 300_usize;
     let get = format!("set -o pipefail; timeout {limit} wget -qO- http://{name}/{file} | md5sum");
     let got = eventually(rig, by, &format!("shop-web-{by}"), &get);
     let took = begun.elapsed().as_secs_f64();
@@ -169,93 +169,87 @@ fn by_udp(from: u32, at: u32, to: Ipv4Addr, bytes: Vec<u8>) -> (Vec<u8>, usize, 
 /// Downloads a large file from one host's web server to another host's container, and verifies its
 /// checksum.
 pub(crate) fn whole(rig: &Rig, from: u32, by: u32) {
-    let megabytes = number("SMR_TRANSFER_MB", 50);
+    let megabytes = smr_testkit::size(10_usize, 100);
     let root = format!("/proc/{}/root/www", pid(rig, from, &format!("shop-web-{from}")));
     fs::write(format!("{root}/big"), data(megabytes * 1_000_000)).unwrap();
     let printed = eventually(rig, from, &format!("shop-web-{from}"), "md5sum /www/big");
     let wanted = printed.split_whitespace().next().unwrap();
     let name = format!("cluster.shop-web-{from}.private");
-    for _ in 0..number("SMR_TRANSFERS", 1) {
+    for _ in 0..smr_testkit::size(1, 3) {
         let rate = by_tcp(rig, by, &name, "big", megabytes * 1_000_000, wanted);
         eprintln!("TCP, {megabytes} MB from {name} to host {by}: {rate:.1} MB/s");
     }
     fs::remove_file(format!("{root}/big")).unwrap();
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn a_big_transfer_arrives_whole_and_only_wireguard_is_on_the_link() {
-        let Some(rig) = Rig::require(3) else { return };
-        let _cluster = form(&rig);
-        let megabytes = number("SMR_TRANSFER_MB", 50);
-        let lossy = number("SMR_LOSSY_MB", (megabytes / 10).clamp(1, 20)).min(megabytes);
-        let whole = data(megabytes * 1_000_000);
-        for host in 1..=3 {
-            let root = format!("/proc/{}/root/www", pid(&rig, host, &format!("shop-web-{host}")));
-            fs::write(format!("{root}/small"), &whole[..lossy * 1_000_000]).unwrap();
-            if host == 2 {
-                fs::write(format!("{root}/big"), &whole).unwrap();
-            }
+#[test]
+fn a_big_transfer_arrives_whole_and_only_wireguard_is_on_the_link() {
+    let Some(rig) = Rig::require(3) else { return };
+    let _cluster = form(&rig);
+    let megabytes = smr_testkit::size(10_usize, 100);
+    let lossy = megabytes / 10;
+    let whole = data(megabytes * 1_000_000);
+    for host in 1..=3 {
+        let root = format!("/proc/{}/root/www", pid(&rig, host, &format!("shop-web-{host}")));
+        fs::write(format!("{root}/small"), &whole[..lossy * 1_000_000]).unwrap();
+        if host == 2 {
+            fs::write(format!("{root}/big"), &whole).unwrap();
         }
-        let md5 = |file: &str| {
-            let printed = eventually(&rig, 2, "shop-web-2", &format!("md5sum /www/{file}"));
-            printed.split_whitespace().next().unwrap().to_owned()
-        };
-        let (big, small) = (md5("big"), md5("small"));
-        let capture = rig.capture_if(suspicious).unwrap();
-
-        let name = "cluster.shop-web-2.private";
-        let rate = by_tcp(&rig, 1, name, "big", whole.len(), &big);
-        eprintln!("TCP, {megabytes} MB from {name}: {rate:.1} MB/s");
-        let inside = pid(&rig, 1, "shop-web-1");
-        let resolver: SocketAddr = "127.0.0.11:53".parse().unwrap();
-        let to = address(&rig, 2, "shop-web-2");
-        let asked = move || [name, "cluster.shop.web.private"].map(|name| ask(resolver, name, 7));
-        let [one, all] = crate::overlay::support::inside(inside, asked).join().unwrap();
-        assert_eq!(one.unwrap().addresses, [to], "the engine's own resolver asks ours");
-        // Use each address explicitly: given the shared name, a client would pick the local replica.
-        let all: Vec<String> = all.unwrap().addresses.iter().map(Ipv4Addr::to_string).collect();
-        assert_eq!(all.len(), 3, "{all:?}");
-        let from_all = |what: &str| {
-            for address in &all {
-                let rate = by_tcp(&rig, 1, address, "small", lossy * 1_000_000, &small);
-                eprintln!(
-                    "TCP, {lossy} MB from {address} of the headless name{what}: {rate:.1} MB/s"
-                );
-            }
-        };
-        from_all("");
-        let udp = |bytes: usize, what: &str| {
-            let part = whole[..bytes].to_vec();
-            let wanted = sum(&part);
-            let (got, again, took) = by_udp(inside, pid(&rig, 2, "shop-web-2"), to, part);
-            assert_eq!(sum(&got), wanted);
-            let rate = bytes as f64 / 1e6 / took.as_secs_f64();
-            eprintln!("UDP, {} MB{what}: {rate:.1} MB/s, {again} sent again", bytes / 1_000_000);
-        };
-        udp(megabytes.min(100) * 1_000_000, "");
-
-        for host in 1..=3 {
-            rig.drop_packets(host, 10).unwrap();
-        }
-        let rate = by_tcp(&rig, 1, name, "small", lossy * 1_000_000, &small);
-        eprintln!("TCP, {lossy} MB from {name}, 10 % lost: {rate:.1} MB/s");
-        if lossy <= 20 {
-            from_all(", 10 % lost");
-        }
-        udp(lossy.min(20) * 1_000_000, ", 10 % lost");
-        rig.heal().unwrap();
-
-        let (frames, seen) = capture.end_counted();
-        eprintln!("{seen} frames seen");
-        assert!(seen > whole.len() as u64 / 65_000, "the capture saw {seen} frames");
-        let shown: Vec<String> = frames
-            .iter()
-            .take(5)
-            .map(|frame| format!("{:02x?}", &frame[..frame.len().min(64)]))
-            .collect();
-        assert!(frames.is_empty(), "{} frames of {seen}: {}", frames.len(), shown.join("\n"));
     }
+    let md5 = |file: &str| {
+        let printed = eventually(&rig, 2, "shop-web-2", &format!("md5sum /www/{file}"));
+        printed.split_whitespace().next().unwrap().to_owned()
+    };
+    let (big, small) = (md5("big"), md5("small"));
+    let capture = rig.capture_if(suspicious).unwrap();
+
+    let name = "cluster.shop-web-2.private";
+    let rate = by_tcp(&rig, 1, name, "big", whole.len(), &big);
+    eprintln!("TCP, {megabytes} MB from {name}: {rate:.1} MB/s");
+    let inside = pid(&rig, 1, "shop-web-1");
+    let resolver: SocketAddr = "127.0.0.11:53".parse().unwrap();
+    let to = address(&rig, 2, "shop-web-2");
+    let asked = move || [name, "cluster.shop.web.private"].map(|name| ask(resolver, name, 7));
+    let [one, all] = crate::overlay::support::inside(inside, asked).join().unwrap();
+    assert_eq!(one.unwrap().addresses, [to], "the engine's own resolver asks ours");
+    // Use each address explicitly: given the shared name, a client would pick the local replica.
+    let all: Vec<String> = all.unwrap().addresses.iter().map(Ipv4Addr::to_string).collect();
+    assert_eq!(all.len(), 3, "{all:?}");
+    let from_all = |what: &str| {
+        for address in &all {
+            let rate = by_tcp(&rig, 1, address, "small", lossy * 1_000_000, &small);
+            eprintln!("TCP, {lossy} MB from {address} of the headless name{what}: {rate:.1} MB/s");
+        }
+    };
+    from_all("");
+    let udp = |bytes: usize, what: &str| {
+        let part = whole[..bytes].to_vec();
+        let wanted = sum(&part);
+        let (got, again, took) = by_udp(inside, pid(&rig, 2, "shop-web-2"), to, part);
+        assert_eq!(sum(&got), wanted);
+        let rate = bytes as f64 / 1e6 / took.as_secs_f64();
+        eprintln!("UDP, {} MB{what}: {rate:.1} MB/s, {again} sent again", bytes / 1_000_000);
+    };
+    udp(megabytes.min(100) * 1_000_000, "");
+
+    for host in 1..=3 {
+        rig.drop_packets(host, 10).unwrap();
+    }
+    let rate = by_tcp(&rig, 1, name, "small", lossy * 1_000_000, &small);
+    eprintln!("TCP, {lossy} MB from {name}, 10 % lost: {rate:.1} MB/s");
+    if lossy <= 20 {
+        from_all(", 10 % lost");
+    }
+    udp(lossy.min(20) * 1_000_000, ", 10 % lost");
+    rig.heal().unwrap();
+
+    let (frames, seen) = capture.end_counted();
+    eprintln!("{seen} frames seen");
+    assert!(seen > whole.len() as u64 / 65_000, "the capture saw {seen} frames");
+    let shown: Vec<String> = frames
+        .iter()
+        .take(5)
+        .map(|frame| format!("{:02x?}", &frame[..frame.len().min(64)]))
+        .collect();
+    assert!(frames.is_empty(), "{} frames of {seen}: {}", frames.len(), shown.join("\n"));
 }

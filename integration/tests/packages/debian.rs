@@ -53,16 +53,12 @@ fn the_binary_is_installed_where_the_unit_allows_replacing_it() {
     }
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn lintian_finds_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = write(folder.path(), "1.2.3-rc.1");
-        assert!(file.contains("/smr_1.2.3~rc.1_"), "{file}");
-        let mut lintian = Command::new("lintian");
-        lintian.args(["--allow-root", "--fail-on", "error,warning", &file]);
-        assert_eq!(output(&mut lintian), "");
-    }
+#[test]
+fn lintian_finds_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = write(folder.path(), "1.2.3-rc.1");
+    assert!(file.contains("/smr_1.2.3~rc.1_"), "{file}");
+    let mut lintian = Command::new("lintian");
+    lintian.args(["--allow-root", "--fail-on", "error,warning", &file]);
+    assert_eq!(output(&mut lintian), "");
 }

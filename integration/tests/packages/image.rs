@@ -71,27 +71,23 @@ fn check_layout(folder: &Path) {
     assert_eq!(format!("sha256:{}", sum.split(' ').next().unwrap()), expected);
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn two_builds_give_the_same_image_that_oci_tools_can_read() {
-        let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-        let [a, b] = folders.each_ref().map(|folder| fs::read(write(folder.path())).unwrap());
-        assert!(a == b, "the archives of {} and {} bytes differ", a.len(), b.len());
-        let names = |folder: &Path| {
-            let entries = fs::read_dir(folder).unwrap();
-            let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
-            names.sort();
-            names
-        };
-        assert_eq!(names(folders[0].path()), ["smr.cdx.json", "smr.tar"], "nothing else is left");
-        let sbom = fs::read(folders[0].path().join("smr.cdx.json")).unwrap();
-        let sbom: Value = serde_json::from_slice(&sbom).unwrap();
-        assert_eq!(sbom["metadata"]["component"]["name"], "smr");
-        assert!(sbom["components"].as_array().unwrap().iter().any(|it| it["name"] == "rustls"));
-        let layout = folders[0].path();
-        output(Command::new("tar").arg("-xf").arg(layout.join("smr.tar")).arg("-C").arg(layout));
-        check_layout(layout);
-    }
+#[test]
+fn two_builds_give_the_same_image_that_oci_tools_can_read() {
+    let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let [a, b] = folders.each_ref().map(|folder| fs::read(write(folder.path())).unwrap());
+    assert!(a == b, "the archives of {} and {} bytes differ", a.len(), b.len());
+    let names = |folder: &Path| {
+        let entries = fs::read_dir(folder).unwrap();
+        let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+        names.sort();
+        names
+    };
+    assert_eq!(names(folders[0].path()), ["smr.cdx.json", "smr.tar"], "nothing else is left");
+    let sbom = fs::read(folders[0].path().join("smr.cdx.json")).unwrap();
+    let sbom: Value = serde_json::from_slice(&sbom).unwrap();
+    assert_eq!(sbom["metadata"]["component"]["name"], "smr");
+    assert!(sbom["components"].as_array().unwrap().iter().any(|it| it["name"] == "rustls"));
+    let layout = folders[0].path();
+    output(Command::new("tar").arg("-xf").arg(layout.join("smr.tar")).arg("-C").arg(layout));
+    check_layout(layout);
 }

@@ -54,16 +54,7 @@ impl Clock {
     /// Creates a clock at `time`. If libfaketime is missing, returns `None`, or panics with
     /// `SMR_LAB=required`.
     pub(crate) fn at(time: &'static str) -> Option<Self> {
-        match clock_library() {
-            Ok(library) => Some(Self { time, library }),
-            Err(error) if std::env::var("SMR_LAB").is_ok_and(|word| word == "required") => {
-                panic!("{error:#}")
-            }
-            Err(error) => {
-                eprintln!("skipped: {error:#}");
-                None
-            }
-        }
+        smr_testkit::require(clock_library()).map(|library| Self { time, library })
     }
 }
 

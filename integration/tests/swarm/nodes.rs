@@ -123,112 +123,105 @@ fn an_operator_gets_no_token_and_changes_no_node(node: &Client) {
     assert_eq!(shown.matches("is not allowed to POST").count(), 2, "{output:?}");
 }
 
-mod long {
-    use super::*;
+#[test]
+fn a_swarm_survives_failed_joins_crashes_and_a_new_ca() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut nodes = lone_nodes(&rig);
+    nodes[2].reconfigure(|text| format!("{text}[cluster]\njoin_timeout = \"8s\"\n")).unwrap();
+    nodes[2].restart().unwrap();
+    let [first, second, third] = [0, 1, 2].map(|index| Client::clone(&nodes[index]));
+    rig[1].image("busybox").unwrap();
+    ok(&first, "run -d --name own --stop-signal KILL busybox sleep 3600");
+    let started = "inspect -f {{.State.Running}}/{{.State.StartedAt}} own";
+    let before = ok(&first, started);
+    ok(&first, &format!("swarm init --advertise-addr {}", rig[1].address()));
 
-    #[test]
-    fn a_swarm_survives_failed_joins_crashes_and_a_new_ca() {
-        let Some(rig) = Rig::require(3) else { return };
-        let mut nodes = lone_nodes(&rig);
-        nodes[2].reconfigure(|text| format!("{text}[cluster]\njoin_timeout = \"8s\"\n")).unwrap();
-        nodes[2].restart().unwrap();
-        let [first, second, third] = [0, 1, 2].map(|index| Client::clone(&nodes[index]));
-        rig[1].image("busybox").unwrap();
-        ok(&first, "run -d --name own --stop-signal KILL busybox sleep 3600");
-        let started = "inspect -f {{.State.Running}}/{{.State.StartedAt}} own";
-        let before = ok(&first, started);
-        ok(&first, &format!("swarm init --advertise-addr {}", rig[1].address()));
+    let (old_line, alone) = (join_line(&first, "manager"), cluster_id(&third));
+    ok(&first, "swarm join-token --rotate manager");
+    assert_refused(&third, &old_line, "token");
+    // The cluster admits the node, and then cannot reach it.
+    let unreachable =
+        format!("{} --advertise-addr {}", join_line(&first, "worker"), rig.address_of(9));
+    assert_refused(&third, &unreachable, "the node is as it was before");
+    assert_eq!((cluster_id(&third), state(&third).as_str()), (alone, "inactive/false/0"));
+    third.ok(&["ps"]).unwrap();
+    ok(&first, "node rm --force n3");
 
-        let (old_line, alone) = (join_line(&first, "manager"), cluster_id(&third));
-        ok(&first, "swarm join-token --rotate manager");
-        assert_refused(&third, &old_line, "token");
-        // The cluster admits the node, and then cannot reach it.
-        let unreachable =
-            format!("{} --advertise-addr {}", join_line(&first, "worker"), rig.address_of(9));
-        assert_refused(&third, &unreachable, "the node is as it was before");
-        assert_eq!((cluster_id(&third), state(&third).as_str()), (alone, "inactive/false/0"));
-        third.ok(&["ps"]).unwrap();
-        ok(&first, "node rm --force n3");
-
-        for node in [&second, &third] {
-            assert_eq!(
-                ok(node, &join_line(&first, "manager")),
-                "This node joined a swarm as a manager."
-            );
-        }
-        for node in &mut nodes {
-            node.kill().unwrap();
-            node.spawn().unwrap();
-        }
-        for node in &mut nodes {
-            node.wait_ready().unwrap();
-        }
-        wait_for(&third, "node ls --format {{.Status}}", "Ready Ready Ready");
-        assert_eq!(join_line(&first, "worker").split(' ').nth(3), unreachable.split(' ').nth(3));
-
-        let authority = ok(&first, "swarm ca");
-        ok(&second, "swarm ca --rotate --detach");
-        wait_for(&first, "info -f {{.Swarm.Cluster.RootRotationInProgress}}", "false");
-        assert!(!ok(&first, "swarm ca").contains(&authority));
-
-        ok(&first, "node demote n3");
-        ok(&first, "node rm --force n3");
-        wait_for(&third, "info -f {{.Swarm.LocalNodeState}}", "inactive");
-        ok(&third, &join_line(&second, "worker"));
-        ok(&third, "swarm leave");
-        ok(&second, "swarm leave --force");
-        ok(&first, "service create --detach --name web --stop-signal KILL busybox sleep 3600");
-        ok(&first, "swarm update --task-history-limit 1");
-        wait_for(&first, "service ls --format {{.Replicas}}", "1/1");
-        ok(&first, "service update --quiet --force --update-monitor 1s web");
-        assert_eq!(ok(&first, "service ps -q web").lines().count(), 1);
-        ok(&first, "swarm update --task-history-limit 5");
-        assert_eq!(ok(&first, "service ps -q web").lines().count(), 2);
-        ok(&first, "swarm leave --force");
+    for node in [&second, &third] {
         assert_eq!(
-            (state(&first).as_str(), ok(&first, "service ls -q").as_str()),
-            ("inactive/false/0", "")
+            ok(node, &join_line(&first, "manager")),
+            "This node joined a swarm as a manager."
         );
-        assert_eq!(ok(&first, started), before);
     }
-
-    #[test]
-    fn a_member_that_smrctl_joined_leaves_for_good_and_keeps_its_volumes() {
-        let Some(rig) = Rig::require(2) else { return };
-        let mut cluster = Cluster::form(&rig, "").unwrap();
-        rig[2].image("busybox").unwrap();
-        let run =
-            "run -d --name db -e constraint:node==n2 -v data:/data --stop-signal KILL busybox";
-        ok(&cluster[1], &format!("{run} sleep 3600"));
-        ok(&cluster[1], "exec db touch /data/kept");
-        ok(&cluster[1], "node demote n2");
-        assert_refused(&cluster[2], "swarm leave", "container `db` is on this node");
-        ok(&cluster[1], "rm -f db");
-        let service = "--name db --constraint node.hostname==n2 --mount src=data,dst=/data";
-        ok(
-            &cluster[1],
-            &format!("service create -d {service} --stop-signal KILL busybox sleep 3600"),
-        );
-        wait_for(&cluster[2], "ps --format {{.State}}", "running");
-        assert_refused(&cluster[2], "swarm leave", "has data in a volume on this node");
-        ok(&cluster[2], "swarm leave --force");
-        assert_eq!(rig[2].docker_cli().args(["ps", "-aq"]).output().unwrap().stdout, b"");
-
-        // Its configuration still says to join, and to apply the cluster's definitions.
-        let manifests = cluster[2].dir().join("manifests");
-        fs::create_dir(&manifests).unwrap();
-        let app = "kind: containers\nmeta: {group: shop, name: app}\nspec: {image: busybox, replicas: 0}\n";
-        fs::write(manifests.join("app.yaml"), app).unwrap();
-        let bootstrap = format!("[bootstrap]\nmanifests = \"{}\"\n", manifests.display());
-        cluster[2].reconfigure(|text| format!("{text}\n{bootstrap}")).unwrap();
-        cluster.node(2).restart().unwrap();
-        assert_eq!(
-            (state(&cluster[1]), state(&cluster[2])),
-            ("active/true/1".into(), "inactive/false/0".into())
-        );
-        assert_eq!(ok(&cluster[2], "run --rm -v data:/data busybox ls /data"), "kept");
-        assert_eq!(ok(&cluster[2], "service ls -q"), "");
-        ok(&cluster[2], "swarm init");
-        wait_for(&cluster[2], "service ls --format {{.Name}}", "shop_app");
+    for node in &mut nodes {
+        node.kill().unwrap();
+        node.spawn().unwrap();
     }
+    for node in &mut nodes {
+        node.wait_ready().unwrap();
+    }
+    wait_for(&third, "node ls --format {{.Status}}", "Ready Ready Ready");
+    assert_eq!(join_line(&first, "worker").split(' ').nth(3), unreachable.split(' ').nth(3));
+
+    let authority = ok(&first, "swarm ca");
+    ok(&second, "swarm ca --rotate --detach");
+    wait_for(&first, "info -f {{.Swarm.Cluster.RootRotationInProgress}}", "false");
+    assert!(!ok(&first, "swarm ca").contains(&authority));
+
+    ok(&first, "node demote n3");
+    ok(&first, "node rm --force n3");
+    wait_for(&third, "info -f {{.Swarm.LocalNodeState}}", "inactive");
+    ok(&third, &join_line(&second, "worker"));
+    ok(&third, "swarm leave");
+    ok(&second, "swarm leave --force");
+    ok(&first, "service create --detach --name web --stop-signal KILL busybox sleep 3600");
+    ok(&first, "swarm update --task-history-limit 1");
+    wait_for(&first, "service ls --format {{.Replicas}}", "1/1");
+    ok(&first, "service update --quiet --force --update-monitor 1s web");
+    assert_eq!(ok(&first, "service ps -q web").lines().count(), 1);
+    ok(&first, "swarm update --task-history-limit 5");
+    assert_eq!(ok(&first, "service ps -q web").lines().count(), 2);
+    ok(&first, "swarm leave --force");
+    assert_eq!(
+        (state(&first).as_str(), ok(&first, "service ls -q").as_str()),
+        ("inactive/false/0", "")
+    );
+    assert_eq!(ok(&first, started), before);
+}
+
+#[test]
+fn a_member_that_smrctl_joined_leaves_for_good_and_keeps_its_volumes() {
+    let Some(rig) = Rig::require(2) else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    rig[2].image("busybox").unwrap();
+    let run = "run -d --name db -e constraint:node==n2 -v data:/data --stop-signal KILL busybox";
+    ok(&cluster[1], &format!("{run} sleep 3600"));
+    ok(&cluster[1], "exec db touch /data/kept");
+    ok(&cluster[1], "node demote n2");
+    assert_refused(&cluster[2], "swarm leave", "container `db` is on this node");
+    ok(&cluster[1], "rm -f db");
+    let service = "--name db --constraint node.hostname==n2 --mount src=data,dst=/data";
+    ok(&cluster[1], &format!("service create -d {service} --stop-signal KILL busybox sleep 3600"));
+    wait_for(&cluster[2], "ps --format {{.State}}", "running");
+    assert_refused(&cluster[2], "swarm leave", "has data in a volume on this node");
+    ok(&cluster[2], "swarm leave --force");
+    assert_eq!(rig[2].docker_cli().args(["ps", "-aq"]).output().unwrap().stdout, b"");
+
+    // Its configuration still says to join, and to apply the cluster's definitions.
+    let manifests = cluster[2].dir().join("manifests");
+    fs::create_dir(&manifests).unwrap();
+    let app =
+        "kind: containers\nmeta: {group: shop, name: app}\nspec: {image: busybox, replicas: 0}\n";
+    fs::write(manifests.join("app.yaml"), app).unwrap();
+    let bootstrap = format!("[bootstrap]\nmanifests = \"{}\"\n", manifests.display());
+    cluster[2].reconfigure(|text| format!("{text}\n{bootstrap}")).unwrap();
+    cluster.node(2).restart().unwrap();
+    assert_eq!(
+        (state(&cluster[1]), state(&cluster[2])),
+        ("active/true/1".into(), "inactive/false/0".into())
+    );
+    assert_eq!(ok(&cluster[2], "run --rm -v data:/data busybox ls /data"), "kept");
+    assert_eq!(ok(&cluster[2], "service ls -q"), "");
+    ok(&cluster[2], "swarm init");
+    wait_for(&cluster[2], "service ls --format {{.Name}}", "shop_app");
 }

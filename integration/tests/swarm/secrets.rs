@@ -175,79 +175,74 @@ fn secrets_are_files_in_memory_that_follow_their_objects() {
     assert!(!shown.contains(MARK) && !shown.contains("enEtc2VjcmV0"));
 }
 
-mod long {
-    use super::*;
+#[test]
+fn secrets_are_back_after_a_reboot_and_never_come_from_a_disk() {
+    let Some(lab) = Lab::require() else { return };
+    let mut node = Node::start(&lab, "").unwrap();
+    node.apply(KEPT).unwrap();
+    let state = || lab.docker().inspect("safe-kept-1").unwrap();
+    let id = state()["Id"].clone();
+    let dir = node.dir().join("secrets");
+    let run = |program, arguments: &[&str]| {
+        assert!(lab.command(program).args(arguments).arg(&dir).status().unwrap().success());
+    };
 
-    #[test]
-    fn secrets_are_back_after_a_reboot_and_never_come_from_a_disk() {
-        let Some(lab) = Lab::require() else { return };
-        let mut node = Node::start(&lab, "").unwrap();
-        node.apply(KEPT).unwrap();
-        let state = || lab.docker().inspect("safe-kept-1").unwrap();
-        let id = state()["Id"].clone();
-        let dir = node.dir().join("secrets");
-        let run = |program, arguments: &[&str]| {
-            assert!(lab.command(program).args(arguments).arg(&dir).status().unwrap().success());
-        };
+    node.stop().unwrap();
+    lab.docker().kill("safe-kept-1").unwrap();
+    run("umount", &["--lazy"]);
+    let start = lab.docker_cli().args(["start", "safe-kept-1"]).output().unwrap();
+    assert!(!start.status.success(), "the container has started without its secret");
+    node.restart().unwrap();
+    let replica =
+        || node.ok(&["inspect", "containers/safe/safe-kept-1"]).map_err(|it| it.to_string());
+    wait_for("the refusal", &format!("tmpfs {} tmpfs", dir.display()), replica);
+    assert_eq!((files_below(&dir), &state()["State"]["Running"]), (Vec::new(), &false.into()));
 
-        node.stop().unwrap();
-        lab.docker().kill("safe-kept-1").unwrap();
-        run("umount", &["--lazy"]);
-        let start = lab.docker_cli().args(["start", "safe-kept-1"]).output().unwrap();
-        assert!(!start.status.success(), "the container has started without its secret");
-        node.restart().unwrap();
-        let replica =
-            || node.ok(&["inspect", "containers/safe/safe-kept-1"]).map_err(|it| it.to_string());
-        wait_for("the refusal", &format!("tmpfs {} tmpfs", dir.display()), replica);
-        assert_eq!((files_below(&dir), &state()["State"]["Running"]), (Vec::new(), &false.into()));
+    run("mount", &["-t", "tmpfs", "smr-secrets"]);
+    wait_for("the secret", MARK, || shell(&lab, "safe-kept-1", "cat /run/secrets/pw"));
+    assert_eq!(state()["Id"], id);
+}
 
-        run("mount", &["-t", "tmpfs", "smr-secrets"]);
-        wait_for("the secret", MARK, || shell(&lab, "safe-kept-1", "cat /run/secrets/pw"));
-        assert_eq!(state()["Id"], id);
+#[test]
+fn a_node_in_a_container_needs_its_directory_for_secrets_from_the_host() {
+    if !Lab::is_supported(&[]) {
+        return;
     }
-
-    #[test]
-    fn a_node_in_a_container_needs_its_directory_for_secrets_from_the_host() {
-        if !Lab::is_supported(&[]) {
-            return;
-        }
-        let lab = Lab::with_private_mounts(&["/run"]).unwrap();
-        let host = |script: &str| {
-            let mut command = lab.command("sh");
-            let output = command.env_remove("DOCKER_HOST").args(["-ec", script]).output().unwrap();
-            let text =
-                String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            if output.status.success() { Ok(text) } else { Err(text) }
-        };
-        host("mkdir /run/smr; mount -t tmpfs run /run/smr").unwrap();
-        let (binary, socket, file) =
-            (smr_binary().unwrap(), lab.docker().socket(), lab.dir().join("kept.yaml"));
-        let (binary, socket) = (binary.display(), socket.display());
-        let docker = format!("docker --host unix://{socket}");
-        fs::write(&file, KEPT).unwrap();
-        let start = |option: &str| {
-            // The binary may be linked to the host's libraries.
-            let script = format!(
-                "{docker} rm --force smr || true
+    let lab = Lab::with_private_mounts(&["/run"]).unwrap();
+    let host = |script: &str| {
+        let mut command = lab.command("sh");
+        let output = command.env_remove("DOCKER_HOST").args(["-ec", script]).output().unwrap();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    };
+    host("mkdir /run/smr; mount -t tmpfs run /run/smr").unwrap();
+    let (binary, socket, file) =
+        (smr_binary().unwrap(), lab.docker().socket(), lab.dir().join("kept.yaml"));
+    let (binary, socket) = (binary.display(), socket.display());
+    let docker = format!("docker --host unix://{socket}");
+    fs::write(&file, KEPT).unwrap();
+    let start = |option: &str| {
+        // The binary may be linked to the host's libraries.
+        let script = format!(
+            "{docker} rm --force smr || true
              libraries=$(for dir in /lib /lib64 /usr/lib; do [ ! -e $dir ] || echo --volume $dir:$dir:ro; done)
              {docker} run --detach --name smr $libraries --volume {binary}:/smr:ro --volume {binary}:/smrctl:ro \
-                   --volume {socket}:/var/run/docker.sock --volume smr:/var/lib/smr --volume home:/root {option} \
-                   busybox /smr start --name n1
+               --volume {socket}:/var/run/docker.sock --volume smr:/var/lib/smr --volume home:/root {option} \
+               busybox /smr start --name n1
              {docker} exec smr /smr agent events --wait cluster_started --timeout 1m
              {docker} exec --interactive smr /smrctl apply - < {}",
-                file.display()
-            );
-            host(&script).unwrap();
-        };
-        let replica =
-            || host(&format!("{docker} exec smr /smrctl inspect containers/safe/safe-kept-1"));
-        for (option, cause) in [("", "is not in memory"), ("--tmpfs /run/smr", "does not see")] {
-            start(option);
-            wait_for("the refusal", cause, replica);
-            assert!(replica().unwrap().contains("--volume /run/smr:/run/smr"));
-            assert!(lab.docker().inspect("safe-kept-1").is_err());
-        }
-        start("--volume /run/smr:/run/smr");
-        wait_for("the secret", MARK, || shell(&lab, "safe-kept-1", "cat /run/secrets/pw"));
+            file.display()
+        );
+        host(&script).unwrap();
+    };
+    let replica =
+        || host(&format!("{docker} exec smr /smrctl inspect containers/safe/safe-kept-1"));
+    for (option, cause) in [("", "is not in memory"), ("--tmpfs /run/smr", "does not see")] {
+        start(option);
+        wait_for("the refusal", cause, replica);
+        assert!(replica().unwrap().contains("--volume /run/smr:/run/smr"));
+        assert!(lab.docker().inspect("safe-kept-1").is_err());
     }
+    start("--volume /run/smr:/run/smr");
+    wait_for("the secret", MARK, || shell(&lab, "safe-kept-1", "cat /run/secrets/pw"));
 }

@@ -116,45 +116,42 @@ fn a_stack_is_reachable_by_name_and_port_and_left_alone_by_a_second_deploy() {
     assert_eq!(ok(two, "service ls -q") + &ok(two, "network ls -q -f name=my_app"), "");
 }
 
-mod long {
-    use super::*;
+#[test]
+fn an_unhealthy_update_is_rolled_back_and_a_job_runs_again() {
+    let Some(rig) = Rig::require(1) else { return };
+    let cluster = form(&rig);
+    let one = &cluster[1];
+    let create = "service create -d --no-resolve-image --stop-signal KILL";
+    ok(one, &format!("{create} --name job --mode replicated-job --replicas 2 busybox true"));
+    ok(
+        one,
+        &format!(
+            "{create} --name web --env CHECK=true --health-cmd $CHECK --health-interval 100ms --health-retries 1 \
+         --update-failure-action rollback --update-monitor 100ms --rollback-monitor 100ms busybox sleep 600"
+        ),
+    );
+    expect(one, "service ls --format {{.Replicas}}", "0/0 (2/2 completed)\n1/1");
 
-    #[test]
-    fn an_unhealthy_update_is_rolled_back_and_a_job_runs_again() {
-        let Some(rig) = Rig::require(1) else { return };
-        let cluster = form(&rig);
-        let one = &cluster[1];
-        let create = "service create -d --no-resolve-image --stop-signal KILL";
-        ok(one, &format!("{create} --name job --mode replicated-job --replicas 2 busybox true"));
-        ok(
-            one,
-            &format!(
-                "{create} --name web --env CHECK=true --health-cmd $CHECK --health-interval 100ms --health-retries 1 \
-             --update-failure-action rollback --update-monitor 100ms --rollback-monitor 100ms busybox sleep 600"
-            ),
-        );
-        expect(one, "service ls --format {{.Replicas}}", "0/0 (2/2 completed)\n1/1");
-
-        let state = "service inspect -f {{.UpdateStatus.State}}{{.Spec.TaskTemplate.ContainerSpec.Env}} web";
-        let mut seen = containers(&rig, "web");
-        // The second attempt must run too, although its definition is the stored one.
-        for _ in 0..2 {
-            ok(one, "service update -d --env-add CHECK=false web");
-            expect(one, state, "rollback_completed[CHECK=true]");
-            let current = containers(&rig, "web");
-            assert_ne!(current, seen);
-            seen = current;
-        }
-        ok(one, "service update -d --env-add CHECK=: web");
-        expect(one, state, "completed[CHECK=:]");
-        ok(one, "service rollback -d web");
+    let state =
+        "service inspect -f {{.UpdateStatus.State}}{{.Spec.TaskTemplate.ContainerSpec.Env}} web";
+    let mut seen = containers(&rig, "web");
+    // The second attempt must run too, although its definition is the stored one.
+    for _ in 0..2 {
+        ok(one, "service update -d --env-add CHECK=false web");
         expect(one, state, "rollback_completed[CHECK=true]");
-
-        let jobs =
-            || ok(one, "ps -a --filter label=com.docker.swarm.service.name=job --format {{.ID}}");
-        let before = jobs();
-        ok(one, "service update -d job");
-        expect(one, "service ls -f name=job --format {{.Replicas}}", "0/0 (2/2 completed)");
-        assert!(before.lines().count() == 2 && jobs().lines().all(|id| !before.contains(id)));
+        let current = containers(&rig, "web");
+        assert_ne!(current, seen);
+        seen = current;
     }
+    ok(one, "service update -d --env-add CHECK=: web");
+    expect(one, state, "completed[CHECK=:]");
+    ok(one, "service rollback -d web");
+    expect(one, state, "rollback_completed[CHECK=true]");
+
+    let jobs =
+        || ok(one, "ps -a --filter label=com.docker.swarm.service.name=job --format {{.ID}}");
+    let before = jobs();
+    ok(one, "service update -d job");
+    expect(one, "service ls -f name=job --format {{.Replicas}}", "0/0 (2/2 completed)");
+    assert!(before.lines().count() == 2 && jobs().lines().all(|id| !before.contains(id)));
 }

@@ -348,39 +348,35 @@ fn upgrade(cluster: &Cluster<'_>, rig: &Rig, shell: &Shell) -> Result<()> {
     Ok(())
 }
 
-mod long {
-    use super::*;
+#[test]
+fn the_swarm_courses_work_with_client_20() -> Result<()> {
+    follow_courses(DockerVersion::V20)
+}
 
-    #[test]
-    fn the_swarm_courses_work_with_client_20() -> Result<()> {
-        follow_courses(DockerVersion::V20)
+#[test]
+fn the_swarm_courses_work_with_client_28() -> Result<()> {
+    follow_courses(DockerVersion::V28)
+}
+
+#[test]
+fn a_stack_survives_a_power_cut_a_lost_manager_and_an_upgrade() -> Result<()> {
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    install_images(&rig)?;
+    let mut cluster = Cluster::prepare(&rig, NO_UPSTREAM)?;
+    for node in cluster.nodes() {
+        node.install_private_binary(&smr_binary()?)?;
     }
+    cluster.bootstrap()?;
+    (2..=3).try_for_each(|number| cluster.node(number).restart())?;
+    cluster.wait_voters(3)?;
+    let shells = cluster.nodes().iter().map(|node| Shell::open(node, DockerVersion::V28));
+    let shells = shells.collect::<Result<Vec<_>>>()?;
+    deploy_drupal(&shells[0], &rig)?;
+    shells[0].write("web.yml", &GET_STARTED.replace("replicas: 5", "replicas: 3"))?;
+    shells[0].run("docker stack deploy -c web.yml lab")?;
+    shells[0].wait_replicas("lab_web", 3)?;
 
-    #[test]
-    fn the_swarm_courses_work_with_client_28() -> Result<()> {
-        follow_courses(DockerVersion::V28)
-    }
-
-    #[test]
-    fn a_stack_survives_a_power_cut_a_lost_manager_and_an_upgrade() -> Result<()> {
-        let Some(rig) = Rig::require(3) else { return Ok(()) };
-        install_images(&rig)?;
-        let mut cluster = Cluster::prepare(&rig, NO_UPSTREAM)?;
-        for node in cluster.nodes() {
-            node.install_private_binary(&smr_binary()?)?;
-        }
-        cluster.bootstrap()?;
-        (2..=3).try_for_each(|number| cluster.node(number).restart())?;
-        cluster.wait_voters(3)?;
-        let shells = cluster.nodes().iter().map(|node| Shell::open(node, DockerVersion::V28));
-        let shells = shells.collect::<Result<Vec<_>>>()?;
-        deploy_drupal(&shells[0], &rig)?;
-        shells[0].write("web.yml", &GET_STARTED.replace("replicas: 5", "replicas: 3"))?;
-        shells[0].run("docker stack deploy -c web.yml lab")?;
-        shells[0].wait_replicas("lab_web", 3)?;
-
-        restart_all(&mut cluster, &rig, &shells[0]).context("the restart of all nodes")?;
-        lose_leader(&mut cluster, &rig, &shells).context("the loss of the leader")?;
-        upgrade(&cluster, &rig, &shells[0]).context("the upgrade")
-    }
+    restart_all(&mut cluster, &rig, &shells[0]).context("the restart of all nodes")?;
+    lose_leader(&mut cluster, &rig, &shells).context("the loss of the leader")?;
+    upgrade(&cluster, &rig, &shells[0]).context("the upgrade")
 }

@@ -85,35 +85,30 @@ fn reach(who: &str, process: u32, address: Ipv4Addr) -> BTreeSet<String> {
     })
 }
 
-mod long {
-    use super::*;
-
-    /// Adjacent hosts run different Docker versions, so all three are covered.
-    #[test]
-    fn every_protocol_reaches_a_service_from_everywhere_behind_firewalls() {
-        let Some(rig) = Rig::require(3) else { return };
-        let ports =
-            json!({"firewall": {"allowedTCPPorts": [1443, 9212], "allowedUDPPorts": [51820]}});
-        rig[1].enable_ufw().unwrap();
-        Opened::by(&ports).with_iptables(&rig, 2);
-        Opened::by(&ports).with_nftables(&rig, 3);
-        let cluster = Cluster::form(&rig, "").unwrap();
-        cluster[1]
-            .apply(&(idle("web", &[1, 2, 3], "vip") + &idle("client", &[1, 2, 3], "dns")))
-            .unwrap();
-        let address = address(&rig, 1);
-        for host in 1..=3 {
-            serve(rig[host].container_pid(&format!("shop-web-{host}")).unwrap(), host);
-        }
-        for host in 1..=3 {
-            let (client, replica) = (format!("shop-client-{host}"), format!("shop-web-{host}"));
-            let seen = reach(&client, rig[host].container_pid(&client).unwrap(), address);
-            let container = rig[host].docker().inspect(&client).unwrap();
-            let own =
-                container["NetworkSettings"]["Networks"]["cluster"]["IPAddress"].as_str().unwrap();
-            assert_eq!(seen, [own.to_owned()].into(), "replicas see the address of {client}");
-            reach(&replica, rig[host].container_pid(&replica).unwrap(), address);
-            reach(&format!("host {host}"), rig[host].namespace(), address);
-        }
+/// Adjacent hosts run different Docker versions, so all three are covered.
+#[test]
+fn every_protocol_reaches_a_service_from_everywhere_behind_firewalls() {
+    let Some(rig) = Rig::require(3) else { return };
+    let ports = json!({"firewall": {"allowedTCPPorts": [1443, 9212], "allowedUDPPorts": [51820]}});
+    rig[1].enable_ufw().unwrap();
+    Opened::by(&ports).with_iptables(&rig, 2);
+    Opened::by(&ports).with_nftables(&rig, 3);
+    let cluster = Cluster::form(&rig, "").unwrap();
+    cluster[1]
+        .apply(&(idle("web", &[1, 2, 3], "vip") + &idle("client", &[1, 2, 3], "dns")))
+        .unwrap();
+    let address = address(&rig, 1);
+    for host in 1..=3 {
+        serve(rig[host].container_pid(&format!("shop-web-{host}")).unwrap(), host);
+    }
+    for host in 1..=3 {
+        let (client, replica) = (format!("shop-client-{host}"), format!("shop-web-{host}"));
+        let seen = reach(&client, rig[host].container_pid(&client).unwrap(), address);
+        let container = rig[host].docker().inspect(&client).unwrap();
+        let own =
+            container["NetworkSettings"]["Networks"]["cluster"]["IPAddress"].as_str().unwrap();
+        assert_eq!(seen, [own.to_owned()].into(), "replicas see the address of {client}");
+        reach(&replica, rig[host].container_pid(&replica).unwrap(), address);
+        reach(&format!("host {host}"), rig[host].namespace(), address);
     }
 }

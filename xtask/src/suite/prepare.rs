@@ -1,51 +1,52 @@
 //! `cargo xtask prepare`: fills the caches of the tests on real hosts.
 
-use std::thread;
+use std::{panic::resume_unwind, thread};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use smr_integration::{
-    DockerVersion, compose, images,
-    vm::{Kernel, Release},
+    BackupServer, DockerVersion, Firewalld, compose, images,
+    vm::{self, Kernel, Release},
 };
 
 use crate::{apt, run::say};
 
-/// Installs packages and caches images, engines and kernels, because a lab has no network access.
-pub(crate) fn prepare() -> Result<()> {
+/// Installs packages and caches what the main flows need, because a lab has no network access.
+pub(super) fn prepare_main_flows() -> Result<()> {
+    ensure!(apt::is_root(), "test hosts need root");
     apt::ensure(&[apt::ENGINE, apt::OTHER_ENGINES, apt::TESTS])?;
-    if !apt::is_root() {
-        return Ok(());
-    }
     for recipe in images::RECIPES {
         images::prepare(recipe.name, &say)?;
     }
-    smr_integration::BackupServer::s3_program(&say);
-    // Download concurrently, since each mostly waits for the mirror.
+    DockerVersion::selected()?.programs(&say).map(drop)
+}
+
+/// Also caches the other engines, clients, servers and virtual machines.
+pub(crate) fn prepare() -> Result<()> {
+    prepare_main_flows()?;
+    // Tests package the binaries of releases.
+    apt::ensure(&[apt::PACKAGES, apt::RELEASES])?;
     thread::scope(|scope| {
-        for version in DockerVersion::ALL {
-            scope.spawn(move || {
-                if let Err(error) = version.programs(&say) {
-                    say(&format!("warning: no Docker {version} for tests: {error:#}"));
-                }
-            });
-        }
-    });
-    // Only warn: the tests that need these report their absence.
+        let machines = scope.spawn(prepare_machines);
+        prepare_programs().and(machines.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    })
+}
+
+fn prepare_programs() -> Result<()> {
+    BackupServer::s3_program(&say);
+    for version in DockerVersion::ALL {
+        version.programs(&say)?;
+    }
     for version in compose::Version::ALL {
-        if let Err(error) = version.program() {
-            say(&format!("warning: no Docker Compose to compare with: {error:#}"));
-        }
+        version.program()?;
+        version.buildx()?;
     }
-    if let Err(error) = Kernel::get(&say) {
-        say(&format!("warning: no kernel for virtual machines: {error:#}"));
-    }
+    Firewalld::tree(&say).map(drop)
+}
+
+fn prepare_machines() -> Result<()> {
+    Kernel::get(&say)?;
     for release in [Release::Bookworm, Release::Trixie] {
-        if let Err(error) = release.tree(&say) {
-            say(&format!("warning: no Debian {} for tests: {error:#}", release.suite()));
-        }
+        release.tree(&say)?;
     }
-    if let Err(error) = smr_integration::vm::server::tree(&say) {
-        say(&format!("warning: no server without Docker for tests: {error:#}"));
-    }
-    Ok(())
+    vm::server::tree(&say).map(drop)
 }

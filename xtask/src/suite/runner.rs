@@ -1,8 +1,7 @@
-//! The commands that build, list and run the tests, with or without `cargo-nextest`.
+//! Builds and runs tests with `cargo-nextest`, which gives each a process and a time limit.
 
 use std::{
-    collections::BTreeSet,
-    env, fs, iter,
+    env, fs,
     path::{Path, PathBuf},
     process::Command,
     thread,
@@ -11,79 +10,137 @@ use std::{
 use anyhow::{Context, Result};
 use smr_integration::{Lab, vm};
 
+use super::{
+    report::Suite,
+    results::{Results, run_counting},
+};
 use crate::{
     paths::{self, root},
-    run::{cargo, output, say},
+    run::{self, cargo, output, timed},
 };
 
-/// The limit of the group `engines` in `.config/nextest.toml`.
-const ENGINE_THREADS: usize = 3;
+/// What is installed where `.config/nextest.toml` accepts no present version.
+const NEXTEST: &str = "cargo-nextest@0.9.143";
+
+/// Tests on real hosts mostly wait. `.config/nextest.toml` gives the busy ones several slots.
+const SLOTS_PER_CORE: usize = 4;
+
+/// More hosts at a time exceed the kernel's default limits for neighbours and inotify.
+const MAX_SLOTS: usize = 12;
+
+/// More failures are no accident, and repeating them one by one would take too long.
+const MAX_RETRIES: usize = 8;
+
+/// Installs nextest if it is missing or too old.
+pub(super) fn install() -> Result<()> {
+    if output(cargo().args(["nextest", "show-config", "version"])).is_ok() {
+        return Ok(());
+    }
+    // An optimized build would take longer than it ever saves.
+    let mut install = make(&["install", "--quiet", "--locked", "--debug", "--force", NEXTEST]);
+    timed(&format!("installing {NEXTEST}"), || run::run(&mut install))
+}
+
+/// Which tests to run, and how.
+#[derive(Clone, Copy)]
+pub(super) struct Run<'a> {
+    /// A profile in `.config/nextest.toml`.
+    pub(super) profile: &'a str,
+    /// A nextest filterset, in which `default()` stands for the profile's tests.
+    pub(super) filter: &'a str,
+    /// The host in which the tests run, so that they reach its containers by address.
+    pub(super) lab: Option<&'a Lab>,
+    /// Whether a test that cannot run on this machine is reported instead of failing.
+    pub(super) may_skip: bool,
+    pub(super) variables: &'a [(&'a str, String)],
+    /// More arguments for nextest.
+    pub(super) arguments: &'a [&'a str],
+}
+
+impl Default for Run<'_> {
+    fn default() -> Self {
+        Self {
+            profile: "default",
+            filter: "default()",
+            lab: None,
+            may_skip: false,
+            variables: &[],
+            arguments: &[],
+        }
+    }
+}
 
 /// Runs tests that are built already.
 pub(super) struct Runner {
-    /// The paths of all tests within their binaries.
-    pub(super) tests: BTreeSet<String>,
     /// The binary under test.
     program: PathBuf,
     /// Nextest's list of binaries. With it, nextest does not take cargo's lock.
-    binaries: Option<PathBuf>,
+    binaries: PathBuf,
 }
 
 impl Runner {
     pub(super) fn new() -> Result<Self> {
         let built = target_dir().map_or_else(paths::target, Ok)?.join("debug");
-        let listed = output(&mut make(&["test", "--workspace", "--tests", "--", "--list"]))?;
-        let tests = listed.lines().filter_map(|line| line.strip_suffix(": test"));
-        let binaries = if output(cargo().args(["nextest", "--version"])).is_ok() {
-            let list = ["nextest", "list", "--workspace", "--list-type", "binaries-only"];
-            let file = built.join("test-binaries.json");
-            fs::write(&file, output(make(&list).args(["--message-format", "json"]))?)?;
-            Some(file)
-        } else {
-            say("cargo-nextest is not installed: tests are neither timed nor retried");
-            None
-        };
-        let program = stripped(&built).context("strip the binaries")?;
-        Ok(Self { tests: tests.map(str::to_owned).collect(), program, binaries })
+        let list = ["nextest", "list", "--workspace", "--list-type", "binaries-only"];
+        let binaries = built.join("test-binaries.json");
+        fs::write(&binaries, output(make(&list).args(["--message-format", "json"]))?)?;
+        Ok(Self { program: stripped(&built).context("strip the binaries")?, binaries })
     }
 
-    /// Returns whether the tests would wait for another cargo command.
-    pub(super) fn needs_cargo_lock(&self) -> bool {
-        self.binaries.is_none()
-    }
-
-    /// Returns the command that runs these tests, of which there must be at least one.
-    pub(super) fn only(&self, tests: &[String], lab: Option<&Lab>) -> Command {
-        self.command(iter::once("--exact").chain(tests.iter().map(String::as_str)), lab)
-    }
-
-    /// Returns the command that runs all other tests.
-    pub(super) fn except(&self, tests: &[String], lab: Option<&Lab>) -> Command {
-        // Not with `--exact`, which makes nextest ignore `--skip` if no test is named.
-        self.command(tests.iter().flat_map(|test| ["--skip", test]), lab)
-    }
-
-    fn command<'a>(&self, filters: impl Iterator<Item = &'a str>, lab: Option<&Lab>) -> Command {
-        // One more than there are CPUs, because engine tests spend part of their time waiting.
-        let threads = thread::available_parallelism().map_or(1, usize::from) + 1;
-        let mut tests;
-        if let Some(binaries) = &self.binaries {
-            tests = make(&["nextest", "run", "--no-fail-fast", "--binaries-metadata"]);
-            tests.arg(binaries).args(["--test-threads", &threads.to_string(), "--"]);
-        } else {
-            tests = make(&["test", "--workspace", "--tests", "--no-fail-fast", "--"]);
-            tests.args(["--test-threads", &threads.min(ENGINE_THREADS).to_string()]);
+    /// Runs tests, retries those that fail, and records the results.
+    pub(super) fn run(&self, suite: &mut Suite, what: &str, run: &Run<'_>) {
+        if let Some(results) = self.first_attempt(suite, what, run) {
+            self.retry_failures(suite, run, results);
         }
-        tests.args(filters).env("SMR_BIN", &self.program);
-        if in_ci() && env::var_os("SMR_KILLS").is_none() {
-            // CI runs on every change, so it does 25 kills instead of the full 100.
-            tests.env("SMR_KILLS", "25");
+    }
+
+    /// Runs tests side by side. The caller records the results.
+    pub(super) fn first_attempt(
+        &self,
+        suite: &mut Suite,
+        what: &str,
+        run: &Run<'_>,
+    ) -> Option<Results> {
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        suite.attempt(what, || self.nextest(run, MAX_SLOTS.min(cores * SLOTS_PER_CORE)))
+    }
+
+    /// Runs each failed test once more and records the results. Nextest's own retry would run beside
+    /// the same load, under which a stall can look like a failed node.
+    pub(super) fn retry_failures(&self, suite: &mut Suite, run: &Run<'_>, mut results: Results) {
+        if (1..=MAX_RETRIES).contains(&results.failed.len()) {
+            let tests = results.failed.iter().filter_map(|test| test.split_once(' '));
+            let filters: Vec<_> = tests
+                .map(|(binary, test)| format!("(binary_id(={binary}) & test(={test}))"))
+                .collect();
+            let retry = || self.nextest(&Run { filter: &filters.join(" | "), ..*run }, 1);
+            if let Some(second) = suite.attempt("failed tests, once more and alone", retry) {
+                results.apply_retry(second);
+            }
         }
-        let Some(lab) = lab else { return tests };
-        // Inside a lab, tests can reach its engine's containers by address.
-        let mut tests = lab.wrap(&tests);
-        tests.env("SMR_LAB", "required").env("SMR_TEST_DOCKER", lab.docker().socket());
-        tests
+        suite.add("tests", results);
+    }
+
+    fn nextest(&self, run: &Run<'_>, slots: usize) -> Result<Results> {
+        let skips = tempfile::NamedTempFile::new()?;
+        let mut tests = make(&["nextest", "run", "--no-fail-fast", "--color", "never"]);
+        tests.arg("--binaries-metadata").arg(&self.binaries);
+        tests.args(["--profile", run.profile, "--ignore-default-filter", "-E", run.filter]);
+        tests.args(["--test-threads", &slots.to_string()]).args(run.arguments);
+        tests.env("SMR_BIN", &self.program).env("SMR_SKIPS", skips.path());
+        // Polling creates thousands of errors, and each would capture a backtrace.
+        tests.env("RUST_LIB_BACKTRACE", "0");
+        tests.envs(run.variables.iter().cloned());
+        if !run.may_skip {
+            tests.env("SMR_LAB", "required");
+        }
+        match run.lab {
+            Some(lab) => tests = lab.wrap(tests.env("SMR_TEST_DOCKER", lab.docker().socket())),
+            None => _ = tests.env("SMR_NO_ENGINE", "1"),
+        }
+        let mut results = run_counting(&mut tests)?;
+        results.apply_skips(&fs::read_to_string(skips.path())?);
+        Ok(results)
     }
 }
 
@@ -129,6 +186,6 @@ pub(super) fn target_dir() -> Option<PathBuf> {
     fs::create_dir_all(&dir).ok().map(|()| dir)
 }
 
-fn in_ci() -> bool {
+pub(super) fn in_ci() -> bool {
     env::var("CI").is_ok_and(|value| !value.is_empty() && value != "false")
 }

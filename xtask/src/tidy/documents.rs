@@ -57,6 +57,12 @@ fn architecture(root: &Path, text: &str) -> Vec<String> {
     problems
 }
 
+/// Returns the names of the tests that guard the invariants.
+pub(crate) fn guards(root: &Path) -> std::io::Result<Vec<String>> {
+    let items = invariants(&fs::read_to_string(root.join("ARCHITECTURE.md"))?);
+    Ok(items.iter().flat_map(|(_, item)| references(item)).map(|(_, test)| test).collect())
+}
+
 /// Returns the numbered items under the "Invariants" heading, with their continuation lines.
 fn invariants(text: &str) -> Vec<(String, String)> {
     let mut items: Vec<(String, String)> = Vec::new();

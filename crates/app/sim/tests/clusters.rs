@@ -2,10 +2,6 @@
 //! caught by its intended check. For thousands of seeds, run `cargo xtask sim --seeds 2000 --steps
 //! 2000`.
 
-#[path = "clusters/jobs.rs"]
-#[cfg(test)]
-mod jobs;
-
 use smr_sim::{Bug, Check, Options, Report, lost_link, lost_links, power_cut, run, stale_read};
 
 #[track_caller]
@@ -33,6 +29,11 @@ fn finds(bug: Bug, check: Check, options: &Options, seeds: u64) {
     panic!("{bug:?} is not found by {check:?}: {found:?}");
 }
 
+/// Returns these seeds, or as many new ones for `cargo xtask explore`.
+fn seeds(fixed: std::ops::Range<u64>) -> impl Iterator<Item = u64> {
+    fixed.map(|seed| (seed + smr_testkit::seed()).saturating_sub(1))
+}
+
 fn trouble(nodes: u64, steps: u64) -> Options {
     Options { nodes: Some(nodes), steps, ..Options::default() }
 }
@@ -57,19 +58,21 @@ fn hold_with_clients(reports: impl Iterator<Item = Report>) {
 
 #[test]
 fn clusters_keep_their_invariants() {
-    hold_with_clients((0..20).map(|seed| run(Options { seed, steps: 300, ..Options::default() })));
+    hold_with_clients(
+        seeds(0..20).map(|seed| run(Options { seed, steps: 300, ..Options::default() })),
+    );
 }
 
 #[test]
 fn clusters_without_faults_reach_the_desired_state() {
     let options = |seed| Options { seed, steps: 200, calm: true, ..Options::default() };
-    hold_with_clients((100..106).map(options).map(run));
+    hold_with_clients(seeds(100..106).map(options).map(run));
 }
 
 #[test]
 fn clusters_with_kept_containers_keep_their_invariants() {
     let options = |seed| Options { seed, steps: 300, kept: true, ..Options::default() };
-    (200..212).map(options).map(run).for_each(holds);
+    seeds(200..212).map(options).map(run).for_each(holds);
 }
 
 #[test]
@@ -178,13 +181,9 @@ fn stopping_a_container_before_ports_and_routes_are_updated_is_caught() {
     finds(Bug::ConfirmEarly, Check::IngressAvoidsStopping, &calm(3, 150), 10);
 }
 
-mod long {
-    use super::*;
-
-    #[test]
-    fn leaving_data_behind_is_caught() {
-        finds(Bug::LeaveData, Check::DataStays, &calm(3, 400), 40);
-    }
+#[test]
+fn leaving_data_behind_is_caught() {
+    finds(Bug::LeaveData, Check::DataStays, &calm(3, 400), 40);
 }
 
 #[test]

@@ -7,10 +7,7 @@ const PLUGINS: &str = "hosts: elsewhere [UNAVAIL=return NOTFOUND=return] files d
 
 #[test]
 fn a_static_binary_loads_no_nss_plugin() {
-    if !std::fs::read_to_string("/proc/self/status").unwrap().contains("\nUid:\t0\t") {
-        let reason = "another `/etc/nsswitch.conf` needs root";
-        assert!(std::env::var_os("SMR_LAB").is_none_or(|value| value != "required"), "{reason}");
-        eprintln!("SKIPPED: {reason}");
+    if !smr_testkit::require_root() {
         return;
     }
     let folder = tempfile::tempdir().unwrap();

@@ -16,6 +16,8 @@ mod link;
 mod mirror_file;
 mod protocol;
 mod reencryption;
+#[cfg(test)]
+mod tests;
 
 pub use dispatcher::Dispatcher;
 pub use keys::MirrorKeys;

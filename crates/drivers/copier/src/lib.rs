@@ -12,6 +12,8 @@ mod image;
 mod receiver;
 mod sender;
 mod socket;
+#[cfg(test)]
+mod tests;
 mod tree;
 mod writer;
 

@@ -5,7 +5,6 @@
 
 use std::{
     fs::File,
-    io::Write,
     net::{SocketAddr, UdpSocket},
     os::fd::AsFd,
     process::{self, Command},
@@ -19,8 +18,7 @@ const PEERS: usize = 200;
 
 #[test]
 fn a_peer_costs_less_than_64_kib_even_if_packets_wait_for_it() {
-    if !rustix::process::geteuid().is_root() {
-        let _ = writeln!(std::io::stderr(), "not run: network namespaces need root");
+    if !smr_testkit::require_root() {
         return;
     }
     let space = Space(format!("smrm{}", process::id()));

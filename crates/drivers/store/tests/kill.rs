@@ -11,7 +11,6 @@ use std::{
     collections::BTreeSet,
     ffi::OsString,
     fs,
-    hash::{BuildHasher, Hasher, RandomState},
     io::{BufRead, BufReader, Write},
     path::Path,
     process::{Child, Command, Stdio},
@@ -19,9 +18,6 @@ use std::{
 };
 
 use smr_store::{KeyRange, Op, Options, Store, Txn};
-
-/// Kills per run; `SMR_KILLS` overrides it.
-const KILLS: u64 = 25;
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
@@ -95,15 +91,16 @@ fn this_binary() -> Vec<OsString> {
     runner.into_iter().chain([std::env::current_exe().unwrap().into()]).collect()
 }
 
-/// Returns a random number below `below`, uniform enough for choosing kill points.
+/// Returns a random number below `below`, from the test thread's seeded generator.
 fn random(below: u64) -> u64 {
-    RandomState::new().build_hasher().finish() % below
+    fastrand::u64(..below)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_acknowledged_write_survives_kill_at_any_moment() {
     let dir = tempfile::tempdir().unwrap();
-    let kills = std::env::var("SMR_KILLS").map_or(KILLS, |text| text.parse().unwrap());
+    let kills = smr_testkit::size(25_u64, 100);
+    fastrand::seed(smr_testkit::seed());
     let mut acknowledged = BTreeSet::new();
     let mut next = 0;
     for kill in 0..kills {
@@ -209,8 +206,7 @@ async fn history_is_whole(store: &Store) {
 /// syncs must have returned as there were acknowledgements.
 #[test]
 fn the_kernel_sees_a_sync_of_the_log_before_every_acknowledgement() {
-    if Command::new("strace").arg("-V").stdout(Stdio::null()).status().is_err() {
-        println!("skipped: strace is not installed");
+    if !smr_testkit::require_programs(&["strace"]) {
         return;
     }
     let dir = tempfile::tempdir().unwrap();

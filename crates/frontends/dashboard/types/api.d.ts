@@ -671,6 +671,7 @@ declare namespace Api {
     addresses: Array<string>;
     arch?: string;
     availability?: Availability;
+    commit?: string | null;
     cpus?: number;
     dashboard?: string;
     definitions?: number;
@@ -736,6 +737,7 @@ declare namespace Api {
     addresses: Array<string>;
     arch?: string;
     availability?: Availability;
+    commit?: string | null;
     cpus?: number;
     dashboard?: string;
     definitions?: number;
@@ -895,6 +897,7 @@ declare namespace Api {
   type PortMode = "host" | "ingress" | "auto";
   type PortServer = "kernel" | "relay" | "proxy" | "container" | "nothing";
   interface ProgramInfo {
+    commit?: string | null;
     former?: string | null;
     machine?: string;
     node?: string;
@@ -1262,6 +1265,7 @@ declare namespace Api {
     serial: string;
   }
   interface Version {
+    commit?: string | null;
     engine?: string;
     node: string;
     version: string;

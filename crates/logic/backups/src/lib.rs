@@ -8,6 +8,8 @@
 mod listing;
 mod output;
 mod repository;
+#[cfg(test)]
+mod tests;
 mod unsettled;
 
 pub use listing::{Listed, Listing, choose};

@@ -8,6 +8,8 @@
 
 mod decide;
 mod set;
+#[cfg(test)]
+mod tests;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};

@@ -11,6 +11,8 @@
 mod labels;
 mod runs;
 mod schedules;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 

@@ -16,6 +16,8 @@ mod outline;
 mod part;
 mod place;
 mod row;
+#[cfg(test)]
+mod tests;
 mod view;
 
 use std::collections::BTreeSet;

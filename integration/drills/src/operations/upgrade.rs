@@ -14,7 +14,7 @@ pub(crate) const UPGRADE: Operation = Operation {
 };
 
 /// The index of the first release that has routes, Compose files, GitOps and Docker's API.
-const FIRST_WITH_ALL_WAYS: usize = 2;
+pub(crate) const FIRST_WITH_ALL_WAYS: usize = 2;
 
 /// Returns the release that a step with this variant starts from. Higher ones mean the latest.
 pub(crate) fn release_of(variant: u32) -> ReleasedCommit {
@@ -24,7 +24,7 @@ pub(crate) fn release_of(variant: u32) -> ReleasedCommit {
 /// Returns whether a release could deploy an application in this way.
 pub(crate) fn was_deployable(release: ReleasedCommit, way: Way, application: &Application) -> bool {
     let is_plain = !application.is_served && !application.has_secret;
-    // No release read routes from a label.
+    // Not every release reads routes from a label.
     let has_label = application.is_served && matches!(way, Way::Stack | Way::ComposeUp);
     (RELEASES[FIRST_WITH_ALL_WAYS..].contains(&release) && !has_label)
         || (way == Way::Definitions && is_plain)

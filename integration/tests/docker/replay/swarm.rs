@@ -46,25 +46,16 @@ fn the_manual_lists_the_current_differences_from_swarm() -> Result<()> {
     check_page(Suite::Swarm)
 }
 
-mod long {
-    mod alone {
-        use super::super::*;
-
-        #[test]
-        fn recorded_swarm_cases_give_the_same_results_on_a_cluster() -> Result<()> {
-            // The recorded swarms have one node, and lists of nodes and global services show that.
-            let Some(rig) = Rig::require_on(&[DockerVersion::V28]) else { return Ok(()) };
-            let Some(_registry) = Registry::require(&rig[1], Some(REGISTRY_USER)) else {
-                return Ok(());
-            };
-            // Unknown names go to a closed port of the rig instead of the machine's resolver.
-            let cluster = Cluster::form(&rig, "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n")?;
-            cluster[1].docker_ok(&["swarm", "init", "--advertise-addr", &rig[1].address()])?;
-            let endpoints = vec![(&*rig[1], cluster[1].docker_socket())];
-            replay(
-                Suite::Swarm,
-                &Target { endpoints, client: &client()?, api_version: API_VERSION },
-            )
-        }
-    }
+#[test]
+fn recorded_swarm_cases_give_the_same_results_on_a_cluster() -> Result<()> {
+    // The recorded swarms have one node, and lists of nodes and global services show that.
+    let Some(rig) = Rig::require_on(&[DockerVersion::V28]) else { return Ok(()) };
+    let Some(_registry) = Registry::require(&rig[1], Some(REGISTRY_USER)) else {
+        return Ok(());
+    };
+    // Unknown names go to a closed port of the rig instead of the machine's resolver.
+    let cluster = Cluster::form(&rig, "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n")?;
+    cluster[1].docker_ok(&["swarm", "init", "--advertise-addr", &rig[1].address()])?;
+    let endpoints = vec![(&*rig[1], cluster[1].docker_socket())];
+    replay(Suite::Swarm, &Target { endpoints, client: &client()?, api_version: API_VERSION })
 }

@@ -67,6 +67,8 @@ fn written(field: &str) -> Vec<Value> {
             let keys = smr_model::spec::HOST_CONFIG_KEYS.iter();
             keys.map(|(key, example)| json!({*key: example})).collect()
         }
+        "jobs" => each(&|name| json!([{"name": name, "cron": "@daily", "command": ["true"]}])),
+        "backup" => each(&|name| json!({"to": format!("g/{name}")})),
         "networkOptions" => each(&|it| json!({it: {"LinkLocalIPs": ["169.254.7.7"]}})),
         "routes" => vec![
             json!([{"host": "a.test", "port": 80, "auth": {"group": "g", "name": "staff"}}]),
@@ -235,80 +237,76 @@ async fn observe(
     (shown, vec![render(it, key, 1).await, render(it, key, 2).await])
 }
 
-mod long {
-    use super::*;
-
-    #[tokio::test]
-    async fn every_rollback_restores_all_of_the_first_release() {
-        let (it, patches) = (control().await, patches());
-        let seed = std::env::var("SMR_SEED").map_or(1, |it| it.parse().unwrap());
-        let mut random = fastrand::Rng::with_seed(seed);
-        let key = ObjectKey::new(Kind::Containers, "g", "web");
-        let login =
-            "kind: httpauth\nmeta: {group: g, name: staff}\nspec: {username: u, password: p}";
-        it.apply(login, "login.yaml", false, &kim()).await.unwrap();
-        let has_references =
-            |it: &&Vec<Value>| it[0].as_object().unwrap().keys().any(|it| !written(it).is_empty());
-        let references: Vec<_> = patches.iter().filter(has_references).collect();
-        // Each field is changed at least twice, and the 20 combinations take turns.
-        for (case, forced) in patches.iter().chain(&patches).enumerate() {
-            let (way, rollback) = (WAYS[case % WAYS.len()], ROLLBACKS[case % ROLLBACKS.len()]);
-            let mut vary = |mut document: Value, is_varied: &dyn Fn(&Vec<Value>) -> bool| {
-                for field in patches.iter().filter(|it| is_varied(it)) {
-                    if random.u8(..if references.contains(&field) { 2 } else { 16 }) == 0 {
-                        document = patched(&document, &field[random.usize(..field.len())])
-                            .unwrap_or(document);
-                    }
+#[tokio::test]
+async fn every_rollback_restores_all_of_the_first_release() {
+    let (it, patches) = (control().await, patches());
+    let seed = smr_testkit::seed();
+    let mut random = fastrand::Rng::with_seed(seed);
+    let key = ObjectKey::new(Kind::Containers, "g", "web");
+    let login = "kind: httpauth\nmeta: {group: g, name: staff}\nspec: {username: u, password: p}";
+    it.apply(login, "login.yaml", false, &kim()).await.unwrap();
+    for name in ["a", "b"] {
+        let target = format!(
+            "kind: backuptarget\nmeta: {{group: g, name: {name}}}\nspec: {{url: /{name}, password: secret-words}}"
+        );
+        it.apply(&target, "target.yaml", false, &kim()).await.unwrap();
+    }
+    let has_references =
+        |it: &&Vec<Value>| it[0].as_object().unwrap().keys().any(|it| !written(it).is_empty());
+    let references: Vec<_> = patches.iter().filter(has_references).collect();
+    // Each field is changed at least twice, and the 20 combinations take turns.
+    for (case, forced) in patches.iter().chain(&patches).enumerate() {
+        let (way, rollback) = (WAYS[case % WAYS.len()], ROLLBACKS[case % ROLLBACKS.len()]);
+        let mut vary = |mut document: Value, is_varied: &dyn Fn(&Vec<Value>) -> bool| {
+            for field in patches.iter().filter(|it| is_varied(it)) {
+                if random.u8(..if references.contains(&field) { 2 } else { 16 }) == 0 {
+                    document =
+                        patched(&document, &field[random.usize(..field.len())]).unwrap_or(document);
                 }
-                document
-            };
-            let first = vary(base(), &|it| it != forced);
-            let changed = |it: &Value| forced.iter().find_map(|patch| patched(it, patch));
-            let first = if changed(&first).is_some() { first } else { base() };
-            // The second round changes nothing else in the definition, unless the field alone is no
-            // release: the count, and one that an apply never turns on for an existing object.
-            let is_release =
-                ["replicas", "completeOnSuccess"].iter().all(|it| forced[0].get(it).is_none());
-            let is_alone = case >= patches.len() && is_release;
-            let mut second = vary(changed(&first).unwrap(), &|it| it != forced && !is_alone);
-            if !is_alone {
-                second["meta"]["labels"] = json!({"release": "second"});
             }
-            let context = format!("seed {seed}, {way}, {rollback}: {first} then {second}");
+            document
+        };
+        let first = vary(base(), &|it| it != forced);
+        let changed = |it: &Value| forced.iter().find_map(|patch| patched(it, patch));
+        let first = if changed(&first).is_some() { first } else { base() };
+        // The second round changes nothing else in the definition, unless the field alone is no
+        // release: the count, and one that an apply never turns on for an existing object.
+        let is_release =
+            ["replicas", "completeOnSuccess"].iter().all(|it| forced[0].get(it).is_none());
+        let is_alone = case >= patches.len() && is_release;
+        let mut second = vary(changed(&first).unwrap(), &|it| it != forced && !is_alone);
+        if !is_alone {
+            second["meta"]["labels"] = json!({"release": "second"});
+        }
+        let context = format!("seed {seed}, {way}, {rollback}: {first} then {second}");
 
-            it.record_pushed_image("web:1", "sha256:a", "", &kim()).await.unwrap();
-            deploy(&it, way, referenced(&mut random), parse(&first).unwrap()).await;
-            let expected = observe(&it, &key).await;
-            assert!(expected.1.iter().all(Result::is_ok), "{context}");
-            it.record_pushed_image(
-                "web:1",
-                ["sha256:a", "sha256:b"][random.usize(..2)],
-                "",
-                &kim(),
-            )
+        it.record_pushed_image("web:1", "sha256:a", "", &kim()).await.unwrap();
+        deploy(&it, way, referenced(&mut random), parse(&first).unwrap()).await;
+        let expected = observe(&it, &key).await;
+        assert!(expected.1.iter().all(Result::is_ok), "{context}");
+        it.record_pushed_image("web:1", ["sha256:a", "sha256:b"][random.usize(..2)], "", &kim())
             .await
             .unwrap();
-            let objects = referenced(&mut random);
-            deploy(&it, way, objects.clone(), parse(&second).unwrap()).await;
-            assert_eq!(
-                it.object(&key).await.unwrap().unwrap().generation,
-                2,
-                "one deploy is one release; {context}"
-            );
-            for object in objects.iter().filter(|_| random.bool()) {
-                // A network that the second release uses is refused.
-                let _ = it.delete(&object.key(), None, &kim()).await;
-            }
-
-            roll_back(&it, rollback, &key).await;
-            let found = observe(&it, &key).await;
-            assert_eq!(found.0, expected.0, "{context}");
-            assert!(found.1 == expected.1, "the containers differ; {context}");
-
-            let all = objects.iter().map(Definition::key).chain([key.clone()]).collect();
-            it.delete_all(all, None, &kim()).await.unwrap();
-            let left = it.store().range(&HISTORY.query()).unwrap().kvs;
-            assert!(left.is_empty(), "{} outlives its releases; {context}", left[0].key);
+        let objects = referenced(&mut random);
+        deploy(&it, way, objects.clone(), parse(&second).unwrap()).await;
+        assert_eq!(
+            it.object(&key).await.unwrap().unwrap().generation,
+            2,
+            "one deploy is one release; {context}"
+        );
+        for object in objects.iter().filter(|_| random.bool()) {
+            // A network that the second release uses is refused.
+            let _ = it.delete(&object.key(), None, &kim()).await;
         }
+
+        roll_back(&it, rollback, &key).await;
+        let found = observe(&it, &key).await;
+        assert_eq!(found.0, expected.0, "{context}");
+        assert!(found.1 == expected.1, "the containers differ; {context}");
+
+        let all = objects.iter().map(Definition::key).chain([key.clone()]).collect();
+        it.delete_all(all, None, &kim()).await.unwrap();
+        let left = it.store().range(&HISTORY.query()).unwrap().kvs;
+        assert!(left.is_empty(), "{} outlives its releases; {context}", left[0].key);
     }
 }

@@ -5,7 +5,6 @@
 
 mod assign;
 mod changes;
-mod copier;
 mod data;
 mod dependencies;
 mod digests;
@@ -24,7 +23,6 @@ mod release_images;
 mod replace;
 mod reports;
 mod resolver;
-mod restic;
 mod seeds;
 mod support;
 mod volumes;

@@ -25,10 +25,7 @@ impl Registry {
     /// Starts a registry. If the binary is missing, prints the reason and returns `None`, or panics
     /// with `SMR_LAB=required`.
     pub(crate) async fn start() -> Option<Self> {
-        let path = std::env::var("PATH").unwrap_or_default();
-        if !path.split(':').any(|dir| PathBuf::from(dir).join("docker-registry").exists()) {
-            let reason = "a registry needs `docker-registry`; see CONTRIBUTING.md";
-            assert!(std::env::var_os("SMR_LAB").is_none_or(|v| v != "required"), "{reason}");
+        if !smr_testkit::require_programs(&["docker-registry"]) {
             return None;
         }
         // Install the crypto provider, as `main` does.

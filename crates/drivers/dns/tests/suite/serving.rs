@@ -55,7 +55,7 @@ async fn both_families_are_served_by_the_same_threads() {
     let both: BTreeSet<_> =
         ["127.0.0.1:0".parse().unwrap(), "[::1]:0".parse().unwrap()].into_iter().collect();
     if !server.listen(&both).is_empty() {
-        eprintln!("skipped: this host has no IPv6");
+        smr_testkit::skip("needs IPv6");
         return;
     }
     let six = *server.listening().iter().find(|it| it.is_ipv6()).unwrap();
@@ -95,12 +95,13 @@ async fn a_bind_failure_is_explained() {
 #[tokio::test]
 async fn unknown_clients_are_refused_until_they_are_allowed() {
     // Find a non-loopback address of this host, which is also the source of its own packets.
-    let probe = StdSocket::bind("0.0.0.0:0").unwrap();
-    if probe.connect("192.0.2.1:9").is_err() {
-        eprintln!("skipped: this host has no address but loopback");
-        return;
-    }
-    let own = probe.local_addr().unwrap().ip();
+    let listed = std::process::Command::new("hostname").arg("--all-ip-addresses").output().unwrap();
+    let listed = String::from_utf8(listed.stdout).unwrap();
+    let Some(own) =
+        listed.split_whitespace().find_map(|word| word.parse::<std::net::Ipv4Addr>().ok())
+    else {
+        return smr_testkit::skip("needs an address other than loopback");
+    };
     let server = Server::start(Options::new(zone(1, [10, 10, 0, 1]))).unwrap();
     assert!(server.listen(&one((own, 0).into())).is_empty());
     let address = *server.listening().first().unwrap();

@@ -27,11 +27,9 @@ fn memory() -> Fixture {
     Fixture { engine: Arc::new(engine), other: Arc::new(other), run: "m".into() }
 }
 
-fn docker(case: &str) -> Option<Fixture> {
+fn docker() -> Option<Fixture> {
     let Ok(socket) = std::env::var("SMR_TEST_DOCKER") else {
-        let required = std::env::var("SMR_LAB").is_ok_and(|value| value == "required");
-        assert!(!required, "SMR_LAB=required, but SMR_TEST_DOCKER names no engine");
-        eprintln!("SKIPPED docker {case}: SMR_TEST_DOCKER does not name an engine's socket");
+        smr_testkit::skip("needs a Docker engine");
         return None;
     };
     let run = format!("{:x}", std::process::id());
@@ -51,7 +49,7 @@ macro_rules! suite {
         mod on_docker {
             $(#[tokio::test]
             async fn $case() {
-                if let Some(fixture) = super::docker(stringify!($case)) {
+                if let Some(fixture) = super::docker() {
                     super::$group::$case(&fixture).await;
                 }
             })*
@@ -87,7 +85,7 @@ suite! {
 /// engine.
 #[tokio::test]
 async fn a_previously_used_directory_is_not_recreated() {
-    let Some(f) = docker("directories") else { return };
+    let Some(f) = docker() else { return };
     for selinux in ["", "z"] {
         let mut spec = f.spec("directory");
         spec.mounts = vec![smr_model::Mount {
@@ -107,7 +105,7 @@ async fn a_previously_used_directory_is_not_recreated() {
 /// the directory itself read-only, which the manual documents.
 #[tokio::test]
 async fn a_read_only_directory_is_read_only_in_its_submounts() {
-    let Some(f) = docker("read-only directories") else { return };
+    let Some(f) = docker() else { return };
     let api = f.engine.info().await.unwrap().api;
     let minor: u32 = api.split_once('.').unwrap().1.parse().unwrap();
     for selinux in ["", "z"] {
@@ -138,7 +136,7 @@ async fn a_read_only_directory_is_read_only_in_its_submounts() {
 #[tokio::test]
 async fn files_of_this_host_are_mounted_and_their_copies_replace_missing_ones() {
     use smr_model::{ContainerFile, FileDirectory, HostOriginal};
-    let Some(f) = docker("originals") else { return };
+    let Some(f) = docker() else { return };
     let file = |path: &str| ContainerFile {
         path: path.to_owned(),
         content: "copy".to_owned(),
@@ -190,7 +188,7 @@ async fn files_of_this_host_are_mounted_and_their_copies_replace_missing_ones() 
 #[tokio::test]
 async fn resource_directories_are_mounted_and_a_volume_is_seeded_once() {
     use smr_model::{ContainerFile, FileDirectory, Mount, MountKind};
-    let Some(f) = docker("files of directories") else { return };
+    let Some(f) = docker() else { return };
     let file = |path: &str, content: &str, base64| ContainerFile {
         path: path.to_owned(),
         content: content.to_owned(),

@@ -28,9 +28,9 @@ const NAMES: [&[u8]; 14] = [
 const TARGETS: [&str; 9] =
     ["a.yaml", "d/a.yaml", "../a.yaml", "..", ".", "/etc/passwd", "d/../d/../d/e", "", "d/d/d/d/d"];
 
-/// Returns the number of repositories to test: `SMR_TREES`, or enough for a few seconds.
+/// Returns the number of repositories to test.
 fn count() -> u64 {
-    std::env::var("SMR_TREES").ok().and_then(|it| it.parse().ok()).unwrap_or(150)
+    smr_testkit::size(150, 1500)
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn reading_any_repository_stays_within_its_limits() {
         files.push(hollow_blob(&inner, 65 << 20));
         files.push(hollow_blob(&inner, u64::MAX >> 1));
         let (mut read, mut refused) = (0, 0);
-        for seed in 0..count() {
+        for seed in smr_testkit::seed()..smr_testkit::seed() + count() {
             let mut random = Random::new(seed);
             let mut pick = |below: usize| random.below(below as u64) as usize;
             let mut trees = vec![tree(&inner, &[])];

@@ -48,12 +48,11 @@ impl Docker {
 #[test]
 fn a_real_docker_may_restart_and_lose_everything() {
     lab::isolated("docker::a_real_docker_may_restart_and_lose_everything", async || {
-        if run("command -v dockerd; command -v docker").lines().count() < 2 {
-            assert!(
-                std::env::var_os("SMR_LAB").is_none_or(|value| value != "required"),
-                "dockerd is not installed"
-            );
-            return eprintln!("SKIPPED: dockerd is not installed");
+        if std::env::var_os("SMR_NO_ENGINE").is_some() {
+            return smr_testkit::skip("needs a Docker engine");
+        }
+        if !smr_testkit::require_programs(&["dockerd", "docker"]) {
+            return;
         }
         run("mount -t tmpfs tmpfs /run");
         let lab = Lab::build(Firewall::None);

@@ -10,7 +10,7 @@
 
 use std::{
     os::fd::AsFd as _,
-    process::{Child, Command, Stdio},
+    process::{Child, Command},
 };
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -43,9 +43,9 @@ pub(crate) fn isolated<F: Future<Output = ()>>(name: &str, test: impl FnOnce() -
             .unwrap();
         return runtime.block_on(test());
     }
-    if let Some(reason) = missing() {
-        assert!(std::env::var_os("SMR_LAB").is_none_or(|value| value != "required"), "{reason}");
-        eprintln!("SKIPPED {name}: {reason}");
+    let programs =
+        ["unshare", "nsenter", "ip", "nft", "iptables", "iptables-legacy", "ping", "bridge"];
+    if !smr_testkit::require_root() || !smr_testkit::require_programs(&programs) {
         return;
     }
     let program = std::env::current_exe().unwrap();
@@ -57,23 +57,6 @@ pub(crate) fn isolated<F: Future<Output = ()>>(name: &str, test: impl FnOnce() -
         .status()
         .unwrap();
     assert!(status.success(), "{name}");
-}
-
-fn missing() -> Option<&'static str> {
-    if !std::fs::read_to_string("/proc/self/status").unwrap().contains("\nUid:\t0\t") {
-        return Some("network namespaces need root");
-    }
-    let has = |program: &str| {
-        Command::new("sh")
-            .args(["-c", &format!("command -v {program}")])
-            .stdout(Stdio::null())
-            .status()
-            .is_ok_and(|s| s.success())
-    };
-    ["unshare", "nsenter", "ip", "nft", "iptables", "iptables-legacy", "ping", "bridge"]
-        .iter()
-        .any(|program| !has(program))
-        .then_some("one of unshare, nsenter, ip, nft, iptables, ping is not installed")
 }
 
 /// Runs a shell command on the host and returns its output.

@@ -36,8 +36,7 @@ pub(crate) struct Space {
 impl Lab {
     /// Creates the namespaces, or returns `None` if this process is not root.
     pub(crate) fn new() -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            let _ = writeln!(std::io::stderr(), "not run: network namespaces need root");
+        if !smr_testkit::require_root() {
             return None;
         }
         let number = NEXT.fetch_add(1, Ordering::Relaxed);

@@ -187,7 +187,7 @@ async fn the_proxy_protocol_header_precedes_the_data() {
 #[tokio::test]
 async fn ipv6_clients_reach_ipv4_backends() {
     let Ok(client) = UdpSocket::bind("[::1]:0").await else {
-        return eprintln!("skipped: this host has no IPv6");
+        return smr_testkit::skip("needs IPv6");
     };
     let (backend, address) = udp().await;
     let relay = bind(Transport::Udp, to(&[address]));

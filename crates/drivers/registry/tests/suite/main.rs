@@ -1,7 +1,6 @@
 //! Tests of packs and signatures against a real registry and a mock.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-#![expect(clippy::print_stderr, reason = "what is skipped is said")]
 
 mod packs;
 mod protocol;

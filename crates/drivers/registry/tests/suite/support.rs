@@ -44,19 +44,13 @@ impl Registry {
     /// Starts a registry. If a binary is missing, prints the reason and returns `None`, or panics
     /// with `SMR_LAB=required`.
     pub(crate) async fn start(kind: Kind) -> Option<Self> {
-        let path = std::env::var("PATH").unwrap_or_default();
         let special = match kind {
             Kind::Open => None,
             Kind::Private => Some("htpasswd"),
             Kind::Encrypted => Some("openssl"),
         };
-        for program in ["docker-registry"].into_iter().chain(special) {
-            if !path.split(':').any(|dir| Path::new(dir).join(program).exists()) {
-                let reason = format!("a registry needs `{program}`; see CONTRIBUTING.md");
-                assert!(std::env::var_os("SMR_LAB").is_none_or(|v| v != "required"), "{reason}");
-                eprintln!("skipped: {reason}");
-                return None;
-            }
+        if !smr_testkit::require_programs(&[&["docker-registry"], special.as_slice()].concat()) {
+            return None;
         }
         prepare();
         let started = tokio::time::timeout(START, Self::run(kind)).await;

@@ -379,8 +379,7 @@ fn on_a_full_disk_writes_fail_and_resume_when_there_is_space() {
     let mut mount = std::process::Command::new("mount");
     let mount = mount.args(["-t", "tmpfs", "-o", "size=64m", "tmpfs"]).arg(root.path()).status();
     if !mount.is_ok_and(|status| status.success()) {
-        assert!(std::env::var("SMR_LAB").is_err(), "mounting a file system needs root");
-        println!("skipped: mounting a file system needs root");
+        smr_testkit::skip("needs root");
         return;
     }
     let dir = root.path().join("state");

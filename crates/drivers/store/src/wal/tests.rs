@@ -135,8 +135,7 @@ fn a_copy_taken_at_any_moment_opens_to_the_then_durable_state() {
     let root = tempfile::tempdir().unwrap();
     let (dir, image) = (root.path().join("wal"), root.path().join("image"));
     fs::create_dir(&dir).unwrap();
-    let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 1) | 1;
-    let seed = std::env::var("SMR_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(random);
+    let seed = smr_testkit::seed().wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     println!("seed {seed}");
     let mut random = Random(seed);
     let (mut model, mut term) = (Model::default(), 1);

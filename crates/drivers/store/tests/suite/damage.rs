@@ -389,8 +389,7 @@ async fn write_until_full(store: &Store, acknowledged: &mut usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_refuses_writes_keeps_reads_and_recovers() {
     let Some(disk) = Tmpfs::mount(24) else {
-        assert!(std::env::var("SMR_LAB").is_err(), "mounting a file system needs root");
-        println!("skipped: mounting a file system needs root");
+        smr_testkit::skip("needs root");
         return;
     };
     let root = disk.0.path();

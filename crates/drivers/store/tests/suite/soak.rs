@@ -1,10 +1,7 @@
 //! Random writers, watches, snapshots, compactions and restarts, compared with a model.
-//!
-//! Set `SMR_SOAK_SECONDS` for a longer run than the default.
 
 use std::{
     collections::BTreeMap,
-    hash::{BuildHasher, Hasher, RandomState},
     path::Path,
     sync::{
         Arc,
@@ -28,7 +25,10 @@ struct Random(u64);
 
 impl Random {
     fn new() -> Self {
-        Self(RandomState::new().build_hasher().finish() | 1)
+        use std::sync::atomic::{AtomicU64, Ordering};
+        static CREATED: AtomicU64 = AtomicU64::new(0);
+        let seed = smr_testkit::seed() + CREATED.fetch_add(1, Ordering::Relaxed);
+        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
 
     fn below(&mut self, end: u64) -> u64 {
@@ -246,7 +246,7 @@ async fn round(dir: &Path, models: Vec<Model>, time: Duration) -> Vec<Model> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_work_agrees_with_the_model() {
-    let seconds = std::env::var("SMR_SOAK_SECONDS").map_or(4, |text| text.parse().unwrap());
+    let seconds = smr_testkit::size(4, 60);
     let dir = tempfile::tempdir().unwrap();
     let mut models = vec![Model::new(); WRITERS as usize];
     let begin = Instant::now();

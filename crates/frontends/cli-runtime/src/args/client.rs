@@ -147,7 +147,7 @@ Examples:
     Explain(ExplainArgs),
     /// Print the JSON Schema of definitions, for editors
     Schema,
-    /// Show the client and node versions
+    /// Show the versions and commits of the client and the node
     Version(VersionArgs),
     /// Print a shell completion script
     Completion(CompletionArgs),
@@ -575,7 +575,7 @@ pub struct ExplainArgs {
 /// Arguments of `version`.
 #[derive(Debug, Args)]
 pub struct VersionArgs {
-    /// Show only the client version
+    /// Show only the client version; `-o wide` adds its commit
     #[arg(long)]
     pub client: bool,
     #[command(flatten)]

@@ -20,8 +20,7 @@ fn all_modules_are_fetched_at_once() {
 
 #[test]
 fn javascript_module_tests_pass() {
-    if Command::new("node").arg("--version").output().is_err() {
-        eprintln!("skipped: modules of pages are tested with `node`");
+    if !smr_testkit::require_programs(&["node"]) {
         return;
     }
     let crate_dir = Path::new(".");

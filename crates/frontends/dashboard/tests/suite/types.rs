@@ -98,8 +98,7 @@ fn the_types_of_the_pages_are_up_to_date() {
 
 #[test]
 fn pages_use_fields_that_the_api_has() {
-    if Command::new("tsc").arg("--version").output().is_err() {
-        eprintln!("skipped: modules of pages are checked with `tsc`");
+    if !smr_testkit::require_programs(&["tsc"]) {
         return;
     }
     // Debian's compiler only recognises `@` tags at the start of a comment, so check a copy that

@@ -436,18 +436,12 @@ fn multiplied(numbers: &mut Numbers) -> Files {
     files
 }
 
-/// Runs `check` for `few` seeds, or for `SMR_GENERATED_SECONDS`, starting at `SMR_SEED`. Each
+/// Runs `check` for `few` seeds, or ten times as many at full size. Each
 /// project runs on a thread with half the stack size of a node's threads. The last seed printed is
 /// the one that failed.
 pub fn each_seed(few: u64, check: impl Fn(u64) + Sync) {
-    let number = |name: &str| std::env::var(name).ok().and_then(|it| it.parse::<u64>().ok());
-    let (first, seconds) = (number("SMR_SEED").unwrap_or(1), number("SMR_GENERATED_SECONDS"));
-    let start = std::time::Instant::now();
-    let goes_on = |seed: u64| match seconds {
-        Some(seconds) => start.elapsed().as_secs() < seconds,
-        None => seed < first + few,
-    };
-    for seed in (first..).take_while(|seed| goes_on(*seed)) {
+    let first = smr_testkit::seed();
+    for seed in first..first + smr_testkit::size(few, few * 10) {
         println!("seed {seed}");
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().stack_size(1 << 20);

@@ -18,7 +18,7 @@ fn label(file: &Path) -> String {
 
 #[tokio::test]
 async fn secrets_get_the_containers_label_before_each_start_also_after_a_reboot() {
-    if !rustix::process::geteuid().is_root() {
+    if !smr_testkit::require_root() {
         return;
     }
     let shared = tempfile::tempdir_in("/dev/shm").unwrap();

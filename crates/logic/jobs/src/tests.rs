@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use smr_jobs::{Decision, Job, decide, schedules_in_labels};
 use smr_model::{
     JobRun,
     JobRunState::{self, Completed, Failed, Lost, Missed, Running, Skipped, Waiting},
     JobState,
     spec::{Overlap, Schedule},
 };
+
+use crate::{Decision, Job, decide, schedules_in_labels};
 
 /// A job that is due every minute, with times in seconds.
 struct Leader {

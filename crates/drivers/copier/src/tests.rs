@@ -13,8 +13,9 @@ use std::{
 };
 
 use fastrand::Rng;
-use smr_copier::{Command, Root, Task};
 use tempfile::TempDir;
+
+use crate::{Command, Root, Task};
 
 /// A tree and the state of its copier.
 struct End(TempDir);
@@ -147,6 +148,9 @@ fn change(tree: &Path, random: &mut Rng, count: usize) {
 
 #[test]
 fn rsync_finds_no_difference_after_an_update() {
+    if !smr_testkit::require_programs(&["rsync", "setfacl"]) {
+        return;
+    }
     for seed in 0..12 {
         let (from, to, mut random) = (End::new(), End::new(), Rng::with_seed(seed));
         // An unrelated tree is as good a base as an old copy.
@@ -193,6 +197,9 @@ fn frame_ends(stream: &[u8]) -> Vec<usize> {
 
 #[test]
 fn a_standby_is_one_complete_update_wherever_the_next_one_is_interrupted() {
+    if !smr_testkit::require_programs(&["rsync", "setfacl"]) {
+        return;
+    }
     for seed in 0..4 {
         let (from, to, mut random) = (End::new(), End::new(), Rng::with_seed(seed));
         change(&from.tree(), &mut random, 60);
@@ -326,6 +333,9 @@ fn a_faulty_sender_changes_nothing_outside_the_tree() {
 
 #[test]
 fn a_write_through_mmap_between_two_passes_is_copied() {
+    if !smr_testkit::require_programs(&["/usr/bin/python3"]) {
+        return;
+    }
     // The first write makes the page dirty, so the second changes no timestamp.
     const WRITER: &str = "import mmap, sys
 file = open(sys.argv[1], 'r+b'); pages = mmap.mmap(file.fileno(), 0)

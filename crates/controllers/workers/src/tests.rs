@@ -4,7 +4,8 @@ use std::fs;
 
 use smr_projection::Frame;
 use smr_store::{KeyValue, Mirror};
-use smr_workers::MirrorFile;
+
+use crate::MirrorFile;
 
 const KEY_ID: &str = "0123456789abcdef";
 

@@ -2,8 +2,9 @@
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
-use smr_backups::{Listing, Series, Unsettled, choose, data_path};
 use smr_model::spec::BackupMode;
+
+use crate::{Listing, Series, Unsettled, choose, data_path};
 
 /// Returns a listing with one snapshot per hour. Each id repeats its position.
 fn listing(tags: &[&str]) -> Listing {

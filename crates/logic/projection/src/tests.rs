@@ -1,0 +1,68 @@
+//! What a worker may write, and how it resumes. The simulator checks whole views.
+
+use std::collections::BTreeSet;
+
+use smr_keyspace::{LINK_REPORTS, MEMBERS, NODES};
+use smr_model::ReplicaKey;
+use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, Txn};
+
+use crate::{Digests, Error, Frame, Row, Source, Worker, Write, admit, row::bucket};
+
+const WORKER: u64 = 7;
+
+struct EmptyKeyspace;
+
+impl Source for EmptyKeyspace {
+    fn rows(&self, _: KeyRange) -> Result<Vec<KeyValue>, Error> {
+        Ok(Vec::new())
+    }
+
+    fn references(&self, _: &ReplicaKey, _: u64, _: u64) -> Result<BTreeSet<String>, Error> {
+        Ok(BTreeSet::new())
+    }
+}
+
+fn admitted(txn: Txn) -> Result<Txn, Error> {
+    let pools = || Err(Error::Unavailable("no pools".to_owned()));
+    let networks = &BTreeSet::new();
+    let worker = Worker { id: WORKER, name: "w", networks, pools: &pools, source: &EmptyKeyspace };
+    admit(Write::try_from(txn)?, worker)
+}
+
+#[test]
+fn a_worker_changes_its_own_row_only_while_it_is_a_member() {
+    let txn = Txn::new().then(Op::delete(LINK_REPORTS.path(WORKER)));
+    assert_eq!(admitted(txn.clone()), Ok(txn.when(MEMBERS.key(WORKER).exists())));
+}
+
+#[test]
+fn foreign_rows_leases_reads_and_comparisons_of_values_are_refused() {
+    for txn in [
+        Txn::new().then(Op::delete(LINK_REPORTS.path(WORKER + 1))),
+        Txn::new().then(Op::delete(NODES.path(WORKER))),
+        Txn::new().then(Op::put(MEMBERS.path(WORKER), "{}")),
+        Txn::new().then(Op::put("/unknown", "{}")),
+        Txn::new().then(Op::put_leased(LINK_REPORTS.path(WORKER), "{}", 1)),
+        Txn::new().then(Op::get(NODES.path(WORKER))),
+        Txn::new().or_else(Op::delete(LINK_REPORTS.path(WORKER))),
+        Txn::new().when(Compare::value(NODES.path(WORKER), CmpOp::Equal, "guess")),
+    ] {
+        assert!(matches!(admitted(txn.clone()), Err(Error::Refused(_))), "{txn:?}");
+    }
+}
+
+#[test]
+fn a_resumed_mirror_gets_only_the_buckets_that_differ_and_drops_deleted_rows() {
+    let row = |number| KeyValue { key: format!("/{number}"), ..KeyValue::default() };
+    let mirror: Vec<_> = (0..1000).map(row).collect();
+    let mut view = mirror[1..].to_vec();
+    view[0].mod_revision += 1;
+    let rows: Vec<_> = view.iter().cloned().map(Row::whole).collect();
+    let buckets = Digests::of_mirror(&mirror).differing(&rows);
+    assert_eq!(buckets, Vec::from_iter(BTreeSet::from(["/0", "/1"].map(bucket))));
+
+    view.retain(|kv| buckets.contains(&bucket(&kv.key)));
+    let mut frame = Frame { buckets, puts: view, ..Frame::default() };
+    frame.complete(|| mirror);
+    assert_eq!(frame.deletes, ["/0"]);
+}

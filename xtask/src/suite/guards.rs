@@ -1,0 +1,24 @@
+//! `cargo xtask test --guards`: the fixed part of `--long` that CI runs, because all of it does not
+//! fit into a cold run of 75 minutes.
+
+use anyhow::Result;
+
+use crate::{paths::root, tidy::documents::guards};
+
+/// Modules and tests of `integration/tests` that cover much for their time.
+const PATHS: &str = "access alerts backup bad_input compose dependencies dns_queries docker::story etcd examples \
+    gitops image_copies images jobs lab moves::standby network nix overlay::inside pull released rig rollbacks \
+    seeds shop swarm::import swarm::tasks usage vm_unit workers ingress::acme \
+    ingress::ports::every_node_answers_with_the_clients_address_behind_firewalls";
+
+/// Parts of test names, in any module.
+const NAMES: &[&str] =
+    &["mmap", "the_manual_lists", "has_a_case", "pass_on_real_hosts", "stay_fixed"];
+
+/// Returns a filter for these, the tests that guard invariants, and the upgrades from releases.
+pub(super) fn filter() -> Result<String> {
+    let paths = PATHS.replace(' ', "|");
+    let guards = guards(&root())?.join("|");
+    let names = NAMES.join("|");
+    Ok(format!(r"test(/^({paths})\b|::({guards})$|::from_[0-9a-f]{{7}}::|{names}/)"))
+}
