@@ -129,7 +129,8 @@ mod from_6f08f85 {
         let Some(campaign) = campaign(Engines::Memory) else { return };
         let upgrades =
             |sequence: &Sequence| sequence.release().is_some_and(|old| old.name() == "6f08f85");
-        let sequence = (smr_testkit::seed()..).map(Sequence::generate).find(upgrades).unwrap();
+        let sequence =
+            (smr_testkit::seed()..).take(1000).map(Sequence::generate).find(upgrades).unwrap();
         campaign.run(&[sequence]).unwrap();
     }
 }

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use smr_integration::wait;
+use serde_json::json;
+use smr_integration::{docker::encode, wait};
 
 use super::{Judge, Rule, Seen, Violation, names, require, service_key};
 use crate::{
@@ -136,6 +137,39 @@ impl Judge<'_> {
         if self.knowledge().is_before_upgrade {
             return Ok(());
         }
+        let check = || self.check_ready_now(project, service, expectation);
+        let result = check();
+        // A new standby gets its first update at once, and a paused container answers nothing.
+        if result.is_err() && project.protects_data && self.was_just_paused(project, service) {
+            let resumed = wait("the end of a pause", LIMIT, || check().map_err(|_| String::new()));
+            return resumed.or(result);
+        }
+        result
+    }
+
+    /// Returns whether an engine has paused a container of the service in the last ten seconds.
+    fn was_just_paused(&self, project: &Project, service: &Service) -> bool {
+        let key = service_key(&project.name, service.application.name);
+        let now = jiff::Timestamp::now().as_second();
+        self.containers().iter().filter(|container| container.service == key).any(|container| {
+            let filters = json!({"container": [container.id], "event": ["pause"]}).to_string();
+            let path = format!(
+                "/events?since={}&until={}&filters={}",
+                now - 10,
+                now + 1,
+                encode(&filters)
+            );
+            let events = self.rig[container.host].docker().connect().request("GET", &path, None);
+            events.is_ok_and(|events| events.status == 200 && !events.body.is_empty())
+        })
+    }
+
+    fn check_ready_now(
+        &self,
+        project: &Project,
+        service: &Service,
+        expectation: &Expectation,
+    ) -> Result<(), Violation> {
         let (key, right) =
             (service_key(&project.name, service.application.name), service.answers());
         let mut ready = self.containers();
