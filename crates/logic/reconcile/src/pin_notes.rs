@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use smr_model::{
-    DataMount, Definition, Exposure, MOVABLE_LABEL, Mobility, ReplicaKey, ReplicaVolumes, Spec,
-    VolumeFacts, VolumeOrigin, VolumeScope,
+    DataMount, Definition, Exposure, GoDuration, MOVABLE_LABEL, Mobility, ReplicaKey,
+    ReplicaVolumes, Spec, VolumeFacts, VolumeOrigin, VolumeScope,
     annotations::DOCKER_ID,
     spec::{ContainersSpec, RestartPolicy, Volume, VolumeType},
 };
@@ -68,7 +68,26 @@ pub fn deploy_notes(
     if stored.is_none_or(|it| one_node_note(it).is_none()) {
         notes.extend(one_node_note(wanted));
     }
+    if stored.is_none_or(|stored| starved_check_note(stored).is_none()) {
+        notes.extend(starved_check_note(wanted));
+    }
     notes
+}
+
+/// The engine starts the interval of a health check anew after each pause. Returns a note if the
+/// pauses of a standby are so frequent that the check never runs.
+fn starved_check_note(definition: &Definition) -> Option<String> {
+    const DEFAULT_INTERVAL: GoDuration = GoDuration::from_secs(30);
+    let Spec::Containers(spec, _) = &definition.spec else { return None };
+    let check = spec.healthcheck.as_ref().filter(|check| !check.command.is_empty())?;
+    let interval = check.interval.unwrap_or(DEFAULT_INTERVAL);
+    (spec.standby.as_ref()?.interval() <= interval.0).then(|| {
+        format!(
+            "each update of the standby of `{}` restarts the {interval} interval of its health check, so a later failure \
+             goes unnoticed; make `every` longer than that",
+            display_name(definition, spec)
+        )
+    })
 }
 
 /// Returns a note if an object is published and has several replicas, but no rule that takes them

@@ -100,7 +100,9 @@ impl DockerEngine {
             return Ok(Some(listed));
         }
         let fingerprint = start_fingerprint(summary);
-        if listed.state == EngineState::Running && !fingerprint.is_empty() {
+        // Only an inspection tells a failing health check from the trace of a pause.
+        let is_clear = listed.health != crate::types::Health::Unhealthy;
+        if listed.state == EngineState::Running && is_clear && !fingerprint.is_empty() {
             let cache = self.with_inspections(|cache| cache.get(&listed.id).cloned());
             if let Some(cache) = cache.filter(|cache| cache.fingerprint == fingerprint) {
                 let Container { name, health, .. } = listed;

@@ -424,7 +424,7 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         addresses_v6: addresses_v6(networks),
         gateways: gateways(networks),
         pid: state.pid.and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid != 0),
-        health: health(&check),
+        health: health(&check, config.healthcheck.and_then(|it| it.retries)),
         health_output: check.log.and_then(|mut log| log.pop()?.output).unwrap_or_default(),
         mounts: mounts::mounted(response.mounts.as_deref()),
         ports: ports::inspected_ports(response.network_settings.and_then(|it| it.ports).as_ref()),
@@ -433,11 +433,15 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
     }
 }
 
-fn health(check: &bollard::models::Health) -> Health {
-    let has_passed = || check.log.iter().flatten().last().is_some_and(|it| it.exit_code == Some(0));
+fn health(check: &bollard::models::Health, retries: Option<i64>) -> Health {
+    const DEFAULT_RETRIES: i64 = 3;
+    let retries = retries.filter(|retries| *retries > 0).unwrap_or(DEFAULT_RETRIES);
     match check.status {
-        // A pause makes the engine say this until the next check, although none has failed.
-        Some(HealthStatusEnum::UNHEALTHY) if has_passed() => Health::Healthy,
+        // After a pause the engine says this until a check passes, although too few have failed.
+        Some(HealthStatusEnum::UNHEALTHY) if check.failing_streak.unwrap_or(0) < retries => {
+            let has_passed = check.log.iter().flatten().any(|result| result.exit_code == Some(0));
+            if has_passed { Health::Healthy } else { Health::Starting }
+        }
         Some(HealthStatusEnum::STARTING) => Health::Starting,
         Some(HealthStatusEnum::HEALTHY) => Health::Healthy,
         Some(HealthStatusEnum::UNHEALTHY) => Health::Unhealthy,
@@ -657,5 +661,22 @@ mod tests {
     fn host_names_are_truncated_to_the_kernel_limit() {
         assert_eq!(host_name("a-b-1"), "a-b-1");
         assert_eq!(host_name(&format!("{}-1", "x".repeat(62))), "x".repeat(62));
+    }
+
+    #[test]
+    fn a_pause_makes_no_container_unhealthy() {
+        for (exit_codes, streak, retries, expected) in [
+            (&[][..], 0, None, Health::Starting),
+            (&[1, 1], 2, Some(0), Health::Starting),
+            (&[0, 1], 1, None, Health::Healthy),
+            (&[0, 1], 1, Some(1), Health::Unhealthy),
+            (&[1, 1, 1], 3, None, Health::Unhealthy),
+        ] {
+            let log: Vec<_> =
+                exit_codes.iter().map(|code| serde_json::json!({"ExitCode": code})).collect();
+            let check =
+                serde_json::json!({"Status": "unhealthy", "FailingStreak": streak, "Log": log});
+            assert_eq!(health(&serde_json::from_value(check).unwrap(), retries), expected);
+        }
     }
 }

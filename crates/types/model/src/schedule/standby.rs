@@ -29,7 +29,8 @@ pub struct Standby {
 }
 
 impl Standby {
-    fn interval(&self) -> Duration {
+    /// Returns the time between two updates.
+    pub fn interval(&self) -> Duration {
         self.every.map_or(Duration::from_mins(5), |it| it.0)
     }
 
