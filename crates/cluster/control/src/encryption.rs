@@ -29,6 +29,8 @@ impl Control {
                 let Some(last) = found.last() else { break };
                 start = format!("{}\0", last.key);
                 count += self.encrypt_records(term, &found).await?;
+                // Most batches write nothing, and a new leader has more urgent work.
+                tokio::task::yield_now().await;
             }
         }
         Ok(count)

@@ -217,16 +217,7 @@ impl StoredRecord {
         key: &ObjectKey,
         data_key: &DataKey,
     ) -> Result<Option<Vec<u8>>, Error> {
-        /// The one field needed to skip most records without parsing them fully.
-        #[derive(Deserialize)]
-        struct Brief {
-            #[serde(default)]
-            masked: bool,
-        }
-        let is_masked = |flag: Brief| flag.masked;
-        if !matches!(key.kind, Kind::Containers | Kind::Volume)
-            || smr_keyspace::decode(kv).is_ok_and(is_masked)
-        {
+        if !matches!(key.kind, Kind::Containers | Kind::Volume) {
             return Ok(None);
         }
         let mut record = Self::decode(kv)?;

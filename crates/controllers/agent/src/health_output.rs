@@ -3,7 +3,7 @@
 //! A check often prints its arguments or environment, and statuses are stored unencrypted and sent
 //! with alerts. So the output is masked, and only then shortened.
 
-use smr_reconcile::Mask;
+use smr_model::Mask;
 
 /// Maximum number of output characters shown.
 const MAX_OUTPUT_CHARS: usize = 200;

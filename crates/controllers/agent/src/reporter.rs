@@ -172,7 +172,7 @@ mod tests {
         };
         let status = status.then(|| Box::new(ReplicaStatus::new(key.clone(), "n", 1, now)));
         let report =
-            ReplicaReport::new(key, status, vec![event], false, &smr_reconcile::Mask::default());
+            ReplicaReport::new(key, status, vec![event], false, &smr_model::Mask::default());
         Item::Report { report, sequence: 0 }
     }
 

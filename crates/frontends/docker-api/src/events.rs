@@ -192,6 +192,7 @@ impl Subscription {
     /// Sends an event if it matches the time range and the filters. Returns `None` if the client
     /// has disconnected.
     async fn send(&mut self, event: &Event) -> Option<()> {
+        let event = self.call.projection().event(event);
         let is_in_range = self.since.is_none_or(|since| event.time >= since)
             && self.until.is_none_or(|until| event.time <= until);
         if is_in_range && event.matches(&self.filters) {

@@ -4,7 +4,8 @@ use http::header;
 use hyper::body::Body as _;
 use serde_json::Value;
 use smr_control::{Disclosure, RelayBody};
-use smr_docker_spec::show::mask_for_viewer;
+use smr_docker_spec::{event::Event, show::mask_for_viewer};
+use smr_model::{MASK, is_command_label};
 
 use crate::{
     call::{Call, read_body},
@@ -26,6 +27,17 @@ impl Projection {
     /// [`apply`](Self::apply) passes them on unchanged.
     pub(crate) fn shows_values(self) -> bool {
         self.0 != Disclosure::Viewer
+    }
+
+    /// Masks the commands among the labels in an event.
+    pub(crate) fn event(self, event: &Event) -> Event {
+        let mut event = event.clone();
+        for (name, value) in &mut event.attributes {
+            if !self.shows_values() && is_command_label(name) {
+                MASK.clone_into(value);
+            }
+        }
+        event
     }
 
     /// Masks the JSON document in the response of any route.

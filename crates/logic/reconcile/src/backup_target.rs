@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_model::{Definition, ObjectKey, Spec, hide_login, spec::BackupTargetSpec};
+use smr_model::{Definition, Mask, ObjectKey, Spec, spec::BackupTargetSpec};
 
-use crate::{Mask, variables::Scope};
+use crate::variables::Scope;
 
 /// The most objects that a target may look up.
 const MAX_OBJECTS: usize = 32;
@@ -67,9 +67,9 @@ fn render(key: &ObjectKey, scope: &Scope<'_>) -> Result<BackupTarget, String> {
     for variable in &spec.envs {
         mask.add_variable("envs", variable);
     }
-    if hide_login(&spec.url).is_some() {
-        let login = spec.url.split_once("://").and_then(|it| it.1.rsplit_once('@'));
-        mask.add_secret("url", login.map_or("", |it| it.0.split_once(':').map_or(it.0, |it| it.1)));
+    let login = spec.url.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
+    if let Some((_, password)) = login.and_then(|(login, _)| login.split_once(':')) {
+        mask.add_secret("url", password);
     }
     Ok(BackupTarget { spec, mask })
 }

@@ -28,7 +28,6 @@ mod container_details;
 mod dependencies;
 mod desired;
 mod handover;
-mod mask;
 mod objects;
 mod observed_container;
 mod one_off;
@@ -51,7 +50,6 @@ pub use desired::{Desired, ReplicaView};
 pub use handover::{
     OtherNode, RemoteStatus, ReplicaRole, handover, handover_order, has_container, replacement_mode,
 };
-pub use mask::Mask;
 pub use objects::Objects;
 pub use observed_container::ObservedContainer;
 pub use one_off::OneOff;
@@ -62,7 +60,7 @@ pub use plan::{
     Plan, PlannerState, RenderedTarget, Replica, VOLUME_IN_USE, VOLUME_RELEASING, fixed_part,
     is_previous, needs_relist, plan, record_outcome,
 };
-pub use render::{NodeFacts, Probe, ProbeCheck, Rendered, container_name, render};
+pub use render::{NodeFacts, Probe, ProbeCheck, Rendered, container_name, mask_commands, render};
 pub use role::Role;
 pub use sole_writer::{QUORUM_TIMEOUT, failover_delay, fenced_volumes, stop_time, written_shares};
 pub use spread::local_indexes;

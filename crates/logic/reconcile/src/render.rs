@@ -9,13 +9,12 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use smr_model::{
     ContainerFile, Definition, Device, EngineSpec, HealthCommand, HostOriginal, Kind, LogConfig,
-    Mount, MountKind, NetworkAttachment, ObjectKey, PortMapping, Reason, RegistryAuth, ReplicaKey,
-    Spec,
+    Mask, Mount, MountKind, NetworkAttachment, ObjectKey, PortMapping, Reason, RegistryAuth,
+    ReplicaKey, Spec,
     spec::{self, ContainersSpec, HttpMethod, PullPolicy, RestartPolicy, VolumeSpec, VolumeType},
 };
 
 use crate::{
-    mask::Mask,
     objects::Objects,
     variables::{Scope, replica_variables},
     volumes::VolumeSettings,
@@ -24,6 +23,8 @@ use crate::{
 mod confidential;
 mod directories;
 mod secrets;
+
+pub use confidential::mask_commands;
 
 /// Node properties that rendering needs.
 #[derive(Debug, Clone, Default)]
@@ -158,7 +159,7 @@ pub fn render(
     let mut mask = scope.mask.take();
     let rendered = match rendered {
         Ok(rendered) => {
-            confidential::collect(key, &rendered, &mut mask);
+            confidential::collect(key, spec, init.as_deref(), &rendered, &mut mask);
             Ok(Rendered { mask, ..rendered })
         }
         Err(reason) => Err(Reason { message: mask.own(&reason.message), ..reason }),
@@ -207,6 +208,7 @@ fn rendered(
         let value = scope.text(&format!("meta.labels.{name}"), value)?;
         main.labels.entry(name.clone()).or_insert(value);
     }
+    main.resolve_socket_role();
     if node.is_origin {
         main.originals = originals("spec", spec, scope)?;
     }
@@ -217,6 +219,7 @@ fn rendered(
             container.originals = originals(INIT_PATH, init, scope)?;
         }
         container.name = key.init_name();
+        container.resolve_socket_role();
         // Published ports belong to the main container.
         container.ports.clear();
         init_spec = Some(container);
@@ -445,6 +448,7 @@ fn mounts(
             }
         };
         mounts.push(Mount {
+            cluster_socket: None,
             kind,
             source,
             target: volume.mount_point.clone(),

@@ -8,11 +8,11 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{
-    Definition, Kind, ObjectKey, Reason, ReplicaKey, Spec, docker_names::swarm_slot_id,
+    Definition, Kind, Mask, ObjectKey, Reason, ReplicaKey, Spec, docker_names::swarm_slot_id,
 };
 use smr_template::{Context, Delimiters, Lookup, LookupError, ObjectKind, Reference};
 
-use crate::{mask::Mask, objects::Objects};
+use crate::objects::Objects;
 
 /// Maximum nesting depth of looked-up values that are themselves templates with lookups.
 const MAX_DEPTH: usize = 4;

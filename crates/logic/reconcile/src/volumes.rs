@@ -9,11 +9,12 @@ use std::{borrow::Cow, collections::BTreeMap};
 use jiff::Timestamp;
 use smr_model::{
     DataMount, Definition, EngineSpec, LocatedVolume, Mobility, Mount, MountKind, Reason,
-    ReplicaVolumes, Spec, VolumeClaim, VolumeFacts, VolumeOrigin, VolumeScope, is_same_path,
+    ReplicaVolumes, Spec, VolumeClaim, VolumeFacts, VolumeOrigin, VolumeScope, alias_of,
+    is_same_path,
     spec::{ContainersSpec, Placement, Strategy, Volume, VolumeType},
 };
 
-use crate::{mask::alias_of, observed_container::ObservedContainer, role::Role};
+use crate::{observed_container::ObservedContainer, role::Role};
 
 /// Reason code: the node does not reach the shared storage that has the replica's data.
 pub const SHARE_MISSING: &str = "ShareMissing";
@@ -49,7 +50,7 @@ pub struct VolumeLocations {
     pub service: String,
     /// The mounts that do not pin it.
     pub movable: MovableMounts,
-    /// Its confidential host paths; see [`Mask::aliases`](crate::Mask::aliases).
+    /// Its confidential host paths; see [`Mask::aliases`](smr_model::Mask::aliases).
     pub aliases: BTreeMap<String, String>,
 }
 

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use smr_model::{EngineSpec, Event, ReplicaKey, ReplicaStatus, SecretFile};
-use smr_reconcile::{Action, Mask};
+use smr_model::{EngineSpec, Event, Mask, ReplicaKey, ReplicaStatus, SecretFile};
+use smr_reconcile::Action;
 
 /// A command for the driver. Commands must run in order, so that a container is reported as no
 /// longer serving before it is stopped.

@@ -128,7 +128,7 @@ mod tests {
             exposure: None,
             needs: std::collections::BTreeSet::new(),
             volumes: Vec::new(),
-            mask: smr_reconcile::Mask::default(),
+            mask: smr_model::Mask::default(),
         }
     }
 

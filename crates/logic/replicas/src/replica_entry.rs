@@ -6,9 +6,9 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_model::{EngineState, ObjectKey, Reason, ReplicaStatus};
+use smr_model::{EngineState, Mask, ObjectKey, Reason, ReplicaStatus};
 use smr_reconcile::{
-    Action, ActionKind, ContainerSlot, Mask, Outcome, RenderedTarget, Replica, record_outcome,
+    Action, ActionKind, ContainerSlot, Outcome, RenderedTarget, Replica, record_outcome,
 };
 
 use crate::ListedContainer;

@@ -23,6 +23,7 @@ mod issue;
 mod key;
 mod kind;
 mod location;
+mod mask;
 mod mobility;
 mod new_fields;
 mod node_volumes;
@@ -44,6 +45,7 @@ mod spelling;
 mod status;
 mod stopped;
 mod ulimit;
+mod url_login;
 mod validate;
 mod variables;
 mod yaml;
@@ -69,6 +71,7 @@ pub use issue::{Issue, Problem, Severity, SourceName};
 pub use key::{DEFAULT_PREFIX, KeyError, ObjectKey, ObjectRef, ReplicaKey};
 pub use kind::{Kind, UnknownKind};
 pub use location::{LocatedVolume, ReplicaVolumes, VolumeClaim, VolumeOrigin};
+pub use mask::{Mask, alias_of};
 pub use mobility::{
     DataMount, MOVABLE_LABEL, Mobility, VolumeFacts, VolumeScope, is_same_path, is_system_path,
     paths_in_label,
@@ -110,5 +113,8 @@ pub use stopped::StoppedReplicas;
 pub use text::{DecodeError, FileName, decode_text, is_wrapping};
 pub use ulimit::{UlimitError, ulimits};
 pub use validate::{RequestBudget, is_container_name, is_host_name, validate, validate_within};
-pub use variables::{mask_changed_variable, mask_variables, restore_variables, variable_fields};
+pub use variables::{
+    is_command_label, mask_changed_variable, mask_variables, masked_values, restore_variables,
+    variable_fields,
+};
 pub use yaml::{to_yaml, value_to_yaml};

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use smr_model::{MASK, is_same_path};
+use crate::{MASK, is_same_path};
 
 /// A shorter variable or argument is masked only in `NAME=value`. Most are flags and numbers.
 const MIN_INPUT: usize = 4;
@@ -57,18 +57,21 @@ impl Mask {
         }
     }
 
-    pub(crate) fn add_variable(&mut self, field: &str, variable: &str) {
+    /// Adds the value of `NAME=VALUE`.
+    pub fn add_variable(&mut self, field: &str, variable: &str) {
         let Some((_, value)) = variable.split_once('=') else {
             return self.add_input(field, variable);
         };
         self.add_input(field, if (1..MIN_INPUT).contains(&value.len()) { variable } else { value });
     }
 
-    pub(crate) fn add_public(&mut self, name: String) {
+    /// Adds a name that viewers see anyway.
+    pub fn add_public(&mut self, name: String) {
         self.public.extend((!name.is_empty()).then_some(name));
     }
 
-    pub(crate) fn add_path(&mut self, path: &str, template: &str) {
+    /// Adds a host path that `template` has made from a confidential value.
+    pub fn add_path(&mut self, path: &str, template: &str) {
         let literal = template.split("((").next().unwrap_or_default();
         self.aliases.insert(path.to_owned(), format!("{literal}{MASK}"));
     }
@@ -147,7 +150,7 @@ impl Mask {
 }
 
 /// Returns what stands for a host path among [`Mask::aliases`].
-pub(crate) fn alias_of<'a>(aliases: &'a BTreeMap<String, String>, path: &str) -> Option<&'a str> {
+pub fn alias_of<'a>(aliases: &'a BTreeMap<String, String>, path: &str) -> Option<&'a str> {
     aliases.iter().find(|(it, _)| is_same_path(it, path)).map(|(_, alias)| alias.as_str())
 }
 

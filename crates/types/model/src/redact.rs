@@ -6,6 +6,7 @@ use crate::{
     annotations::DOCKER_REQUEST,
     definition::{Definition, Spec},
     kind::Kind,
+    url_login::has_slash_in_password,
 };
 
 /// Placeholder shown instead of a confidential value.
@@ -30,7 +31,9 @@ pub fn confidential(kind: Kind) -> &'static [&'static str] {
 /// too, because many servers accept a token there.
 pub fn hide_login(address: &str) -> Option<String> {
     let (scheme, rest) = address.split_once("://")?;
-    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let login_end = rest.rfind('@').filter(|_| has_slash_in_password(address)).unwrap_or(0);
+    let path_start = rest[login_end..].find('/').map_or(rest.len(), |slash| login_end + slash);
+    let (authority, path) = rest.split_at(path_start);
     let (login, host) = authority.rsplit_once('@')?;
     let masked = match login.split_once(':') {
         _ if scheme.to_ascii_lowercase().starts_with("http") => MASK.to_owned(),
@@ -93,6 +96,8 @@ mod tests {
             ("HTTP://me:p%40ss@host:8080/a@b", Some("HTTP://******@host:8080/a@b")),
             ("ssh://git:pass@host/app", Some("ssh://git:******@host/app")),
             ("ssh://git@host/app", None),
+            ("https://me:q3/Zx+k@host/app", Some("https://******@host/app")),
+            ("https://host:8080/a@b", None),
             ("git@host:app", None),
             ("https://host/a@b", None),
             ("file:///srv/a@b", None),

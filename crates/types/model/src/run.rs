@@ -212,6 +212,10 @@ pub struct Mount {
     /// The directory of a volume to mount; the whole volume when empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub subdirectory: String,
+    /// Set if the cluster's socket replaces the Docker socket at `source`. It is not in the digest,
+    /// which has the labels that it was rendered from.
+    #[serde(skip)]
+    pub cluster_socket: Option<crate::SocketAccess>,
 }
 
 /// A file placed into the container between creation and start.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Definition, Spec, is_same_path, spec::VolumeType};
+use crate::{Definition, EngineSpec, MountKind, Spec, is_same_path, spec::VolumeType};
 
 /// The label that selects what a mounted Docker socket leads to: one of [`SOCKET_LABEL_VALUES`].
 pub const SOCKET_LABEL: &str = "io.smr.docker-socket";
@@ -51,12 +51,24 @@ impl SocketAccess {
 
     /// Returns the access through a mount of `host_path`. Every client of the node's own socket is
     /// an administrator, and stacks that mount it may rely on that, so only a label lowers the role.
-    #[must_use]
-    pub fn through(self, host_path: &str) -> Self {
+    fn through(self, host_path: &str) -> Self {
         if self.is_requested || !is_node_socket(host_path) {
             self
         } else {
             Self { role: "admin", ..self }
+        }
+    }
+}
+
+impl EngineSpec {
+    /// Gives each mount of the Docker socket the role that the labels select. Containers that are
+    /// derived from this spec drop its labels, and must not get the engine's socket that way.
+    pub fn resolve_socket_role(&mut self) {
+        let access = SocketAccess::from_labels(&self.labels);
+        for mount in &mut self.mounts {
+            if mount.kind == MountKind::Bind && is_docker_socket(&mount.source) {
+                mount.cluster_socket = access.map(|access| access.through(&mount.source));
+            }
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{
 /// The specifications in a `containers` definition and, below, their fields that [`mask_variables`]
 /// may change.
 const SPECS: [&str; 2] = ["spec", "initContainer"];
-const MASKED_FIELDS: [&str; 9] = [
+const MASKED_FIELDS: [&str; 10] = [
     "envs",
     "configuration",
     "entrypoint",
@@ -25,7 +25,10 @@ const MASKED_FIELDS: [&str; 9] = [
     "liveness",
     "jobs",
     "backup",
+    "labels",
 ];
+/// The labels of the object, which its containers get too.
+const LABELS_POINTER: &str = "/meta/labels";
 
 /// The request of a Docker client, which contains the same inputs.
 const REQUEST_POINTER: &str = "/meta/annotations/io.smr.docker.request";
@@ -38,12 +41,56 @@ pub fn mask_variables(definition: &mut Value) {
         }
     }
     definition.pointer_mut(REQUEST_POINTER).into_iter().for_each(mask);
+    definition.pointer_mut(LABELS_POINTER).into_iter().for_each(mask_labels);
+}
+
+/// Returns whether a label gives the command of a job or a backup. A stack has no other way to do that.
+pub fn is_command_label(name: &str) -> bool {
+    match name.strip_prefix("io.smr.backup") {
+        Some(field) => Backup::COMMANDS.contains(&field.replace('.', "/").as_str()),
+        None => name.starts_with("io.smr.jobs.") && name.ends_with(".command"),
+    }
+}
+
+/// Returns each text of a specification that [`mask_variables`] hides, after its path such as `args[1]`.
+pub fn masked_values(spec: &ContainersSpec) -> Vec<(String, String)> {
+    let plain = json!(spec);
+    let mut masked = plain.clone();
+    mask_spec(&mut masked);
+    let mut found = Vec::new();
+    for field in MASKED_FIELDS {
+        collect_differences(field, &plain[field], &masked[field], &mut found);
+    }
+    found
+}
+
+fn collect_differences(
+    path: &str,
+    plain: &Value,
+    masked: &Value,
+    found: &mut Vec<(String, String)>,
+) {
+    match plain {
+        _ if plain == masked => {}
+        Value::String(text) => found.push((path.to_owned(), text.clone())),
+        Value::Array(items) => {
+            for (index, item) in items.iter().enumerate() {
+                collect_differences(&format!("{path}[{index}]"), item, &masked[index], found);
+            }
+        }
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                collect_differences(&field_path(path, name), value, &masked[name], found);
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Returns JSON pointers to the fields that [`mask_variables`] may change.
 pub fn variable_fields() -> impl Iterator<Item = String> {
     let fields = |spec| MASKED_FIELDS.iter().map(move |field| format!("/{spec}/{field}"));
-    SPECS.iter().flat_map(fields).chain([REQUEST_POINTER.to_owned()])
+    SPECS.iter().flat_map(fields).chain([REQUEST_POINTER, LABELS_POINTER].map(str::to_owned))
 }
 
 /// Like [`mask_variables`], for a single value of a diff at `path`, such as `spec.envs[2]`.
@@ -54,6 +101,14 @@ pub fn mask_changed_variable(path: &str, value: &mut Value) {
             // A large value is shortened to text, which may begin with the request.
             _ if rest.is_empty() || rest.strip_prefix('.') == Some(DOCKER_REQUEST) => mask(value),
             _ => {}
+        }
+        return;
+    }
+    if let Some(rest) = path.split_once('.').and_then(|(_, field)| field.strip_prefix("labels")) {
+        match rest.strip_prefix('.') {
+            Some(name) if is_command_label(name) => mask(value),
+            Some(_) => {}
+            None => mask_labels(value),
         }
         return;
     }
@@ -87,6 +142,7 @@ fn mask_spec(spec: &mut Value) {
     for (name, value) in fields {
         match (name.as_str(), value) {
             ("envs", Value::Array(variables)) => variables.iter_mut().for_each(mask_variable),
+            ("labels", labels) => mask_labels(labels),
             ("healthcheck", check) => mask_check(check),
             ("backup", backup) if backup.is_object() => {
                 for command in Backup::COMMANDS {
@@ -99,6 +155,13 @@ fn mask_spec(spec: &mut Value) {
             (name, value) if MASKED_FIELDS.contains(&name) => mask(value),
             _ => {}
         }
+    }
+}
+
+fn mask_labels(labels: &mut Value) {
+    let Value::Object(all) = labels else { return mask(labels) };
+    for (_, command) in all.iter_mut().filter(|(name, _)| is_command_label(name)) {
+        mask(command);
     }
 }
 
@@ -134,7 +197,7 @@ pub fn restore_variables(new: &mut Value, old: Option<&Value>) -> Option<String>
     {
         return Some(field_path("meta.annotations", DOCKER_REQUEST));
     }
-    SPECS.iter().find_map(|root| {
+    ["meta"].iter().chain(&SPECS).find_map(|root| {
         let old = old.and_then(|old| old.get(root));
         MASKED_FIELDS.iter().find_map(|field| {
             let new = new.get_mut(root)?.get_mut(field)?;
@@ -153,9 +216,10 @@ fn restore_field(field: &str, new: &mut Value, old: Option<&Value>, path: &str) 
     };
     match field {
         "envs" => listed(new, &|index, variable| restore_variable(index, variable, stored)),
-        "configuration" => new.as_object_mut()?.iter_mut().find_map(|(name, value)| {
+        "configuration" | "labels" => new.as_object_mut()?.iter_mut().find_map(|(name, value)| {
             let stored = old.and_then(|old| old.get(name));
-            (*value == MASK && !replace(value, stored)).then(|| field_path(path, name))
+            let is_masked = *value == MASK && (field != "labels" || is_command_label(name));
+            (is_masked && !replace(value, stored)).then(|| field_path(path, name))
         }),
         "readiness" | "liveness" => {
             listed(new, &|index, check| restore_check(index, check, stored))
@@ -243,6 +307,7 @@ impl ContainersSpec {
         let variable = |text: &String| text.split_once('=').is_some_and(|(_, value)| value == MASK);
         self.envs.iter().any(variable)
             || self.configuration.values().any(|value| value == MASK)
+            || self.labels.iter().any(|(name, value)| value == MASK && is_command_label(name))
             || all(&self.entrypoint)
             || all(&self.args)
             || self.backup.iter().flat_map(|it| it.commands()).any(|it| all(it))
@@ -350,6 +415,18 @@ mod tests {
     }
 
     #[test]
+    fn a_command_in_a_label_is_masked_and_restored() {
+        let labels =
+            json!({"io.smr.jobs.a.command": "x", "io.smr.backup.check.command": "x", "a": "b"});
+        let stored = json!({"meta": {"labels": labels}, "spec": {"labels": labels}});
+        let mut shown = stored.clone();
+        mask_variables(&mut shown);
+        assert_eq!(shown.to_string().matches(MASK).count(), 4);
+        assert_eq!(restore_variables(&mut shown, Some(&stored)), None);
+        assert_eq!(shown, stored);
+    }
+
+    #[test]
     fn stars_among_other_arguments_are_an_argument() {
         let text = json!({"spec": {"args": ["--hide-with", "******"], "envs": ["A=x******"]}});
         let mut new = text.clone();
@@ -387,6 +464,13 @@ mod tests {
             ("initContainer", json!("{\"args\": [\"x\"]... (300 bytes)"), json!("******")),
             ("spec.ports[0].host", json!("80"), json!("80")),
             ("spec.replicas", json!(2), json!(2)),
+            ("spec.labels.io.smr.jobs.a.command", json!("x"), json!("******")),
+            ("spec.labels.io.smr.jobs.a.cron", json!("x"), json!("x")),
+            (
+                "meta.labels",
+                json!({"io.smr.backup.dump": "x"}),
+                json!({"io.smr.backup.dump": MASK}),
+            ),
             ("meta.labels.a", json!("x"), json!("x")),
             ("meta.annotations.a", json!("x"), json!("x")),
             ("meta.annotations.io.smr.docker.request", json!("x"), json!("******")),

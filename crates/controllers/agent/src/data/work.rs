@@ -8,8 +8,8 @@ use std::{
 
 use jiff::Timestamp;
 use smr_engine::{Channel, Chunk, Container};
-use smr_model::{EngineSpec, EngineState, Mount, ReplicaKey};
-use smr_reconcile::{DataHold, Mask, written_sources};
+use smr_model::{EngineSpec, EngineState, Mask, Mount, ReplicaKey};
+use smr_reconcile::{DataHold, written_sources};
 use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep},

@@ -47,7 +47,7 @@ impl Provisioner<'_> {
             Request::Overlay(request, is_lost) => self.ensure_overlay(key, request, *is_lost).await,
             Request::PendingCluster(why) => self.without_subnet(why).await,
             Request::Volume(request, is_used) => {
-                let mut mask = smr_reconcile::Mask::default();
+                let mut mask = smr_model::Mask::default();
                 for (option, value) in request.options.iter().filter(|it| it.0 != "type") {
                     mask.add_input(&format!("spec.driver_opts.{option}"), value);
                 }

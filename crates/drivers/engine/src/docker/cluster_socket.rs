@@ -13,14 +13,15 @@ use std::{
     sync::{Arc, PoisonError},
 };
 
-use smr_model::{
-    EngineSpec, EngineState, Mount, MountKind, ObjectKey, ReplicaKey, SOCKET_LABEL, SocketAccess,
-    is_docker_socket,
-};
+use smr_model::{EngineSpec, EngineState, Mount, MountKind, ObjectKey, ReplicaKey, SOCKET_LABEL};
 use tokio::sync::RwLock;
 
 use super::{DockerEngine, client::Endpoint, failure::OperationContext};
-use crate::{error::Error, ownership::Ownership, types::Container};
+use crate::{
+    error::Error,
+    ownership::{Ownership, Role},
+    types::Container,
+};
 
 /// The container label that holds the role of the container's socket.
 const ROLE_LABEL: &str = "smr.socket";
@@ -71,7 +72,7 @@ impl ClusterSockets {
             };
             let has_file = labels.get(FILE_LABEL) == Some(&ownership.spec_hash);
             let replicas = users.entry((ownership.replica.object(), role.clone())).or_default();
-            if has_file && *state == EngineState::Running {
+            if has_file && ownership.role != Role::OneOff && *state == EngineState::Running {
                 replicas.push(ownership.replica.clone());
             }
         }
@@ -103,10 +104,6 @@ fn is_socket_directory(name: &str) -> bool {
     name.starts_with("smr-socket-")
 }
 
-fn is_replaced(mount: &Mount) -> bool {
-    mount.kind == MountKind::Bind && is_docker_socket(&mount.source)
-}
-
 /// Returns a path in a container. Most images link `/var/run` to `/run`.
 fn resolved(path: &str) -> PathBuf {
     let path = Path::new(path);
@@ -116,7 +113,8 @@ fn resolved(path: &str) -> PathBuf {
 /// Replaces the mounts of the Docker socket. Also returns the paths that need a link.
 fn with_socket_in(directory: &Path, spec: &EngineSpec) -> (EngineSpec, Vec<String>) {
     let (mut spec, mut links) = (spec.clone(), Vec::new());
-    let sockets: Vec<Mount> = spec.mounts.extract_if(.., |it| is_replaced(it)).collect();
+    let sockets: Vec<Mount> =
+        spec.mounts.extract_if(.., |it| it.cluster_socket.is_some()).collect();
     let others = spec.mounts.iter().map(|it| &it.target);
     let others = others.chain(spec.tmpfs.keys()).chain(&spec.options.anonymous_volumes);
     let others = others.chain(spec.directories.iter().map(|it| &it.target));
@@ -183,17 +181,15 @@ impl DockerEngine {
         Ok(containers)
     }
 
-    /// Creates a container, with the cluster's socket if its labels say so. Where the node cannot
+    /// Creates a container, with the cluster's socket if a mount says so. Where the node cannot
     /// provide that, only a container that did not ask for a role keeps the engine's.
     pub(super) async fn create_with_socket(
         &self,
         spec: &EngineSpec,
         ownership: &Ownership,
     ) -> Result<String, Error> {
-        let mount = spec.mounts.iter().find(|it| is_replaced(it));
-        let access = SocketAccess::from_labels(&spec.labels).zip(mount);
         let mut warning = None;
-        if let Some(access) = access.map(|(access, mount)| access.through(&mount.source)) {
+        if let Some(access) = spec.mounts.iter().find_map(|it| it.cluster_socket) {
             let context = OperationContext::container("create", &spec.name);
             let _creation = self.sockets.creations.read().await;
             let reason = match self
@@ -313,8 +309,16 @@ mod tests {
             ),
         ] {
             let (source, target) = ("/var/run/docker.sock".to_owned(), target.to_owned());
+            let cluster_socket =
+                Some(smr_model::SocketAccess { role: "viewer", is_requested: true });
             let spec = EngineSpec {
-                mounts: vec![Mount { kind: MountKind::Bind, source, target, ..Mount::default() }],
+                mounts: vec![Mount {
+                    kind: MountKind::Bind,
+                    source,
+                    target,
+                    cluster_socket,
+                    ..Mount::default()
+                }],
                 tmpfs: [(tmpfs.to_owned(), String::new())].into(),
                 read_only: is_read_only,
                 ..EngineSpec::default()

@@ -4,7 +4,7 @@
 //! Masking by key therefore hides a value in every response that has it, including those of new routes.
 
 use serde_json::Value;
-use smr_model::MASK;
+use smr_model::{MASK, is_command_label};
 
 /// Masks variables, commands, the output of health checks and the options of volumes.
 pub fn mask_for_viewer(response: &mut Value) {
@@ -21,6 +21,11 @@ fn mask_below(parent: &str, value: &mut Value) {
     let is_process = fields.contains_key("Args");
     for (key, value) in fields {
         match (key.as_str(), value) {
+            ("Labels", Value::Object(labels)) => {
+                for (_, command) in labels.iter_mut().filter(|(name, _)| is_command_label(name)) {
+                    mask(command);
+                }
+            }
             // Users choose the keys of these.
             ("Labels" | "Annotations", _) => {}
             ("Env", Value::Array(variables)) => {

@@ -1,13 +1,11 @@
 //! Copies the details of a container into its status, without what is confidential.
 
 use smr_model::{
-    ContainerFacts, EngineSpec, MASK, Mount, MountKind, MountedPath, spec::is_emptied,
+    ContainerFacts, EngineSpec, MASK, Mount, MountKind, MountedPath, alias_of, spec::is_emptied,
 };
 
 use super::Replica;
-use crate::{
-    container_details::ContainerDetails, mask::alias_of, observed_container::ObservedContainer,
-};
+use crate::{container_details::ContainerDetails, observed_container::ObservedContainer};
 
 /// The maximum number of ports, and of mounts, in a status. A port range can have thousands, and
 /// hundreds of statuses must fit into one transaction.

@@ -54,7 +54,7 @@ fn rendered(image: &str) -> Rendered {
         exposure: None,
         needs: std::collections::BTreeSet::new(),
         volumes: Vec::new(),
-        mask: crate::Mask::default(),
+        mask: smr_model::Mask::default(),
     }
 }
 

@@ -1,16 +1,26 @@
 //! Collects the inputs of a rendered replica that viewers must not see.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use smr_model::{EngineSpec, MountKind, ReplicaKey};
+use smr_model::{EngineSpec, Mask, MountKind, ReplicaKey, masked_values, spec::ContainersSpec};
 
 use super::{INIT_PATH, ProbeCheck, Rendered};
-use crate::mask::Mask;
+
+/// The masked fields that may contain templates. What counts for them is the rendered value.
+const RENDERED_FIELDS: [&str; 4] = ["envs", "configuration", "readiness", "liveness"];
 
 /// Adds to the values that the templates have looked up.
-pub(super) fn collect(key: &ReplicaKey, rendered: &Rendered, mask: &mut Mask) {
+pub(super) fn collect(
+    key: &ReplicaKey,
+    main: &ContainersSpec,
+    init: Option<&ContainersSpec>,
+    rendered: &Rendered,
+    mask: &mut Mask,
+) {
     container("spec", &rendered.main, mask);
-    if let Some(init) = &rendered.init {
-        container(INIT_PATH, init, mask);
+    mask_commands("spec", main, mask);
+    if let Some((init, rendered_init)) = init.zip(rendered.init.as_ref()) {
+        container(INIT_PATH, rendered_init, mask);
+        mask_commands(INIT_PATH, init, mask);
     }
     for auth in rendered.auth.iter().chain(&rendered.init_auth) {
         mask.add_secret("registryAuth", &auth.password);
@@ -37,22 +47,21 @@ pub(super) fn collect(key: &ReplicaKey, rendered: &Rendered, mask: &mut Mask) {
     }
 }
 
+/// Adds the masked fields that are used as written: the commands of the container, its health check,
+/// its jobs and its backup. `at` is the path of `spec` in the definition.
+pub fn mask_commands(at: &str, spec: &ContainersSpec, mask: &mut Mask) {
+    for (path, text) in masked_values(spec) {
+        let is_rendered = RENDERED_FIELDS.iter().any(|field| path.starts_with(field));
+        let is_program = path.ends_with("[0]") && is_program_path(&text);
+        if !is_rendered && !is_program {
+            mask.add_input(&format!("{at}.{path}"), &text);
+        }
+    }
+}
+
 fn container(at: &str, spec: &EngineSpec, mask: &mut Mask) {
     for (i, variable) in spec.env.iter().enumerate() {
         mask.add_variable(&format!("{at}.envs[{i}]"), variable);
-    }
-    let check = spec.healthcheck.as_ref().map_or(&[][..], |it| &it.command[..]);
-    let lists = [
-        ("entrypoint", &spec.entrypoint[..]),
-        ("args", &spec.command[..]),
-        ("healthcheck.command", check),
-    ];
-    for (name, words) in lists {
-        for (i, word) in words.iter().enumerate() {
-            if i > 0 || !is_program_path(word) {
-                mask.add_input(&format!("{at}.{name}[{i}]"), word);
-            }
-        }
     }
     for (i, secret) in spec.secrets.iter().enumerate() {
         let (field, file) = (format!("{at}.secrets[{i}]"), &secret.file);

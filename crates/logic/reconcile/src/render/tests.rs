@@ -517,7 +517,7 @@ fn only_the_secrets_of_a_compose_file_move_into_memory_and_the_digest_ignores_th
 }
 
 #[test]
-fn published_replicas_without_a_placement_get_one_note() {
+fn an_unspread_service_and_a_starved_health_check_get_one_note() {
     let notes = |wanted: &str, stored: Option<&str>| {
         let definition = |spec: &str| world(&containers(spec)).0.into_values().next().unwrap();
         let facts = crate::DeployFacts {
@@ -532,4 +532,27 @@ fn published_replicas_without_a_placement_get_one_note() {
     assert_eq!([notes(two, None), notes(two, Some("routes: [a.test]"))], [1, 1]);
     let spread = format!("{two}\nplacement: {{strategy: spread}}");
     assert_eq!([notes(two, Some(two)), notes("replicas: 2", None), notes(&spread, None)], [0; 3]);
+    let checked = |every| format!("standby: {{every: {every}}}\nhealthcheck: {{command: [check]}}");
+    assert_eq!([notes(&checked("10s"), None), notes(&checked("1m"), None)], [1, 0]);
+}
+
+#[test]
+fn the_commands_of_jobs_and_backups_are_masked() {
+    let spec = "jobs: [{name: a, cron: '@daily', command: [/bin/tool, -pone-1]}]\n\
+                backup: {to: a/b, before: [tool, two-2], check: {command: [tool, three-3]}}";
+    let mask = world(&containers(spec)).render().mask;
+    assert_eq!(
+        mask.hide("/bin/tool: one-1, two-2, three-3").0,
+        "/bin/tool: ******, ******, ******"
+    );
+}
+
+#[test]
+fn the_role_of_a_socket_is_in_its_mount_and_not_in_the_digest() {
+    let spec = "labels: {io.smr.docker-socket: viewer}\n\
+                volumes: [{hostPath: /var/run/docker.sock, mountPoint: /socket}]";
+    let mut main = world(&containers(spec)).render().main;
+    let digested = canonical_json(&main);
+    assert_eq!(main.mounts[0].cluster_socket.take().map(|it| it.role), Some("viewer"));
+    assert_eq!(canonical_json(&main), digested);
 }

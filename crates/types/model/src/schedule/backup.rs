@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use smr_values::quantity::GoDuration;
 
 use super::{DataJob, Overlap, Schedule, spec::is_default};
+use crate::url_login::has_slash_in_password;
 
 /// The image of a target that names none.
 const RESTIC_IMAGE: &str = "restic/restic:0.18.0";
@@ -271,6 +272,10 @@ impl BackupTargetSpec {
         let is_variable = |it: &String| it.contains('=');
         that_apply([
             (!is_url, ("url", "is not in restic's notation", urls)),
+            (
+                !self.url.contains("((") && has_slash_in_password(&self.url),
+                ("url", "has a `/` in its password", "write it as `%2F`"),
+            ),
             (
                 self.password.is_empty(),
                 ("password", "is empty", "choose one, and keep a copy outside the cluster"),
