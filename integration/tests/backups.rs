@@ -14,7 +14,7 @@ use smr_integration::{BackupServer, Client, Lab, Node, smr_binary, wait};
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Starts a node with the target `ops/offsite`, whose server is on the same host.
-fn start(lab: &Lab) -> Result<(Node<'_>, BackupServer)> {
+pub(crate) fn start(lab: &Lab) -> Result<(Node<'_>, BackupServer)> {
     start_binary(lab, &smr_binary()?)
 }
 

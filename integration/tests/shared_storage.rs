@@ -4,6 +4,8 @@ use std::{fs, time::Duration};
 
 use smr_integration::{Cluster, Rig, wait};
 
+use crate::backups::wait_output;
+
 const LIMIT: Duration = Duration::from_mins(1);
 
 /// All hosts see the rig's directory. Each container appends its own id five times a second.
@@ -12,7 +14,8 @@ fn writer(share: &str) -> String {
         "kind: containers\nmeta: {{group: shop, name: db}}\nspec:\n  image: busybox\n  tag: latest\n  \
          placement: {{strategy: spread, constraints: ['node.id==~3']}}\n  stopSignal: SIGKILL\n  \
          args: [sh, -c, 'read id </proc/sys/kernel/random/uuid; while sleep 0.2; do echo $id >>/data/writers; done']\n  \
-         volumes: ['{share}:/data']\n  movable: [/data]\n"
+         volumes: ['{share}:/data']\n  movable: [/data]\n  \
+         jobs: [{{name: write, cron: '@yearly', command: 'while sleep 0.2; do cp /data/writers /data/seen-by-job; done'}}]\n"
     )
 }
 
@@ -55,9 +58,15 @@ fn a_partitioned_node_stops_its_writer_before_another_starts() {
             .wait_running("the image's copies", "shop-copies-", LIMIT, |it| it.len() == count)
             .unwrap();
     }
+    cluster[1].ok(&["job", "run", "shop/db/write"]).unwrap();
+    let seen_by_job = || {
+        fs::read_to_string(rig.dir().join("share/seen-by-job")).map_err(|error| error.to_string())
+    };
+    wait("the job to write", LIMIT, seen_by_job).unwrap();
     rig.cut(3).unwrap();
     let writers = wait_writers(&rig, 2);
     assert_eq!(writers.len(), 2, "two containers wrote in turns: {writers:?}");
+    assert!(!seen_by_job().unwrap().contains(&writers[1]), "the job wrote beside the successor");
 }
 
 #[test]
@@ -65,11 +74,15 @@ fn a_writer_stays_on_a_node_whose_smr_is_stopped() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = start(&rig);
     cluster.node(3).stop().unwrap();
-    wait("the replica to wait for its node", LIMIT, || {
-        let text =
-            cluster[1].ok(&["ps", "--output", "json"]).map_err(|error| format!("{error:#}"))?;
-        if text.contains("while smr is stopped") { Ok(()) } else { Err(text) }
-    })
-    .unwrap();
+    wait_output(&cluster[1], &["ps", "-o", "json"], "still writes to", true).unwrap();
     assert_eq!(cluster[3].containers("shop-db-").unwrap().len(), 1);
+}
+
+#[test]
+fn a_writer_stays_on_a_node_whose_engine_has_crashed() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = start(&rig);
+    rig[3].kill_dockerd().unwrap();
+    wait_output(&cluster[1], &["ps", "-o", "json"], "still writes to", true).unwrap();
+    assert_eq!(wait_writers(&rig, 1).len(), 1);
 }

@@ -1,10 +1,9 @@
 //! Backups and restores that are interrupted.
 
-use std::{fs, io::Write as _, path::PathBuf, time::Duration};
+use std::{fs, path::PathBuf};
 
 use anyhow::{Context as _, Result};
-use serde_json::Value;
-use smr_integration::{BackupServer, Cluster, Lab, Node, Rig, pace, wait};
+use smr_integration::{BackupServer, Cluster, Lab, Node, Rig, wait};
 
 use super::{LIMIT, files, operate, sh, snapshots, start, wait_output};
 
@@ -55,127 +54,76 @@ fn assert_recovers(
     .with_context(context)
 }
 
-fn no_fault_leaves_the_service_still(mode: &str, state: &str) -> Result<()> {
+#[test]
+fn no_fault_leaves_the_service_paused_or_stopped() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
     let (mut node, server) = start(&lab)?;
-    node.apply(&files(&format!("mode: {mode}, keep: {{last: 1}}")))?;
+    node.apply(&files("keep: {last: 1}"))?;
     sh(&node, REPLICA, "echo good > /data/file")?;
     operate(&node, "backup", "shop/files", &[])?;
     let good = snapshots(&node, "shop/files")?;
-
     let definition =
-        |limit: &str| files(&format!("mode: {mode}, keep: {{last: 1}}, maxPause: {limit}, {GATE}"));
-    node.apply(&definition("3s"))?;
-    let id = hang(&lab, &node, &server, state)?;
+        |mode, limit| files(&format!("mode: {mode}, keep: {{last: 1}}, maxPause: {limit}, {GATE}"));
+
+    node.apply(&definition("stop", "3s"))?;
+    let id = hang(&lab, &node, &server, "exited")?;
     assert_recovers(&lab, &node, &server, &id, "maxPause")?;
     wait_output(&node, &["alerts", "-o", "json"], "maxPause", true)?;
 
-    node.apply(&definition("10m"))?;
-    let id = hang(&lab, &node, &server, state)?;
+    node.apply(&definition("pause", "10m"))?;
+    let id = hang(&lab, &node, &server, "paused")?;
     node.ok(&["operation", "cancel", &id])?;
     assert_recovers(&lab, &node, &server, &id, "cancelled")?;
 
-    let id = hang(&lab, &node, &server, state)?;
+    let id = hang(&lab, &node, &server, "paused")?;
     node.kill()?;
     node.restart()?;
     assert_recovers(&lab, &node, &server, &id, "smr restarted")?;
 
-    let id = hang(&lab, &node, &server, state)?;
+    let id = hang(&lab, &node, &server, "paused")?;
     lab.kill_dockerd()?;
     lab.start_dockerd()?;
     assert_recovers(&lab, &node, &server, &id, "has failed")?;
 
-    if mode == "pause" {
-        let id = hang(&lab, &node, &server, state)?;
-        node.stop()?;
-        wait_state(&lab, "running")?;
-        node.restart()?;
-        assert_recovers(&lab, &node, &server, &id, "smr restarted")?;
-    }
+    let id = hang(&lab, &node, &server, "paused")?;
+    node.stop()?;
+    wait_state(&lab, "running")?;
+    node.restart()?;
+    assert_recovers(&lab, &node, &server, &id, "smr restarted")?;
+
     assert_eq!(snapshots(&node, "shop/files")?, good);
     // No lock of a killed restic is in the way.
-    node.apply(&files(&format!("mode: {mode}, keep: {{last: 1}}")))?;
+    node.apply(&files("mode: stop, keep: {last: 1}"))?;
     operate(&node, "backup", "shop/files", &[])?;
     wait_output(&node, &["alerts", "-o", "json"], "volume.backup", false)
 }
 
-/// Kills smr or the engine at ever later moments of a backup and a restore, and so in each of their steps.
-fn no_moment_is_unsafe(kills_engine: bool) -> Result<()> {
+/// The simulator crashes a restore after each of its commands. This is the worst of those moments.
+#[test]
+fn a_restore_that_is_killed_halfway_starts_nothing_until_it_is_repeated() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
-    let (mut node, _server) = start(&lab)?;
-    node.apply(&files("keep: {last: 1}"))?;
-    let fill = "head -c 20000000 /dev/urandom > /data/file; md5sum /data/file";
-    let saved = sh(&node, REPLICA, fill)?;
+    let (mut node, server) = start(&lab)?;
+    node.apply(&files(""))?;
+    sh(&node, REPLICA, "echo saved > /data/file")?;
     operate(&node, "backup", "shop/files", &[])?;
-    for command in ["volume backup shop/files", "volume restore shop/files --yes"] {
-        for delay in (0..)
-            .step_by(smr_testkit::size(3, 1))
-            .map(|it| Duration::from_millis(500) * (1 + it * it / 3 + it))
-        {
-            let current =
-                if command.contains("restore") { sh(&node, REPLICA, fill)? } else { saved.clone() };
-            let id = node.ok(&command.split(' ').collect::<Vec<_>>())?;
-            pace(delay);
-            let runs: Value =
-                serde_json::from_str(&node.ok(&["operation", "inspect", id.trim()])?)?;
-            if runs[0]["state"] == "completed" {
-                break;
-            }
-            if kills_engine {
-                lab.kill_dockerd()?;
-                lab.start_dockerd()?;
-            } else {
-                node.kill()?;
-                node.restart()?;
-            }
-            let ended = node.smrctl(&["operation", "wait", id.trim()])?;
-            let context = || format!("{} at {delay:?}, {}: {ended:?}", id.trim(), runs[0]["step"]);
-            let _ = writeln!(std::io::stderr(), "{}", context());
-            if ended.code != 0 {
-                wait_output(&node, &["alerts", "-o", "json"], id.trim(), true)
-                    .with_context(context)?;
-            }
-            let found =
-                wait("the service", LIMIT, || match sh(&node, REPLICA, "md5sum /data/file") {
-                    Ok(sum) => Ok(Some(sum)),
-                    _ if node
-                        .ok(&["ps", "-o", "json"])
-                        .is_ok_and(|it| it.contains("is not complete")) =>
-                    {
-                        Ok(None)
-                    }
-                    Err(error) => Err(error.to_string()),
-                });
-            match found.with_context(context)? {
-                Some(sum) => assert!(sum == saved || sum == current, "{}", context()),
-                None => drop(operate(&node, "restore", "shop/files", &["--yes"])?),
-            }
-        }
+    sh(&node, REPLICA, "echo later > /data/file")?;
+    node.ok(&["volume", "restore", "shop/files", "--yes"])?;
+    let fence = node.data_dir().join("fences/shop.files.1");
+    wait("the fence", LIMIT, || fence.metadata().map_err(|error| error.to_string()))?;
+    server.set_frozen(true)?;
+    wait_output(&node, &["ps", "-o", "json"], "is not complete", true)?;
+    node.kill()?;
+    server.set_frozen(false)?;
+    node.restart()?;
+    wait_output(&node, &["alerts", "-o", "json"], "smr restarted", true)?;
+    for command in ["run containers/shop/files -- true", "volume backup shop/files --wait"] {
+        let refused = node.smrctl(&command.split(' ').collect::<Vec<_>>())?;
+        assert!(refused.code != 0 && refused.stderr.contains("is not complete"), "{refused:?}");
     }
-    wait("the restored data", LIMIT, || match sh(&node, REPLICA, "md5sum /data/file") {
-        Ok(sum) if sum == saved => Ok(()),
-        other => Err(format!("{other:?}")),
-    })
-}
-
-#[test]
-fn no_fault_leaves_the_service_paused() -> Result<()> {
-    no_fault_leaves_the_service_still("pause", "paused")
-}
-
-#[test]
-fn no_fault_leaves_the_service_stopped() -> Result<()> {
-    no_fault_leaves_the_service_still("stop", "exited")
-}
-
-#[test]
-fn smr_may_die_in_any_step() -> Result<()> {
-    no_moment_is_unsafe(false)
-}
-
-#[test]
-fn the_engine_may_die_in_any_step() -> Result<()> {
-    no_moment_is_unsafe(true)
+    assert!(lab.container_pid("shop-files-1").is_err());
+    operate(&node, "restore", "shop/files", &["--yes"])?;
+    assert_eq!(sh(&node, REPLICA, "cat /data/file")?, "saved\n");
+    Ok(())
 }
 
 #[test]

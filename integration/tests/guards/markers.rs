@@ -1,8 +1,9 @@
-//! No confidential value reaches a viewer, the log or the unencrypted store, however a replica fails.
+//! No confidential value reaches a viewer, the log or the unencrypted store, however a replica or a run
+//! fails. All routes and all files are searched, so a new route or table is covered as it is.
 
 use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
-use smr_integration::{Lab, Node, wait};
+use smr_integration::{Lab, wait};
 
 use super::routes::{Names, User, routes};
 
@@ -18,6 +19,10 @@ spec: {username: staff, password: MARK-httpauth}
 kind: volume
 meta: {group: m, name: share}
 spec: {driver_opts: {type: nofs, device: //nas/share, o: "user=a,pass=MARK-volume-option"}}
+---
+kind: backuptarget
+meta: {group: m, name: broken}
+spec: {url: "rest:http://backup:MARK-target%zz@localhost", password: MARK-repository, envs: [A=MARK-target-env]}
 "#;
 
 /// Each replica's name, the state that it reaches, a part of its reason, and its specification.
@@ -32,6 +37,21 @@ const REPLICAS: &[(&str, &str, &str, &str)] = &[
   volumes: [{hostPath: 'DIR/(( lookup "secret/m/db:password" ))', mountPoint: /a},
     {hostPath: 'DIR/(( .dir ))', mountPoint: /b}],
   readiness: [{command: [echo, MARK-readiness]}], liveness: [{command: [echo, MARK-liveness]}]"#,
+    ),
+    (
+        "runs",
+        "running",
+        "",
+        r#"args: [sleep, "1000"], envs: [A=MARK-dump-env], secrets: [{group: m, name: db, key: password}],
+  jobs: [{name: new, cron: "@yearly", command: ["tool -pMARK-job"]}],
+  backup: {to: ops/offsite, mode: dump, load: [cat],
+    dump: [sh, -c, 'echo denied $A $(cat /run/secrets/password) MARK-dump >&2; exit 1']}"#,
+    ),
+    (
+        "target",
+        "running",
+        "",
+        "args: [sleep, '1000'], backup: {to: m/broken, mode: dump, dump: [ls], load: [ls]}",
     ),
     (
         "unhealthy",
@@ -96,7 +116,7 @@ fn search_files(path: &Path, found: &mut BTreeSet<String>) {
 #[test]
 fn no_marker_reaches_a_viewer_the_log_or_the_store() {
     let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
+    let (node, _server) = crate::backups::start(&lab).unwrap();
     let mut text = OBJECTS.to_owned();
     for (name, .., spec) in REPLICAS {
         let spec = spec.replace("DIR", lab.dir().to_str().unwrap());
@@ -112,11 +132,19 @@ fn no_marker_reaches_a_viewer_the_log_or_the_store() {
             "run -d --name run -e A=MARK-run --health-cmd MARK-run-check busybox sh -c sleep\t1000 MARK-run-argument",
             0,
         ),
+        (
+            "create --name labelled -l io.smr.jobs.a.cron=@yearly -l io.smr.jobs.a.command=MARK-label busybox",
+            0,
+        ),
         ("exec -e B=MARK-exec run true MARK-exec-argument", 0),
         ("commit run committed:1", 0),
         ("run -d --name of-image committed:1", 0),
         ("run -d --name refused busybox MARK-refused", 127),
         ("service create -d --name s --no-resolve-image -e A=MARK-service busybox MARK-task", 0),
+        (
+            "service update -d --label-add io.smr.jobs.a.cron=@yearly --label-add io.smr.jobs.a.command=MARK-stack s",
+            0,
+        ),
         ("service update -d --no-resolve-image --env-add A=MARK-updated s", 0),
     ] {
         let output = docker(line);
@@ -135,6 +163,15 @@ fn no_marker_reaches_a_viewer_the_log_or_the_store() {
             }
         })
         .unwrap();
+    }
+
+    for job in ["m/runs/new", "m/runs/volume.backup"] {
+        node.ok(&["job", "run", job]).unwrap();
+    }
+    for alert in
+        ["spec.jobs[0].command[0]", "code 1: denied", "the backup target does not work: restic"]
+    {
+        crate::backups::wait_output(&node, &["alerts", "-o", "json"], alert, true).unwrap();
     }
 
     let (names, mut found) = (Names::read(&viewer), BTreeSet::new());

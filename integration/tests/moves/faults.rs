@@ -1,4 +1,4 @@
-//! Moves of a database under load, with each fault in each phase.
+//! Moves of a database under load, with one case of each kind of fault. The simulator has all their moments.
 
 use std::time::Duration;
 
@@ -31,17 +31,19 @@ enum Phase {
     Switching,
 }
 
-/// Injects each fault in its phase, or at full size in every phase.
-fn survives(victim: Victim, faults: &[(Fault, Phase)]) -> Result<()> {
+#[test]
+fn a_move_survives_faults_of_its_source_its_target_and_the_leader() -> Result<()> {
     let Some(rig) = Rig::require(3) else { return Ok(()) };
     let mut cluster = Cluster::form(&rig, "")?;
     cluster.wait_voters(3)?;
     let database = Postgres::start(&rig, &cluster[1], "")?;
-    let phases = [Phase::Copying, Phase::LastPass, Phase::Switching];
-    let all = faults.iter().flat_map(|(fault, _)| phases.map(|phase| (*fault, phase)));
-    let cases = smr_testkit::size(faults.to_vec(), all.collect());
+    let cases = [
+        (Victim::Source, Fault::Kill, Phase::Switching),
+        (Victim::Target, Fault::KillEngine, Phase::Copying),
+        (Victim::Leader, Fault::Partition, Phase::LastPass),
+    ];
     database.under_load(|| {
-        for (fault, phase) in cases {
+        for (victim, fault, phase) in cases {
             let (from, leader) = (hosts_of(&rig, "shop-db-1")[0], cluster.leader(1)?);
             let to = (1..=3).filter(|it| *it != from).min_by_key(|it| *it == leader).unwrap();
             let host = match victim {
@@ -106,36 +108,4 @@ fn survives(victim: Victim, faults: &[(Fault, Phase)]) -> Result<()> {
         operate(&cluster[1], "move", "shop/db", &[&format!("n{to}")])?;
         database.assert_all_rows()
     })
-}
-
-#[test]
-fn a_move_survives_faults_of_its_source() -> Result<()> {
-    survives(
-        Victim::Source,
-        &[
-            (Fault::Kill, Phase::Switching),
-            (Fault::KillEngine, Phase::Copying),
-            (Fault::Partition, Phase::LastPass),
-        ],
-    )
-}
-
-#[test]
-fn a_move_survives_faults_of_its_target() -> Result<()> {
-    survives(
-        Victim::Target,
-        &[
-            (Fault::Kill, Phase::Copying),
-            (Fault::KillEngine, Phase::LastPass),
-            (Fault::Partition, Phase::Switching),
-        ],
-    )
-}
-
-#[test]
-fn a_move_survives_faults_of_the_leader() -> Result<()> {
-    survives(
-        Victim::Leader,
-        &[(Fault::Kill, Phase::LastPass), (Fault::Partition, Phase::Switching)],
-    )
 }

@@ -66,7 +66,11 @@ fn a_partitioned_node_stops_before_its_standby_takes_over() -> Result<()> {
     let Some(rig) = Rig::require(3) else { return Ok(()) };
     let cluster = Cluster::form(&rig, "")?;
     cluster.wait_voters(3)?;
-    let definition = files("files", "data", "standby: {node: n2, every: 10s, failoverAfter: 1m}");
+    let definition = files(
+        "files",
+        "data",
+        "standby: {node: n2, every: 10s, failoverAfter: 1m}\n  jobs: [{name: long, cron: '@yearly', command: [sleep, '600']}]",
+    );
     let applied =
         cluster[1].smrctl(&["apply", &cluster[1].file("files.yaml", &definition)?, "--wait"])?;
     assert!(applied.code == 0 && applied.stderr.contains("without a quorum"), "{applied:?}");
@@ -76,12 +80,16 @@ fn a_partitioned_node_stops_before_its_standby_takes_over() -> Result<()> {
         copy.map(drop).map_err(|it| it.to_string())
     })?;
     wait_copies(&cluster[1], &["n2 standby"])?;
+    let job = "shop-files-1.long.job-1";
+    cluster[1].ok(&["job", "run", "shop/files/long"])?;
+    wait("the job", LIMIT, || (hosts_of(&rig, job) == [1]).then_some(()).ok_or_else(String::new))?;
     rig.cut(1)?;
     wait("the failover", LIMIT, || match hosts_of(&rig, "shop-files-1") {
         hosts if hosts.contains(&2) => Ok(hosts),
         hosts => Err(format!("{hosts:?}")),
     })
     .map(|hosts| assert_eq!(hosts, [2]))?;
+    assert!(hosts_of(&rig, job).is_empty(), "the job runs beside the successor");
     assert_eq!(
         sh(&cluster[2], "shop/shop-files-1", "cat /data/file; echo later > /data/file")?,
         "copied\n"
@@ -102,7 +110,9 @@ fn a_partitioned_node_stops_before_its_standby_takes_over() -> Result<()> {
 }
 
 mod from_6f08f85 {
-    use smr_integration::{released_binary, smr_binary};
+    use std::time::Duration;
+
+    use smr_integration::{pace, released_binary, smr_binary};
 
     use super::*;
 
@@ -130,5 +140,53 @@ mod from_6f08f85 {
         assert_eq!(hosts_of(&rig, "shop-files-1"), [2]);
         assert_eq!(sh(&cluster[1], "shop/shop-files-1", "cat /data/file")?, "released\n");
         Ok(())
+    }
+
+    #[test]
+    fn an_upgrade_in_the_middle_of_an_update_and_of_a_move_loses_no_row() -> Result<()> {
+        let Some(rig) = Rig::require(3) else { return Ok(()) };
+        let mut cluster = Cluster::prepare_binary(&rig, &released_binary("6f08f85")?, "")?;
+        cluster.bootstrap()?;
+        (2..=3).try_for_each(|host| cluster.node(host).restart())?;
+        cluster.wait_voters(3)?;
+        let database = Postgres::start(&rig, &cluster[1], "standby: {node: n3, every: 1h}")?;
+        wait_copies(&cluster[1], &["n3 standby"])?;
+        let update = ["job", "run", "shop/db/volume.standby"];
+        let upgrade_when = |cluster: &mut Cluster<'_>, host: u32, container: &str, state: &str| {
+            let has_state = (0..20_000).any(|_| {
+                pace(Duration::from_millis(5));
+                rig[host]
+                    .docker()
+                    .inspect(container)
+                    .is_ok_and(|found| found["State"]["Status"] == state)
+            });
+            assert!(
+                has_state,
+                "{container} was never {state}: {:?}",
+                cluster[1].ok(&["operation", "ls"])
+            );
+            cluster.node(host).stop()?;
+            cluster.node(host).install_private_binary(&smr_binary()?)?;
+            cluster.node(host).restart()?;
+            cluster.wait_ready()?;
+            wait_output(&cluster[1], &["operation", "ls"], "running", false)?;
+            database.assert_all_rows()
+        };
+        database.under_load(|| {
+            cluster[1].ok(&update)?;
+            upgrade_when(&mut cluster, 1, "shop-db-1", "paused")?;
+            operate(&cluster[1], "move", "shop/db", &["n2"])?;
+            cluster[1].ok(&["volume", "move", "shop/db", "n1"])?;
+            upgrade_when(&mut cluster, 2, "shop-db-1", "exited")?;
+            cluster[1].ok(&update)?;
+            upgrade_when(&mut cluster, 3, "shop-db-1.receiver", "running")
+        })?;
+        cluster[1].ok(&[&update[..], &["--wait"]].concat())?;
+        let host = hosts_of(&rig, "shop-db-1")[0];
+        cluster.node(host).kill()?;
+        rig[host].power_off()?;
+        wait_output(&cluster[3], &["node", "ls"], "down", true)?;
+        operate(&cluster[3], "failover", "shop/db", &["--yes"])?;
+        database.assert_all_rows()
     }
 }

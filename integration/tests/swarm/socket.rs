@@ -36,6 +36,13 @@ fn a_mounted_socket_has_a_role_sends_swarm_events_and_survives_a_restart() {
     refusal(format!("{viewer} service update -d --label-add c=d updater"));
     refusal(format!("{operator} node update --label-add c=d n1"));
     ok(one, &format!("{operator} service update -d --label-add c=d updater"));
+    let one_off =
+        ["run", "containers/docker/proxy", "--", "readlink", "-f", "/var/run/docker.sock"];
+    assert_eq!(
+        one.ok(&one_off).unwrap().trim(),
+        "/.smr-socket/docker.sock",
+        "a one-off container has the engine's socket"
+    );
     let format = "{{.Action}}:{{.Actor.Attributes.name}}";
     wait("the events of the services", LIMIT, || {
         let events = ok(

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use smr_agent::{Chunks, CopyTransport};
 use smr_control::Control;
-use smr_copies::PassRequest;
+use smr_operations::{Failure, PassRequest};
 use smr_peer::{PeerError, Peers};
 
 pub(crate) struct PeerCopies {
@@ -32,12 +32,12 @@ impl PeerCopies {
 
 #[async_trait]
 impl CopyTransport for PeerCopies {
-    async fn send(&self, request: &PassRequest, body: Chunks) -> Result<Chunks, String> {
-        let pass = serde_json::to_string(request).map_err(|it| it.to_string())?;
+    async fn send(&self, request: &PassRequest, body: Chunks) -> Result<Chunks, Failure> {
+        let pass = serde_json::to_string(request).expect("a request always serializes to JSON");
         let sent = self.peers.send_pass(self.next_hop(request.to).await, &pass, body).await;
         sent.map_err(|error| match error {
-            PeerError::Failed { text, .. } => text,
-            error => error.report(),
+            PeerError::Failed { text, .. } => Failure::Peer(text),
+            error => Failure::Peer(error.report()),
         })
     }
 }

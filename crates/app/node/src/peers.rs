@@ -353,7 +353,10 @@ impl Service for NodeService {
         let receiver = self.copies.get().ok_or(ServiceError("the node is starting".to_owned()))?;
         let request = serde_json::from_str(request)
             .map_err(|_| ServiceError("the request cannot be parsed".to_owned()))?;
-        receiver.serve(from, request, body).await.map_err(ServiceError)
+        receiver
+            .serve(from, request, body)
+            .await
+            .map_err(|message| ServiceError(message.to_string()))
     }
 
     async fn worker_request(&self, from: &Caller, body: Vec<u8>) -> Result<Vec<u8>, ServiceError> {

@@ -43,7 +43,7 @@ pub(crate) struct Claim {
 /// The agent of one node.
 pub(crate) struct Agent {
     me: u64,
-    controller: Controller<Mirror>,
+    pub(crate) controller: Controller<Mirror>,
     /// The deadline for catching up. Until the local copy is known to be current, or until this
     /// time, no action starts.
     pub(crate) catch_up_until: Option<Ms>,

@@ -51,19 +51,11 @@ pub enum Bug {
     TrustSummaries,
     /// A leader stores its decision about a schedule although another has stored one since it read.
     RunTwice,
-    /// The leader switches a move before its sender has reported the last pass.
-    SwitchEarly,
-    /// A node that restarts does not remember that its data may have gone to another.
-    ForgetFence,
-    /// A sender reports its copy without a pass after the stop.
-    SkipLastPass,
-    /// A standby applies an update as it arrives.
-    TornStandby,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 23] = [
         Self::SkipSync,
         Self::StaleView,
         Self::NoFence,
@@ -87,9 +79,5 @@ impl Bug {
         Self::HideOtherVolumes,
         Self::TrustSummaries,
         Self::RunTwice,
-        Self::SwitchEarly,
-        Self::ForgetFence,
-        Self::SkipLastPass,
-        Self::TornStandby,
     ];
 }

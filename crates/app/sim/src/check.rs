@@ -77,6 +77,8 @@ pub enum Check {
     NothingLost,
     /// A replica starts only on data that it had at one moment.
     NoHalfCopy,
+    /// Eventually every move, restore, failover and drain has ended.
+    OperationsEnd,
 }
 
 /// A violated invariant.

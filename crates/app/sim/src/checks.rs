@@ -2,17 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_keyspace::JOB_RUNS;
 use smr_model::{
-    NodeRole, ReplicaKey, RolloutState,
+    Availability, CopyState, JobRunState, NodeRole, ReplicaKey, RolloutState,
     spec::{ContainersSpec, UpdateOrder},
 };
+use smr_operations::Records as _;
 use smr_reconcile::{handover_order, pinning_volume};
 
 use crate::{
     check::{Check, Failure},
+    database,
     mirror::{Mirror, Object},
     node::Node,
     time::Ms,
+    user::{Change, DataRequest, UserOperation},
     world::World,
 };
 
@@ -96,6 +100,7 @@ impl World {
                 }
             }
             next_check = self.now + 1000;
+            self.repeat_failed_restore();
             match self.unsettled() {
                 None => break,
                 Some(reason) if self.now >= end => {
@@ -114,6 +119,19 @@ impl World {
         }
         if let Some(reason) = self.users.history.violation() {
             self.checker.fail(Check::Linearizable, reason);
+        }
+    }
+
+    /// Does what the status of a half restored database tells its user to do.
+    fn repeat_failed_restore(&mut self) {
+        let Some(home) = self.ledger.home else { return };
+        if self.nodes[&home].plan(self.now).is_incomplete(&database::key()).unwrap_or(false) {
+            for change in [
+                Change::Availability(home, Availability::Active),
+                Change::Data(DataRequest::Restore(None)),
+            ] {
+                self.start_user_request(home, "", UserOperation::Change(change));
+            }
         }
     }
 
@@ -161,6 +179,7 @@ impl World {
             .filter_map(|object| self.object_unsettled(object, &mirror, &members))
             .chain(self.find_surplus(&mirror, &members))
             .next()
+            .or_else(|| unfinished_operation(leader, self.now))
             .or_else(|| self.wrong_endpoints(&mirror))
             .or_else(|| self.wrong_backends(&mirror))
     }
@@ -273,6 +292,27 @@ impl World {
         }
         None
     }
+}
+
+/// Returns a move, restore, failover, discard or drain that has not ended.
+fn unfinished_operation(leader: &Node, now: Ms) -> Option<Failure> {
+    let rows = leader.range(JOB_RUNS.query()).ok()?;
+    let mut runs = JOB_RUNS.readable(&rows).map(|(_, run, _)| run);
+    let mut copies = leader.plan(now).copies().ok()?.into_iter();
+    let message = if let Some(run) =
+        runs.find(|run| run.task.is_some() && run.progress.state == JobRunState::Running)
+    {
+        format!("{run:?} has not ended")
+    } else if let Some(stored) = copies
+        .find(|stored| matches!(stored.copy.state, CopyState::Promoted | CopyState::Discarded))
+    {
+        format!("{stored:?} is still there")
+    } else {
+        let (node, _) =
+            leader.mirror.settings.iter().find(|(_, (settings, _))| settings.moves_volumes)?;
+        format!("n{node} is still being emptied")
+    };
+    Some(Failure { check: Check::OperationsEnd, message })
 }
 
 /// Returns whether a replica's data is on another node that cannot take the replica now.

@@ -268,6 +268,12 @@ impl Engine {
                 if !self.images.contains(image) {
                     return failed(ActionErrorKind::ImageMissing, "ImageMissing");
                 }
+                let mut required = mounts
+                    .iter()
+                    .filter(|mount| mount.must_exist && mount.kind == MountKind::Volume);
+                if required.any(|mount| !self.volumes.contains_key(&mount.source)) {
+                    return failed(ActionErrorKind::Refused, "VolumeMissing");
+                }
                 let id = self.next_id();
                 for volume in mounts.iter().filter(|it| it.kind == MountKind::Volume) {
                     self.volumes.entry(volume.source.clone()).or_default();
@@ -350,6 +356,21 @@ impl Engine {
                 }
                 Some(_) => failed(ActionErrorKind::CheckFailed, "ReadinessFailed"),
             },
+        }
+    }
+
+    /// Pauses or resumes the running containers of a replica.
+    pub(crate) fn set_paused(&mut self, now: Timestamp, key: &ReplicaKey, is_paused: bool) {
+        let (state, change) = if is_paused {
+            (EngineState::Paused, ContainerChange::Paused)
+        } else {
+            (EngineState::Running, ContainerChange::Unpaused)
+        };
+        let changed =
+            self.running(key).filter(|container| self.up && container.observed.state != state);
+        for id in changed.map(|it| it.observed.id.clone()).collect::<Vec<_>>() {
+            self.publish(now, &id, change);
+            self.containers.entry(id).and_modify(|container| container.observed.state = state);
         }
     }
 

@@ -13,6 +13,8 @@ impl World {
         self.steps = self.steps.saturating_sub(1);
         match self.random.below(100) {
             0..55 => self.random_user_request(),
+            // An operation takes seconds, and would hardly ever end between two faults.
+            58..73 if self.options.data => {}
             55..70 if !self.options.calm => self.fault(),
             70..74 => self.kill_container(),
             _ => {}

@@ -165,7 +165,7 @@ impl InvariantChecker {
         }
     }
 
-    /// Checks a container that writes to volumes. The simulation never moves or removes data, so it
+    /// Checks a container that writes to volumes. Nothing moves or removes this data, so it
     /// must be on the node where the replica first wrote.
     pub(crate) fn check_data_location<'a>(
         &mut self,

@@ -51,6 +51,7 @@ pub(crate) struct Leader {
     changing_voters: bool,
     pub(crate) voters_at: Ms,
     pub(crate) gc_at: Ms,
+    pub(crate) data_at: Ms,
     pub(crate) compact_at: Ms,
 }
 
@@ -79,6 +80,7 @@ impl Leader {
             transfer: None,
             changing_voters: false,
             voters_at: now,
+            data_at: now,
             gc_at: now + 5000,
             compact_at: now + 30_000,
         }

@@ -5,7 +5,7 @@
 //! and `user.rs` (inputs), and `invariants.rs` and `checks.rs` (invariants).
 //!
 //! The real code is `smr-state`, `smr-placement`, `smr-replicas`, `smr-membership`,
-//! `smr-ingress`, their dependencies and the keyspace layout. `leader.rs` drives the leader's
+//! `smr-ingress`, `smr-operations`, their dependencies and the keyspace layout. `leader.rs` drives the leader's
 //! controllers and `agent.rs` each node's. `raft.rs` is an exact model that stands in for openraft.
 //!
 //! The same seed produces the same sequence of events.
@@ -16,7 +16,7 @@ mod check;
 mod checks;
 mod connections;
 mod context;
-mod copies;
+mod database;
 mod disk;
 mod engine;
 mod faults;
@@ -24,11 +24,13 @@ mod ingress;
 mod invariants;
 mod jobs;
 mod leader;
+mod ledger;
 pub mod linearizability;
 mod log;
 mod mirror;
 mod network;
 mod node;
+mod operations;
 mod options;
 mod raft;
 mod random;
@@ -44,13 +46,13 @@ mod world;
 
 pub use bug::Bug;
 pub use check::{Check, Failure};
-pub use copies::volume_copies;
 pub use ingress::ConnectionCounts;
 pub use jobs::scheduled_job;
-pub use scenarios::{lost_link, lost_links, power_cut, stale_read};
+pub use ledger::DataCounts;
+pub use scenarios::{Operation, interrupted, lost_link, lost_links, power_cut, stale_read};
 pub use workers::{lost_manager, restricted_workers};
 
-pub use options::Options;
+pub use options::{Interruption, Options};
 use world::World;
 
 /// The result of a simulation.
@@ -70,6 +72,8 @@ pub struct Report {
     pub operations: usize,
     /// The connections to ingress ports and routes.
     pub connections: ConnectionCounts,
+    /// What has happened to the database.
+    pub data: DataCounts,
     /// A digest of the run: the event count, the log length and the retained trace.
     pub digest: u64,
     /// The first violated invariant, if any.
@@ -99,6 +103,7 @@ fn report(mut world: World) -> Report {
         acknowledged: world.checker.acknowledged,
         operations: world.users.history.len(),
         connections: world.clients.counts,
+        data: world.ledger.counts,
         digest: random::fnv(world.events ^ world.checker.committed_count(), trace.as_bytes()),
         failure: world.checker.failure().cloned(),
         story: trace,

@@ -11,7 +11,7 @@ use std::{process::ExitCode, time::Instant};
 use smr_sim::{Bug, Options, run};
 
 const HELP: &str = "\
-smr-sim [--seeds N] [--steps M] [--seed S] [--nodes K] [--trace] [--calm] [--kept] [--bug NAME]
+smr-sim [--seeds N] [--steps M] [--seed S] [--nodes K] [--trace] [--calm] [--kept] [--data] [--bug NAME]
 
 Simulates seeds 0 to N-1 (or from S on) for M steps each; stops at the first failure and prints its trace.
 --trace prints the full trace of one seed. --bug injects a known bug.";
@@ -34,6 +34,7 @@ fn parse() -> Option<Arguments> {
             "--nodes" => arguments.options.nodes = Some(words.next()?.parse().ok()?),
             "--trace" => arguments.options.trace = true,
             "--kept" => arguments.options.kept = true,
+            "--data" => arguments.options.data = true,
             "--calm" => arguments.options.calm = true,
             "--bug" => {
                 let name = words.next()?;
@@ -61,9 +62,8 @@ fn main() -> ExitCode {
         if let Err(failure) = smr_sim::restricted_workers(&of_seed)
             .and(smr_sim::lost_manager(&of_seed))
             .and(smr_sim::scheduled_job(&of_seed))
-            .and(smr_sim::volume_copies(&of_seed))
         {
-            println!("seed {seed}, workers, jobs and copies: {failure}");
+            println!("seed {seed}, workers and jobs: {failure}");
             return ExitCode::FAILURE;
         }
         events += report.events;
@@ -77,8 +77,8 @@ fn main() -> ExitCode {
         }
         if let Some(failure) = report.failure {
             println!(
-                "\nseed {seed} fails at step {}: {failure}\nto reproduce: cargo xtask sim --seed {seed} --steps {} --trace",
-                report.steps, options.steps
+                "\nseed {seed} fails at step {}: {failure}\nto reproduce, repeat the command with --seed {seed} --seeds 1 --trace",
+                report.steps
             );
             return ExitCode::FAILURE;
         }

@@ -44,6 +44,11 @@ impl Network {
         times
     }
 
+    /// Returns whether two nodes reach each other.
+    pub(crate) fn is_linked(&self, a: u64, b: u64) -> bool {
+        [(a, b), (b, a)].iter().all(|link| !self.cut.contains(link) && !self.severed.contains(link))
+    }
+
     pub(crate) fn cut(&mut self, from: u64, to: u64) {
         self.cut.insert((from, to));
     }

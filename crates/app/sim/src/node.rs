@@ -1,6 +1,7 @@
 //! One simulated node: Raft, state, watch cache, agent and engine, plus the controllers while it is
 //! the leader.
 
+mod data;
 mod injected_bugs;
 mod requests;
 
@@ -13,6 +14,7 @@ use crate::{
     agent::Agent,
     bug::Bug,
     context::Context,
+    database::{Files, Process},
     disk::Disk,
     engine::Engine,
     ingress::Ingress,
@@ -50,6 +52,8 @@ pub(crate) struct Node {
     pub(crate) engine: Engine,
     pub(crate) ingress: Ingress,
     pub(crate) requests: Requests,
+    pub(crate) files: Files,
+    pub(crate) process: Process,
     /// The indirect pings in progress: requester, target, request number and deadline.
     probing: Vec<(u64, u64, u64, Ms)>,
 }
@@ -73,6 +77,8 @@ impl Node {
             engine: Engine::new(id),
             ingress: Ingress::default(),
             requests: Requests::new(1),
+            files: Files::default(),
+            process: Process::default(),
             probing: Vec::new(),
         };
         node.recover(cx);
@@ -119,6 +125,7 @@ impl Node {
         self.mirror = Mirror::load(&self.state.view);
         self.apply(cx);
         self.agent = Agent::new(self.id, cx.now, &self.state.view, &self.mirror);
+        self.load_fences(cx.now);
         self.engine.events.clear();
         self.engine.needs_listing = true;
         self.send_request(Purpose::Barrier, LeaderRequest::ReadIndex, cx);
@@ -243,6 +250,11 @@ impl Node {
                 cx.log(self.id, || describe_assignment(&key, assignment.as_ref()));
             }
             writes.push((WriteKind::Assign(name), command));
+        }
+        if cx.now >= leader.data_at && leader.pending_writes == 0 {
+            leader.data_at = cx.now + 400;
+            let decided = self.lead_data(cx.now).into_iter();
+            writes.extend(decided.map(|txn| (WriteKind::Other, smr_state::Command::Txn(txn))));
         }
         if cx.now >= leader.gc_at {
             leader.gc_at = cx.now + 5000;

@@ -17,6 +17,24 @@ pub struct Options {
     pub calm: bool,
     /// Whether half of the definitions set `keepContainer`.
     pub kept: bool,
+    /// Whether there is a database that is moved, failed over and restored.
+    pub data: bool,
     /// A bug to inject.
     pub bug: Option<Bug>,
+}
+
+/// A crash in the middle of an operation on the database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Interruption {
+    /// smr is killed on the node that does the work.
+    Kill,
+    /// That node loses power.
+    PowerCut,
+    /// The node that receives the copy loses power.
+    ReceiverPowerCut,
+}
+
+impl Interruption {
+    /// All kinds.
+    pub const ALL: [Self; 3] = [Self::Kill, Self::PowerCut, Self::ReceiverPowerCut];
 }

@@ -1,6 +1,66 @@
 //! Scripted scenarios, in which only details such as timing are random.
 
-use crate::{Check, Options, Report, report, time::Ms, user::UserOperation, world::World};
+use crate::{
+    Check, Interruption, Options, Report, database, report,
+    time::Ms,
+    user::{Change, DataRequest, UserOperation},
+    world::World,
+};
+
+/// An operation on the database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    /// A move to a blank node.
+    Move,
+    /// An update of a complete standby. If its sender goes down, a user fails over.
+    StandbyUpdate,
+    /// A restore in place.
+    Restore,
+}
+
+/// Interrupts an operation after `parts` parts of its commands. Also returns whether it had that many.
+pub fn interrupted(
+    options: Options,
+    operation: Operation,
+    parts: usize,
+    interruption: Interruption,
+) -> (Report, bool) {
+    let mut world = World::new(Options { nodes: Some(3), steps: 0, data: true, ..options });
+    let ask = |world: &mut World, node, change| {
+        world.start_user_request(node, "", UserOperation::Change(change))
+    };
+    let Some(leader) = run_until(&mut world, 60_000, leader_with_voters) else {
+        return (setup_failed(world, "no voters"), false);
+    };
+    let standby = (operation == Operation::StandbyUpdate).then_some(3600);
+    let release = |tag| Change::Apply(database::NAME, Box::new(database::spec(tag, standby)));
+    // A follower learns of a commit later than the leader.
+    let home = leader % 3 + 1;
+    ask(&mut world, home, release(1));
+    let is_set_up = |world: &World| {
+        world.ledger.latest > 50 && (standby.is_none() || world.ledger.counts.updates > 0)
+    };
+    if run_until(&mut world, 60_000, |world| world.ledger.home.filter(|_| is_set_up(world)))
+        != Some(home)
+    {
+        return (setup_failed(world, "no database"), false);
+    }
+    // A slow disk has much to lose.
+    world.with_node(home, |node, _| node.raft.disk.slow = true);
+    world.interruption = Some((parts, interruption));
+    let request = match operation {
+        Operation::Move => Change::Data(DataRequest::Move(home % 3 + 1)),
+        Operation::StandbyUpdate => release(2),
+        Operation::Restore => Change::Data(DataRequest::Restore(None)),
+    };
+    ask(&mut world, leader, request);
+    let was_interrupted =
+        run_until(&mut world, 20_000, |world| world.interruption.is_none().then_some(0)).is_some();
+    run(&mut world, 11_000);
+    ask(&mut world, leader, Change::Data(DataRequest::Failover));
+    run(&mut world, 500);
+    (report(world), was_interrupted)
+}
 
 /// Partitions the leader, writes through its successor, and then reads from the old leader before
 /// it has noticed. The old leader must not answer.

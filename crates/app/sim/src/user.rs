@@ -1,6 +1,7 @@
 //! Simulated users, who send random requests through any node and record the responses.
 
 mod change;
+mod data;
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,7 @@ use crate::{
 };
 
 pub(crate) use change::Change;
+pub(crate) use data::DataRequest;
 
 /// A user's operation.
 #[derive(Debug, Clone)]
@@ -51,6 +53,7 @@ impl World {
         let Some(id) = self.random.pick(&up).copied() else { return };
         let key = format!("/kv/{}", ["a", "b", "c"][self.random.below(3) as usize]);
         let operation = match self.random.below(100) {
+            10..70 if self.options.data => UserOperation::Change(self.data_change()),
             0..20 => UserOperation::Get,
             20..35 => UserOperation::Put(self.fresh_value()),
             35..50 => UserOperation::Swap(self.fresh_value()),

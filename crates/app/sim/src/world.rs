@@ -6,18 +6,20 @@ use smr_keyspace::MEMBERS;
 use smr_model::{MountKind, ReplicaKey};
 
 use crate::{
-    Options,
     check::Check,
     connections::PendingStop,
     context::{Context, WorldEffect},
+    database,
     disk::{Disk, Record},
     engine::{EngineOp, Job},
     ingress::Clients,
     invariants::InvariantChecker,
+    ledger::Ledger,
     log::{Entry, Message, Payload},
     mirror::json,
     network::Network,
     node::Node,
+    options::{Interruption, Options},
     random::Random,
     time::Ms,
     trace::Trace,
@@ -60,6 +62,9 @@ pub(crate) struct World {
     pub(crate) users: Users,
     pub(crate) clients: Clients,
     pub(crate) checker: InvariantChecker,
+    pub(crate) ledger: Ledger,
+    /// A crash that follows after this many more parts of commands.
+    pub(crate) interruption: Option<(usize, Interruption)>,
     pub(crate) trace: Trace,
     /// The number of steps remaining (`steps`) and taken (`taken`).
     pub(crate) steps: u64,
@@ -83,6 +88,8 @@ impl World {
             users: Users::default(),
             clients: Clients::new(options.seed),
             checker: InvariantChecker::default(),
+            ledger: Ledger::default(),
+            interruption: None,
             trace: Trace::new(options.trace),
             steps: options.steps,
             steps_taken: 0,
@@ -222,6 +229,9 @@ impl World {
             Event::Tick(id, boot) => {
                 if self.nodes.get(&id).is_some_and(|node| node.up && node.boot == boot) {
                     self.with_node(id, |node, cx| node.tick(cx));
+                    if self.options.data {
+                        self.tick_data(id);
+                    }
                     self.open_connections();
                     let wait = self.random.between(30, 70);
                     self.schedule(wait, Event::Tick(id, boot));
@@ -261,7 +271,10 @@ impl World {
                 _ => None,
             };
             let outcome = node.engine.execute(clock, key, &job.what, cx.random);
-            if let Some(id) = started
+            // The ledger checks the database, whose data does move.
+            if started.is_some() && *key == database::key() {
+                node.files.started_in = boot;
+            } else if let Some(id) = started
                 && let Some(container) = node.engine.containers.get(id)
                 && container.observed.is_running()
             {

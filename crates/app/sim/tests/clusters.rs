@@ -2,7 +2,10 @@
 //! caught by its intended check. For thousands of seeds, run `cargo xtask sim --seeds 2000 --steps
 //! 2000`.
 
-use smr_sim::{Bug, Check, Options, Report, lost_link, lost_links, power_cut, run, stale_read};
+use smr_sim::{
+    Bug, Check, DataCounts, Interruption, Operation, Options, Report, interrupted, lost_link,
+    lost_links, power_cut, run, stale_read,
+};
 
 #[track_caller]
 fn holds(report: Report) {
@@ -215,21 +218,63 @@ fn each_bug_around_restricted_workers_is_caught() {
 }
 
 #[test]
-fn moves_and_failovers_keep_the_data_and_each_shortcut_is_caught() {
-    let of = |seed, bug| {
-        smr_sim::volume_copies(&Options { seed, steps: 10_000, bug, ..Options::default() })
-    };
-    (0..100)
-        .for_each(|seed| assert!(of(seed, None).unwrap_or_else(|it| panic!("{seed}: {it}")) > 10));
-    for (bug, checks) in [
-        (Bug::SwitchEarly, &[Check::OneWriter, Check::NothingLost][..]),
-        (Bug::ForgetFence, &[Check::OneWriter, Check::NothingLost]),
-        (Bug::SkipLastPass, &[Check::NothingLost, Check::NoHalfCopy]),
-        (Bug::TornStandby, &[Check::NoHalfCopy]),
-    ] {
-        let found = (0..20).find_map(|seed| of(seed, Some(bug)).err());
-        assert!(found.as_ref().is_some_and(|it| checks.contains(&it.check)), "{bug:?}: {found:?}");
+fn a_database_keeps_its_writes_through_moves_failovers_and_restores() {
+    let mut total = [0; 4];
+    for seed in seeds(300..310) {
+        let report = run(Options { seed, data: true, ..trouble(3 + seed % 2, 600) });
+        let DataCounts { moves, updates, failovers, restores } = report.data;
+        total =
+            std::array::from_fn(|kind| total[kind] + [moves, updates, failovers, restores][kind]);
+        holds(report);
     }
+    assert!(!total.contains(&0), "moves, updates, failovers and restores: {total:?}");
+}
+
+/// Crashes after each part of each command. Returns what has happened in each of those runs.
+fn crash_everywhere(operation: Operation, interruptions: &[Interruption]) -> Vec<DataCounts> {
+    let mut counts = Vec::new();
+    for &interruption in interruptions {
+        for (parts, seed) in seeds(0..100).enumerate() {
+            let options = Options { seed, ..Options::default() };
+            let (report, was_interrupted) = interrupted(options, operation, parts, interruption);
+            if let Some(failure) = report.failure {
+                panic!(
+                    "{}\n\nseed {seed}, {interruption:?} after {parts} parts: {failure}",
+                    report.story
+                );
+            }
+            if !was_interrupted {
+                break;
+            }
+            counts.push(report.data);
+        }
+    }
+    counts
+}
+
+#[test]
+fn a_move_survives_a_crash_after_every_command() {
+    let counts = crash_everywhere(Operation::Move, &Interruption::ALL);
+    assert!(
+        counts.iter().any(|it| it.moves == 0) && counts.iter().any(|it| it.moves == 1),
+        "{counts:?}"
+    );
+}
+
+#[test]
+fn a_standby_survives_a_crash_after_every_command() {
+    let counts = crash_everywhere(Operation::StandbyUpdate, &Interruption::ALL);
+    assert!(counts.iter().filter(|it| it.failovers == 1).count() > 20, "{counts:?}");
+}
+
+#[test]
+fn a_restore_survives_a_crash_after_every_command() {
+    let counts =
+        crash_everywhere(Operation::Restore, &[Interruption::Kill, Interruption::PowerCut]);
+    assert!(
+        counts.iter().any(|it| it.restores == 0) && counts.iter().any(|it| it.restores > 0),
+        "{counts:?}"
+    );
 }
 
 #[test]

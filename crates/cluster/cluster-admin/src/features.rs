@@ -55,6 +55,7 @@ impl ClusterAdmin<'_> {
             | Feature::EncryptedVariables
             | Feature::VolumeLists
             | Feature::ReleasedApplications
+            | Feature::MaskedRuns
             | Feature::Releases => return Ok(None),
         };
         Ok(services.first().map(|(group, name)| format!("containers/{group}/{name}")))

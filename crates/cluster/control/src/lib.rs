@@ -108,7 +108,6 @@ pub use network::{
     HostReservations, LeaseError, Listening, NetworkHandle, NetworkState, OverlayNetwork,
     OwnAnnouncement, PendingPeers, RangeChangePlan,
 };
-pub use operations::{job_run_key, job_state_key};
 pub use origin::ApplyOptions;
 pub use placement::{Assignments, Written};
 pub use platforms::declared_platforms;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use smr_keyspace::{LOCATIONS, MEMBERS, OBJECTS, VOLUMES};
-use smr_model::{Definition, ListedVolume, LocatedVolume, NodeVolumes, Spec, VolumeOrigin};
+use smr_keyspace::{LOCATIONS, OBJECTS, VOLUMES};
+use smr_model::{Definition, LocatedVolume, NodeVolumes, Spec, VolumeOrigin};
 use smr_wire::{VolumeView, Warning};
 
 use crate::{Control, Error, Transaction, volumes::put_or_delete};
@@ -79,33 +79,9 @@ impl Control {
         volumes: &[LocatedVolume],
         is_forgotten: bool,
     ) -> Result<(), Error> {
-        let mut by_node: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
-        for volume in volumes.iter().filter(|it| it.kind == VolumeOrigin::Volume) {
-            by_node.entry(volume.node).or_default().push(&volume.source);
-        }
-        for (node, names) in by_node {
-            // Removed nodes have no volume list.
-            if !self.has_row(&MEMBERS.key(node))? {
-                continue;
-            }
-            let key = VOLUMES.key(node);
-            let (mut list, seen) = self.row_with_revision(&key)?.unwrap_or_default();
-            let before = list.clone();
-            for name in names {
-                match list.volumes.get_mut(name) {
-                    Some(listed) => listed.is_forgotten = is_forgotten,
-                    None if is_forgotten => {
-                        let listed = ListedVolume { has_data: None, is_forgotten };
-                        list.volumes.insert(name.to_owned(), listed);
-                    }
-                    None => {}
-                }
-            }
-            if list != before {
-                tx.require(key.unchanged(seen));
-                tx.put(&key, &list);
-            }
-        }
+        let mut plan = self.data_plan();
+        plan.set_forgotten(volumes, is_forgotten)?;
+        tx.add(plan.into_changes());
         Ok(())
     }
 

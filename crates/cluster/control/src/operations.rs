@@ -1,6 +1,7 @@
 //! What users ask of scheduled jobs and of the data of replicas.
 //!
-//! Out of scope: carrying a request out (`smr-leader`, `smr-agent`).
+//! Out of scope: deciding about copies and restores (`smr-operations`), and carrying a request out
+//! (`smr-leader`, `smr-agent`).
 //!
 //! Invariant: a request is one transaction, together with its event.
 
@@ -8,9 +9,6 @@ mod copies;
 mod data;
 mod forget;
 mod jobs;
-mod moves;
-mod standby;
-mod targets;
+mod plans;
+mod unmasked;
 mod volume_placement;
-
-pub use jobs::{job_run_key, job_state_key};

@@ -164,16 +164,16 @@ impl Agent {
             control: jobs_control,
             runner: control_loop.runner(),
             engine: Arc::clone(&engine),
-            messages: messages.clone(),
+            controller: control_loop.controller_handle(),
             logs,
             turns: crate::data::Turns::default(),
             copies: crate::copies::Copies::open(copies),
         });
         // Before the first plan, which would otherwise start a replica on a copy.
-        jobs.publish_holds()?;
+        jobs.review_fences()?;
         let receiver = crate::CopyReceiver(Arc::clone(&jobs));
         let jobs = jobs.run(engine_status.clone(), stop.clone());
-        let one_offs = OneOffs(messages.clone());
+        let one_offs = OneOffs(Arc::new(control_loop.runner()));
         let (all_networks_tx, all_networks) = watch::channel(Networks::new());
         let follow_networks = stop.clone().run_until_cancelled_owned(crate::all_networks::run(
             Arc::clone(&engine),

@@ -34,7 +34,7 @@ use crate::{
     image_digests::ImageDigestCache,
     image_source::ImageSource,
     infrastructure::Desired,
-    message::Message,
+    message::{Message, Waiter},
     monitor::EngineStatus,
     network::NodeNetwork,
     past_logs::PastLogs,
@@ -88,6 +88,8 @@ pub(crate) struct ControlLoop {
     actions: JoinSet<()>,
     /// Cancellation tokens of the actions in progress, by replica.
     cancels: BTreeMap<ReplicaKey, CancellationToken>,
+    /// What other tasks wait for.
+    waiters: Vec<Waiter>,
     /// `Some` while containers are being listed; `Some(true)` if another list must follow.
     listing: Option<bool>,
     /// When to list containers next.
@@ -113,6 +115,7 @@ impl ControlLoop {
             images: Arc::default(),
             actions: JoinSet::new(),
             cancels: BTreeMap::new(),
+            waiters: Vec::new(),
             listing: None,
             list_at: None,
         }
@@ -134,7 +137,15 @@ impl ControlLoop {
         let (control, engine) = (self.deps.control.clone(), Arc::clone(&self.deps.engine));
         let mut storage_tasks = JoinSet::new();
         storage_tasks.spawn(shared_storage::watch_quorum(control.clone(), is_needed, standing));
-        storage_tasks.spawn(shared_storage::complete_records(control, engine, quorum.clone()));
+        storage_tasks
+            .spawn(shared_storage::hold_without_engine(control.clone(), self.controller_handle()));
+        let engine_status = self.deps.status.subscribe();
+        storage_tasks.spawn(shared_storage::complete_records(
+            control,
+            engine,
+            engine_status,
+            quorum.clone(),
+        ));
         loop {
             // Apply all queued messages before planning.
             while let Ok(message) = inbox.try_recv() {
@@ -192,13 +203,22 @@ impl ControlLoop {
                 self.deps.publisher.publish_containers(key, addresses);
             }
             let commands = self.controller.take_commands();
-            if commands.is_empty() {
+            if commands.is_empty() && !self.wake_waiters() {
                 return;
             }
             for command in commands {
                 self.execute(command);
             }
         }
+    }
+
+    /// Returns whether a wait has ended, which may have changed the controller.
+    fn wake_waiters(&mut self) -> bool {
+        let before = self.waiters.len();
+        if !self.controller.is_behind() {
+            self.waiters.retain_mut(|is_over| !is_over(&mut self.controller));
+        }
+        self.waiters.len() < before
     }
 
     fn wake_at(&self) -> Option<Instant> {
@@ -295,17 +315,8 @@ impl ControlLoop {
             Message::SecretsRewritten { key, error } => {
                 self.controller.secrets_rewritten(Timestamp::now(), &key, error);
             }
-            Message::OneOff(request) => self.run_one_off(*request),
-            Message::PrepareRun { key, reply } => {
-                drop(reply.send(self.controller.one_off(&key)));
-            }
-            Message::HoldData { key, hold, reply } => {
-                let _ = reply.send(self.controller.hold_data(&key, hold));
-            }
-            Message::HoldCopies(copies) => self.controller.hold_copies(copies),
-            Message::OneOffAddresses { key, id, addresses } => {
-                self.controller.one_off_addresses(&key, &id, addresses);
-            }
+            Message::Change(change) => change(&mut self.controller),
+            Message::Wait(waiter) => self.waiters.push(waiter),
             Message::Infrastructure(state) => self.controller.infrastructure_changed(state),
             // The list covers changes from before the event stream opened.
             Message::EngineUp => self.list(),

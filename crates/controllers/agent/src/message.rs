@@ -1,12 +1,16 @@
 //! What the agent's tasks send to the control loop.
 
-use std::collections::BTreeMap;
-
-use smr_engine::{Container, EngineEvent, Error as EngineError, ExecRequest, ExecSession};
+use smr_engine::{Container, EngineEvent, Error as EngineError};
 use smr_model::ReplicaKey;
-use smr_reconcile::{ActionError, ActionKind, Outcome};
-use smr_replicas::Infrastructure;
-use tokio::sync::oneshot;
+use smr_reconcile::{ActionKind, Outcome};
+use smr_replicas::{Controller, Infrastructure};
+
+use crate::records::Records;
+
+/// The controller of this node's replicas.
+pub(crate) type Replicas = Controller<Records>;
+/// It is called after each plan, until it returns `true`.
+pub(crate) type Waiter = Box<dyn FnMut(&mut Replicas) -> bool + Send>;
 
 /// An input to the control loop.
 pub(crate) enum Message {
@@ -31,38 +35,10 @@ pub(crate) enum Message {
     SecretsRewritten { key: ReplicaKey, error: Option<String> },
     /// Pull progress.
     PullProgress { key: ReplicaKey, progress: String },
-    /// A user's request for a one-off container.
-    OneOff(Box<OneOffRequest>),
-    /// Asks for what the run of a job needs of its replica.
-    PrepareRun {
-        key: ReplicaKey,
-        reply: oneshot::Sender<Result<smr_reconcile::OneOff, smr_model::Reason>>,
-    },
-    /// Holds the replicas that mount these sources for an operation of `key`, or ends that. The reply
-    /// says whether they have come to rest.
-    HoldData {
-        key: ReplicaKey,
-        hold: Option<(std::collections::BTreeSet<String>, smr_reconcile::DataHold)>,
-        reply: oneshot::Sender<bool>,
-    },
-    /// The volumes and host paths on which nothing may start, each with the reason.
-    HoldCopies(BTreeMap<String, String>),
-    /// The addresses of a one-off container; `None` once it is removed.
-    OneOffAddresses { key: ReplicaKey, id: String, addresses: Option<BTreeMap<String, String>> },
+    /// A change to make before the next plan.
+    Change(Box<dyn FnOnce(&mut Replicas) + Send>),
+    /// Something that a task waits for.
+    Wait(Waiter),
     /// An action finished.
     ActionFinished { key: ReplicaKey, kind: ActionKind, outcome: Outcome },
-}
-
-/// A user's request for a one-off container.
-pub(crate) struct OneOffRequest {
-    pub(crate) key: ReplicaKey,
-    pub(crate) command: ExecRequest,
-    pub(crate) entrypoint: Option<String>,
-    pub(crate) reply: oneshot::Sender<Result<ExecSession, ActionError>>,
-}
-
-impl OneOffRequest {
-    pub(crate) fn refuse(self, problem: ActionError) {
-        let _ = self.reply.send(Err(problem));
-    }
 }

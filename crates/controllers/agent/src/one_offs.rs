@@ -8,24 +8,31 @@ use std::{
         Arc, LazyLock,
         atomic::{AtomicU64, Ordering},
     },
+    task::Poll,
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use jiff::Timestamp;
 use smr_engine::{
-    Container, ContainerEngine, ExecControl, ExecRequest, ExecSession, Role, TerminalSize,
+    Channel, Chunk, Container, ContainerEngine, ExecControl, ExecRequest, ExecSession, Role,
+    TerminalSize,
 };
-use smr_model::{ReplicaKey, spec::PullPolicy};
-use smr_reconcile::{Action, ActionError, ActionErrorKind, ObservedContainer, OneOff, Outcome};
-use tokio::sync::{mpsc, oneshot};
+use smr_model::{Mount, Reason, ReplicaKey, spec::PullPolicy};
+use smr_operations::RunKey;
+use smr_reconcile::{
+    Access, Action, ActionError, ActionErrorKind, Cause, ContainerKind, ObservedContainer, OneOff,
+    Outcome,
+};
+use smr_replicas::OneOffContainer;
+use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     actions::Executor,
     container_routes::ContainerRoutes,
+    controller_handle::ControllerHandle,
     convert::{action_error, error_chain},
-    message::{Message, OneOffRequest},
 };
 
 /// Identifies this process's containers. Stored in the digest label.
@@ -38,7 +45,15 @@ const LEFTOVER_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A handle for starting one-off containers on this node.
 #[derive(Clone)]
-pub struct OneOffs(pub(crate) mpsc::UnboundedSender<Message>);
+pub struct OneOffs(pub(crate) Arc<Runner>);
+
+/// A user's request for a one-off container.
+struct OneOffRequest {
+    key: ReplicaKey,
+    command: ExecRequest,
+    entrypoint: Option<String>,
+    reply: oneshot::Sender<Result<ExecSession, ActionError>>,
+}
 
 impl OneOffs {
     /// Starts a container. It is stopped and removed when the session's control is dropped.
@@ -48,9 +63,18 @@ impl OneOffs {
         command: ExecRequest,
         entrypoint: Option<String>,
     ) -> Result<ExecSession, ActionError> {
+        let replica = key.clone();
+        let prepared = self.0.controller.until(move |replicas| {
+            let access =
+                replicas.replica(&replica).map(|found| found.access(ContainerKind::OneOff));
+            // A pause is short.
+            (access != Some(Access::NoStart(Cause::OperationPauses)))
+                .then(|| replicas.one_off(&replica, ContainerKind::OneOff))
+        });
+        let one_off = prepared.await.map_err(refused)?;
         let (reply, response) = oneshot::channel();
         let request = OneOffRequest { key: key.clone(), command, entrypoint, reply };
-        let _ = self.0.send(Message::OneOff(Box::new(request)));
+        tokio::spawn(Arc::clone(&self.0).run(one_off, request));
         response.await.unwrap_or_else(|_| Err(cancelled()))
     }
 }
@@ -60,27 +84,72 @@ pub(crate) struct Runner {
     pub(crate) executor: Arc<Executor>,
     pub(crate) engine: Arc<dyn ContainerEngine>,
     pub(crate) routes: Arc<ContainerRoutes>,
-    pub(crate) messages: mpsc::UnboundedSender<Message>,
+    pub(crate) controller: ControllerHandle,
 }
 
 impl Runner {
-    pub(crate) async fn run(self, one_off: OneOff, request: OneOffRequest) {
+    async fn run(self: Arc<Self>, one_off: OneOff, request: OneOffRequest) {
         let container = match self.create(&one_off, &request).await {
             Ok(container) => container,
-            Err(problem) => return request.refuse(problem),
+            Err(problem) => return drop(request.reply.send(Err(problem))),
         };
         let session_closed = CancellationToken::new();
         let guard = session_closed.clone().drop_guard();
-        let session = self.start(&one_off, &request, &container).await.map(|session| {
-            let control = Box::new(StopOnDrop { control: session.control, _guard: guard });
-            ExecSession { control, ..session }
+        let (explain, mut explanation) = oneshot::channel();
+        let last_words = stream::poll_fn(move |_| Poll::Ready(explanation.try_recv().ok().map(Ok)));
+        let session = self.start(&one_off, &request, &container).await.map(|session| ExecSession {
+            control: Box::new(StopOnDrop { control: session.control, _guard: guard }),
+            output: session.output.chain(last_words).boxed(),
+            ..session
         });
         drop(request.reply.send(session));
-        session_closed.cancelled().await;
-        let id = container.id;
-        remove(self.engine.as_ref(), &id, one_off.target.rendered.stop_timeout).await;
-        let _ =
-            self.messages.send(Message::OneOffAddresses { key: request.key, id, addresses: None });
+        let grace = one_off.target.rendered.stop_timeout;
+        let revoked =
+            self.controller.revoked(&request.key, &container.mounts, ContainerKind::OneOff);
+        if let Some(reason) = session_closed.run_until_cancelled(revoked).await {
+            let bytes = format!("smr has stopped the command: {}\n", reason.message).into();
+            let _ = explain.send(Chunk { channel: Channel::Stderr, bytes });
+            // The session still needs the container for its exit code.
+            if self.engine.stop(&container.id, None, grace).await.is_ok() {
+                self.forget(&container.id);
+                session_closed.cancelled().await;
+            }
+        }
+        remove(self.engine.as_ref(), &container.id, grace).await;
+        self.forget(&container.id);
+    }
+
+    /// Waits for operations on the data, and asks whether a container may start now. If so, it counts
+    /// as a user of its volumes until [`forget`](Self::forget).
+    pub(crate) async fn admit(
+        &self,
+        key: &ReplicaKey,
+        id: &str,
+        mounts: &[Mount],
+    ) -> Result<(), Reason> {
+        let container =
+            OneOffContainer { replica: key.clone(), mounts: mounts.to_vec(), is_starting: true };
+        let id = id.to_owned();
+        let admitted = self.controller.until(move |replicas| {
+            match replicas
+                .access(&container.replica, &container.mounts, ContainerKind::OneOff)
+                .cause()
+            {
+                Some(Cause::OperationPauses | Cause::OperationStops) => None,
+                Some(cause) => Some(Err(cause.reason())),
+                None => {
+                    replicas.track_one_off(&id, container.clone());
+                    Some(Ok(()))
+                }
+            }
+        });
+        admitted.await
+    }
+
+    /// Tells the controller that a container no longer runs.
+    pub(crate) fn forget(&self, id: &str) {
+        let id = id.to_owned();
+        self.controller.change(move |replicas| replicas.one_off_ended(&id));
     }
 
     async fn create(
@@ -148,17 +217,19 @@ impl Runner {
         request: &OneOffRequest,
         container: &ObservedContainer,
     ) -> Result<ExecSession, ActionError> {
-        let (key, id) = (&request.key, &container.id);
+        let key = &request.key;
+        let id = &container.id;
         self.claim_volumes(key, one_off, container).await?;
         let session =
             self.engine.attach(id, request.command.stdin).await.map_err(|it| action_error(&it))?;
+        self.admit(key, id, &container.mounts).await.map_err(refused)?;
         // Do not start if the user gave up, for example during a long pull: they assume the command
         // did not run.
         if request.reply.is_closed() {
             return Err(cancelled());
         }
         self.engine.start(id).await.map_err(|it| action_error(&it))?;
-        self.announce(key, id).await;
+        self.announce(key, id, &container.mounts).await;
         if let Some(size) = request.command.size.filter(|_| request.command.tty) {
             // The command may have exited already.
             let _ = session.control.resize(size).await;
@@ -181,13 +252,19 @@ impl Runner {
         }
     }
 
-    /// Gives a container that has started the routes and names of its replica.
-    pub(crate) async fn announce(&self, key: &ReplicaKey, id: &str) {
-        if let Some(started) = self.executor.inspect(id).await {
-            let addresses =
-                started.addresses.iter().map(|(network, ip)| (network.clone(), ip.to_string()));
-            let (key, id, addresses) = (key.clone(), id.to_owned(), Some(addresses.collect()));
-            let _ = self.messages.send(Message::OneOffAddresses { key, id, addresses });
+    /// Records that a container runs, and gives it the routes and names of its replica.
+    pub(crate) async fn announce(&self, key: &ReplicaKey, id: &str, mounts: &[Mount]) {
+        let started = self.executor.inspect(id).await;
+        let addresses = started.iter().flat_map(|it| &it.addresses);
+        let addresses = addresses.map(|(network, ip)| (network.clone(), ip.to_string())).collect();
+        let container =
+            OneOffContainer { replica: key.clone(), mounts: mounts.to_vec(), is_starting: false };
+        let id = id.to_owned();
+        self.controller.change(move |replicas| {
+            replicas.one_off_addresses(&container.replica, &id, Some(addresses));
+            replicas.track_one_off(&id, container);
+        });
+        if let Some(started) = started {
             self.routes.started(&started).await;
         }
     }
@@ -211,7 +288,7 @@ pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[
         it.ownership.as_ref().is_some_and(|owner| {
             owner.role == Role::OneOff
                 && owner.spec_hash != *PROCESS_TOKEN
-                && crate::run_key::RunKey::of_container(owner).is_none()
+                && RunKey::from_token(&owner.replica, &owner.spec_hash).is_none()
         })
     };
     let (helpers, others): (Vec<_>, Vec<_>) =
@@ -237,6 +314,10 @@ pub(crate) async fn remove(engine: &dyn ContainerEngine, id: &str, timeout: Dura
         tracing::warn!(container = id, error = %error_chain(&error), "failed to remove a one-off container; it will be \
             removed when the node restarts");
     }
+}
+
+fn refused(Reason { code, message }: Reason) -> ActionError {
+    ActionError { kind: ActionErrorKind::Refused, code, message }
 }
 
 fn cancelled() -> ActionError {

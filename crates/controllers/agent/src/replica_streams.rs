@@ -10,6 +10,7 @@ use smr_control::{Control, ExecInput, ExecOutput, ExecSession, LogChunk, Replica
 use smr_engine::{Channel, ContainerEngine, ExecRequest, LogRequest, TerminalSize};
 use smr_keyspace::STATUSES;
 use smr_model::{EngineState, ReplicaKey};
+use smr_operations::RunKey;
 use smr_wire::{ApiError, Code, ExecQuery, LogQuery};
 use tokio::sync::{broadcast, mpsc};
 
@@ -83,7 +84,7 @@ impl LocalReplicas {
     /// Returns the log of a scheduled run: from its container, or else the saved one.
     async fn run_logs(
         &self,
-        run: &crate::jobs::RunKey,
+        run: &RunKey,
         request: LogRequest,
     ) -> Result<BoxStream<'static, Result<smr_engine::Chunk, smr_engine::Error>>, ApiError> {
         // Only the name of a stored run may become a path.
@@ -163,8 +164,7 @@ impl ReplicaStreams for LocalReplicas {
         let filter = find.map(|find| LogFilter::new(find, query.timestamps)).transpose()?;
         let chunks = if let Some(number) = query.run {
             let job = query.job.clone().unwrap_or_else(|| smr_model::OWN_JOB.to_owned());
-            self.run_logs(&crate::jobs::RunKey { replica: replica.clone(), number, job }, request)
-                .await?
+            self.run_logs(&RunKey { replica: replica.clone(), number, job }, request).await?
         } else if query.previous {
             self.previous_logs(replica, request).await?
         } else {

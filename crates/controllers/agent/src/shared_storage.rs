@@ -22,7 +22,11 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
-use crate::convert::{action_error, error_chain};
+use crate::{
+    controller_handle::ControllerHandle,
+    convert::{action_error, error_chain},
+    monitor::EngineStatus,
+};
 
 /// Interval of quorum checks while the node has a sole writer.
 const QUORUM_INTERVAL: Duration = Duration::from_secs(1);
@@ -83,22 +87,10 @@ pub(crate) async fn hold(
     writers: Vec<SoleWriter>,
 ) {
     let hold_one = async |writer: SoleWriter| {
-        let SoleWriter { key, containers, stop_timeout, shares } = writer;
-        let is_own = |it: &LocatedVolume| {
-            it.node == control.node_id() && shares.iter().any(|share| share.is_same(it))
-        };
-        let mark = |known: &mut ReplicaVolumes| {
-            known.volumes.iter_mut().filter(|it| is_own(it)).for_each(|it| it.facts.is_held = true);
-        };
-        // A hold of a node that is marked as down may come after the replica has been reassigned.
-        let held = async {
-            is_up_for_quorum(control).await
-                && shares.iter().all(is_own)
-                && control.update_volumes(&key, mark, false).await.is_ok()
-        };
-        if timeout(HOLD_TIMEOUT, held).await == Ok(true) {
+        if timeout(HOLD_TIMEOUT, pin(control, &writer)).await == Ok(true) {
             return;
         }
+        let SoleWriter { key, containers, stop_timeout, .. } = writer;
         tracing::warn!(replica = %key, "stopping {key}: the cluster may start it elsewhere with its data");
         for id in containers {
             if let Err(error) = engine.stop(&id, None, stop_timeout).await {
@@ -109,11 +101,46 @@ pub(crate) async fn hold(
     join_all(writers.into_iter().map(hold_one)).await;
 }
 
-/// Keeps the records of this node's volumes complete: releases the holds of the previous process,
+/// Keeps sole writers from running twice while the engine is gone. Containers outlive a crash of
+/// `dockerd`, and the node would be marked as down without being able to stop them.
+pub(crate) async fn hold_without_engine(control: Control, controller: ControllerHandle) {
+    loop {
+        let unpinned = controller.until(|replicas| {
+            let mut writers = replicas.unstoppable_writers();
+            writers.retain(|writer| !writer.shares.iter().all(|it| it.facts.is_held));
+            (!writers.is_empty()).then_some(writers)
+        });
+        for writer in unpinned.await {
+            if pin(&control, &writer).await {
+                tracing::warn!(replica = %writer.key, "it may still run without its engine, so it does not fail over by itself");
+            }
+        }
+        sleep(QUORUM_INTERVAL).await;
+    }
+}
+
+/// Records that a writer must not fail over. Returns whether that is stored.
+async fn pin(control: &Control, SoleWriter { key, shares, .. }: &SoleWriter) -> bool {
+    let is_own = |volume: &LocatedVolume| {
+        volume.node == control.node_id() && shares.iter().any(|share| share.is_same(volume))
+    };
+    let mark = |known: &mut ReplicaVolumes| {
+        for volume in known.volumes.iter_mut().filter(|volume| is_own(volume)) {
+            volume.facts.is_held = true;
+        }
+    };
+    // On a node that is marked as down, this may come after the replica has been reassigned.
+    is_up_for_quorum(control).await
+        && shares.iter().all(is_own)
+        && control.update_volumes(key, mark, false).await.is_ok()
+}
+
+/// Keeps the records of this node's volumes complete: releases their holds once the engine answers,
 /// examines what older versions recorded, and notes when a movable host path gets files.
 pub(crate) async fn complete_records(
     control: Control,
     engine: Arc<dyn ContainerEngine>,
+    mut engine_status: watch::Receiver<EngineStatus>,
     mut quorum: watch::Receiver<Quorum>,
 ) {
     let is_incomplete = |it: &&LocatedVolume| {
@@ -121,7 +148,9 @@ pub(crate) async fn complete_records(
         it.node == control.node_id()
             && (is_unexamined || it.facts.is_held || it.facts.has_files == Some(false))
     };
-    while quorum.wait_for(|it| *it == Quorum::Confirmed).await.is_ok() {
+    while quorum.wait_for(|it| *it == Quorum::Confirmed).await.is_ok()
+        && engine_status.wait_for(|it| *it == EngineStatus::Ready).await.is_ok()
+    {
         for (key, known) in control.replica_volumes().unwrap_or_default() {
             for volume in known.volumes.iter().filter(is_incomplete) {
                 let facts = examine(&control, engine.as_ref(), &key, volume).await;

@@ -30,10 +30,8 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
             if known.settings(*id).moves_volumes {
                 recorded.remove(id);
                 let step = async {
-                    term.control()
-                        .tend_copies_on(*id)
-                        .await
-                        .and(term.control().empty_node(*id).await)
+                    let duties = term.control().data_plan().duties_of_drain(*id)?;
+                    term.control().perform(duties).await
                 };
                 if let Err(error) = step.await {
                     tracing::warn!(node.name = name, %error, "cannot move the volumes of a drained node, retrying");

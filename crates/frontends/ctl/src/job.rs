@@ -130,7 +130,7 @@ async fn history(settings: &Settings, client: &Client, job: &JobKey, output: Out
                             .map(|it| age(it, progress.finished.unwrap_or(now))),
                     ),
                     dash(Some(progress.node)),
-                    dash(Some(progress.message)),
+                    dash(Some(progress.message.to_string())),
                 ]);
             }
             printer.table(&table)?;

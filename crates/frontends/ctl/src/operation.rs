@@ -63,7 +63,8 @@ async fn list(settings: &Settings, client: &Client, output: Output) -> Outcome {
             let mut table = Table::new(["OPERATION", "REPLICA", "AGE", "STATE", "NODE", "DETAILS"]);
             for OperationView { id, run: JobRun { index, due, progress, .. }, .. } in list.items {
                 let details =
-                    if progress.message.is_empty() { progress.step } else { progress.message };
+                    if progress.message.is_empty() { progress.step } else { progress.message }
+                        .to_string();
                 let state = progress.state.as_str().to_owned();
                 table.plain_row([
                     id,

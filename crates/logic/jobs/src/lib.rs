@@ -1,7 +1,7 @@
 //! Decides which runs a scheduled job gets, and what becomes of them. Start at [`decide`].
 //! [`schedules_in_labels`] reads the schedules of Docker's clients.
 //!
-//! Out of scope: due times (`smr-model`), storing a decision (`smr-leader`), and starting a run
+//! Out of scope: due times (`smr-model`), storing a decision (`smr-operations`), and starting a run
 //! (`smr-agent`).
 //!
 //! Invariants: a due time gets at most one first attempt per replica, provided that the state is
@@ -18,13 +18,13 @@ use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
-    JobRun, JobRunState, JobState,
+    JobRun, JobRunState, JobState, Mask,
     spec::{Calendar, Missed, Schedule},
 };
 
 pub use crate::labels::{LabelledSchedules, schedules_in_labels};
 use crate::runs::Runs;
-pub use crate::schedules::{schedule_of, schedules};
+pub use crate::schedules::{copies_data, schedule_of, schedules};
 
 /// A run that begins later than this has missed its time.
 const MAX_DELAY: SignedDuration = SignedDuration::from_secs(60);
@@ -114,7 +114,8 @@ fn add_due(
         let times = if count == 1 { "1 due time".to_owned() } else { format!("{count} due times") };
         let more = if is_cut { " or more" } else { "" };
         missed.progress.state = JobRunState::Missed;
-        missed.progress.message = format!("the cluster had no leader for {times}{more}");
+        missed.progress.message =
+            Mask::default().message(&format!("the cluster had no leader for {times}{more}"));
         runs.add_missed(missed);
     }
     if starts {

@@ -24,8 +24,10 @@ pub(crate) struct Runs<'a> {
     all: BTreeMap<u32, Vec<JobRun>>,
 }
 
-fn end(run: &mut JobRun, state: JobRunState, message: &str) {
-    (run.progress.state, run.progress.message, run.held) = (state, message.to_owned(), false);
+fn end(run: &mut JobRun, state: JobRunState, message: &'static str) {
+    run.progress.state = state;
+    run.progress.message = message.into();
+    run.held = false;
 }
 
 impl<'a> Runs<'a> {

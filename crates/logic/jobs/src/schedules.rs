@@ -22,3 +22,8 @@ pub fn schedule_of(name: &str, spec: &ContainersSpec, job: &str) -> Option<Sched
     let declared = schedules(name, spec).into_iter().find(|it| it.0 == job).map(|it| it.1);
     declared.or_else(|| (job == DataJob::Move.name()).then(Schedule::default))
 }
+
+/// Returns whether the job with this name sends data to other nodes.
+pub fn copies_data(job: &str) -> bool {
+    matches!(DataJob::named(job), Some(DataJob::Move | DataJob::Standby))
+}

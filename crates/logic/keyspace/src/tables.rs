@@ -86,6 +86,11 @@ tables! {
         writers: &[Leader, User], worker: Nothing, encrypted: &[],
         removed_with: Some(Kind::Containers), since: Feature::Schedules,
     }
+    /// Empty. It exists once the messages are gone that older versions stored unmasked about runs.
+    RUNS_MASKED: Raw = "/smr/runs-masked" {
+        writers: &[Leader], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::MaskedRuns,
+    }
     /// The runs of a replica, by number and job. A node claims one before it starts it.
     JOB_RUNS[(ReplicaKey, (Padded<10>, Text))]: smr_model::JobRun = "/smr/job-run/" {
         writers: &[Leader, User, AnyNode], worker: Own, encrypted: &[],
@@ -147,7 +152,7 @@ tables! {
         removed_with: None, since: Feature::Base,
     }
     /// The copies of volumes, by the first replica that uses them and the node with the copy.
-    COPIES[(ReplicaKey, u64)]: smr_copies::VolumeCopy = "/smr/volume-copy/" {
+    COPIES[(ReplicaKey, u64)]: smr_model::VolumeCopy = "/smr/volume-copy/" {
         writers: &[Leader, User, NodeInKey], worker: Own, encrypted: &[],
         removed_with: None, since: Feature::VolumeCopies,
     }
@@ -158,7 +163,7 @@ tables! {
     }
     /// The named volumes of a node's engine, and the results of volume searches.
     VOLUMES[u64]: NodeVolumes = "/smr/volumes/" {
-        writers: &[NodeInKey, User], worker: Own, encrypted: &[],
+        writers: &[NodeInKey, Leader, User], worker: Own, encrypted: &[],
         removed_with: None, since: Feature::VolumeLists,
     }
     /// The networks and volumes that are missing on a node or differ from their definitions.
@@ -196,7 +201,7 @@ tables! {
     }
     /// The availability and labels of nodes.
     NODE_SETTINGS[u64]: NodeSettings = "/smr/node-settings/" {
-        writers: &[Admin], worker: Own, encrypted: &[],
+        writers: &[Admin, Leader], worker: Own, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// The health of nodes, written only when it changes.

@@ -236,8 +236,11 @@ impl Object {
             smr_reconcile::pinning_volume(known, spec, init.as_deref())
         };
         let Some(pin) = pin() else { return reason.clone() };
-        let why =
-            if pin.facts.is_held { ", which it still writes to while smr is stopped" } else { "" };
+        let why = if pin.facts.is_held {
+            ", which it still writes to while smr or the engine is stopped"
+        } else {
+            ""
+        };
         Reason::new(&reason.code, format!("{} (`{}`{why})", reason.message, pin.mount_point))
     }
 

@@ -6,7 +6,6 @@ mod reports;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use smr_copies::CopyState;
 use smr_keyspace::{
     COPIES, EVENTS, INVENTORIES, JOB_RUNS, KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, LOCATIONS,
     MEMBERS, NODE_SETTINGS, NODES, RowKey, STATUSES, SUBNETS, TRUST, VOLUMES, WorkerView, decode,
@@ -14,8 +13,8 @@ use smr_keyspace::{
 };
 use smr_mesh::{LinkReport, Pools};
 use smr_model::{
-    Availability, Inventory, LocatedVolume, NodeSettings, NodeStatus, NodeVolumes, ReplicaKey,
-    ReplicaVolumes,
+    Availability, CopyState, Inventory, LocatedVolume, NodeSettings, NodeStatus, NodeVolumes,
+    ReplicaKey, ReplicaVolumes,
 };
 use smr_state::{Compare, KeyRange, KeyValue, Op, Target, Txn};
 

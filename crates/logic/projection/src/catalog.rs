@@ -6,10 +6,9 @@ use std::{
 };
 
 use serde::Deserialize;
-use smr_copies::Member;
 use smr_keyspace::{ASSIGNMENTS, COPIES, LOCATIONS, OBJECTS, STATUSES, TABLES, WorkerView, decode};
 use smr_model::{
-    Exposure, Kind, ObjectKey, ReplicaKey,
+    Exposure, Kind, ObjectKey, ReplicaKey, SetMember,
     spec::{Dependency, NetworkRef},
 };
 use smr_state::{Event, EventKind, KeyValue};
@@ -193,7 +192,7 @@ impl Catalog {
             COPIES.readable(std::slice::from_ref(kv)).next()
         {
             holdings.push((node, Holding::Copy(first.index)));
-            for Member { key, uid, generation } in
+            for SetMember { key, uid, generation } in
                 it.set.members.into_iter().filter(|_| it.state.receives())
             {
                 let holding =

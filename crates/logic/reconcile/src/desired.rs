@@ -126,8 +126,6 @@ impl VolumeLocations {
             node: me,
             volumes,
             elsewhere,
-            other_writer: None,
-            hold: None,
             is_removed: definition.is_none(),
             service: service.take(SERVICE_ID_DIGITS).collect(),
             movable,

@@ -22,6 +22,7 @@
 //! cluster state before it creates any. This lets a returning node first remove replicas that were
 //! reassigned. Without a quorum it continues with its local state.
 
+mod access;
 mod backoff;
 mod backup_target;
 mod container_details;
@@ -42,6 +43,7 @@ mod volume_names;
 mod volumes;
 mod writers;
 
+pub use access::{Access, Cause, ContainerKind, DataFacts, Restriction, Sources, access};
 pub use backoff::{crash_delay, recovery_period, retry_delay};
 pub use backup_target::{BackupTarget, backup_target};
 pub use container_details::ContainerDetails;
@@ -55,14 +57,16 @@ pub use observed_container::ObservedContainer;
 pub use one_off::OneOff;
 pub use pin_notes::{DeployFacts, claim_note, deploy_notes, is_in_stack};
 pub use plan::{
-    Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DATA_BUSY, DATA_ELSEWHERE,
-    DataHold, DesiredReplica, HOST_PORT_TAKEN, KeptReplica, NOT_CLAIMED, Outcome, PREVIOUS_SUFFIX,
-    Plan, PlannerState, RenderedTarget, Replica, VOLUME_IN_USE, VOLUME_RELEASING, fixed_part,
+    Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DATA_ELSEWHERE,
+    DesiredReplica, HOST_PORT_TAKEN, KeptReplica, NOT_CLAIMED, Outcome, PREVIOUS_SUFFIX, Plan,
+    PlannerState, RenderedTarget, Replica, VOLUME_IN_USE, VOLUME_RELEASING, fixed_part,
     is_previous, needs_relist, plan, record_outcome,
 };
 pub use render::{NodeFacts, Probe, ProbeCheck, Rendered, container_name, mask_commands, render};
 pub use role::Role;
-pub use sole_writer::{QUORUM_TIMEOUT, failover_delay, fenced_volumes, stop_time, written_shares};
+pub use sole_writer::{
+    QUORUM_TIMEOUT, failover_delay, failover_volumes, stop_time, written_shares,
+};
 pub use spread::local_indexes;
 pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};
 pub use volumes::{

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use smr_model::{EngineSpec, HealthCommand, Mount, MountKind, Reason, VolumeClaim, is_same_path};
 
-use crate::{ObservedContainer, RenderedTarget, Replica, Role, VolumeLocations};
+use crate::{ContainerKind, ObservedContainer, RenderedTarget, Replica, Role, VolumeLocations};
 
 /// The inputs for creating a one-off container.
 pub struct OneOff {
@@ -18,7 +18,7 @@ pub struct OneOff {
     pub target: Arc<RenderedTarget>,
     /// Generation of the object.
     pub generation: u64,
-    /// Where its volumes are, and whether they are busy.
+    /// Where its volumes are.
     pub locations: VolumeLocations,
     replica_name: String,
 }
@@ -29,15 +29,15 @@ impl OneOff {
     ///
     /// # Errors
     ///
-    /// Returns the reason that would also keep the replica from starting on this node.
-    pub fn new(replica: &Replica) -> Result<Self, Reason> {
+    /// Returns the reason that such a container cannot start now.
+    pub fn new(replica: &Replica, kind: ContainerKind) -> Result<Self, Reason> {
         let Some(wanted) = &replica.wanted else {
             return Err(Reason::new("NotHere", "it is being removed from this node"));
         };
         let target = wanted.target.clone()?;
-        let obstacles = [&wanted.transfer, &replica.locations.elsewhere, &wanted.missing];
-        if let Some(obstacle) = obstacles.into_iter().flatten().next() {
-            return Err(obstacle.clone());
+        let restricted = replica.access(kind).cause().map(|cause| cause.reason());
+        if let Some(reason) = restricted.or_else(|| wanted.missing.clone()) {
+            return Err(reason);
         }
         let mut spec = target.rendered.main.clone();
         replica.locations.prepare(Role::Main, &mut spec);
@@ -54,18 +54,6 @@ impl OneOff {
             locations: replica.locations.clone(),
             replica_name: replica.status.key.generated_name(),
         })
-    }
-
-    /// Returns it unless the replica's data is being backed up or restored.
-    ///
-    /// # Errors
-    ///
-    /// Returns the reason to wait.
-    pub fn unless_held(self) -> Result<Self, Reason> {
-        match &self.locations.hold {
-            Some(hold) => Err(Reason::new(crate::DATA_BUSY, &hold.message)),
-            None => Ok(self),
-        }
     }
 
     /// Returns the mounts of the replica that hold data on this node.

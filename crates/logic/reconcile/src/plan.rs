@@ -4,8 +4,8 @@
 //! it. [`outcome`] records the outcome of an action in the replica, and then `plan` runs again.
 
 mod action;
-mod data_hold;
 mod facts;
+mod gate;
 mod in_place;
 mod kept;
 mod observe;
@@ -24,7 +24,6 @@ use jiff::{SignedDuration, Timestamp};
 use smr_model::{EngineState, Reason, ReplicaState};
 
 pub use action::{Action, ActionError, ActionErrorKind, ActionKind, Outcome};
-pub use data_hold::{DATA_BUSY, DataHold};
 pub use in_place::fixed_part;
 pub use kept::KeptReplica;
 pub use observe::{ContainerSlot, needs_relist};
@@ -161,7 +160,7 @@ impl Planner<'_> {
             let stale = probe_is_moot
                 || desired.lost_namespace.is_some()
                 || self.replica.must_stop()
-                || self.replica.locations.hold.is_some()
+                || self.replica.is_suspended()
                 || match &desired.kept {
                     Some(kept) => self.probe_delays_kept(&desired, kept),
                     None => desired.restart_token != self.replica.status.restart_token,
@@ -178,10 +177,8 @@ impl Planner<'_> {
         if self.engine_is_down() {
             return;
         }
-        if let Some(hold) =
-            self.replica.locations.hold.clone().filter(|_| !self.replica.must_stop())
-        {
-            return self.hold_for_data(&desired, &hold);
+        if self.replica.is_suspended() && !self.replica.must_stop() {
+            return self.suspend(&desired);
         }
         match (&desired.kept, &desired.target) {
             (Some(kept), _) => return self.decide_kept(&desired, kept),
@@ -233,6 +230,10 @@ impl Planner<'_> {
     fn plan_removal(&mut self) {
         if let Some((kind, _)) = &self.replica.busy {
             self.plan.cancel = kind.is_cancellable();
+            return;
+        }
+        // A successor waits for the replica's containers, so they must outlast its one-off writers.
+        if self.replica.has_stopping_one_offs {
             return;
         }
         // While the engine is down, it may have containers that were never observed.
@@ -333,8 +334,8 @@ impl Planner<'_> {
                 if self.replica.memory.start_failed.as_ref() == Some(&main.id) {
                     return self.remove_all(false);
                 }
-                if let Some(writer) = self.replica.locations.other_writer.clone() {
-                    return self.enter_pending(&writer);
+                if self.waits_for_access() {
+                    return;
                 }
                 if !self.waits_for_retry() && !self.claim_volumes(target, Role::Main, &main) {
                     self.advance_to(ReplicaState::Start);

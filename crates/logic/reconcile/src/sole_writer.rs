@@ -49,7 +49,7 @@ pub fn written_shares<'v>(
 
 /// Returns the volumes for whose sake a node stops the replica without a quorum: shared storage, and
 /// those whose standby takes over by itself.
-pub fn fenced_volumes<'v>(
+pub fn failover_volumes<'v>(
     known: &'v ReplicaVolumes,
     definition: &Definition,
 ) -> Vec<&'v LocatedVolume> {

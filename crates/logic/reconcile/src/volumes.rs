@@ -39,10 +39,6 @@ pub struct VolumeLocations {
     pub volumes: ReplicaVolumes,
     /// Set while its data is on another node, which prevents it from starting here.
     pub elsewhere: Option<Reason>,
-    /// Set while another object writes to one of its volumes, so that it must not start.
-    pub other_writer: Option<Reason>,
-    /// Set while one of its volumes is backed up or restored.
-    pub hold: Option<crate::DataHold>,
     /// Whether the object was deleted, so that its image-declared volumes are removed if they are
     /// empty or discarded.
     pub is_removed: bool,

@@ -217,7 +217,7 @@ impl<R: Records> Controller<R> {
                         self.dirty.insert(replica);
                     }
                     Effect::Located(replica) => {
-                        if self.state.note_incoming(&replica) {
+                        if self.state.note_restore(&replica) {
                             self.dirty.extend(self.state.entries.keys().cloned());
                         }
                         self.dirty.insert(replica);

@@ -26,22 +26,11 @@ impl<R: Records> NodeState<R> {
                 VolumeLocations { aliases: entry.mask.aliases().clone(), ..locations };
         }
         self.follow_namespaces(key);
-        self.fence(key);
-        let other_writer = self.other_writer(key);
-        if other_writer.is_some() {
-            self.waiting_for_writers.insert(key.clone());
-        } else {
-            self.waiting_for_writers.remove(key);
-        }
-        let hold = self.data_hold(key);
-        if let Some(entry) = self.entries.get_mut(key) {
-            entry.replica.locations.hold = hold;
-            entry.replica.locations.other_writer = other_writer;
-        }
+        self.refresh_access(key);
     }
 
     /// Returns this node's view of a replica's volume locations.
-    fn volume_locations(&self, key: &ReplicaKey) -> VolumeLocations {
+    pub(crate) fn volume_locations(&self, key: &ReplicaKey) -> VolumeLocations {
         let owner = key.object();
         let volumes = self.cluster.volumes(key);
         let of_replica = |uid: &str| {

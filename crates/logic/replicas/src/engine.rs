@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{EngineState, Reason, ReplicaKey};
-use smr_reconcile::{ActionKind, ContainerSlot, ObservedContainer, OneOff};
+use smr_reconcile::{ActionKind, ContainerKind, ContainerSlot, ObservedContainer, OneOff};
 
 use crate::{
     Command, Controller, Records,
@@ -296,11 +296,9 @@ impl<R: Records> Controller<R> {
     /// # Errors
     ///
     /// Returns the reason that such a container cannot run now.
-    pub fn one_off(&self, key: &ReplicaKey) -> Result<OneOff, Reason> {
-        let entry = self.state.entries.get(key);
-        OneOff::new(
-            &entry.ok_or_else(|| Reason::new("NotHere", "it is not running on any node"))?.replica,
-        )
+    pub fn one_off(&self, key: &ReplicaKey, kind: ContainerKind) -> Result<OneOff, Reason> {
+        let not_here = || Reason::new("NotHere", "it is not running on any node");
+        OneOff::new(self.replica(key).ok_or_else(not_here)?, kind)
     }
 
     /// Sets or clears the addresses of a one-off container, so that it resolves names like the

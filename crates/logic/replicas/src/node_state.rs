@@ -35,7 +35,9 @@ pub(crate) struct NodeState<R: Records> {
     pub(crate) holds: BTreeMap<ObjectKey, Hold>,
     /// Replicas that wait for another writer of their volumes.
     pub(crate) waiting_for_writers: BTreeSet<ReplicaKey>,
-    pub(crate) data_holds: crate::data_holds::DataHolds,
+    pub(crate) restrictions: crate::restrictions::Restrictions,
+    /// The one-off containers, by id.
+    pub(crate) one_offs: BTreeMap<String, crate::OneOffContainer>,
     /// Replicas that use a namespace of another container.
     pub(crate) followers: BTreeSet<ReplicaKey>,
     /// Replicas that are the only writers of shared storage.
@@ -110,7 +112,8 @@ impl<R: Records> NodeState<R> {
             stops: BTreeMap::new(),
             holds: BTreeMap::new(),
             waiting_for_writers: BTreeSet::new(),
-            data_holds: Default::default(),
+            restrictions: Default::default(),
+            one_offs: BTreeMap::new(),
             followers: BTreeSet::new(),
             sole_writers: BTreeSet::new(),
             quorum: crate::Quorum::default(),
@@ -176,7 +179,7 @@ impl<R: Records> NodeState<R> {
                 entry.replica.status.restart_token.clear();
             }
         }
-        self.note_all_incoming();
+        self.note_all_restores();
     }
 
     /// Creates missing slots for this node's stored statuses, so that the statuses of deleted

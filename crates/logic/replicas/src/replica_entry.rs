@@ -47,8 +47,6 @@ pub(crate) struct ReplicaEntry {
     pub(crate) joined: BTreeMap<String, OwnerRun>,
     /// Its volume record when it last planned a claim. The watch may deliver the new record first.
     pub(crate) claimed_from: smr_model::ReplicaVolumes,
-    /// Whether it was running when the node lost its quorum.
-    pub(crate) is_fenced: bool,
     pub(crate) seed_sync: SeedSync,
     pub(crate) secret_rewrite: SecretRewrite,
 }
@@ -109,7 +107,6 @@ impl ReplicaEntry {
             disconnected: None,
             joined: BTreeMap::new(),
             claimed_from: smr_model::ReplicaVolumes::default(),
-            is_fenced: false,
             seed_sync: SeedSync::default(),
             secret_rewrite: SecretRewrite::default(),
         }

@@ -9,7 +9,7 @@ use crate::{Records, node_state::NodeState, replica_entry::ReplicaEntry};
 
 impl<R: Records> NodeState<R> {
     /// Returns why the replica must not start a container yet, if another one writes to its data.
-    pub(crate) fn other_writer(&self, key: &ReplicaKey) -> Option<Reason> {
+    pub(crate) fn competing_writer(&self, key: &ReplicaKey) -> Option<Reason> {
         let replica = &self.entries.get(key)?.replica;
         let desired = replica.wanted.as_ref()?;
         let target = desired.target.as_ref().ok()?;

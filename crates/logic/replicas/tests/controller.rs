@@ -2,8 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-#[path = "controller/fence.rs"]
-mod fence;
+#[path = "controller/access.rs"]
+mod access;
 
 use std::collections::BTreeMap;
 

@@ -46,6 +46,7 @@ features! {
     RestrictedWorkers: Level(11), "restricted workers and a new data key";
     Schedules: Level(12), "scheduled jobs and backups";
     VolumeCopies: Level(13), "moves and standby copies of volumes";
+    MaskedRuns: Level(14), "masked errors of jobs and backups";
 }
 
 /// The feature level of this binary.

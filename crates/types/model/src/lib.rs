@@ -48,6 +48,7 @@ mod ulimit;
 mod url_login;
 mod validate;
 mod variables;
+mod volume_copy;
 mod yaml;
 
 pub use cluster::{
@@ -71,7 +72,7 @@ pub use issue::{Issue, Problem, Severity, SourceName};
 pub use key::{DEFAULT_PREFIX, KeyError, ObjectKey, ObjectRef, ReplicaKey};
 pub use kind::{Kind, UnknownKind};
 pub use location::{LocatedVolume, ReplicaVolumes, VolumeClaim, VolumeOrigin};
-pub use mask::{Mask, alias_of};
+pub use mask::{Mask, MaskedText, alias_of};
 pub use mobility::{
     DataMount, MOVABLE_LABEL, Mobility, VolumeFacts, VolumeScope, is_same_path, is_system_path,
     paths_in_label,
@@ -97,7 +98,7 @@ pub use run::{
 pub use run_state::{RunIntent, RunRequest, RunState, RunStatus, StopOptions, is_in_place_change};
 pub use schedule::{
     Copied, CopiedVolume, DataJob, DataTask, JobKey, JobProgress, JobRun, JobRunState, JobState,
-    MoveTask, OWN_JOB, Snapshot,
+    MoveTask, OWN_JOB, Snapshot, Task,
 };
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
@@ -117,4 +118,5 @@ pub use variables::{
     is_command_label, mask_changed_variable, mask_variables, masked_values, restore_variables,
     variable_fields,
 };
+pub use volume_copy::{CopyState, DataSet, SetMember, VolumeCopy};
 pub use yaml::{to_yaml, value_to_yaml};

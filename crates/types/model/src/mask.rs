@@ -6,9 +6,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    ops::Range,
+    fmt,
+    ops::{Deref, Range},
     sync::Arc,
 };
+
+use serde::{Deserialize, Serialize};
 
 use crate::{MASK, is_same_path};
 
@@ -38,6 +41,44 @@ pub struct Mask {
     public: BTreeSet<String>,
     /// Host paths that were rendered from confidential values, and what stands for each.
     aliases: BTreeMap<String, String>,
+}
+
+/// A message that may be stored and shown to viewers. It is a literal, or has passed [`Mask::message`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct MaskedText(String);
+
+impl MaskedText {
+    /// Returns whether there is no message.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns its first `length` characters.
+    #[must_use]
+    pub fn truncated(&self, length: usize) -> Self {
+        Self(self.0.chars().take(length).collect())
+    }
+}
+
+impl From<&'static str> for MaskedText {
+    fn from(literal: &'static str) -> Self {
+        Self(literal.to_owned())
+    }
+}
+
+impl Deref for MaskedText {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for MaskedText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
 }
 
 impl Mask {
@@ -94,6 +135,21 @@ impl Mask {
         let known: BTreeSet<Arc<str>> = self.values.iter().map(|it| Arc::clone(&it.text)).collect();
         let former = earlier.values.iter().filter(|it| !known.contains(&it.text));
         self.values.extend(former.take(MAX_INHERITED).cloned());
+    }
+
+    /// Adds all that another mask hides.
+    pub fn merge(&mut self, other: &Self) {
+        let known: BTreeSet<_> =
+            self.values.iter().map(|value| (Arc::clone(&value.text), value.is_secret)).collect();
+        let is_new = |value: &&Value| !known.contains(&(Arc::clone(&value.text), value.is_secret));
+        self.values.extend(other.values.iter().filter(is_new).cloned());
+        self.public.extend(other.public.clone());
+        self.aliases.extend(other.aliases.clone());
+    }
+
+    /// Like [`own`](Self::own), for a message that is stored.
+    pub fn message(&self, text: &str) -> MaskedText {
+        MaskedText(self.own(text))
     }
 
     /// Masks a message that the product wrote.

@@ -30,6 +30,8 @@ pub(crate) enum Purpose {
     Claim(Box<(Claim, ReplicaVolumes)>),
     /// The read index that a restarted node must catch up to.
     Barrier,
+    /// A write of an operation, or the barrier of the fences. Both are repeated until they have worked.
+    Operation,
     /// A user.
     User,
     /// A controller of the leader of this term.
@@ -40,7 +42,9 @@ impl Purpose {
     /// Returns the roles in which a node writes for this purpose.
     fn roles(&self) -> &'static [Writer] {
         match self {
-            Self::Report | Self::Claim(_) | Self::Barrier => &[Writer::NodeInKey, Writer::AnyNode],
+            Self::Report | Self::Claim(_) | Self::Barrier | Self::Operation => {
+                &[Writer::NodeInKey, Writer::AnyNode]
+            }
             Self::User => &[Writer::User, Writer::Admin],
             Self::Leader(..) => &[Writer::Leader],
         }
@@ -255,6 +259,7 @@ impl Node {
                     self.requests.pending.insert(request, (Purpose::Barrier, cx.now + 200));
                 }
             }
+            Purpose::Operation => {}
             Purpose::User => cx.out.push(WorldEffect::User { node: self.id, request, answer }),
             Purpose::Leader(term, kind) => {
                 let clock = self.clock(cx.now);
@@ -272,6 +277,10 @@ impl Node {
         match purpose {
             Purpose::Barrier => {
                 self.agent.catch_up_until = self.agent.catch_up_until.map(|_| cx.now)
+            }
+            Purpose::Operation => {
+                self.process.fences.caught_up();
+                self.review_fences(cx.now);
             }
             Purpose::User => {
                 let answer = LeaderResponse::ReadAt(index);

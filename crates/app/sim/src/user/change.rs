@@ -15,7 +15,9 @@ use smr_model::{
 };
 use smr_state::{Op, Txn};
 
+use super::DataRequest;
 use crate::{
+    database,
     engine::READINESS_LABEL,
     ingress,
     mirror::{Object, json},
@@ -45,6 +47,7 @@ pub(crate) enum Change {
     Undo(&'static str),
     Restart(&'static str, u32),
     RestartAll(&'static str),
+    Data(DataRequest),
 }
 
 /// The reason a definition is stored.
@@ -57,6 +60,28 @@ enum StoreReason {
 }
 
 impl World {
+    /// Generates a random change of the database.
+    pub(crate) fn data_change(&mut self) -> Change {
+        let random = &mut self.random;
+        let node = random.between(1, self.nodes.len() as u64);
+        let request = match if self.ledger.home.is_none() { 0 } else { random.below(100) } {
+            0..3 => {
+                let spec = database::spec(random.between(1, 6), random.chance(800).then_some(10));
+                return Change::Apply(database::NAME, Box::new(spec));
+            }
+            3 => return Change::Undo(database::NAME),
+            4 => return Change::Restart(database::NAME, 1),
+            5..25 => return Change::Availability(node, Availability::Active),
+            25..37 => DataRequest::Move(node),
+            37..40 => DataRequest::Empty(node),
+            40..45 => DataRequest::Restore(random.chance(200).then_some(node)),
+            45..51 => DataRequest::Discard(node),
+            51..54 => DataRequest::Cancel,
+            _ => DataRequest::Failover,
+        };
+        Change::Data(request)
+    }
+
     /// Generates a random change.
     pub(crate) fn change(&mut self) -> Change {
         let random = &mut self.random;
@@ -66,6 +91,8 @@ impl World {
             0..20 => {
                 let mut spec = spec(random);
                 spec.keep_container = self.options.kept && random.chance(500);
+                // A drain would move these too, and only the database has an executor.
+                spec.volumes.retain(|_| !self.options.data);
                 self.clients.expose_at_random(&mut spec);
                 Change::Apply(name, Box::new(spec))
             }
@@ -77,7 +104,7 @@ impl World {
             63..70 => Change::Availability(node, Availability::Drain),
             70..73 => Change::Availability(node, Availability::Pause),
             73..85 => Change::Availability(node, Availability::Active),
-            85..87 if self.users.removals + 3 < self.nodes.len() as u64 => {
+            85..87 if !self.options.data && self.users.removals + 3 < self.nodes.len() as u64 => {
                 self.users.removals += 1;
                 Change::RemoveNode(node)
             }
@@ -169,6 +196,7 @@ impl Change {
         let object = |name: &str| ObjectKey::new(Kind::Containers, GROUP, name);
         let stored = |name: &str| mirror.objects.get(&object(name));
         match self {
+            Self::Data(request) => request.txn(node, now),
             Self::Apply(name, spec) => apply(node, now, name, spec, StoreReason::Apply),
             Self::Scale(name, count) => {
                 let mut spec = stored(name)?.spec()?.clone();
@@ -204,6 +232,7 @@ impl Change {
                     .get(id)
                     .map_or((NodeSettings::default(), 0), |(it, seen)| (it.clone(), *seen));
                 settings.availability = *availability;
+                settings.moves_volumes = false;
                 let row = NODE_SETTINGS.key(*id);
                 let txn = Txn::new().when(row.unchanged(seen)).when(MEMBERS.key(*id).exists());
                 Some(txn.then(row.put(&settings)))

@@ -1,20 +1,14 @@
 //! Stores requests to back up, check and restore data, and lists what has become of them.
 
-use smr_keyspace::{ASSIGNMENTS, HEALTH, JOB_RUNS, LOCATIONS, MEMBERS, OBJECTS};
-use smr_model::{
-    DataJob, DataTask, Health, JobKey, JobRun, LocatedVolume, ReplicaKey, VolumeOrigin, VolumeScope,
-};
+use smr_keyspace::{JOB_RUNS, OBJECTS};
+use smr_model::{DataJob, GoDuration, JobKey, JobRun, MoveTask, ReplicaKey};
+use smr_operations::{Plan, PlanError, SnapshotRequest, job_of, job_state_key};
 use smr_wire::{BackupState, DataAction, DataRequest, OperationList, OperationView, VolumeList};
 
-use super::{job_run_key, job_state_key};
-use crate::{Actor, Control, Error, Transaction, now};
+use crate::{Actor, Control, Error};
 
 fn refused(name: &'static str, value: impl ToString, allowed: String) -> Error {
     Error::Parameter { name, value: value.to_string(), allowed }
-}
-
-pub(super) fn job_of(replica: &ReplicaKey, job: DataJob) -> JobKey {
-    JobKey { group: replica.group.clone(), name: replica.name.clone(), job: job.name().to_owned() }
 }
 
 impl Control {
@@ -84,157 +78,61 @@ impl Control {
         request: &DataRequest,
         actor: &Actor,
     ) -> Result<OperationView, Error> {
-        if matches!(request.action, DataAction::Move | DataAction::Estimate) {
-            return self.request_move(replica, request, actor).await;
-        }
-        let is_restore = request.action == DataAction::Restore;
-        let key = job_of(replica, if is_restore { DataJob::Restore } else { DataJob::Snapshots });
-        check_names(request)?;
-        self.update(&format!("job {key}"), async |tx| {
-            tx.get_raw(&OBJECTS.key(replica.object()))?;
-            tx.get_raw(&job_state_key(&key))?;
-            let (mut state, runs) = (self.job_state(&key)?, self.job_runs(&key)?);
-            let assigned = self.row(&ASSIGNMENTS.key(replica))?;
-            let assigned = assigned.ok_or_else(|| {
-                refused(
-                    "replica",
-                    replica.generated_name(),
-                    "one that `smrctl ps` shows".to_owned(),
-                )
-            })?;
-            let volumes = tx.get(&LOCATIONS.key(replica))?.unwrap_or_default().volumes;
-            let home = volumes.iter().max_by_key(|it| it.since).map(|it| it.node).or(assigned.node);
-            let in_place = is_restore && request.into.is_empty();
-            let node = match request.node.as_str() {
-                "" => match home.filter(|it| self.is_up(*it)) {
-                    Some(node) => node,
-                    None if !in_place => self.node_id(),
-                    None => {
-                        let allowed =
-                            "`--node` with a node that is up, because the replica's own is not"
-                                .to_owned();
-                        return Err(refused("replica", replica.generated_name(), allowed));
-                    }
-                },
-                name => Some(self.find_member(name)?.id)
-                    .filter(|it| self.is_up(*it))
-                    .ok_or_else(|| refused("node", name, "a node that is up".to_owned()))?,
+        self.update(&format!("the data of {replica}"), async |tx| {
+            let start = |plan: &mut Plan<'_>| match request.action {
+                DataAction::Move | DataAction::Estimate => {
+                    self.request_move(plan, replica, request)
+                }
+                _ => self.request_snapshots(plan, replica, request),
             };
-            if !in_place && Some(node) != home && self.member(node)?.is_some_and(|it| it.restricted)
-            {
-                let allowed =
-                    "a manager, or the replica's own node; another worker may not read its backups";
-                return Err(refused("node", &request.node, allowed.to_owned()));
-            }
-            let active = runs.iter().map(|it| &it.0).filter(|it| it.progress.state.is_active());
-            if active.filter(|it| !is_restore || it.index == replica.index).count()
-                >= if is_restore { 1 } else { 8 }
-            {
-                let allowed =
-                    "`smrctl operation ls` to find the one in progress; wait for it, or cancel it"
-                        .to_owned();
-                return Err(refused("replica", replica.generated_name(), allowed));
-            }
-            let moved = if in_place { self.relocate(replica, &volumes, node)? } else { Vec::new() };
-            let DataRequest { from, snapshot, into, .. } = request.clone();
-            state.last_number += 1;
-            let mut run = JobRun {
-                number: state.last_number,
-                index: replica.index,
-                due: now(),
-                manual: true,
-                task: Some(DataTask { node, from, snapshot, into, transfer: None }),
-                ..JobRun::default()
-            };
+            let ((job, run), changes) = self.decide(tx, actor, start).await?;
             if !request.dry_run {
-                if in_place {
-                    self.replace_copies(tx, replica, node)?;
-                }
-                self.store_moves(tx, moved)?;
-                tx.put(&job_run_key(&key, &run), &run);
-                tx.put(&job_state_key(&key), &state);
-                if is_restore {
-                    let verb = format!("restore of snapshot {} requested", request.snapshot);
-                    tx.event(self.event("operation_started", replica.object(), &verb, actor));
-                }
+                tx.add(changes);
             }
-            run.progress.node = self.node_names()?.remove(&node).unwrap_or_default();
-            Ok(OperationView::new(key.clone(), run))
+            Ok(OperationView::new(job, run))
         })
         .await
     }
 
-    /// Returns whether a node is a member and not down.
-    pub fn is_up(&self, node: u64) -> bool {
-        let health = self.row(&HEALTH.key(node)).ok().flatten();
-        self.has_row(&MEMBERS.key(node)).unwrap_or(false)
-            && health.is_none_or(|it| it.state != Health::Down)
-    }
-
-    /// Returns the records that bring the replica, and all that share its volumes, to `node`. Its own
-    /// are incomplete until the restore has filled them. The old node keeps its copy.
-    fn relocate(
+    fn request_move(
         &self,
+        plan: &mut Plan<'_>,
         replica: &ReplicaKey,
-        own: &[LocatedVolume],
-        node: u64,
-    ) -> Result<Vec<Move>, Error> {
-        let mut moves = Vec::new();
-        let is_same = |one: &LocatedVolume, other: &LocatedVolume| one.source == other.source;
-        for (key, mut known) in self.replica_volumes()? {
-            let before = known.clone();
-            for volume in &mut known.volumes {
-                let Some(ours) = own.iter().find(|it| is_same(it, volume)) else { continue };
-                let is_shared = volume.facts.scope == Some(VolumeScope::Shared);
-                if volume.node != ours.node && (volume.node == node || is_shared) {
-                    let allowed = format!(
-                        "`--into`, because `{}` has its own data in `{}`",
-                        key.generated_name(),
-                        volume.source
-                    );
-                    return Err(refused("replica", replica.generated_name(), allowed));
-                }
-                if volume.node == ours.node && volume.node != node {
-                    (volume.node, volume.since) = (node, now());
-                    (volume.facts.is_incoming, volume.facts.is_held) = (key == *replica, false);
-                }
-            }
-            if known == before {
-                continue;
-            }
-            if let Some(left) =
-                known.volumes.iter().find(|it| it.node != node && it.kind != VolumeOrigin::Image)
-            {
-                let allowed = format!(
-                    "`{}`, whose backup also has `{}`, or first run `smrctl volume forget` for it",
-                    key.generated_name(),
-                    left.source
-                );
-                return Err(refused("replica", replica.generated_name(), allowed));
-            }
-            moves.push((key, before, known));
+        request: &DataRequest,
+    ) -> Result<(JobKey, JobRun), PlanError> {
+        let max_stop = match request.max_stop {
+            0 => MoveTask::MAX_STOP,
+            seconds => GoDuration::from_secs(seconds.into()),
+        };
+        let checked = plan.check_move(replica, Some(self.find_member(&request.node)?.id))?;
+        let is_estimate = request.action == DataAction::Estimate;
+        if request.dry_run || (is_estimate && !checked.has_volumes()) {
+            Ok((job_of(checked.first(), DataJob::Move), JobRun::default()))
+        } else if is_estimate {
+            plan.start_estimate(&checked, max_stop)
+        } else {
+            plan.start_move(&checked, max_stop, 0)
         }
-        Ok(moves)
     }
 
-    pub(super) fn store_moves(&self, tx: &mut Transaction, moves: Vec<Move>) -> Result<(), Error> {
-        let (mut old, mut new) = (Vec::new(), Vec::new());
-        for (replica, before, after) in moves {
-            if tx.get(&LOCATIONS.key(&replica))?.as_ref() != Some(&before) {
-                return Err(tx.retry());
-            }
-            tx.put(&LOCATIONS.key(&replica), &after);
-            old.extend(before.volumes.iter().filter(|it| !after.volumes.contains(it)).cloned());
-            new.extend(after.volumes.into_iter().filter(|it| !before.volumes.contains(it)));
-        }
-        // No new replica may take the outdated copy for the data.
-        self.set_forgotten(tx, &old, true)?;
-        self.set_forgotten(tx, &new, false)
+    fn request_snapshots(
+        &self,
+        plan: &mut Plan<'_>,
+        replica: &ReplicaKey,
+        request: &DataRequest,
+    ) -> Result<(JobKey, JobRun), PlanError> {
+        check_names(request)?;
+        let DataRequest { action, node, from, snapshot, into, .. } = request.clone();
+        let (job, snapshot) = match action {
+            DataAction::Restore => (DataJob::Restore, snapshot),
+            _ => (DataJob::Snapshots, String::new()),
+        };
+        // Only an object with `backup` has these jobs.
+        self.job_state(&job_of(replica, job))?;
+        let node = if node.is_empty() { None } else { Some(self.find_member(&node)?.id) };
+        plan.request_snapshots(replica, SnapshotRequest { node, from, snapshot, into })
     }
 }
-
-/// A replica's record before and after its data has come to another node.
-pub(super) type Move = (ReplicaKey, smr_model::ReplicaVolumes, smr_model::ReplicaVolumes);
 
 /// These become arguments and paths.
 fn check_names(request: &DataRequest) -> Result<(), Error> {

@@ -1,24 +1,14 @@
 //! Reads scheduled jobs, and stores what users ask of them. The leader acts on that.
 
-use smr_keyspace::{JOB_RUNS, OBJECTS, RowKey, SCHEDULES};
-use smr_model::{DataJob, JobKey, JobRun, JobState, Kind, OWN_JOB, ObjectKey, ReplicaKey, Spec};
-use smr_state::Revision;
+use smr_keyspace::{JOB_RUNS, OBJECTS, SCHEDULES};
+use smr_model::{JobKey, JobRun, JobState, Kind, OWN_JOB, ObjectKey, ReplicaKey, Spec, Task};
+use smr_operations::{job_run_key, job_state_key};
 use smr_wire::{JobAction, JobHistory, JobList, JobResponse, JobView, LogQuery};
 
 use crate::{Actor, Control, Error};
 
 /// The most manual runs that wait for the leader.
 const MAX_REQUESTS: usize = 8;
-
-/// Returns the key of a job's state.
-pub fn job_state_key(job: &JobKey) -> RowKey<JobState> {
-    SCHEDULES.key(((&job.group, &job.name), &job.job))
-}
-
-/// Returns the key of a job's run.
-pub fn job_run_key(job: &JobKey, run: &JobRun) -> RowKey<JobRun> {
-    JOB_RUNS.key((ReplicaKey::new(&job.group, &job.name, run.index), (run.number, &job.job)))
-}
 
 impl Control {
     /// Lists all jobs.
@@ -34,16 +24,10 @@ impl Control {
     pub async fn job_history(&self, key: &JobKey) -> Result<JobHistory, Error> {
         self.barrier().await?;
         let state = self.job_state(key)?;
-        let mut runs: Vec<JobRun> = self.job_runs(key)?.into_iter().map(|(run, _)| run).collect();
+        let mut runs: Vec<JobRun> =
+            self.data_plan().job_runs(key)?.into_iter().map(|(run, _)| run).collect();
         runs.sort_by_key(|run| (run.number, run.index));
         Ok(JobHistory { job: JobView { key: key.clone(), state }, runs })
-    }
-
-    /// Returns the runs of a job in the local copy, with their revisions.
-    pub fn job_runs(&self, key: &JobKey) -> Result<Vec<(JobRun, Revision)>, Error> {
-        let rows = self.scan(JOB_RUNS.of_service(&key.group, &key.name).query())?.kvs;
-        let own = JOB_RUNS.readable(&rows).filter(|((_, (_, job)), ..)| *job == key.job);
-        Ok(own.map(|(_, run, revision)| (run, revision)).collect())
     }
 
     /// Returns the run whose log a query asks for, if it is kept.
@@ -68,13 +52,10 @@ impl Control {
             // A record that outlived its object would apply to the next object of that name.
             tx.get_raw(&OBJECTS.key(&object))?;
             tx.get_raw(&job_state_key(key))?;
-            let (mut state, mut numbers) = (self.job_state(key)?, Vec::new());
+            let mut state = self.job_state(key)?;
+            let mut numbers = Vec::new();
             let verb = match action {
-                JobAction::Run
-                    if [DataJob::Restore, DataJob::Move]
-                        .map(DataJob::name)
-                        .contains(&&*key.job) =>
-                {
+                JobAction::Run if JobRun::default().decode_task(&key.job) == Task::Invalid => {
                     let allowed = format!("`smrctl {}`", key.job.replace('.', " "));
                     return Err(Error::Parameter { name: "job", value: key.to_string(), allowed });
                 }
@@ -82,9 +63,7 @@ impl Control {
                     return Err(Error::Contended { key: format!("job {key}") });
                 }
                 JobAction::Run => {
-                    state.last_number += 1;
-                    state.requested.push(state.last_number);
-                    numbers.push(state.last_number);
+                    numbers.push(state.request_run());
                     "requested"
                 }
                 JobAction::Pause => {
@@ -98,6 +77,7 @@ impl Control {
                 JobAction::Cancel => {
                     numbers.append(&mut state.requested);
                     for (run, seen) in self
+                        .data_plan()
                         .job_runs(key)?
                         .into_iter()
                         .filter(|(it, _)| it.progress.state.is_active())

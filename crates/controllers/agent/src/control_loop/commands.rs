@@ -5,16 +5,16 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use smr_engine::PullProgress;
-use smr_model::{EngineSpec, Reason, ReplicaKey, SecretFile};
+use smr_model::{EngineSpec, ReplicaKey, SecretFile};
 use smr_reconcile::{Action, ActionError, ActionErrorKind, ActionKind, Outcome};
 use smr_replicas::Command;
 use tokio_util::sync::CancellationToken;
 
 use super::{ControlLoop, Message};
 use crate::{
+    controller_handle::ControllerHandle,
     convert::{action_error, error_chain},
     infrastructure::Desired,
-    message::OneOffRequest,
     one_offs,
     reporter::Item,
 };
@@ -92,8 +92,11 @@ impl ControlLoop {
 
     /// Executes an action in the background.
     fn run_action(&mut self, key: ReplicaKey, action: Action) {
-        let drain =
-            self.deps.publisher.drain(&key, &action).filter(|_| !self.controller.is_fenced(&key));
+        let drain = self
+            .deps
+            .publisher
+            .drain(&key, &action)
+            .filter(|_| !self.controller.is_failing_over(&key));
         let text = match &action {
             // It may name a host path that an older version recorded.
             Action::Claim { .. } => self.controller.masked(&key, &action.to_string()),
@@ -181,14 +184,8 @@ impl ControlLoop {
         });
     }
 
-    /// Runs a one-off container in the background.
-    pub(super) fn run_one_off(&self, request: OneOffRequest) {
-        match self.controller.one_off(&request.key).and_then(smr_reconcile::OneOff::unless_held) {
-            Ok(one_off) => drop(tokio::spawn(self.runner().run(one_off, request))),
-            Err(Reason { code, message }) => {
-                request.refuse(ActionError { kind: ActionErrorKind::Refused, code, message });
-            }
-        }
+    pub(crate) fn controller_handle(&self) -> ControllerHandle {
+        ControllerHandle(self.deps.messages.clone())
     }
 
     pub(crate) fn runner(&self) -> one_offs::Runner {
@@ -196,7 +193,7 @@ impl ControlLoop {
             executor: Arc::clone(&self.executor),
             engine: Arc::clone(&self.deps.engine),
             routes: Arc::clone(&self.deps.routes),
-            messages: self.deps.messages.clone(),
+            controller: self.controller_handle(),
         }
     }
 

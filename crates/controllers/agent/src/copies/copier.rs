@@ -1,18 +1,22 @@
 //! Runs `smr-copier` in a helper container, so that it works without a path of the engine.
 
-use std::{io, pin::pin, sync::LazyLock, time::Duration};
+use std::{io, path::Path, pin::pin, sync::LazyLock, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use smr_copier::{Command, Image, Report, Root, Task};
-use smr_copies::{DataSet, VolumeCopy};
-use smr_engine::{Channel, Container, Error, ExecRequest, Volume};
-use smr_model::{CopiedVolume, EngineSpec, Mount, MountKind, ReplicaKey, spec::EngineOptions};
+use smr_engine::{Channel, ExecRequest, Role, Volume};
+use smr_model::{
+    CopiedVolume, DataSet, EngineSpec, Mount, MountKind, ReplicaKey, VolumeCopy,
+    spec::EngineOptions,
+};
+use smr_operations::{Failure, Quote, Users};
 use tokio::{sync::mpsc, time::timeout};
 
-use super::{Chunks, lock, socket};
+use super::{Chunks, socket};
 use crate::{
-    data::{Step, create_helper, failed, is_helper, remove_helpers},
+    data::{Result, action_failed, create_helper, engine_failed, lock},
+    helpers::{is_helper, remove_helpers},
     jobs::Jobs,
 };
 
@@ -39,11 +43,11 @@ pub(super) fn is_plain(volume: &Volume) -> bool {
 
 /// Returns the mounts of a helper that may write to these volumes.
 pub(super) fn mounts(volumes: &[CopiedVolume]) -> Vec<Mount> {
-    let mount = |(position, it): (usize, &CopiedVolume)| Mount {
-        kind: if it.is_directory { MountKind::Bind } else { MountKind::Volume },
-        source: it.source.clone(),
+    let mount = |(position, volume): (usize, &CopiedVolume)| Mount {
+        kind: if volume.is_directory { MountKind::Bind } else { MountKind::Volume },
+        source: volume.source.clone(),
         target: format!("/data/{position}"),
-        no_copy: !it.is_directory,
+        no_copy: !volume.is_directory,
         ..Mount::default()
     };
     volumes.iter().enumerate().map(mount).collect()
@@ -52,7 +56,7 @@ pub(super) fn mounts(volumes: &[CopiedVolume]) -> Vec<Mount> {
 /// Returns a channel and the stream of what is sent into it.
 pub(super) fn pipe() -> (mpsc::Sender<Bytes>, Chunks) {
     let (sender, mut receiver) = mpsc::channel(8);
-    (sender, stream::poll_fn(move |it| receiver.poll_recv(it)).map(Ok).boxed())
+    (sender, stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok).boxed())
 }
 
 /// Where a command reads and writes. Without `output`, that is returned.
@@ -78,9 +82,11 @@ impl<'a> Copier<'a> {
         first: &'a ReplicaKey,
         name: String,
         volumes: &[CopiedVolume],
-    ) -> Step<Self> {
-        let image = IMAGE.as_ref().map_err(|it| format!("cannot read the running binary: {it}"))?;
-        let root = |it: Mount| Root { path: it.target.into(), name: it.source, claim: None };
+    ) -> Result<Self> {
+        let image =
+            IMAGE.as_ref().map_err(|error| Failure::CopierImage(io::Error::other(error)))?;
+        let root =
+            |mount: Mount| Root { path: mount.target.into(), name: mount.source, claim: None };
         Ok(Self {
             jobs,
             first,
@@ -90,7 +96,11 @@ impl<'a> Copier<'a> {
         })
     }
 
-    pub(super) fn receiver(jobs: &'a Jobs, first: &'a ReplicaKey, copy: &VolumeCopy) -> Step<Self> {
+    pub(super) fn receiver(
+        jobs: &'a Jobs,
+        first: &'a ReplicaKey,
+        copy: &VolumeCopy,
+    ) -> Result<Self> {
         let mut copier = Self::new(jobs, first, receiver_name(first), &copy.set.volumes)?;
         for (root, volume) in copier.roots.iter_mut().zip(&copy.set.volumes) {
             root.claim = copy.claim(volume);
@@ -100,17 +110,22 @@ impl<'a> Copier<'a> {
     }
 
     /// Starts the helper in place of an earlier one. It fails if one of `host_paths` is missing.
-    pub(super) async fn start(&self, set: &DataSet, sends: bool, host_paths: &[String]) -> Step {
+    pub(super) async fn start(&self, set: &DataSet, sends: bool, host_paths: &[String]) -> Result {
         let engine = self.jobs.engine.as_ref();
         self.jobs.remove_helper(&self.name).await?;
-        self.load_image().await.map_err(|it| format!("cannot load the copier's image: {it}"))?;
+        self.load_image().await?;
         lock(&self.jobs.copies.with_state).insert(self.first.clone());
         let mut mounts = mounts(&set.volumes);
         for mount in &mut mounts {
-            (mount.read_only, mount.must_exist) = (sends, sends);
+            mount.read_only = sends;
+            mount.must_exist = sends;
         }
-        let (source, target) = (state_volume(self.first), STATE.to_owned());
-        mounts.push(Mount { kind: MountKind::Volume, source, target, ..Mount::default() });
+        mounts.push(Mount {
+            kind: MountKind::Volume,
+            source: state_volume(self.first),
+            target: STATE.to_owned(),
+            ..Mount::default()
+        });
         mounts.extend(host_paths.iter().enumerate().map(|(position, path)| Mount {
             kind: MountKind::Bind,
             source: path.clone(),
@@ -135,27 +150,29 @@ impl<'a> Copier<'a> {
         };
         crate::volumes::check_volumes_exist(engine, self.first, &spec)
             .await
-            .map_err(|it| it.message)?;
+            .map_err(action_failed)?;
         let id = create_helper(engine, self.first, spec, "").await?;
-        engine.start(&id).await.map_err(|it| failed(&it))
+        engine.start(&id).await.map_err(engine_failed)
     }
 
     /// Loads the image unless it is there, and then removes those of earlier binaries.
-    async fn load_image(&self) -> Step {
-        let (engine, image) = (self.jobs.engine.as_ref(), self.image);
+    async fn load_image(&self) -> Result {
+        let engine = self.jobs.engine.as_ref();
+        let image = self.image;
         let _turn = self.jobs.copies.image_turn.lock().await;
-        if engine.image_present(&image.reference).await.map_err(|it| failed(&it))? {
+        if engine.image_present(&image.reference).await.map_err(engine_failed)? {
             return Ok(());
         }
         let pieces =
             tokio::task::spawn_blocking(|| image.archive()).await.map_err(io::Error::other);
         let pieces = pieces
             .flatten()
-            .map_err(|it| it.to_string())?
+            .map_err(Failure::CopierImage)?
             .into_iter()
             .map(|it| Ok(Bytes::from(it)));
-        engine.load_image(stream::iter(pieces).boxed()).await.map_err(|it| failed(&it))?;
-        let is_earlier = |it: &String| it.starts_with(Image::REPOSITORY) && *it != image.reference;
+        engine.load_image(stream::iter(pieces).boxed()).await.map_err(engine_failed)?;
+        let is_earlier =
+            |name: &String| name.starts_with(Image::REPOSITORY) && *name != image.reference;
         for other in engine.images().await.unwrap_or_default() {
             if !other.references.is_empty() && other.references.iter().all(is_earlier) {
                 let _ = engine.remove_unused_image(&other).await;
@@ -164,14 +181,14 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    pub(super) async fn run(&self, command: Command) -> Step<Vec<u8>> {
+    pub(super) async fn run(&self, command: Command) -> Result<Vec<u8>> {
         self.run_with(command, Streams::default()).await
     }
 
     /// Runs a command. If nobody reads `output` any more it never ends, so that the reader's error counts.
-    pub(super) async fn run_with(&self, command: Command, streams: Streams<'_>) -> Step<Vec<u8>> {
+    pub(super) async fn run_with(&self, command: Command, streams: Streams<'_>) -> Result<Vec<u8>> {
         let Streams { input, output, report } = streams;
-        // The others say nothing while they work.
+        // Only a pass reports its progress, so the other commands have no time limit.
         let limit = if matches!(command, Command::Send { .. }) {
             STALL_TIMEOUT
         } else {
@@ -186,9 +203,9 @@ impl<'a> Copier<'a> {
             stdin: task.socket.is_some(),
             ..ExecRequest::default()
         };
-        let stalled = |_| format!("no progress for {} minutes", STALL_TIMEOUT.as_secs() / 60);
+        let stalled = |_| Failure::Stalled(STALL_TIMEOUT, Quote::default());
         let mut session =
-            self.jobs.engine.exec(&self.name, request).await.map_err(|it| failed(&it))?;
+            self.jobs.engine.exec(&self.name, request).await.map_err(engine_failed)?;
         if let Some(name) = &task.socket {
             let volume = self.jobs.engine.volume(&state_volume(self.first)).await;
             let directory = volume.ok().flatten().map(|it| it.mount_point).unwrap_or_default();
@@ -205,13 +222,15 @@ impl<'a> Copier<'a> {
             drop(stdin);
             std::future::pending::<()>().await;
         });
-        let (mut kept, mut lines, mut error) = (Vec::new(), Vec::new(), String::new());
+        let mut kept = Vec::new();
+        let mut lines = Vec::new();
+        let mut error = String::new();
         loop {
             let chunk = tokio::select! {
                 chunk = timeout(limit, chunks.next()) => chunk.map_err(stalled)?,
                 () = &mut feed => None,
             };
-            let Some(chunk) = chunk.transpose().map_err(|it| failed(&it))? else { break };
+            let Some(chunk) = chunk.transpose().map_err(engine_failed)? else { break };
             match (chunk.channel, &output) {
                 (Channel::Stdout, Some(output)) => {
                     let sent =
@@ -237,30 +256,29 @@ impl<'a> Copier<'a> {
                 }
             }
         }
-        match control.exit_code().await.map_err(|it| failed(&it))? {
+        match control.exit_code().await.map_err(engine_failed)? {
             0 => Ok(kept),
             // The engine reports on standard output that a command cannot start.
-            code if error.is_empty() => Err(format!(
-                "the copier exited with code {code} {:.200}",
-                String::from_utf8_lossy(&kept)
-            )
-            .trim_end()
-            .to_owned()),
-            _ => Err(error),
+            code if error.is_empty() => Err(Failure::Exited {
+                command: "the copier".to_owned(),
+                code,
+                error: Quote::new(&String::from_utf8_lossy(&kept)),
+            }),
+            _ => Err(Failure::Copier(error)),
         }
     }
 }
 
 impl Jobs {
-    async fn remove_helper(&self, name: &str) -> Step {
+    async fn remove_helper(&self, name: &str) -> Result {
         let remove = async {
             let found = self.engine.inspect(name).await?.filter(is_helper);
             remove_helpers(self.engine.as_ref(), found.into_iter().collect()).await
         };
-        remove.await.map_err(|it: Error| failed(&it))
+        remove.await.map_err(engine_failed)
     }
 
-    pub(super) async fn remove_receiver(&self, first: &ReplicaKey) -> Step {
+    pub(super) async fn remove_receiver(&self, first: &ReplicaKey) -> Result {
         self.remove_helper(&receiver_name(first)).await?;
         lock(&self.copies.with_receiver).remove(first);
         Ok(())
@@ -268,31 +286,30 @@ impl Jobs {
 
     /// Fails if a running container uses one of a set's volumes and is not allowed to. Any container may
     /// read a host directory.
-    pub(super) async fn check_users(
-        &self,
-        set: &DataSet,
-        is_allowed: impl Fn(&Container, &Mount) -> bool,
-    ) -> Step {
-        for container in self
-            .engine
-            .all_running()
-            .await
-            .map_err(|it| failed(&it))?
-            .iter()
-            .filter(|it| !is_helper(it))
-        {
-            for mount in
-                container.mounts.iter().filter(|it| !it.read_only || it.kind == MountKind::Volume)
-            {
-                let is_within =
-                    |source: &&str| std::path::Path::new(&mount.source).starts_with(source);
+    pub(super) async fn check_users(&self, set: &DataSet, allowed: Users) -> Result {
+        let running = self.engine.all_running().await.map_err(engine_failed)?;
+        for container in running.iter().filter(|container| !is_helper(container)) {
+            let owner = container
+                .ownership
+                .as_ref()
+                .filter(|_| self.engine.owner().owns(&container.labels));
+            let is_allowed = |mount: &Mount| match allowed {
+                _ if mount.read_only && mount.kind != MountKind::Volume => true,
+                Users::Members => {
+                    owner.is_some_and(|owner| owner.role != Role::OneOff && set.has(&owner.replica))
+                }
+                Users::Pausable => mount.read_only || owner.is_some(),
+                Users::Nobody => false,
+            };
+            for mount in container.mounts.iter().filter(|mount| !is_allowed(mount)) {
                 if let Some(source) =
-                    set.sources().find(is_within).filter(|_| !is_allowed(container, mount))
+                    set.sources().find(|source| Path::new(&mount.source).starts_with(source))
                 {
-                    let (name, node) = (&container.name, self.control.node_name());
-                    return Err(format!(
-                        "the container {name} on {node} also uses `{source}`; stop it first"
-                    ));
+                    return Err(Failure::OtherUser {
+                        container: container.name.clone(),
+                        node: self.control.node_name().to_owned(),
+                        source: source.to_owned(),
+                    });
                 }
             }
         }

@@ -1,181 +1,146 @@
-//! Lets nothing start on a copy, or on data that may have become one.
-//!
-//! A node starts replicas from its local copy of the keyspace, which after a crash may lack the switch
-//! to another node. So before it gives the cluster a complete copy, it writes a file, and while that
-//! exists it starts nothing on the data until a quorum has brought it up to date.
+//! Keeps the files of [`Fences`](smr_operations::Fences), and passes their restrictions to the controller.
 
 use std::{
-    collections::BTreeMap,
     fs::{self, File},
     io::{self, Write as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
-use serde::{Deserialize, Serialize};
-use smr_copies::{CopyState, DataSet, VolumeCopy, may_still_switch};
 use smr_keyspace::{COPIES, JOB_RUNS};
-use smr_model::{DataJob, ReplicaKey};
+use smr_model::{Mount, ReplicaKey};
+use smr_operations::{Failure, Fence, PlanError, Review};
+use smr_reconcile::written_sources;
 
-use super::{RETRY_DELAY, lock};
-use crate::{data::Step, jobs::Jobs, message::Message};
+use crate::{
+    data::lock,
+    jobs::{Jobs, back_off},
+    records::{self, Records},
+};
 
-#[derive(Serialize, Deserialize)]
-struct Fence {
-    first: ReplicaKey,
-    sources: Vec<String>,
-    /// Whether this process knows where the data is.
-    #[serde(skip)]
-    is_confirmed: bool,
+/// The extension of a file that is being written, and so is not in force yet.
+const TEMPORARY: &str = "new";
+
+/// Returns the fences in a directory, with `None` for whatever cannot be read.
+pub(super) fn read_all(directory: &Path) -> Vec<Option<Fence>> {
+    let listed = fs::read_dir(directory)
+        .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = match listed {
+        Ok(paths) => paths,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        Err(error) => return vec![logged(directory, Err(error))],
+    };
+    paths.retain(|path| path.extension().is_none_or(|extension| extension != TEMPORARY));
+    let read = |path: &Path| Ok(serde_json::from_slice(&fs::read(path)?)?);
+    paths.iter().map(|path| logged(path, read(path))).collect()
 }
 
-pub(super) struct Fences {
-    directory: Option<PathBuf>,
-    all: BTreeMap<ReplicaKey, Fence>,
-    /// Why the last attempt at a failover or discard has failed.
-    problems: BTreeMap<ReplicaKey, String>,
-}
-
-impl Fences {
-    pub(super) fn load(directory: Option<PathBuf>) -> Self {
-        // A file that is cut off was not yet in force.
-        let read = |entry: fs::DirEntry| {
-            serde_json::from_slice::<Fence>(&fs::read(entry.path()).ok()?).ok()
-        };
-        let all = directory.iter().flat_map(fs::read_dir).flatten().flatten().filter_map(read);
-        let all: BTreeMap<_, _> = all.map(|it| (it.first.clone(), it)).collect();
-        for first in all.keys() {
-            tracing::info!(replica = %first, "its data may have gone to another node, so it starts only with a quorum");
+fn logged(path: &Path, fence: io::Result<Fence>) -> Option<Fence> {
+    match &fence {
+        Ok(fence) => {
+            tracing::info!(replica = %fence.first, "its data may have gone to another node, so it starts only with a quorum")
         }
-        Self { all, directory, problems: BTreeMap::new() }
+        Err(error) => tracing::warn!(path = %path.display(), %error,
+            "cannot read which data may have gone to another node, so replicas with volumes start only with a quorum"),
     }
-
-    fn path(&self, first: &ReplicaKey) -> Option<PathBuf> {
-        Some(
-            self.directory
-                .as_ref()?
-                .join(format!("{}.{}.{}", first.group, first.name, first.index)),
-        )
-    }
-
-    /// Returns whether the problem is new.
-    pub(super) fn note_problem(&mut self, first: &ReplicaKey, why: &str) -> bool {
-        self.problems.insert(first.clone(), why.to_owned()).is_none_or(|it| it != why)
-    }
-
-    fn message(&self, first: &ReplicaKey, copy: &VolumeCopy, source: &str, node: &str) -> String {
-        match (copy.state, self.problems.get(first)) {
-            (CopyState::Promoted, None) => "its standby is taking over".to_owned(),
-            (CopyState::Promoted, Some(why)) => format!(
-                "its standby cannot take over: {why}; `smrctl volume place` returns to the old copy, and \
-                `smrctl volume restore` uses a backup"
-            ),
-            (state, _) => format!(
-                "`{source}` on this node is only a copy ({}) of the data of {}; `smrctl volume discard {source} {node}` deletes it",
-                state.as_str(),
-                first.generated_name()
-            ),
-        }
-    }
+    fence.ok()
 }
 
-fn write(path: &PathBuf, content: &[u8]) -> io::Result<()> {
-    let (directory, temporary) = (path.parent().unwrap_or(path), path.with_added_extension("new"));
+fn path_of(directory: &Path, first: &ReplicaKey) -> PathBuf {
+    directory.join(format!("{}.{}.{}", first.group, first.name, first.index))
+}
+
+fn write(directory: &Path, fence: &Fence) -> io::Result<()> {
+    let path = path_of(directory, &fence.first);
+    let temporary = path.with_added_extension(TEMPORARY);
     fs::create_dir_all(directory)?;
     let mut file = File::create(&temporary)?;
-    file.write_all(content)?;
+    file.write_all(&serde_json::to_vec(fence)?)?;
     file.sync_all()?;
     fs::rename(temporary, path)?;
-    directory.ancestors().take(2).try_for_each(|it| File::open(it)?.sync_all())
+    directory.ancestors().take(2).try_for_each(|ancestor| File::open(ancestor)?.sync_all())
 }
 
 impl Jobs {
-    /// Records that another node may take over a set. With `awaits_switch`, nothing starts on it until the
-    /// move has ended.
-    pub(super) async fn fence(
+    /// Returns once a fence around these mounts is on the disk.
+    pub(crate) async fn raise_fence(
         &self,
         first: &ReplicaKey,
-        set: &DataSet,
+        mounts: &[Mount],
         awaits_switch: bool,
-    ) -> Step {
-        let sources = set.sources().map(str::to_owned).collect();
-        let fence = Fence { first: first.clone(), sources, is_confirmed: !awaits_switch };
-        let content = serde_json::to_vec(&fence).unwrap_or_default();
-        let path = {
-            let mut fences = lock(&self.copies.fences);
-            fences.all.insert(first.clone(), fence);
-            fences.path(first).ok_or("the node has no directory for fences")?
-        };
-        self.publish_holds().map_err(|it| it.to_string())?;
-        let written = tokio::task::spawn_blocking(move || write(&path, &content)).await;
-        written
-            .map_err(io::Error::other)
-            .flatten()
-            .map_err(|it| format!("cannot write to the data directory: {it}"))
+    ) -> Result<(), Failure> {
+        let directory = self.copies.fence_directory.clone();
+        let directory =
+            directory.ok_or(Failure::FenceNotWritten(io::ErrorKind::Unsupported.into()))?;
+        let sources = written_sources(mounts).into_iter().map(str::to_owned).collect();
+        let fence =
+            lock(&self.copies.fences).raise(Fence { first: first.clone(), sources }, awaits_switch);
+        self.review_fences()?;
+        let written = tokio::task::spawn_blocking(move || write(&directory, &fence)).await;
+        written.map_err(io::Error::other).flatten().map_err(Failure::FenceNotWritten)
     }
 
-    /// Tells the control loop what must not be mounted.
-    pub(crate) fn publish_holds(&self) -> Result<(), smr_control::Error> {
+    /// Tells the controller where nothing may start, and deletes the fences that have served.
+    pub(crate) fn review_fences(&self) -> Result<(), PlanError> {
         // The lock keeps the messages in the order of the states that they were made from.
-        let (mut fences, mut holds) = (lock(&self.copies.fences), BTreeMap::new());
-        for fence in fences.all.values().filter(|it| !it.is_confirmed) {
-            let message = "its data may have gone to another node, so it waits until the cluster says where that is";
-            holds.extend(fence.sources.iter().map(|it| (it.clone(), message.to_owned())));
+        let mut fences = lock(&self.copies.fences);
+        let Review { restrictions, obsolete } = fences.review(&self.control.data_plan())?;
+        self.controller.change(|replicas| replicas.restrict_copies(restrictions));
+        if let Some(directory) = &self.copies.fence_directory {
+            for first in &obsolete {
+                let _ = fs::remove_file(path_of(directory, first));
+            }
         }
-        let mut own = self.control.rows(&COPIES)?;
-        own.retain(|(_, node), _| *node == self.control.node_id());
-        fences.problems.retain(|first, _| own.keys().any(|it| it.0 == *first));
-        for ((first, _), copy) in &own {
-            let hold = |it: &str| {
-                (it.to_owned(), fences.message(first, copy, it, self.control.node_name()))
-            };
-            holds.extend(copy.set.sources().map(hold));
-        }
-        let _ = self.messages.send(Message::HoldCopies(holds));
         Ok(())
     }
 
-    /// Keeps the holds current.
-    pub(crate) async fn follow_holds(&self) {
+    /// Reviews the fences after each change, and after the barrier that they need.
+    pub(crate) async fn follow_fences(&self) {
         let mut changes = self.control.reflector([COPIES.range(), JOB_RUNS.range()]);
+        let mut barrier = std::pin::pin!(async {
+            while self.catch_up().await.is_err() {
+                back_off().await;
+            }
+        });
         loop {
-            let is_done =
-                self.publish_holds().is_ok() && self.review_fences().await.unwrap_or(false);
+            let has_failed = self.review_fences().is_err();
+            let needs_barrier = lock(&self.copies.fences).needs_barrier();
             tokio::select! {
                 () = changes.changed() => {}
-                () = tokio::time::sleep(RETRY_DELAY / 4), if !is_done => {}
+                () = &mut barrier, if needs_barrier => lock(&self.copies.fences).caught_up(),
+                () = back_off(), if has_failed => {}
             }
         }
     }
 
-    /// Lifts and deletes the fences that have served. Returns whether all are lifted.
-    async fn review_fences(&self) -> Result<bool, smr_control::Error> {
-        let is_confirmed = || lock(&self.copies.fences).all.values().all(|it| it.is_confirmed);
-        let has_barrier = !is_confirmed();
-        if has_barrier {
-            self.control.strict_barrier().await?;
-        }
-        {
-            let mut fences = lock(&self.copies.fences);
-            for first in fences.all.keys().cloned().collect::<Vec<_>>() {
-                let running = self.running_copies(&first)?;
-                if running.iter().any(|(job, run)| *job == DataJob::Move && may_still_switch(run)) {
-                    continue;
-                }
-                let Ok(copies) = self.copies_of(&first) else { continue };
-                let is_needed = |(node, copy): &(u64, VolumeCopy)| {
-                    *node == self.control.node_id() || copy.state.is_updated()
-                };
-                let Some(fence) = fences.all.get_mut(&first) else { continue };
-                fence.is_confirmed |= has_barrier;
-                if fence.is_confirmed && running.is_empty() && !copies.iter().any(is_needed) {
-                    fences.all.remove(&first);
-                    let _ = fences.path(&first).map(fs::remove_file);
-                }
-            }
-        }
-        if has_barrier {
-            self.publish_holds()?;
-        }
-        Ok(is_confirmed())
+    /// Brings the local keyspace up to date, and also the controller, whose watch may lag behind that.
+    async fn catch_up(&self) -> Result<(), smr_control::Error> {
+        self.control.strict_barrier().await?;
+        let records = Records(self.control.clone());
+        let reloaded = self.controller.ask(move |replicas| {
+            let (revision, rows) = records::read_all(&records.0)?;
+            replicas.load(revision, &rows, &records);
+            Ok(())
+        });
+        reloaded.await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_directory_or_an_unfinished_file_counts_as_no_fence() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = root.path().join("fences");
+        assert_eq!(read_all(&directory), []);
+        let fence =
+            Fence { first: ReplicaKey::new("g", "db", 1), sources: ["data".to_owned()].into() };
+        write(&directory, &fence).unwrap();
+        fs::write(directory.join("g.db.2.new"), "{").unwrap();
+        assert_eq!(read_all(&directory), [Some(fence)]);
+        fs::write(directory.join("g.db.1"), "{").unwrap();
+        assert_eq!(read_all(&directory), [None]);
+        assert_eq!(read_all(&directory.join("g.db.1")), [None]);
     }
 }

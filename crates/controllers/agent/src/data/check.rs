@@ -10,14 +10,15 @@ use smr_model::{
     EngineSpec, Mount, MountKind, Snapshot,
     spec::{BackupMode, EngineOptions},
 };
-use smr_reconcile::{OneOff, ProbeCheck};
+use smr_operations::Failure;
+use smr_reconcile::{ContainerKind, OneOff, ProbeCheck};
 use tokio::time::{Instant, sleep};
 
-use super::{Operation, POLL_INTERVAL, Step, failed, words};
+use super::{Backups, Result, action_failed, engine_failed, hooks::START_TIMEOUT, words};
 use crate::{helpers::LABEL, one_offs::PROCESS_TOKEN};
 
-/// How long a container may take to become ready.
-pub(super) const START_TIMEOUT: Duration = Duration::from_mins(5);
+/// The time between two probes of the container.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a container without any check must keep running.
 const SURVIVAL_TIME: Duration = Duration::from_secs(10);
 /// How long a container that is ready may take to pass `command`.
@@ -25,36 +26,37 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The space that a check leaves free.
 const RESERVE: u64 = 256 << 20;
 
-impl Operation<'_> {
-    pub(super) async fn check(&self) -> Step<Snapshot> {
-        let (replica, mounts) = self.replica_data().await?;
-        let scratch = mounts.iter().map(|it| data_path(&it.target)).collect();
+impl Backups<'_> {
+    pub(crate) async fn check(&self) -> Result<Snapshot> {
+        let (replica, mounts) = self.replica_data(ContainerKind::Reader).await?;
+        let scratch = mounts.iter().map(|mount| data_path(&mount.target)).collect();
         let helper = self.start_helper(Vec::new(), Some(&replica), scratch).await?;
         let listing = self.open_repository(false).await?;
-        let snapshot =
-            listing.latest(&self.series).ok_or("the replica has no complete backup yet")?;
-        let (view, is_dump) = (snapshot.view(), snapshot.view().mode == BackupMode::Dump);
-        self.enter("verifying the repository");
+        let snapshot = listing.latest(&self.series).ok_or(Failure::NoBackupYet)?;
+        let view = snapshot.view();
+        let is_dump = view.mode == BackupMode::Dump;
+        self.work.enter("verifying the repository");
         self.restic(&words("check")).await?;
         self.check_space(view.bytes).await?;
         if !is_dump {
             self.copy_back(snapshot).await?;
         }
         let done = format!("snapshot {} was restored", view.id);
-        // It would do its work, and exit.
+        // The image of a scheduled job would do its work and exit, so it is not started.
         if replica.target.rendered.is_scheduled {
-            self.enter(&done);
+            self.work.enter(&done);
             return Ok(view);
         }
-        self.enter("starting the image on the restored data");
-        let spec = trial_spec(&replica, &helper, self.container_name("trial"), is_dump);
-        let trial =
-            self.jobs.runner.create_from(self.replica, &replica, &spec, &PROCESS_TOKEN).await;
-        let (id, mask) = (
-            trial.map_err(|it| replica.target.rendered.mask.own(&it.message))?.id,
-            &replica.target.rendered.mask,
-        );
-        self.jobs.engine.start(&id).await.map_err(|it| mask.own(&failed(&it)))?;
+        self.work.enter("starting the image on the restored data");
+        let spec = trial_spec(&replica, &helper, self.work.container_name("trial"), is_dump);
+        let trial = self
+            .work
+            .jobs
+            .runner
+            .create_from(self.work.replica, &replica, &spec, &PROCESS_TOKEN)
+            .await;
+        let id = trial.map_err(action_failed)?.id;
+        self.work.jobs.engine.start(&id).await.map_err(engine_failed)?;
         if let Err(why) = self.wait_until_ready(&replica, &id).await {
             self.copy_log(&id).await;
             return Err(why);
@@ -63,56 +65,49 @@ impl Operation<'_> {
             self.load(&id, snapshot).await?;
         }
         let deadline = Instant::now() + COMMAND_TIMEOUT;
-        while let Err(why) = self.run_hook("`check.command`", &id, &self.backup.check.command).await
+        while let Err(why) =
+            self.work.run_hook("`check.command`", &id, &self.settings.check.command).await
         {
             if Instant::now() > deadline {
-                return Err(mask.hide(&why).0);
+                return Err(why);
             }
-            sleep(POLL_INTERVAL * 20).await;
+            sleep(PROBE_INTERVAL * 4).await;
         }
-        self.enter(&format!("{done}, and the image runs on it"));
+        self.work.enter(&format!("{done}, and the image runs on it"));
         Ok(view)
     }
 
     /// Adds the last lines of a container to the log.
     async fn copy_log(&self, id: &str) {
         let request = LogRequest { tail: Some(50), ..LogRequest::default() };
-        let Ok(mut chunks) = self.jobs.engine.logs(id, request).await else { return };
+        let Ok(mut chunks) = self.work.jobs.engine.logs(id, request).await else { return };
         while let Some(Ok(chunk)) = chunks.next().await {
-            self.note(chunk.channel, String::from_utf8_lossy(&chunk.bytes).trim_end());
+            self.work.quote(chunk.channel, String::from_utf8_lossy(&chunk.bytes).trim_end());
         }
     }
 
     /// A check must not fill the disk under the running services.
-    async fn check_space(&self, bytes: u64) -> Step {
+    async fn check_space(&self, bytes: u64) -> Result {
         let line = self.in_helper(&words(&format!("df -Pk {CACHE}"))).await?;
         let free = line.split_whitespace().rev().nth(2).and_then(|it| it.parse::<u64>().ok());
-        let (free, needed) = (
-            free.ok_or("cannot read the free space")?.saturating_mul(1024),
-            bytes.saturating_add(bytes / 10 + RESERVE),
-        );
+        let free = free.ok_or(Failure::SpaceUnknown)?.saturating_mul(1024);
+        let needed = bytes.saturating_add(bytes / 10 + RESERVE);
         if free < needed {
-            return Err(format!(
-                "a test restore needs {} MB, but the node has {} MB free",
-                needed / 1_000_000,
-                free / 1_000_000
-            ));
+            return Err(Failure::NoSpace { needed, free });
         }
         Ok(())
     }
 
     /// Runs those readiness probes that need no network.
-    async fn wait_until_ready(&self, replica: &OneOff, id: &str) -> Step {
-        let (engine, since) = (&self.jobs.engine, Instant::now());
+    async fn wait_until_ready(&self, replica: &OneOff, id: &str) -> Result {
+        let engine = &self.work.jobs.engine;
+        let since = Instant::now();
         let probes = &replica.target.rendered.readiness;
         loop {
-            let container = engine.inspect(id).await.map_err(|it| failed(&it))?;
-            let container = container.ok_or("the container of the check was removed")?;
+            let container = engine.inspect(id).await.map_err(engine_failed)?;
+            let container = container.ok_or(Failure::HelperGone)?;
             if !container.is_running() {
-                let code = container.exit_code.unwrap_or_default();
-                return Err(format!(
-                    "on the restored data and without a network, the image exited with code {code}"
-                ));
+                return Err(Failure::TrialExited(container.exit_code.unwrap_or_default()));
             }
             let mut results = Vec::new();
             for probe in probes {
@@ -131,9 +126,9 @@ impl Operation<'_> {
                 return Ok(());
             }
             if since.elapsed() > START_TIMEOUT {
-                return Err("on the restored data, the image did not become ready".to_owned());
+                return Err(Failure::TrialNotReady);
             }
-            sleep(POLL_INTERVAL * 5).await;
+            sleep(PROBE_INTERVAL).await;
         }
     }
 }
@@ -142,9 +137,12 @@ impl Operation<'_> {
 fn trial_spec(replica: &OneOff, helper: &Container, name: String, is_empty: bool) -> EngineSpec {
     let scratch = |mount: &Mount| {
         let path = data_path(&mount.target);
-        let volume =
-            helper.mounts.iter().find(|it| it.target == path && it.kind == MountKind::Volume);
-        let (source, target) = (volume.map(|it| it.source.clone()), mount.target.clone());
+        let volume = helper
+            .mounts
+            .iter()
+            .find(|scratch| scratch.target == path && scratch.kind == MountKind::Volume);
+        let source = volume.map(|it| it.source.clone());
+        let target = mount.target.clone();
         // A read-only file may be its configuration. A socket would reach what is in use.
         let is_harmless =
             mount.kind == MountKind::Tmpfs || (mount.read_only && !mount.source.contains(".sock"));

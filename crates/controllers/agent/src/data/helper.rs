@@ -3,18 +3,19 @@
 use smr_backups::{CACHE, SETUP};
 use smr_engine::{Container, ContainerEngine, Ownership, Role};
 use smr_model::{EngineSpec, Mount, MountKind, ReplicaKey, spec::EngineOptions};
+use smr_operations::Failure;
 use smr_reconcile::{Action, OneOff};
 
-use super::{Operation, Step, failed, words};
+use super::{Backups, Result, action_failed, engine_failed, words};
 use crate::{helpers::LABEL, one_offs::PROCESS_TOKEN};
 
-/// Creates a container that [`super::remove_helpers`] removes, and before that resumes the `paused` ones.
+/// Creates a container that [`crate::helpers::remove_helpers`] removes, and before that resumes the `paused` ones.
 pub(crate) async fn create_helper(
     engine: &dyn ContainerEngine,
     replica: &ReplicaKey,
     spec: EngineSpec,
     paused: &str,
-) -> Step<String> {
+) -> Result<String> {
     let spec = EngineSpec { labels: [(LABEL.to_owned(), paused.to_owned())].into(), ..spec };
     let ownership = Ownership {
         cluster: engine.owner().cluster.clone(),
@@ -24,22 +25,28 @@ pub(crate) async fn create_helper(
         spec_hash: PROCESS_TOKEN.clone(),
         generation: 0,
     };
-    engine.create(&spec, &ownership).await.map_err(|it| failed(&it))
+    engine.create(&spec, &ownership).await.map_err(engine_failed)
 }
 
-impl Operation<'_> {
+impl Backups<'_> {
     /// Starts the helper with these mounts and scratch volumes, and returns it.
     pub(super) async fn start_helper(
         &self,
         mut mounts: Vec<Mount>,
         replica: Option<&OneOff>,
         mut scratch: Vec<String>,
-    ) -> Step<Container> {
-        let (engine, image) = (self.jobs.engine.as_ref(), self.target.spec.restic_image());
-        self.enter(&format!("starting {image}"));
-        let (image, role) = (image.to_owned(), smr_reconcile::Role::Main);
-        let pull = Action::Pull { role, if_missing: true, image, auth: None, from_registry: true };
-        self.jobs.runner.run_action(self.replica, pull).await.map_err(|it| it.message)?;
+    ) -> Result<Container> {
+        let engine = self.work.jobs.engine.as_ref();
+        let image = self.target.restic_image();
+        self.work.enter(&format!("starting {image}"));
+        let pull = Action::Pull {
+            role: smr_reconcile::Role::Main,
+            if_missing: true,
+            image: image.to_owned(),
+            auth: None,
+            from_registry: true,
+        };
+        self.work.jobs.runner.run_action(self.work.replica, pull).await.map_err(action_failed)?;
         mounts.extend(self.repository.directory.iter().map(|(source, target)| Mount {
             kind: MountKind::Bind,
             source: source.clone(),
@@ -58,12 +65,18 @@ impl Operation<'_> {
         let options = EngineOptions {
             // restic takes a lock of its own host for stale if the process is gone. The operations of
             // a replica take turns, and no other has this name.
-            hostname: format!("smr-{}-{}", self.jobs.control.node_id(), self.replica.index),
+            hostname: format!(
+                "smr-{}-{}",
+                self.work.jobs.control.node_id(),
+                self.work.replica.index
+            ),
             userns_mode: replica.map(|it| it.spec.options.userns_mode.clone()).unwrap_or_default(),
             security_opt: vec!["label=disable".to_owned()],
             ..EngineOptions::default()
         };
         let spec = EngineSpec {
+            name: self.work.container_name("helper"),
+            image: image.to_owned(),
             entrypoint: words("sleep 2147483647"),
             user: "0".to_owned(),
             mounts,
@@ -72,20 +85,13 @@ impl Operation<'_> {
             options,
             ..EngineSpec::default()
         };
-        crate::volumes::check_volumes_exist(engine, self.replica, &spec)
+        crate::volumes::check_volumes_exist(engine, self.work.replica, &spec)
             .await
-            .map_err(|it| it.message)?;
-        let (name, image) =
-            (self.container_name("helper"), self.target.spec.restic_image().to_owned());
-        let id =
-            create_helper(engine, self.replica, EngineSpec { name, image, ..spec }, "").await?;
-        engine.start(&id).await.map_err(|it| failed(&it))?;
+            .map_err(action_failed)?;
+        let id = create_helper(engine, self.work.replica, spec, "").await?;
+        engine.start(&id).await.map_err(engine_failed)?;
         self.in_helper(&["sh", "-c", SETUP].map(str::to_owned)).await?;
-        let helper = engine.inspect(&id).await.map_err(|it| failed(&it))?;
-        helper.ok_or_else(|| "its helper container was removed".to_owned())
-    }
-
-    pub(super) async fn remove_containers(&self) {
-        self.remove(&["trial", "helper"]).await;
+        let helper = engine.inspect(&id).await.map_err(engine_failed)?;
+        helper.ok_or(Failure::HelperGone)
     }
 }

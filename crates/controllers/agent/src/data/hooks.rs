@@ -1,58 +1,69 @@
 //! The commands of a user around the moment of a backup.
 
-use std::sync::PoisonError;
+use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use smr_engine::{Container, Role};
+use smr_model::spec::Backup;
+use smr_operations::Failure;
+use tokio::time::timeout;
 
-use super::{Operation, POLL_INTERVAL, Step, restic::Output};
+use super::{Result, Work, commands::Output, engine_failed, lock};
 
-impl Operation<'_> {
+/// How long a container may take to become ready.
+pub(super) const START_TIMEOUT: Duration = Duration::from_mins(5);
+
+impl Work<'_> {
     /// Runs `before`, if the replica runs.
-    pub(super) async fn run_before(&self) -> Step {
-        let Some(container) = self.running_container().await? else { return Ok(()) };
-        *self.owes_after.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(container.id.clone());
-        self.run_hook("`before`", &container.id, &self.backup.before).await
+    pub(super) async fn run_before(&self, backup: &Backup) -> Result {
+        let Some(id) = self.running_container().await? else { return Ok(()) };
+        *lock(&self.owed_hook) =
+            (!backup.after.is_empty()).then(|| (id.clone(), backup.after.clone()));
+        self.run_hook("`before`", &id, &backup.before).await
     }
 
     /// Undoes a pause, a stop and [`Self::run_before`], as far as they have happened.
-    pub(super) async fn release(&self) -> Step {
-        self.resume().await;
-        let owed = self.owes_after.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if owed.is_none() || self.backup.after.is_empty() {
-            return Ok(());
-        }
+    pub(crate) async fn release(&self) -> Result {
+        self.resume_writers().await;
+        let Some((prepared, after)) = lock(&self.owed_hook).take() else { return Ok(()) };
         // After a stop, the replica has a new container.
         let id = match self.running_container().await? {
-            Some(container) if Some(&container.id) == owed.as_ref() => container.id,
+            Some(id) if id == prepared => id,
             _ => self.ready_container().await?,
         };
-        self.run_hook("`after`", &id, &self.backup.after).await
+        self.run_hook("`after`", &id, &after).await
+    }
+
+    /// Returns the id of the replica's container, if it runs.
+    async fn running_container(&self) -> Result<Option<String>> {
+        let all = self.jobs.engine.list().await.map_err(engine_failed)?;
+        let is_main = |container: &Container| {
+            container
+                .ownership
+                .as_ref()
+                .is_some_and(|owner| owner.role == Role::Main && owner.replica == *self.replica)
+        };
+        Ok(all
+            .into_iter()
+            .filter(is_main)
+            .filter(Container::is_running)
+            .max_by_key(|it| it.created_at)
+            .map(|it| it.id))
     }
 
     /// Waits until the replica is ready, and returns the id of its container.
-    pub(super) async fn ready_container(&self) -> Step<String> {
-        let (control, deadline) =
-            (&self.jobs.control, Instant::now() + super::check::START_TIMEOUT);
-        while Instant::now() < deadline {
-            let status =
-                control.row(&smr_keyspace::STATUSES.key((self.replica, control.node_id())));
-            let ready = status.ok().flatten().filter(|it| it.ready).map(|it| it.container_id);
-            if let Some(it) =
-                self.running_container().await?.filter(|it| Some(&it.id) == ready.as_ref())
-            {
-                return Ok(it.id);
-            }
-            sleep(POLL_INTERVAL * 5).await;
-        }
-        Err("the replica is not ready; see `smrctl ps`".to_owned())
+    pub(super) async fn ready_container(&self) -> Result<String> {
+        let key = self.replica.clone();
+        let ready = self.jobs.controller.until(move |replicas| {
+            let status = &replicas.replica(&key)?.status;
+            status.ready.then(|| status.container_id.clone())
+        });
+        timeout(START_TIMEOUT, ready).await.map_err(|_| Failure::NotReady)
     }
 
-    pub(super) async fn run_hook(&self, name: &str, id: &str, command: &[String]) -> Step {
+    pub(super) async fn run_hook(&self, name: &str, id: &str, command: &[String]) -> Result {
         if !command.is_empty() {
-            self.finish(self.start_in(id, command, false).await?, Output::Log)
-                .await?
-                .success(name)?;
+            let session = self.start_in(id, command, false).await?;
+            self.finish(session, Output::Log).await?.success(name)?;
         }
         Ok(())
     }

@@ -1,153 +1,185 @@
-//! The step, the log and the holds of an operation.
+//! What every operation has: its step, its log, its mask, and its access to the data.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, OnceLock, PoisonError},
-    time::Duration,
-};
+use std::{sync::Mutex, time::Duration};
 
 use jiff::Timestamp;
-use smr_engine::{Channel, Chunk, Container};
-use smr_model::{EngineSpec, EngineState, Mask, Mount, ReplicaKey};
-use smr_reconcile::{DataHold, written_sources};
-use tokio::{
-    sync::{oneshot, watch},
-    time::{Instant, sleep},
+use smr_engine::{Channel, Chunk};
+use smr_model::{Mask, MaskedText, Mount, ReplicaKey};
+use smr_operations::{Clock, Failure, Machine, RunKey, Step, TimeLimit};
+use smr_reconcile::{Access, Cause, ContainerKind};
+use tokio::time::{Instant, timeout};
+
+use super::{Result, lock};
+use crate::{
+    convert::error_chain,
+    helpers::{is_helper, remove_helpers},
+    jobs::{Jobs, back_off},
+    message::Replicas,
+    past_logs::Tail,
 };
 
-use super::{POLL_INTERVAL, Step, create_helper, failed, is_helper, remove_helpers};
-use crate::{convert::error_chain, jobs::Jobs, message::Message, past_logs::Tail};
+/// How long an operation waits for a replica that is about to start, or to arrive from another node.
+const ACCESS_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the containers may take to stop, beyond their own grace period.
-const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// What every operation has. It keeps all that writes to a replica's data still, and lets it go on.
+/// One operation on a replica's data.
 pub(crate) struct Work<'a> {
     pub(crate) jobs: &'a Jobs,
+    pub(crate) key: &'a RunKey,
     pub(crate) replica: &'a ReplicaKey,
-    /// The start of the names of its containers.
-    name: String,
-    /// What it is doing.
-    pub(crate) step: watch::Sender<String>,
+    /// The id of the container in which `before` has run, and the `after` that must follow.
+    pub(super) owed_hook: Mutex<Option<(String, Vec<String>)>>,
+    /// What it is doing, and the bytes that this has read.
+    step: Mutex<(String, Option<u64>)>,
     log: Mutex<Tail>,
-    mask: OnceLock<Mask>,
+    mask: Mutex<Mask>,
 }
 
 impl<'a> Work<'a> {
-    pub(crate) fn new(jobs: &'a Jobs, replica: &'a ReplicaKey, name: String) -> Self {
+    pub(crate) fn new(jobs: &'a Jobs, key: &'a RunKey) -> Self {
         Self {
             jobs,
-            replica,
-            name,
-            step: watch::Sender::default(),
+            key,
+            replica: &key.replica,
+            owed_hook: Mutex::default(),
+            step: Mutex::default(),
             log: Mutex::default(),
-            mask: OnceLock::new(),
+            mask: Mutex::default(),
         }
     }
 
-    /// Keeps these values out of the log.
-    pub(crate) fn hide(&self, mask: Mask) {
-        let _ = self.mask.set(mask);
+    /// Executes the commands of a machine until it is complete.
+    pub(crate) async fn drive<M: Machine, F: Future<Output = Result>>(
+        &self,
+        mut machine: M,
+        execute: impl Fn(M::Command) -> F,
+    ) -> Result {
+        let began = Instant::now();
+        loop {
+            let now = Clock { time: Timestamp::now(), elapsed: began.elapsed() };
+            let Some(Step { command, progress, limit }) = machine.step(now)? else { return Ok(()) };
+            if let Some(progress) = progress {
+                self.enter(&progress);
+            }
+            let executed = Box::pin(execute(command));
+            match limit {
+                Some(TimeLimit { deadline, failure }) => {
+                    timeout(deadline.saturating_sub(now.elapsed), executed)
+                        .await
+                        .unwrap_or(Err(failure))?;
+                }
+                None => executed.await?,
+            }
+        }
     }
 
-    pub(crate) fn take_log(&self) -> Tail {
-        std::mem::take(&mut self.log.lock().unwrap_or_else(PoisonError::into_inner))
+    /// Does `work` once a helper may use these mounts, and drops it when it no longer may.
+    pub(crate) async fn with_access<T>(
+        &self,
+        mounts: &[Mount],
+        kind: ContainerKind,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let wanted = mounts.to_vec();
+        let allowed = self.when_possible(kind, move |replicas, key| {
+            match replicas.access(key, &wanted, kind).cause() {
+                Some(cause) => Err(Failure::Restricted(cause.reason())),
+                None => Ok(()),
+            }
+        });
+        allowed.await?;
+        tokio::select! {
+            done = work => done,
+            reason = self.jobs.controller.revoked(self.replica, mounts, kind) => Err(Failure::Restricted(reason)),
+        }
+    }
+
+    /// Waits a while for `attempt` to succeed, and otherwise returns its last error.
+    pub(super) async fn when_possible<T: Send + 'static>(
+        &self,
+        kind: ContainerKind,
+        attempt: impl Fn(&Replicas, &ReplicaKey) -> Result<T> + Clone + Send + 'static,
+    ) -> Result<T> {
+        let look = |is_patient: bool| {
+            let key = self.replica.clone();
+            let attempt = attempt.clone();
+            self.jobs.controller.until(move |replicas| {
+                // Only another restore ends that, and it waits for this operation.
+                let is_hopeless = matches!(
+                    replicas.access(&key, &[], kind),
+                    Access::MustStop(Cause::IncompleteRestore(..))
+                );
+                let result = attempt(replicas, &key);
+                (result.is_ok() || is_hopeless || !is_patient).then_some(result)
+            })
+        };
+        let patient = look(true);
+        let last = look(false);
+        let result = match timeout(ACCESS_TIMEOUT, patient).await {
+            Ok(result) => result,
+            Err(_) => last.await,
+        };
+        self.hide_replica().await;
+        result
+    }
+
+    /// Keeps these values out of its log and its error.
+    pub(super) fn hide(&self, mask: &Mask) {
+        lock(&self.mask).merge(mask);
+    }
+
+    /// Hides the values that the replica has now. A release may change them during the operation.
+    pub(super) async fn hide_replica(&self) {
+        let key = self.replica.clone();
+        if let Some(mask) =
+            self.jobs.controller.ask(move |replicas| replicas.mask(&key).cloned()).await
+        {
+            self.hide(&mask);
+        }
+    }
+
+    pub(crate) fn message(&self, failure: &Failure) -> MaskedText {
+        failure.message(&lock(&self.mask))
     }
 
     pub(crate) fn enter(&self, step: &str) {
-        self.note(Channel::Stdout, step);
-        self.step.send_replace(step.to_owned());
+        self.note(step);
+        *lock(&self.step) = (step.to_owned(), None);
     }
 
-    /// Adds the bytes so far to the step.
+    /// Sets the bytes that the current step has read.
     pub(crate) fn advance(&self, bytes: u64) {
-        self.step.send_modify(|step| {
-            step.truncate(step.find(" (").unwrap_or(step.len()));
-            step.push_str(&format!(" ({} MB)", bytes / 1_000_000));
-        });
+        lock(&self.step).1 = Some(bytes);
     }
 
-    pub(crate) fn note(&self, channel: Channel, line: &str) {
-        let line = self.mask.get().map_or_else(|| line.to_owned(), |it| it.hide(line).0);
-        let bytes = format!("{} {line}\n", Timestamp::now()).into();
-        self.log.lock().unwrap_or_else(PoisonError::into_inner).push(Chunk { channel, bytes });
+    pub(crate) fn step(&self) -> MaskedText {
+        let text = match &*lock(&self.step) {
+            (step, Some(bytes)) => format!("{step} ({} MB)", bytes / 1_000_000),
+            (step, None) => step.clone(),
+        };
+        lock(&self.mask).message(&text)
+    }
+
+    /// Logs a line of smr's own.
+    pub(crate) fn note(&self, line: &str) {
+        self.log(Channel::Stdout, &lock(&self.mask).own(line));
+    }
+
+    /// Logs a line of restic or of a user's command.
+    pub(super) fn quote(&self, channel: Channel, line: &str) {
+        self.log(channel, &lock(&self.mask).hide(line).0);
+    }
+
+    fn log(&self, channel: Channel, line: &str) {
+        lock(&self.log)
+            .push(Chunk { channel, bytes: format!("{} {line}\n", Timestamp::now()).into() });
+    }
+
+    pub(crate) fn take_log(&self) -> Tail {
+        std::mem::take(&mut lock(&self.log))
     }
 
     pub(crate) fn container_name(&self, role: &str) -> String {
-        format!("{}.{role}", self.name)
-    }
-
-    /// Returns whether the replicas have come to rest.
-    async fn set_hold(&self, hold: Option<(BTreeSet<String>, DataHold)>) -> bool {
-        let (reply, response) = oneshot::channel();
-        let _ =
-            self.jobs.messages.send(Message::HoldData { key: self.replica.clone(), hold, reply });
-        response.await.unwrap_or(false)
-    }
-
-    /// Returns the running containers that can write to one of these mounts.
-    pub(crate) async fn writers(&self, mounts: &[Mount]) -> Step<Vec<Container>> {
-        let (mut all, sources) =
-            (self.jobs.engine.list().await.map_err(|it| failed(&it))?, written_sources(mounts));
-        all.retain(|it| {
-            it.is_running() && !is_helper(it) && !written_sources(&it.mounts).is_disjoint(&sources)
-        });
-        Ok(all)
-    }
-
-    /// Lets no replica with these mounts start or be replaced, and with `stops` stops them.
-    pub(crate) async fn hold(&self, mounts: &[Mount], stops: bool, grace: Duration) -> Step {
-        let sources: BTreeSet<String> =
-            written_sources(mounts).into_iter().map(str::to_owned).collect();
-        let message = "its data is being copied or restored; see `smrctl operation ls`".to_owned();
-        let (hold, deadline) =
-            (Some((sources, DataHold { stops, message })), Instant::now() + grace + HOLD_TIMEOUT);
-        loop {
-            let is_at_rest = self.set_hold(hold.clone()).await;
-            let left = if stops { self.writers(mounts).await? } else { Vec::new() };
-            if is_at_rest && left.is_empty() {
-                return Ok(());
-            }
-            if Instant::now() > deadline {
-                let name = left.first().map_or("a container", |it| &it.name);
-                return Err(format!("{name} keeps using the data"));
-            }
-            sleep(POLL_INTERVAL / 2).await;
-        }
-    }
-
-    /// Pauses the writers, except those that a user has paused. A marker names them first, so that the
-    /// next process resumes them if this one dies.
-    pub(crate) async fn pause(&self, mounts: &[Mount], image: &str) -> Step {
-        let mut writers = self.writers(mounts).await?;
-        writers.retain(|it| it.state != EngineState::Paused);
-        let ids: Vec<&str> = writers.iter().map(|it| it.id.as_str()).collect();
-        let marker = EngineSpec {
-            name: self.container_name("paused"),
-            image: image.to_owned(),
-            network_mode: "none".to_owned(),
-            entrypoint: vec!["true".to_owned()],
-            ..EngineSpec::default()
-        };
-        create_helper(self.jobs.engine.as_ref(), self.replica, marker, &ids.join(" ")).await?;
-        for id in ids {
-            self.jobs.engine.set_paused(id, true).await.map_err(|it| failed(&it))?;
-        }
-        Ok(())
-    }
-
-    /// Fails unless all writers are still paused or stopped.
-    pub(crate) async fn check_still(&self, mounts: &[Mount]) -> Step {
-        match self.writers(mounts).await?.iter().find(|it| it.state != EngineState::Paused) {
-            Some(writer) => Err(format!("{} was resumed or started during the copy", writer.name)),
-            None => Ok(()),
-        }
-    }
-
-    /// Undoes [`Self::pause`] and [`Self::hold`], as far as they have happened.
-    pub(crate) async fn resume(&self) {
-        self.remove(&["paused"]).await;
-        self.set_hold(None).await;
+        format!("{}.{role}", self.key.container_name())
     }
 
     /// Removes the containers with these roles, however long the engine is away.
@@ -161,8 +193,8 @@ impl<'a> Work<'a> {
             remove_helpers(engine, found).await
         };
         while let Err(error) = attempt().await {
-            tracing::warn!(error = %error_chain(&error), "cannot remove the containers of {}, retrying", self.name);
-            tokio::time::sleep(POLL_INTERVAL * 20).await;
+            tracing::warn!(error = %error_chain(&error), "cannot remove the containers of {}, retrying", self.key.container_name());
+            back_off().await;
         }
     }
 }

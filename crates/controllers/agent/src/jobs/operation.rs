@@ -1,75 +1,78 @@
 //! A run that is an operation on its replica's data.
 
-use std::time::Duration;
+use std::{convert::Infallible, time::Duration};
 
-use smr_model::{DataJob, JobProgress, JobRun};
-use smr_store::Txn;
-use tokio::{sync::watch, time::sleep};
+use smr_model::{Snapshot, Task};
+use smr_operations::{Failure, RunResult};
+use tokio::time::sleep;
 
 use super::run::Run;
-use crate::data::{Operation, Work};
+use crate::data::{Backups, Result, Work};
 
-/// The shortest time between two reports of progress.
+/// The time between two reports of progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Run<'_> {
     /// Claims the run at once, so that whatever keeps it from working ends it with a reason.
-    pub(super) async fn operate(&self, job: DataJob) {
-        let Some((run, ..)) = self.claimable() else { return };
-        if !self.claim().await {
-            return;
-        }
-        let takes_turn = job != DataJob::Snapshots || run.task.is_none();
-        let shared = Work::new(self.jobs, &self.key.replica, self.key.container_name());
-        let is_of_backup = DataJob::OF_BACKUP.contains(&job);
-        let operation =
-            match is_of_backup.then(|| Operation::new(&shared, run.task.clone())).transpose() {
-                Ok(operation) => operation,
-                Err(why) => return self.finish((None, why)).await,
-            };
+    pub(super) async fn operate(&self, task: &Task) -> Option<RunResult> {
+        self.claim().await.then_some(())?;
+        let work = Work::new(self.jobs, &self.key);
         let mut turn = None;
-        let work = async {
-            if takes_turn {
+        let operation = async {
+            // A user waits for a listing, and it touches no data.
+            if !matches!(task, Task::List { .. }) {
                 turn = Some(self.jobs.turns.take(&self.key.replica).await);
             }
-            match &operation {
-                Some(operation) => Box::pin(operation.run(job, self.key.number)).await,
-                None => {
-                    Box::pin(shared.copy(&self.key, run.move_task())).await.map(|()| Vec::new())
-                }
-            }
+            Box::pin(perform(&work, task)).await
         };
-        let result = tokio::select! {
-            result = work => result,
-            reason = self.must_stop() => Err(reason),
-            never = self.report(shared.step.subscribe()) => match never {},
+        let outcome = tokio::select! {
+            outcome = operation => outcome,
+            failure = self.must_stop() => Err(failure),
+            never = self.report_progress(&work) => match never {},
         };
-        match &operation {
-            Some(operation) => operation.clean_up(turn.is_some()).await,
-            None if turn.is_some() => shared.end_copy().await,
-            None => {}
+        // Without the turn, what is stopped or paused belongs to another operation.
+        if turn.is_some()
+            && let Err(failure) = work.release().await
+        {
+            work.note(&work.message(&failure));
         }
+        work.remove(&["trial", "helper", "sender"]).await;
         drop(turn);
         if let Some(path) = self.log_path() {
-            let _ = shared.take_log().save(&path).await;
+            let _ = work.take_log().save(&path).await;
         }
-        let step = shared.step.borrow().clone();
-        let (snapshots, end) = result
-            .map_or_else(|why| (Vec::new(), (None, why)), |it| (it, (Some(0), String::new())));
-        self.finish_with(end, Some((step, snapshots))).await;
+        let result = RunResult { step: work.step(), ..RunResult::default() };
+        Some(match outcome {
+            Ok(snapshots) => RunResult { exit_code: Some(0), snapshots, ..result },
+            Err(failure) => RunResult { message: work.message(&failure), ..result },
+        })
     }
 
-    /// Stores each step. Without a quorum, the operation continues but reports no progress.
-    async fn report(&self, mut steps: watch::Receiver<String>) -> std::convert::Infallible {
+    /// Without a quorum, the operation continues but reports no progress.
+    async fn report_progress(&self, work: &Work<'_>) -> Infallible {
         loop {
             sleep(REPORT_INTERVAL).await;
-            let (step, row) = (steps.borrow_and_update().clone(), self.key.row());
-            let owed = self.row().filter(|(run, _)| run.is_owed_by(self.jobs.control.node_id()));
-            if let Some((run, revision)) = owed.filter(|(run, _)| run.progress.step != step) {
-                let run = JobRun { progress: JobProgress { step, ..run.progress }, ..run };
-                let txn = Txn::new().when(row.unchanged(revision)).then(row.put(&run));
-                let _ = self.jobs.control.store().txn(txn).await;
-            }
+            let _ = self.jobs.try_store(|plan| plan.report_step(&self.key, &work.step())).await;
         }
+    }
+}
+
+/// Returns the snapshots that the task has made, used or listed.
+async fn perform(work: &Work<'_>, task: &Task) -> Result<Vec<Snapshot>> {
+    let one = |snapshot| vec![snapshot];
+    let none = |()| Vec::new();
+    let backups = |from| Backups::new(work, from);
+    match task {
+        Task::Backup => backups("")?.back_up().await.map(one),
+        Task::Check => backups("")?.check().await.map(one),
+        Task::Restore { from, snapshot } => backups(from)?.restore(snapshot).await.map(one),
+        Task::RestoreInto { from, snapshot, into } => {
+            backups(from)?.fill_volume(snapshot, into).await.map(one)
+        }
+        Task::List { from } => backups(from)?.list(false).await,
+        Task::ProbeTarget => backups("")?.list(true).await.map(drop).map(none),
+        Task::Move { .. } | Task::Standby => work.copy(task).await.map(none),
+        Task::Estimate { volumes } => work.estimate(volumes).await.map(none),
+        Task::Command | Task::Invalid => Err(Failure::NoArguments),
     }
 }

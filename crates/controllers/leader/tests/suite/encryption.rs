@@ -1,10 +1,10 @@
 //! Encryption of variables that an older version stored in plain text.
 
-use serde_json::Value;
-use smr_control::Control;
-use smr_keyspace::{NODES, OBJECTS, ROLLOUTS};
-use smr_model::NodeStatus;
-use smr_store::Store;
+use serde_json::{Value, json};
+use smr_control::{Actor, Control};
+use smr_keyspace::{JOB_RUNS, NODES, OBJECTS, ROLLOUTS, RUNS_MASKED, SCHEDULES};
+use smr_model::{NodeStatus, ReplicaKey};
+use smr_store::{RangeQuery, Store};
 use tempfile::TempDir;
 
 use crate::support::{
@@ -55,4 +55,32 @@ async fn variables_are_encrypted_when_the_last_older_member_is_gone_and_nothing_
     assert_eq!(assignments(&control, "web"), placed);
     assert!(control.store().get(&ROLLOUTS.path(("g", "web"))).unwrap().is_none());
     assert_eq!(control.object(&key("web")).await.unwrap().unwrap().definition, open.definition);
+}
+
+#[tokio::test]
+async fn the_errors_of_older_runs_are_removed_once() {
+    let dir = TempDir::new().unwrap();
+    let control = control(Store::open(smr_store::Options::new(dir.path())).await.unwrap(), 1);
+    admit(&control, 1).await;
+    let jobs = "  jobs: [{name: a, cron: '@yearly', command: [x]}]\n";
+    apply(&control, &containers("web", "1", 1, jobs)).await;
+    let run =
+        json!({"number": 1, "index": 1, "state": "failed", "settled": true, "message": "hunter2"});
+    let row = JOB_RUNS.path((ReplicaKey::new("g", "web", 1), (1, "a")));
+    put(&control, row.clone(), &run).await;
+    put(&control, SCHEDULES.path((("g", "web"), "a")), &json!({"last": run, "problem": run})).await;
+    let event = control.event("job_failed", key("web"), "hunter2", &Actor::node("n"));
+    control.write(vec![control.event_op(&[event]).await.unwrap()]).await.unwrap();
+    let readable = || {
+        let rows = control.scan(RangeQuery::new(smr_keyspace::own_range())).unwrap().kvs;
+        rows.iter().filter(|row| String::from_utf8_lossy(&row.value).contains("hunter2")).count()
+    };
+    assert_eq!(readable(), 3);
+
+    let _leader = lead(&control, &FakeNet::default());
+    until(&control, "they are removed", || control.has_row(&RUNS_MASKED).unwrap()).await;
+    assert_eq!(readable(), 0);
+    put(&control, row, &run).await;
+    control.remove_unmasked_messages(true).await.unwrap();
+    assert!(readable() > 0, "a message of this version was removed");
 }

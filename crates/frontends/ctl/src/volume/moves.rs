@@ -163,14 +163,17 @@ pub async fn move_volumes(
         };
         failures = 0;
         let is_own = |it: &smr_wire::OperationView| {
-            it.run.move_task().is_some()
+            matches!(it.run.decode_task(&it.key.job), smr_model::Task::Move { .. })
                 && it.run.task.as_ref().is_some_and(|it| it.node == status.id)
         };
         for it in operations.into_iter().filter(|it| is_own(it) && !earlier.contains(&it.id)) {
             let progress = it.run.progress;
             let is_over = !progress.state.is_active() && progress.state != JobRunState::Completed;
-            let text =
-                if is_over { format!("failed: {}", progress.message) } else { progress.step };
+            let text = if is_over {
+                format!("failed: {}", progress.message)
+            } else {
+                progress.step.to_string()
+            };
             if !text.is_empty() && shown.insert(it.id.clone(), text.clone()).as_ref() != Some(&text)
             {
                 settings.printer.note(format_args!("{}: {text}", it.id));

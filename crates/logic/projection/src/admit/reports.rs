@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use serde::Deserialize;
 use smr_keyspace::RowKey;
 use smr_keyspace::{
-    ASSIGNMENTS, EVENTS, HISTORY, LOCATIONS, OBJECTS, STATUSES, SUBNETS, WORKER_EVENT_SLOTS,
-    decode, encode,
+    ASSIGNMENTS, EVENTS, HISTORY, JOB_RUNS, LOCATIONS, OBJECTS, STATUSES, SUBNETS,
+    WORKER_EVENT_SLOTS, decode, encode,
 };
 use smr_mesh::{Lease, NetworkConfig, SubnetKey};
 use smr_model::{Event, Exposure, Kind, ReplicaKey, ReplicaStatus, spec::ContainersSpec};
@@ -96,15 +96,16 @@ impl Worker<'_> {
         let assignment =
             self.raw(&ASSIGNMENTS.key(replica))?.and_then(|kv| ASSIGNMENTS.decode(&kv).ok());
         let assigned = assignment.and_then(|it| it.node);
+        let (_, (_, job)) = JOB_RUNS.parse(key.as_str()).ok_or_else(|| refused_key(key))?;
         let stored = self.guarded(key, txn)?.filter(|it| {
-            (it.is_open() && it.node(assigned) == Some(self.id)) || it.is_owed_by(self.id)
+            (it.is_open() && it.node(&job, assigned) == Some(self.id)) || it.is_owed_by(self.id)
         });
         let stored = stored
             .filter(|_| run.progress.state != JobRunState::Waiting)
             .ok_or_else(|| refused_key(key))?;
         let (node_id, node) = (Some(self.id), self.name.to_owned());
-        let message = run.progress.message.chars().take(1000).collect();
-        let step = run.progress.step.chars().take(200).collect();
+        let message = run.progress.message.truncated(1000);
+        let step = run.progress.step.truncated(200);
         Ok(key.put(&JobRun {
             progress: JobProgress { node_id, node, message, step, ..run.progress },
             ..stored

@@ -268,6 +268,9 @@ impl Planner<'_> {
     }
 
     fn resume(&mut self, target: &Arc<RenderedTarget>, main: ObservedContainer) {
+        if self.waits_for_access() {
+            return;
+        }
         if self.replica.status.state.is_inactive() {
             self.enter(ReplicaState::Start, None);
         }

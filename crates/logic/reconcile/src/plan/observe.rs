@@ -8,8 +8,8 @@ use super::{
     replica::{DesiredReplica, PlannerState, Replica},
 };
 use crate::{
-    dependencies::DependencyState, observed_container::ObservedContainer, role::Role,
-    volumes::VolumeLocations,
+    access::DataFacts, dependencies::DependencyState, observed_container::ObservedContainer,
+    role::Role, volumes::VolumeLocations,
 };
 
 /// One of the containers that a replica can have.
@@ -47,6 +47,8 @@ impl Replica {
             init: None,
             previous: None,
             locations: VolumeLocations::default(),
+            data: DataFacts::default(),
+            has_stopping_one_offs: false,
             status,
             memory: PlannerState::default(),
             busy: None,

@@ -16,7 +16,11 @@ use super::{
     replica::{DesiredReplica, RenderedTarget, Replica, to_signed},
     steps::Planner,
 };
-use crate::{backoff::crash_delay, observed_container::ObservedContainer};
+use crate::{
+    access::{Access, ContainerKind},
+    backoff::crash_delay,
+    observed_container::ObservedContainer,
+};
 
 /// Name suffix of a previous container.
 pub const PREVIOUS_SUFFIX: &str = ".previous";
@@ -174,6 +178,9 @@ impl Planner<'_> {
         previous: &ObservedContainer,
         target: &Arc<RenderedTarget>,
     ) -> bool {
+        if self.replica.access(ContainerKind::Outdated) != Access::Allowed {
+            return false;
+        }
         let name = self.replica.status.key.generated_name();
         let (count, at) = &mut self.replica.memory.previous_restarts;
         if let Some(at) = at.filter(|at| *at > self.now) {

@@ -10,8 +10,8 @@ use super::{
     kept::KeptReplica,
 };
 use crate::{
-    dependencies::DependencyState, observed_container::ObservedContainer, render::Rendered,
-    role::Role, volumes::VolumeLocations,
+    access::DataFacts, dependencies::DependencyState, observed_container::ObservedContainer,
+    render::Rendered, role::Role, volumes::VolumeLocations,
 };
 
 /// The desired state of a replica.
@@ -155,6 +155,10 @@ pub struct Replica {
     pub previous: Option<ObservedContainer>,
     /// The locations of its volumes.
     pub locations: VolumeLocations,
+    /// What restricts the use of its volumes.
+    pub data: DataFacts,
+    /// Whether one of its one-off containers must stop and still runs.
+    pub has_stopping_one_offs: bool,
     /// Its current status.
     pub status: ReplicaStatus,
     /// Planner state that is not persisted.

@@ -18,8 +18,8 @@ impl Planner<'_> {
         if self.waits_for_retry() || !self.has_prerequisites(desired) || !self.has_images(target) {
             return;
         }
-        if let Some(transfer) = &desired.transfer {
-            return self.wait_in(ReplicaState::Transfering, transfer);
+        if self.waits_for_access() {
+            return;
         }
         let status = &mut self.replica.status;
         (status.exit_code, status.image_state) = (None, ImageState::Pulled);

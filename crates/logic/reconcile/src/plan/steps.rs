@@ -204,11 +204,7 @@ impl<'a> Planner<'a> {
         if !self.has_prerequisites(desired) {
             return;
         }
-        if let Some(transfer) = &desired.transfer {
-            // The other node stops its container when it sees this state.
-            if self.has_images(target) {
-                self.wait_in(ReplicaState::Transfering, transfer);
-            }
+        if (self.awaits_only_handover() && !self.has_images(target)) || self.waits_for_access() {
             return;
         }
         if let Some(init) = &target.rendered.init

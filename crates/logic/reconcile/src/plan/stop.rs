@@ -4,6 +4,7 @@
 use smr_model::{Reason, ReplicaState};
 
 use super::{Action, replica::DesiredReplica, steps::Planner};
+use crate::access::{DATA_BUSY, QUORUM_LOST};
 
 /// Reason code: the container is being stopped at a user's request.
 const STOPPING: &str = "Stopping";
@@ -55,7 +56,7 @@ impl Planner<'_> {
         let is_stopping = status
             .reason
             .as_ref()
-            .is_some_and(|it| [STOPPING, super::DATA_BUSY].contains(&it.code.as_str()));
+            .is_some_and(|it| [STOPPING, DATA_BUSY, QUORUM_LOST].contains(&it.code.as_str()));
         if status.state != ReplicaState::Stopped && !is_stopping {
             return false;
         }

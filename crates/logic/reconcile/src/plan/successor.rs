@@ -77,11 +77,11 @@ impl Planner<'_> {
     /// Returns whether the data, networks, volumes and dependencies of a new container are there.
     /// Otherwise enters the state that says what is missing.
     pub(super) fn has_prerequisites(&mut self, desired: &DesiredReplica) -> bool {
-        let locations = &self.replica.locations;
-        let obstacles = [&locations.elsewhere, &desired.missing, &locations.other_writer];
-        let obstacle = obstacles.into_iter().flatten().next().cloned();
-        if let Some(obstacle) = obstacle {
-            self.enter_pending(&obstacle);
+        if !self.awaits_only_handover() && self.waits_for_access() {
+            return false;
+        }
+        if let Some(missing) = &desired.missing {
+            self.enter_pending(missing);
             return false;
         }
         match &desired.dependencies {

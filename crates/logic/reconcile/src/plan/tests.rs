@@ -92,16 +92,8 @@ impl Story {
         let key = ReplicaKey::new("shop", "web", 1);
         let replica = Replica {
             wanted: Some(wanted(rendered)),
-            is_stopped: false,
-            main: None,
-            init: None,
-            previous: None,
             locations: VolumeLocations { node: 1, ..VolumeLocations::default() },
-            status: ReplicaStatus::new(key.clone(), "node", 1, now),
-            memory: PlannerState::default(),
-            busy: None,
-            engine_down: None,
-            last_stop_timeout: None,
+            ..Replica::new(ReplicaStatus::new(key.clone(), "node", 1, now))
         };
         Self { replica, now, made: 0, passed: Vec::new() }
     }

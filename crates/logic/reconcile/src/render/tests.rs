@@ -539,7 +539,7 @@ fn an_unspread_service_and_a_starved_health_check_get_one_note() {
 #[test]
 fn the_commands_of_jobs_and_backups_are_masked() {
     let spec = "jobs: [{name: a, cron: '@daily', command: [/bin/tool, -pone-1]}]\n\
-                backup: {to: a/b, before: [tool, two-2], check: {command: [tool, three-3]}}";
+                backup: {to: a/b, before: [a, two-2], check: {command: [a, three-3]}}";
     let mask = world(&containers(spec)).render().mask;
     assert_eq!(
         mask.hide("/bin/tool: one-1, two-2, three-3").0,

@@ -1,11 +1,13 @@
 //! Work on a replica's data. Each operation is a run of a job with a reserved name, and so gets a
 //! claim, a history, a log, cancellation and alerts from there.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupMode, spec::is_default};
+use super::{BackupMode, CopiedVolume, spec::is_default};
 
 /// The jobs that work on the data of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +48,63 @@ impl DataJob {
     }
 }
 
+/// What a run does. It is stored as the name of its job and a [`DataTask`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the fields are those of `DataTask` and `MoveTask`")]
+pub enum Task {
+    /// Runs a command of the user.
+    Command,
+    /// Makes a snapshot.
+    Backup,
+    /// Tries a restore of the latest snapshot.
+    Check,
+    /// Replaces the replica's data by a snapshot.
+    Restore { from: String, snapshot: String },
+    /// Fills a new volume with a snapshot.
+    RestoreInto { from: String, snapshot: String, into: String },
+    /// Lists the snapshots.
+    List { from: String },
+    /// Tries a new or changed backup target.
+    ProbeTarget,
+    /// Brings the data to another node.
+    Move { to: u64, max_stop: Duration, drain: u64 },
+    /// Estimates how long a move would stop the replica.
+    Estimate { volumes: Vec<CopiedVolume> },
+    /// Updates the standby.
+    Standby,
+    /// A restore or move without its arguments.
+    Invalid,
+}
+
+impl Task {
+    pub(super) fn decode(job: &str, stored: Option<&DataTask>) -> Self {
+        let Some(job) = DataJob::named(job) else { return Self::Command };
+        let DataTask { from, snapshot, into, transfer, .. } = stored.cloned().unwrap_or_default();
+        match job {
+            DataJob::Backup => Self::Backup,
+            DataJob::Check => Self::Check,
+            DataJob::Standby => Self::Standby,
+            DataJob::Snapshots if stored.is_none() => Self::ProbeTarget,
+            DataJob::Snapshots => Self::List { from },
+            DataJob::Restore if snapshot.is_empty() => Self::Invalid,
+            DataJob::Restore if into.is_empty() => Self::Restore { from, snapshot },
+            DataJob::Restore => Self::RestoreInto { from, snapshot, into },
+            DataJob::Move => match transfer {
+                Some(task) if task.estimates.is_empty() => {
+                    Self::Move { to: task.to, max_stop: task.max_stop.0, drain: task.drain }
+                }
+                Some(task) => Self::Estimate { volumes: task.estimates },
+                None => Self::Invalid,
+            },
+        }
+    }
+
+    /// Returns whether it sends data to another node.
+    pub fn is_copy(&self) -> bool {
+        matches!(self, Self::Move { .. } | Self::Standby)
+    }
+}
+
 /// What a user has asked of a restore, a listing or a move.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -64,6 +123,17 @@ pub struct DataTask {
     /// Set for a move.
     #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
     pub transfer: Option<super::MoveTask>,
+}
+
+impl DataTask {
+    /// Returns the job under which a new request is stored.
+    pub fn job(&self) -> DataJob {
+        match &self.transfer {
+            Some(_) => DataJob::Move,
+            None if self.snapshot.is_empty() => DataJob::Snapshots,
+            None => DataJob::Restore,
+        }
+    }
 }
 
 /// A snapshot that can be restored.

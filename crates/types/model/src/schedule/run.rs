@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use smr_values::quantity::GoDuration;
 
-use super::{DataTask, Snapshot};
+use super::{DataTask, Snapshot, Task};
+use crate::MaskedText;
 
 /// The name of an object's own `schedule` among its jobs. No job can have it.
 pub const OWN_JOB: &str = "-";
@@ -78,6 +79,15 @@ pub struct JobState {
     pub max_age: Option<GoDuration>,
 }
 
+impl JobState {
+    /// Asks the leader for a run, and returns its number.
+    pub fn request_run(&mut self) -> u64 {
+        self.last_number += 1;
+        self.requested.push(self.last_number);
+        self.last_number
+    }
+}
+
 /// One run of a job in one replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -138,11 +148,13 @@ pub struct JobProgress {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i64>,
     /// Why it did not succeed.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub message: String,
+    #[serde(skip_serializing_if = "MaskedText::is_empty")]
+    #[schemars(with = "String")]
+    pub message: MaskedText,
     /// What an operation is doing, or has done.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub step: String,
+    #[serde(skip_serializing_if = "MaskedText::is_empty")]
+    #[schemars(with = "String")]
+    pub step: MaskedText,
     /// The snapshots that an operation has made, used or listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<Snapshot>,
@@ -201,21 +213,19 @@ impl JobRun {
         run
     }
 
-    /// Returns the node that may claim it, if its replica is assigned to `assigned`.
-    pub fn node(&self, assigned: Option<u64>) -> Option<u64> {
-        match &self.task {
-            None => assigned,
-            // A restore waits for its replica.
-            Some(task) if !task.snapshot.is_empty() && task.into.is_empty() => {
-                assigned.filter(|it| *it == task.node)
-            }
-            Some(task) => Some(task.node),
-        }
+    /// Returns what it does as a run of the job with this name.
+    pub fn decode_task(&self, job: &str) -> Task {
+        Task::decode(job, self.task.as_ref())
     }
 
-    /// Returns what was asked of it, if it is a move.
-    pub fn move_task(&self) -> Option<&super::MoveTask> {
-        self.task.as_ref()?.transfer.as_ref()
+    /// Returns the node that may claim it, if its replica is assigned to `assigned`.
+    pub fn node(&self, job: &str, assigned: Option<u64>) -> Option<u64> {
+        let Some(chosen) = self.task.as_ref().map(|it| it.node) else { return assigned };
+        match self.decode_task(job) {
+            // A restore waits for its replica.
+            Task::Restore { .. } => assigned.filter(|node| *node == chosen),
+            _ => Some(chosen),
+        }
     }
 
     /// Returns whether a node may claim it now.

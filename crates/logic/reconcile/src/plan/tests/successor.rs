@@ -116,9 +116,10 @@ fn a_created_container_does_not_start_beside_another_writer() {
     let create = story.plan().action.unwrap();
     let created = story.good_outcome(&create);
     story.record_outcome(&create, created);
-    story.replica.locations.other_writer = Some(Reason::new(VOLUME_RELEASING, "waiting"));
+    story.replica.data.of_replica =
+        vec![crate::Cause::OtherWriter(Reason::new(VOLUME_RELEASING, "waiting"))];
     assert_eq!(kinds(&mut story), []);
     story.check(ReplicaState::Pending);
-    story.replica.locations.other_writer = None;
+    story.replica.data.of_replica.clear();
     assert_eq!(kinds(&mut story), [START]);
 }

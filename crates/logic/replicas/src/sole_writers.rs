@@ -1,12 +1,12 @@
-//! Stops the only writer of shared storage, or of data with a standby, while the cluster may start it on another node. The
-//! timing is in [`smr_reconcile::failover_delay`].
+//! The replicas that the cluster may start elsewhere with their data: the only writer of shared storage,
+//! and one whose standby takes over by itself. The timing is in [`smr_reconcile::failover_delay`].
 
 use std::time::Duration;
 
-use smr_model::{LocatedVolume, Reason, ReplicaKey, ReplicaState};
-use smr_reconcile::{Outcome, claim_note, fenced_volumes};
+use smr_model::{LocatedVolume, ReplicaKey, ReplicaState};
+use smr_reconcile::{Outcome, claim_note, failover_volumes};
 
-use crate::{Controller, Records, node_state::NodeState, replica_entry::ReplicaEntry};
+use crate::{Controller, Records, node_state::NodeState};
 
 /// What a node knows about its standing in the cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -34,45 +34,22 @@ pub struct SoleWriter {
 }
 
 impl<R: Records> NodeState<R> {
-    fn fenced_volumes(&self, key: &ReplicaKey) -> Vec<&LocatedVolume> {
+    pub(crate) fn failover_volumes(&self, key: &ReplicaKey) -> Vec<&LocatedVolume> {
         let (Some(known), Some(object)) =
             (self.cluster.locations.get(key), self.object(&key.object()))
         else {
             return Vec::new();
         };
-        fenced_volumes(known, object.definition)
+        failover_volumes(known, object.definition)
     }
 
-    /// Overrides the desired state of a sole writer that may run elsewhere by now.
-    pub(crate) fn fence(&mut self, key: &ReplicaKey) {
-        let is_writer = !self.fenced_volumes(key).is_empty();
-        let entry = self.entries.get_mut(key).filter(|it| is_writer && it.replica.wanted.is_some());
-        let Some(ReplicaEntry { replica, is_fenced, .. }) = entry else {
+    /// Records whether a replica depends on the quorum.
+    pub(crate) fn note_sole_writer(&mut self, key: &ReplicaKey) {
+        let is_wanted = self.entries.get(key).is_some_and(|entry| entry.replica.wanted.is_some());
+        if is_wanted && !self.failover_volumes(key).is_empty() {
+            self.sole_writers.insert(key.clone());
+        } else {
             self.sole_writers.remove(key);
-            return;
-        };
-        self.sole_writers.insert(key.clone());
-        match self.quorum {
-            Quorum::Lost => {
-                let is_due = replica.status.run.as_ref().is_some_and(|run| run.is_restart_due);
-                *is_fenced |= replica.is_running() || is_due;
-                replica.is_stopped = true;
-            }
-            Quorum::Confirmed if *is_fenced && replica.is_running() => {
-                *is_fenced = replica.status.state == ReplicaState::Kill;
-            }
-            Quorum::Confirmed if *is_fenced => {
-                *is_fenced = false;
-                // A kept container starts only on request, so its last start is pending again.
-                if let Some(run) = &mut replica.status.run {
-                    run.starts = None;
-                }
-            }
-            Quorum::Unconfirmed if !replica.is_running() && !replica.is_stopped => {
-                let message = "it may have failed over, so it waits until the cluster confirms that it runs nowhere else";
-                replica.wanted = Some(replica.unchanged(Reason::new("NoQuorum", message)));
-            }
-            Quorum::Unconfirmed | Quorum::Confirmed => {}
         }
     }
 
@@ -102,8 +79,14 @@ impl<R: Records> Controller<R> {
     }
 
     /// Returns whether a replica must stop at once, because the cluster will start it elsewhere.
-    pub fn is_fenced(&self, key: &ReplicaKey) -> bool {
+    pub fn is_failing_over(&self, key: &ReplicaKey) -> bool {
         self.state.quorum == Quorum::Lost && self.state.sole_writers.contains(key)
+    }
+
+    /// Returns the sole writers that this node could not stop, because its engine does not answer. Their
+    /// containers may outlive the engine, so they must not fail over.
+    pub fn unstoppable_writers(&self) -> Vec<SoleWriter> {
+        if self.was_down { self.running_sole_writers() } else { Vec::new() }
     }
 
     /// Returns the sole writers that run.
@@ -111,13 +94,20 @@ impl<R: Records> Controller<R> {
         let writer = |key: &ReplicaKey| {
             let replica = &self.state.entries.get(key)?.replica;
             let all = replica.main.iter().chain(&replica.init).chain(&replica.previous);
-            let containers: Vec<String> =
-                all.filter(|it| it.is_running()).map(|it| it.id.clone()).collect();
+            let own = all.filter(|it| it.is_running()).map(|it| &it.id);
+            let one_offs =
+                self.state.one_offs.iter().filter(|(_, container)| container.replica == *key);
+            let mut containers: Vec<String> =
+                own.chain(one_offs.map(|(id, _)| id)).cloned().collect();
+            // Until the engine has answered once, only the stored status knows what runs.
+            if replica.main.is_none() && replica.status.state == ReplicaState::Running {
+                containers.push(replica.status.container_id.clone());
+            }
             (!containers.is_empty()).then(|| SoleWriter {
                 key: key.clone(),
                 containers,
                 stop_timeout: replica.last_stop_timeout.unwrap_or(smr_reconcile::QUORUM_TIMEOUT),
-                shares: self.state.fenced_volumes(key).into_iter().cloned().collect(),
+                shares: self.state.failover_volumes(key).into_iter().cloned().collect(),
             })
         };
         self.state.sole_writers.iter().filter_map(writer).collect()

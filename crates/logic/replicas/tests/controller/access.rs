@@ -1,6 +1,7 @@
 //! The only writer of shared storage runs only while a quorum counts on its node.
 
-use smr_replicas::Quorum;
+use smr_reconcile::{Access, Cause, ContainerKind};
+use smr_replicas::{OneOffContainer, Quorum};
 
 use super::*;
 
@@ -50,11 +51,55 @@ fn a_kept_container_is_stopped_without_a_quorum_and_resumed_with_one() {
 
     node.controller.set_quorum(Quorum::Lost);
     let stop = next_action(&mut node).unwrap();
-    assert!(matches!(stop, Action::Stop { .. }) && node.controller.is_fenced(&web()));
+    assert!(matches!(stop, Action::Stop { .. }) && node.controller.is_failing_over(&web()));
     let exited = ObservedContainer { state: EngineState::Exited, exit_code: Some(143), ..running };
     node.ended(stop.kind(), Outcome::Stopped(Some(exited)));
     assert!(next_action(&mut node).is_none());
 
     node.controller.set_quorum(Quorum::Confirmed);
     assert!(matches!(next_action(&mut node), Some(Action::Resume { .. })));
+}
+
+/// Returns a node on which the replica and a job of it run.
+fn node_with_job() -> Node {
+    let mut node = node("", Quorum::Confirmed);
+    let Some(Action::Create { hash, .. }) = next_action(&mut node) else { panic!("no creation") };
+    node.ended(CREATE, Outcome::Created(container(&hash, EngineState::Running)));
+    let job = OneOffContainer { replica: web(), mounts: Vec::new(), is_starting: false };
+    node.controller.track_one_off("job", job);
+    assert!(next_action(&mut node).is_none());
+    assert_eq!(job_access(&node), Access::Allowed);
+    node
+}
+
+fn job_access(node: &Node) -> Access {
+    node.controller.access(&web(), &[], ContainerKind::OneOff)
+}
+
+#[test]
+fn a_job_stops_with_its_replica_when_the_quorum_is_lost() {
+    let mut node = node_with_job();
+    node.controller.set_quorum(Quorum::Lost);
+    assert!(matches!(next_action(&mut node), Some(Action::Stop { .. })));
+    assert_eq!(job_access(&node), Access::MustStop(Cause::QuorumLost));
+}
+
+#[test]
+fn a_replica_that_leaves_outlasts_its_job() {
+    let mut node = node_with_job();
+    let kv = kv(OBJECTS.path(web().object()), &"");
+    node.controller.apply_events(12, &[Event { kind: EventKind::Delete, kv, prev: None }], &Plain);
+    assert!(next_action(&mut node).is_none());
+    assert_eq!(job_access(&node), Access::MustStop(Cause::ReplicaLeft));
+    node.controller.one_off_ended("job");
+    assert!(matches!(next_action(&mut node), Some(Action::Remove { .. })));
+}
+
+#[test]
+fn the_writers_under_a_crashed_engine_count_as_running() {
+    let mut node = node_with_job();
+    assert_eq!(node.controller.unstoppable_writers(), []);
+    node.controller.engine_down("it has crashed");
+    assert!(next_action(&mut node).is_none());
+    assert_eq!(node.controller.unstoppable_writers()[0].containers.len(), 2);
 }

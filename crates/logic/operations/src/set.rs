@@ -2,55 +2,34 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
 use smr_model::{
-    CopiedVolume, Definition, LocatedVolume, MASK, ReplicaKey, ReplicaVolumes, Spec, VolumeOrigin,
-    VolumeScope, spec::ContainersSpec,
+    CopiedVolume, DataSet, Definition, LocatedVolume, MASK, ReplicaKey, ReplicaVolumes, SetMember,
+    Spec, VolumeOrigin, VolumeScope,
+    spec::{ContainersSpec, Standby},
 };
 use smr_reconcile::pinning_volumes;
 
 /// One transaction switches them all.
 const MAX_MEMBERS: usize = 64;
 
-/// Volumes and their replicas.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct DataSet {
-    /// The replicas; first those with a `standby`.
-    pub members: Vec<Member>,
-    /// What they write to, sorted.
-    pub volumes: Vec<CopiedVolume>,
-    /// The host paths that they only read. The target must have its own.
-    pub read_paths: Vec<String>,
-    /// The `usernsMode` of the first replica, which decides what the owners of files mean.
-    pub userns_mode: String,
-}
-
-/// A replica of a set.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
-    /// The replica.
-    pub key: ReplicaKey,
-    /// The uid of its object.
-    pub uid: String,
-    /// The generation of its object.
-    pub generation: u64,
-}
-
 /// An assigned replica, with its current definition.
 #[derive(Debug, Clone)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     /// The replica.
-    pub member: Member,
+    pub(crate) member: SetMember,
     /// Its definition.
-    pub definition: Definition,
+    pub(crate) definition: Definition,
 }
 
 impl Candidate {
     /// Returns the `spec` of its main container.
-    pub fn spec(&self) -> Option<&ContainersSpec> {
+    pub(crate) fn spec(&self) -> Option<&ContainersSpec> {
         let Spec::Containers(spec, _) = &self.definition.spec else { return None };
         Some(spec)
+    }
+
+    pub(crate) fn standby(&self) -> Option<&Standby> {
+        self.spec()?.standby.as_deref()
     }
 
     fn has_host_path(&self, path: &str) -> bool {
@@ -61,34 +40,13 @@ impl Candidate {
 }
 
 /// Why something cannot be done, and what to do instead.
-pub type Refusal = (String, &'static str);
-
-impl DataSet {
-    /// Returns the names and paths of its volumes.
-    pub fn sources(&self) -> impl Iterator<Item = &str> {
-        self.volumes.iter().map(|it| it.source.as_str())
-    }
-
-    /// Returns whether a replica belongs to it.
-    pub fn has(&self, replica: &ReplicaKey) -> bool {
-        self.members.iter().any(|it| it.key == *replica)
-    }
-
-    /// Returns whether one of its volumes is this one, or a directory above or below it.
-    pub fn overlaps(&self, source: &str) -> bool {
-        self.sources().any(|own| own == source || is_inside(own, source) || is_inside(source, own))
-    }
-}
-
-fn is_inside(path: &str, directory: &str) -> bool {
-    path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
-}
+pub(crate) type Refusal = (String, &'static str);
 
 /// Returns the node that has a replica's data, and its set; `None` if nothing pins the replica.
 ///
 /// `candidate` returns `None` for a replica that is not assigned. A restricted worker writes its own
 /// records, so `is_restricted` tells whose host paths must be those of the definitions.
-pub fn data_set(
+pub(crate) fn data_set(
     replica: &ReplicaKey,
     records: &BTreeMap<ReplicaKey, ReplicaVolumes>,
     candidate: &dyn Fn(&ReplicaKey) -> Option<Candidate>,
@@ -104,7 +62,8 @@ pub fn data_set(
     else {
         return Ok(None);
     };
-    let (mut members, mut seen) = (vec![first], BTreeSet::from([replica]));
+    let mut members = vec![first];
+    let mut seen = BTreeSet::from([replica]);
     let mut next = 0;
     while let Some((_, own)) = members.get(next).filter(|_| members.len() <= MAX_MEMBERS) {
         let own = own.clone();
@@ -132,9 +91,7 @@ pub fn data_set(
             "scale them down first",
         ));
     }
-    members.sort_by_key(|(it, _)| {
-        (it.spec().is_none_or(|it| it.standby.is_none()), it.member.key.clone())
-    });
+    members.sort_by_key(|(it, _)| (it.standby().is_none(), it.member.key.clone()));
     let mut written = BTreeMap::<CopiedVolume, bool>::new();
     for (member, pins) in &members {
         for (volume, writes) in pins {
@@ -155,14 +112,13 @@ pub fn data_set(
         volumes: volumes.into_iter().map(|it| it.0).collect(),
         read_paths: read.into_iter().map(|it| it.0.source).collect(),
     };
-    let is_nested = |path: &str| set.sources().any(|other| is_inside(path, other));
-    if let Some(inner) = set.sources().find(|it| is_nested(it)) {
+    if let Some(inner) = set.sources().find(|path| set.encloses(path)) {
         return Err((
             format!("`{inner}` is inside another of its host directories"),
             "mount only the outer one, or move it by hand",
         ));
     }
-    set.read_paths = set.read_paths.iter().filter(|it| !is_nested(it)).cloned().collect();
+    set.read_paths = set.read_paths.iter().filter(|path| !set.encloses(path)).cloned().collect();
     Ok(Some((node, set)))
 }
 

@@ -1,43 +1,12 @@
-//! The passes of a move, the time of a failover, and which replicas move together.
+//! Which replicas move together.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde_json::json;
-use smr_model::{ReplicaKey, SourceName};
+use smr_model::{DataSet, ReplicaKey, SetMember, SourceName};
 
-use crate::{Candidate, DataSet, Failover, Member, NextPass, Refusal, data_set, next_pass};
-
-#[test]
-fn a_move_stops_its_replicas_once_another_pass_would_gain_little() {
-    let after = |seconds: &[u64]| {
-        let times: Vec<_> = seconds.iter().copied().map(Duration::from_secs).collect();
-        next_pass(&times, Duration::from_secs(30))
-    };
-    assert_eq!(after(&[]), NextPass::Live);
-    assert_eq!(after(&[1]), NextPass::Last);
-    assert_eq!(after(&[20, 9]), NextPass::Live);
-    assert_eq!(after(&[20, 10]), NextPass::Last);
-    assert_eq!(after(&[900, 300, 100, 40, 15]), NextPass::Last);
-    assert_eq!(after(&[31; 4]), NextPass::Live);
-    assert_eq!(after(&[31; 5]), NextPass::GiveUp(Duration::from_secs(31)));
-}
-
-#[test]
-fn a_standby_takes_over_only_if_it_is_recent_and_the_writer_has_stopped() {
-    let time = |second| Timestamp::from_second(second).unwrap();
-    let failover = Failover {
-        down_since: time(1000),
-        as_of: time(940),
-        after: Duration::from_secs(30),
-        max_loss: Duration::from_secs(60),
-        stop_time: Duration::from_secs(20),
-    };
-    assert_eq!(failover.due(), Some(time(1030)));
-    assert_eq!(Failover { after: Duration::ZERO, ..failover }.due(), Some(time(1020)));
-    assert_eq!(Failover { as_of: time(939), ..failover }.due(), None);
-    assert_eq!(Failover { after: Duration::MAX, ..failover }.due(), None);
-}
+use crate::set::{Candidate, Refusal, data_set};
 
 /// Returns the set of the replica `a`. Each replica has a name, a node, and mounts like `/srv/x:ro`.
 fn set_of(replicas: &[(&str, u64, &[&str])]) -> Result<DataSet, Refusal> {
@@ -56,7 +25,7 @@ fn set_of(replicas: &[(&str, u64, &[&str])]) -> Result<DataSet, Refusal> {
             "spec": {"image": "busybox", "tag": "1", "volumes": declared}});
         let mut parsed = smr_model::parse(&text.to_string(), &SourceName::new("test"));
         let key = ReplicaKey::new("g", *name, 1);
-        let member = Member { key: key.clone(), uid: String::new(), generation: 1 };
+        let member = SetMember { key: key.clone(), uid: String::new(), generation: 1 };
         records.insert(key.clone(), serde_json::from_value(json!({"volumes": located})).unwrap());
         candidates
             .insert(key, Candidate { member, definition: parsed.documents.remove(0).definition });

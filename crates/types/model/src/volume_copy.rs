@@ -1,24 +1,9 @@
-//! Which volumes are copied together ([`DataSet`]), the record of a copy on another node
-//! ([`VolumeCopy`]), and when that becomes the data ([`verdict`], [`Failover`]).
-//!
-//! Out of scope: copying (`smr-copier`, `smr-agent`), and storing a decision (`smr-control`).
-//!
-//! Invariants: no replica starts on a recorded copy. A move switches only after its sender has reported
-//! a last pass, and that sender starts nothing until it knows that the run has ended.
-
-mod decide;
-mod set;
-#[cfg(test)]
-mod tests;
+//! The record of a copy of volumes on another node.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use smr_model::{CopiedVolume, GoDuration, ReplicaKey};
 
-pub use crate::{
-    decide::{Failover, NextPass, Verdict, may_still_switch, next_pass, verdict},
-    set::{Candidate, DataSet, Member, Refusal, data_set},
-};
+use crate::{CopiedVolume, GoDuration, ReplicaKey};
 
 /// What a copy is good for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,28 +89,53 @@ impl VolumeCopy {
     }
 }
 
-/// A sender's request to the node that has, or gets, a copy. All else comes from the records.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct PassRequest {
-    /// The first replica of the set.
-    pub replica: ReplicaKey,
-    /// The number and the job of the run.
-    pub run: (u64, String),
-    /// Id of the sender. A manager passes on the requests between restricted workers.
-    pub from: u64,
-    /// Id of the receiver.
-    pub to: u64,
-    /// Set for the first request of a run, which has no body. Each other one has a pass.
-    pub opening: Option<Opening>,
+/// Volumes and their replicas.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DataSet {
+    /// The replicas; first those with a `standby`.
+    pub members: Vec<SetMember>,
+    /// What they write to, sorted.
+    pub volumes: Vec<CopiedVolume>,
+    /// The host paths that they only read. The target must have its own.
+    pub read_paths: Vec<String>,
+    /// The `usernsMode` of the first replica, which decides what the owners of files mean.
+    pub userns_mode: String,
 }
 
-/// The start of an update.
+/// A replica of a set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Opening {
-    /// The id of the sender's last update.
-    pub update: String,
-    /// The positions of the volumes that have a driver or options, and so cannot be created by name.
-    pub special: Vec<usize>,
+pub struct SetMember {
+    /// The replica.
+    pub key: ReplicaKey,
+    /// The uid of its object.
+    pub uid: String,
+    /// The generation of its object.
+    pub generation: u64,
+}
+
+impl DataSet {
+    /// Returns the names and paths of its volumes.
+    pub fn sources(&self) -> impl Iterator<Item = &str> {
+        self.volumes.iter().map(|it| it.source.as_str())
+    }
+
+    /// Returns whether a replica belongs to it.
+    pub fn has(&self, replica: &ReplicaKey) -> bool {
+        self.members.iter().any(|it| it.key == *replica)
+    }
+
+    /// Returns whether a path is below one of its directories.
+    pub fn encloses(&self, path: &str) -> bool {
+        self.sources().any(|directory| is_inside(path, directory))
+    }
+
+    /// Returns whether one of its volumes is this one, or a directory above or below it.
+    pub fn overlaps(&self, source: &str) -> bool {
+        self.sources().any(|own| own == source || is_inside(own, source) || is_inside(source, own))
+    }
+}
+
+fn is_inside(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
 }

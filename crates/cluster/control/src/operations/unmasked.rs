@@ -1,0 +1,79 @@
+//! Removes the errors that older versions stored about runs, because they may quote passwords.
+
+use smr_keyspace::{ALERTS, EVENTS, JOB_RUNS, RUNS_MASKED, RowKey, SCHEDULES};
+use smr_model::{JobRun, JobRunState, Task};
+use smr_state::{KeyValue, Op};
+
+use crate::{Control, Error, Transaction};
+
+const REMOVED: &str = "an upgrade has removed this error, because it may have quoted a password";
+/// The most rows in one transaction.
+const BATCH_SIZE: usize = 100;
+
+impl Control {
+    /// Does that once after the last member was upgraded. Nothing tells an old
+    /// message from a new one, so a row records that it is done, and goes if an older member appears.
+    pub async fn remove_unmasked_messages(&self, all_members_mask: bool) -> Result<(), Error> {
+        if self.has_row(&RUNS_MASKED)? == all_members_mask {
+            return Ok(());
+        }
+        if !all_members_mask {
+            return self.write(vec![RUNS_MASKED.delete()]).await.map(drop);
+        }
+        // Each table quotes those before it.
+        for query in [JOB_RUNS.query(), SCHEDULES.query(), ALERTS.query(), EVENTS.query()] {
+            for keys in self.scan(query.keys_only())?.kvs.chunks(BATCH_SIZE) {
+                let clean_rows = async |tx: &mut Transaction| {
+                    for key in keys {
+                        let row = tx.get_raw(&RowKey::listed(key))?;
+                        tx.extend(row.as_ref().and_then(cleaned));
+                    }
+                    Ok::<_, Error>(())
+                };
+                self.update_optimistically("the runs of jobs", clean_rows).await?;
+            }
+        }
+        self.write(vec![RUNS_MASKED.put_raw("")]).await.map(drop)
+    }
+}
+
+/// Returns the write that removes such an error from a row, if it has one.
+fn cleaned(row: &KeyValue) -> Option<Op> {
+    let key = RowKey::listed(row);
+    if let Some((_, (_, job))) = JOB_RUNS.key_of(row) {
+        let mut run = JOB_RUNS.decode(row).ok()?;
+        // The log of an operation has the same text. Its node deletes that with the run.
+        let has_log = run.settled && run.decode_task(&job) != Task::Command;
+        clean(&mut run, &job)
+            .then(|| if has_log { key.delete() } else { key.put_raw(smr_keyspace::encode(&run)) })
+    } else if let Some((_, job)) = SCHEDULES.key_of(row) {
+        let mut state = SCHEDULES.decode(row).ok()?;
+        let mut has_changed = false;
+        for run in state.last.iter_mut().chain(&mut state.problem) {
+            has_changed |= clean(run, &job);
+        }
+        has_changed.then(|| key.put_raw(smr_keyspace::encode(&state)))
+    } else if ALERTS.key_of(row).is_some() {
+        let mut alert = ALERTS.decode(row).ok().filter(|alert| alert.object.starts_with("job/"))?;
+        REMOVED.clone_into(&mut alert.reason);
+        Some(key.put_raw(smr_keyspace::encode(&alert)))
+    } else {
+        // A rewritten slot would reach all watchers as new events.
+        let events = EVENTS.decode(row).ok()?;
+        events
+            .iter()
+            .any(|event| matches!(event.kind.as_str(), "job_failed" | "operation_failed"))
+            .then(|| key.delete())
+    }
+}
+
+/// Returns whether the run had a message that may quote the engine, restic or a command.
+fn clean(run: &mut JobRun, job: &str) -> bool {
+    let may_quote = run.progress.state == JobRunState::Failed
+        && run.progress.exit_code.is_none()
+        && !smr_jobs::copies_data(job);
+    if may_quote {
+        run.progress.message = REMOVED.into();
+    }
+    may_quote
+}

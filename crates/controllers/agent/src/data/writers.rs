@@ -1,0 +1,151 @@
+//! Keeps all that writes to a replica's data still, and lets it go on.
+
+use std::time::Duration;
+
+use smr_engine::Container;
+use smr_model::{EngineSpec, EngineState, Mount};
+use smr_operations::Failure;
+use smr_reconcile::{Cause, Sources, written_sources};
+use tokio::time::timeout;
+
+use super::{Result, Work, create_helper, engine_failed};
+use crate::{helpers::is_helper, message::Replicas};
+
+/// How long the containers may take to come to rest, beyond their own grace period.
+const REST_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a pause waits for a replica to become ready. One that never does still needs its copies.
+const READY_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a backup that stops its replica waits for a job to end.
+const JOB_TIMEOUT: Duration = Duration::from_mins(10);
+
+fn sources(mounts: &[Mount]) -> Sources {
+    Sources::Mounted(written_sources(mounts).into_iter().map(str::to_owned).collect())
+}
+
+impl Work<'_> {
+    /// Returns the running containers that can write to one of these mounts.
+    async fn writers(&self, mounts: &[Mount]) -> Result<Vec<Container>> {
+        let sources = written_sources(mounts);
+        let mut all = self.jobs.engine.list().await.map_err(engine_failed)?;
+        all.retain(|container| {
+            container.is_running()
+                && !is_helper(container)
+                && !written_sources(&container.mounts).is_disjoint(&sources)
+        });
+        Ok(all)
+    }
+
+    /// Returns whether something becomes true of the containers with these mounts within `limit`.
+    async fn becomes(
+        &self,
+        mounts: &[Mount],
+        limit: Duration,
+        is_true: fn(&Replicas, &Sources) -> bool,
+    ) -> bool {
+        let sources = sources(mounts);
+        timeout(
+            limit,
+            self.jobs.controller.until(move |replicas| is_true(replicas, &sources).then_some(())),
+        )
+        .await
+        .is_ok()
+    }
+
+    /// The engine restarts the interval of a health check after a pause, so frequent pauses could keep a
+    /// new container from ever becoming ready.
+    pub(crate) async fn await_ready(&self, mounts: &[Mount]) {
+        self.becomes(mounts, READY_TIMEOUT, |replicas, sources| !replicas.is_starting(sources))
+            .await;
+    }
+
+    /// A stop would end the jobs that use the data, and a routine backup is no reason for that.
+    pub(super) async fn await_jobs(&self, mounts: &[Mount]) -> Result {
+        let have_ended = self.becomes(mounts, JOB_TIMEOUT, |replicas, sources| {
+            replicas.one_offs_using(sources).next().is_none()
+        });
+        if have_ended.await {
+            Ok(())
+        } else {
+            Err(Failure::StillWriting("a job or `smrctl run`".to_owned()))
+        }
+    }
+
+    /// Lets no container with these mounts start or be replaced.
+    pub(crate) async fn block_starts(&self, mounts: &[Mount]) -> Result {
+        self.restrict(mounts, Cause::OperationPauses).await
+    }
+
+    /// Stops the containers with these mounts, and lets none start.
+    pub(crate) async fn stop_writers(&self, mounts: &[Mount]) -> Result {
+        self.restrict(mounts, Cause::OperationStops).await?;
+        // The controller does not know the one-off containers that an earlier process has left.
+        for writer in self.writers(mounts).await? {
+            let _ = timeout(REST_TIMEOUT, self.jobs.engine.wait(&writer.id)).await;
+            if self
+                .jobs
+                .engine
+                .inspect(&writer.id)
+                .await
+                .map_err(engine_failed)?
+                .is_some_and(|found| found.is_running())
+            {
+                return Err(Failure::StillWriting(writer.name));
+            }
+        }
+        Ok(())
+    }
+
+    async fn restrict(&self, mounts: &[Mount], cause: Cause) -> Result {
+        let controller = &self.jobs.controller;
+        let key = self.replica.clone();
+        let restricted = sources(mounts);
+        controller.change(move |replicas| replicas.restrict_for_operation(&key, restricted, cause));
+        let restricted = sources(mounts);
+        let grace = controller.ask(move |replicas| replicas.longest_stop(&restricted)).await;
+        if self.becomes(mounts, grace.saturating_add(REST_TIMEOUT), Replicas::is_at_rest).await {
+            return Ok(());
+        }
+        let name = self.writers(mounts).await?.pop().map(|it| it.name);
+        Err(Failure::StillWriting(name.unwrap_or_else(|| "a container".to_owned())))
+    }
+
+    /// Pauses the writers, except those that a user has paused. A marker names them first, so that the
+    /// next process resumes them if this one dies.
+    pub(crate) async fn pause_writers(&self, mounts: &[Mount], image: &str) -> Result {
+        let mut writers = self.writers(mounts).await?;
+        writers.retain(|writer| writer.state != EngineState::Paused);
+        let ids: Vec<&str> = writers.iter().map(|it| it.id.as_str()).collect();
+        let marker = EngineSpec {
+            name: self.container_name("paused"),
+            image: image.to_owned(),
+            network_mode: "none".to_owned(),
+            entrypoint: vec!["true".to_owned()],
+            ..EngineSpec::default()
+        };
+        create_helper(self.jobs.engine.as_ref(), self.replica, marker, &ids.join(" ")).await?;
+        for id in ids {
+            self.jobs.engine.set_paused(id, true).await.map_err(engine_failed)?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless all writers are still paused or stopped.
+    pub(crate) async fn check_still(&self, mounts: &[Mount]) -> Result {
+        match self
+            .writers(mounts)
+            .await?
+            .into_iter()
+            .find(|writer| writer.state != EngineState::Paused)
+        {
+            Some(writer) => Err(Failure::Resumed(writer.name)),
+            None => Ok(()),
+        }
+    }
+
+    /// Undoes a pause and a stop, as far as they have happened.
+    pub(crate) async fn resume_writers(&self) {
+        self.remove(&["paused"]).await;
+        let key = self.replica.clone();
+        self.jobs.controller.change(move |replicas| replicas.end_operation(&key));
+    }
+}

@@ -1,0 +1,245 @@
+//! A run of a user's command, in a new container or in the replica's.
+
+use std::{pin::pin, time::Duration};
+
+use futures_util::StreamExt as _;
+use jiff::Timestamp;
+use smr_control::Control;
+use smr_engine::{Chunk, Container, ExecRequest};
+use smr_model::{
+    EngineState, Mask, OWN_JOB, ReplicaState, Spec,
+    spec::{Job, JobPlace},
+};
+use smr_operations::{Failure, RunKey, RunResult};
+use smr_reconcile::{ContainerKind, ObservedContainer, OneOff};
+
+use super::{STOP_TIMEOUT, back_off, run::Run};
+use crate::{
+    data::{Result, action_failed, engine_failed},
+    message::Replicas,
+    one_offs,
+    past_logs::{Tail, save_container},
+};
+
+/// Where a command runs.
+enum Place {
+    /// In a new container, with this command unless it is the object's own schedule.
+    New(Option<Vec<String>>),
+    /// In the replica's container with this id.
+    Replica(String, Vec<String>),
+}
+
+/// How a command has ended: its exit code, and what else went wrong.
+struct End {
+    exit_code: Option<i64>,
+    failure: Option<Failure>,
+}
+
+fn run_result(end: Result<End>, mask: &Mask) -> RunResult {
+    let End { exit_code, failure } =
+        end.unwrap_or_else(|failure| End { exit_code: None, failure: Some(failure) });
+    let message = failure.map(|failure| failure.message(mask)).unwrap_or_default();
+    RunResult { exit_code, message, ..RunResult::default() }
+}
+
+impl Run<'_> {
+    /// Waits until the replica is ready for the run, claims it and runs it. Returns `None` if it is not
+    /// this node's in the end.
+    pub(super) async fn run_command(&self) -> Option<RunResult> {
+        let mut preparation =
+            Preparation { control: self.jobs.control.clone(), key: self.key.clone(), job: None };
+        let (one_off, place) = tokio::select! {
+            biased;
+            () = self.until(|| self.jobs.claimable(&self.key).is_none().then_some(())) => return None,
+            prepared = self.jobs.controller.until(move |replicas| preparation.try_now(replicas)) => prepared,
+        };
+        let rendered = &one_off.target.rendered;
+        let end = match place {
+            Place::Replica(id, command) => {
+                self.claim().await.then_some(())?;
+                self.exec(&id, command).await
+            }
+            Place::New(command) => {
+                // A pull may take long, and the run's time counts from its claim.
+                let created = self.create(&one_off, command).await;
+                self.claim().await.then_some(())?;
+                match created {
+                    Ok(container) => self.start(&container, rendered.stop_timeout).await,
+                    Err(failure) => Err(failure),
+                }
+            }
+        };
+        Some(run_result(end, &rendered.mask))
+    }
+
+    /// Goes on with a run that an earlier process has claimed. That quotes nothing.
+    pub(super) async fn resume(&self) -> RunResult {
+        run_result(self.supervise(STOP_TIMEOUT).await, &Mask::default())
+    }
+
+    async fn create(
+        &self,
+        one_off: &OneOff,
+        command: Option<Vec<String>>,
+    ) -> Result<ObservedContainer> {
+        // A container that was created before smr restarted may be outdated.
+        self.remove_container().await;
+        let mut spec = one_off.spec.clone();
+        spec.name = self.key.container_name();
+        spec.command = command.unwrap_or(spec.command);
+        let runner = &self.jobs.runner;
+        let container = runner
+            .create_from(&self.key.replica, one_off, &spec, &self.key.token())
+            .await
+            .map_err(action_failed)?;
+        runner
+            .claim_volumes(&self.key.replica, one_off, &container)
+            .await
+            .map_err(action_failed)?;
+        Ok(container)
+    }
+
+    async fn start(&self, container: &ObservedContainer, grace: Duration) -> Result<End> {
+        let ObservedContainer { id, mounts, .. } = container;
+        let run = async {
+            tokio::select! {
+                admitted = self.jobs.runner.admit(&self.key.replica, id, mounts) => admitted.map_err(Failure::Restricted)?,
+                failure = self.must_stop() => return Err(failure),
+            }
+            self.jobs.engine.start(id).await.map_err(engine_failed)?;
+            self.supervise(grace).await
+        };
+        run.await.inspect_err(|_| self.jobs.runner.forget(id))
+    }
+
+    /// Waits for the started container, and stops it when the run or its access to the data ends.
+    async fn supervise(&self, grace: Duration) -> Result<End> {
+        let engine = self.jobs.engine.as_ref();
+        let container = self.container().await.ok_or(Failure::Interrupted)?;
+        if container.state == EngineState::Created {
+            return Err(Failure::NotStarted);
+        }
+        let Container { id, mounts, .. } = &container;
+        self.jobs.runner.announce(&self.key.replica, id, mounts).await;
+        let exit = async {
+            while self.container().await.is_some_and(|found| found.is_running()) {
+                if engine.wait(id).await.is_err() {
+                    back_off().await;
+                }
+            }
+        };
+        let revoked =
+            self.jobs.controller.revoked(&self.key.replica, mounts, ContainerKind::OneOff);
+        let stopped_by = tokio::select! {
+            () = exit => None,
+            failure = self.must_stop(), if container.is_running() => Some(failure),
+            reason = revoked, if container.is_running() => Some(Failure::Restricted(reason)),
+        };
+        let ended = loop {
+            match self.container().await {
+                Some(found) if found.is_running() => {
+                    if engine.stop(id, None, grace).await.is_err() {
+                        back_off().await;
+                    }
+                }
+                ended => break ended,
+            }
+        };
+        self.jobs.runner.forget(id);
+        let ended = ended.ok_or(Failure::Interrupted)?;
+        if let Some(path) = self.log_path() {
+            save_container(engine, id, &path).await;
+        }
+        Ok(End {
+            exit_code: ended.exit_code,
+            failure: stopped_by.or(ended.oom_killed.then_some(Failure::OutOfMemory)),
+        })
+    }
+
+    /// Returns the run's container, however long the engine is away.
+    async fn container(&self) -> Option<Container> {
+        let engine = &self.jobs.engine;
+        loop {
+            match engine.inspect(&self.key.container_name()).await {
+                Ok(found) => {
+                    return found.filter(|container| engine.owner().owns(&container.labels));
+                }
+                Err(_) => back_off().await,
+            }
+        }
+    }
+
+    /// Runs a command in the replica's container. Docker cannot stop one, so it always gets to end.
+    async fn exec(&self, id: &str, command: Vec<String>) -> Result<End> {
+        let mut ended = pin!(async {
+            let mut session = self
+                .jobs
+                .engine
+                .exec(id, ExecRequest { command, ..ExecRequest::default() })
+                .await?;
+            let mut log = Tail::default();
+            while let Some(Chunk { channel, bytes }) = session.output.next().await.transpose()? {
+                let bytes = [format!("{} ", Timestamp::now()).as_bytes(), &bytes].concat().into();
+                log.push(Chunk { channel, bytes });
+            }
+            if let Some(path) = self.log_path() {
+                let _ = log.save(&path).await;
+            }
+            session.control.exit_code().await
+        });
+        let (exit, failure) = tokio::select! {
+            exit = &mut ended => (exit, None),
+            failure = self.must_stop() => (ended.await, Some(failure)),
+        };
+        Ok(End { exit_code: Some(exit.map_err(engine_failed)?), failure })
+    }
+
+    pub(super) async fn remove_container(&self) {
+        if let Some(container) = self.container().await {
+            one_offs::remove(self.jobs.engine.as_ref(), &container.id, STOP_TIMEOUT).await;
+        }
+    }
+}
+
+/// Finds out whether a run's replica is ready for it.
+struct Preparation {
+    control: Control,
+    key: RunKey,
+    /// A generation, and the job in it. This is asked after each plan, and decrypting is slow.
+    job: Option<(u64, Option<Job>)>,
+}
+
+impl Preparation {
+    fn try_now(&mut self, replicas: &Replicas) -> Option<(OneOff, Place)> {
+        let replica = replicas.replica(&self.key.replica)?;
+        let wanted = replica.wanted.as_ref()?;
+        if replica.engine_down.is_some() {
+            return None;
+        }
+        let status = &replica.status;
+        let place = if self.key.job == OWN_JOB {
+            let is_scheduled = wanted.target.as_ref().ok()?.rendered.is_scheduled;
+            (is_scheduled && status.state == ReplicaState::Scheduled).then_some(Place::New(None))?
+        } else {
+            let Job { place, command, .. } = self.job_at(wanted.generation)?;
+            match place {
+                JobPlace::New => Place::New(Some(command.clone())),
+                JobPlace::Replica if status.ready => {
+                    Place::Replica(status.container_id.clone(), command.clone())
+                }
+                JobPlace::Replica => return None,
+            }
+        };
+        Some((OneOff::new(replica, ContainerKind::OneOff).ok()?, place))
+    }
+
+    fn job_at(&mut self, generation: u64) -> Option<&Job> {
+        if self.job.as_ref().is_none_or(|(known, _)| *known != generation) {
+            let object = self.control.generation(&self.key.replica.object(), generation).ok()??;
+            let Spec::Containers(spec, _) = object.definition.spec else { return None };
+            self.job =
+                Some((generation, spec.jobs.into_iter().find(|job| job.name == self.key.job)));
+        }
+        self.job.as_ref()?.1.as_ref()
+    }
+}

@@ -1,0 +1,79 @@
+//! What users ask for, and what the leader decides.
+
+mod copies;
+mod drain;
+mod failover;
+mod moves;
+mod restores;
+mod schedules;
+mod standby;
+mod switch;
+mod targets;
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use smr_keyspace::{COPIES, LOCATIONS, SCHEDULES};
+use smr_model::{JobKey, Kind, ObjectKey, ReplicaKey, Spec};
+
+pub use self::{moves::CheckedMove, restores::SnapshotRequest};
+use crate::plan::{Plan, Result};
+
+/// A decision of the leader. Each is a transaction of its own, and may be repeated at any time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Duty {
+    /// Ends the replica's move or the update of its standby, once that is complete or of no use.
+    SettleCopy(ReplicaKey),
+    /// Gives the replica a standby if it wants one, and fails over when that is due.
+    KeepStandby(ReplicaKey),
+    /// Creates, ends and forgets the runs of a job.
+    Schedule(JobKey),
+    /// Starts the next move from a node that is drained with `--move-volumes`.
+    EmptyNode(u64),
+}
+
+impl Plan<'_> {
+    /// Lists the duties for an object, in their order.
+    pub fn duties_of_object(&self, group: &str, name: &str) -> Result<Vec<Duty>> {
+        let stored = self.records.range(SCHEDULES.of_service(group, name).query().keys_only())?;
+        let mut jobs: BTreeSet<String> =
+            SCHEDULES.keys(&stored).into_iter().map(|(_, job)| job).collect();
+        let object = self.object(&ObjectKey::new(Kind::Containers, group, name))?;
+        if let Some(Spec::Containers(spec, _)) = object.map(|it| it.definition.spec) {
+            jobs.extend(
+                smr_jobs::schedules(name, &spec).into_iter().map(|(job, _)| job.to_owned()),
+            );
+        }
+        let located = self.records.range(LOCATIONS.of_service(group, name).query().keys_only())?;
+        let copied = self.records.range(COPIES.of_service(group, name).query().keys_only())?;
+        let mut replicas: BTreeSet<ReplicaKey> =
+            COPIES.keys(&copied).into_iter().map(|(first, _)| first).collect();
+        if jobs.iter().any(|job| smr_jobs::copies_data(job)) {
+            replicas.extend(LOCATIONS.keys(&located));
+        }
+        let copies = replicas
+            .into_iter()
+            .flat_map(|replica| [Duty::SettleCopy(replica.clone()), Duty::KeepStandby(replica)]);
+        let schedule =
+            |job| Duty::Schedule(JobKey { group: group.to_owned(), name: name.to_owned(), job });
+        Ok(copies.chain(jobs.into_iter().map(schedule)).collect())
+    }
+
+    /// Lists the duties for a node that is drained with `--move-volumes`, in their order.
+    pub fn duties_of_drain(&self, node: u64) -> Result<Vec<Duty>> {
+        let mut standbys = self.copies()?;
+        standbys.retain(|stored| stored.node == node && stored.copy.state.is_updated());
+        let relocations = standbys.into_iter().map(|stored| Duty::KeepStandby(stored.first));
+        Ok(relocations.chain([Duty::EmptyNode(node)]).collect())
+    }
+
+    /// Decides. Returns when to decide again even if no record changes.
+    pub fn perform(&mut self, duty: &Duty) -> Result<Option<Timestamp>> {
+        match duty {
+            Duty::SettleCopy(replica) => self.settle_copy(replica).map(|()| None),
+            Duty::KeepStandby(replica) => self.keep_standby(replica),
+            Duty::Schedule(job) => self.schedule(job),
+            Duty::EmptyNode(node) => self.empty_node(*node).map(|()| None),
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Empties a node that is drained with `--move-volumes`, a few sets at a time.
+
+use std::collections::BTreeSet;
+
+use jiff::SignedDuration;
+use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, NODE_SETTINGS, STATUSES};
+use smr_model::{
+    CopyState, JobProgress, JobRunState, Mask, MoveTask, NodeSettings, ReplicaKey, Task,
+};
+
+use super::moves::sent_by;
+use crate::{
+    plan::{Plan, PlanError, Result, refused, unless_refused},
+    rows::StoredRun,
+};
+
+/// The sets that leave a drained node at a time.
+const PARALLEL_MOVES: usize = 2;
+/// How often a drain starts the move of one set.
+const MAX_ATTEMPTS: usize = 3;
+/// How long a replica may take to become ready after a move, before the drain gives up on the others.
+const READY_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
+
+/// The replicas of a set, the first one first.
+type Members = Vec<ReplicaKey>;
+
+impl Plan<'_> {
+    /// Starts one move, or withdraws the request once nothing is left to try.
+    pub(super) fn empty_node(&mut self, node: u64) -> Result {
+        let row = NODE_SETTINGS.key(node);
+        let Some(stored) = self.guard_raw(&row)? else { return Ok(()) };
+        let settings = NODE_SETTINGS.decode(&stored)?;
+        if !settings.moves_volumes {
+            return Ok(());
+        }
+        let drain = stored.mod_revision;
+        let mut moves = self.runs(JOB_RUNS.query())?;
+        moves.retain(|stored| matches!(stored.task, Task::Move { .. } | Task::Estimate { .. }));
+        let is_moving = |members: &Members| {
+            moves.iter().any(|stored| stored.is_active() && stored.key.replica == members[0])
+        };
+        let (moving, mut due): (Vec<_>, Vec<_>) =
+            self.sets_on(node)?.into_iter().partition(is_moving);
+        due.retain(|members| has_attempts_left(&members[0], &moves, drain));
+        if moving.is_empty() && due.is_empty() && !self.relocates_standby(node)? {
+            self.put(&row, &NodeSettings { moves_volumes: false, ..settings });
+        }
+        if moving.len() >= PARALLEL_MOVES {
+            return Ok(());
+        }
+        let (in_motion, just_moved) = self.moved_replicas(&moves)?;
+        for members in &due {
+            // Two stopped replicas may be all of a service, or the quorum of a database.
+            if in_motion.iter().any(|other| is_sibling(other, members)) {
+                continue;
+            }
+            let checked = match self.unready_sibling(members)? {
+                None => self.check_move(&members[0], None),
+                Some(sibling) if just_moved.contains(&sibling) => continue,
+                Some(sibling) => refused(
+                    format!(
+                        "{} is not ready, and the move would stop another replica",
+                        sibling.generated_name()
+                    ),
+                    "drain again once it is ready, or accept that with `smrctl volume move`",
+                ),
+            };
+            return match checked {
+                Ok(checked) => self.start_move(&checked, MoveTask::MAX_STOP, drain).map(drop),
+                Err(refusal @ (PlanError::Refused { .. } | PlanError::OlderMember(_))) => {
+                    self.record_refusal(&members[0], node, drain, &refusal)
+                }
+                Err(error) => Err(error),
+            };
+        }
+        Ok(())
+    }
+
+    /// Returns the sets with data on a node. A replica whose set cannot be copied is one by itself.
+    fn sets_on(&self, node: u64) -> Result<Vec<Members>> {
+        let mut sets = Vec::new();
+        let mut seen = BTreeSet::new();
+        for (replica, known) in self.locations()?.iter() {
+            if seen.contains(replica) || known.volumes.iter().all(|volume| volume.node != node) {
+                continue;
+            }
+            let members: Members = match unless_refused(self.placed_set(replica))? {
+                None => vec![replica.clone()],
+                Some(Some(placed)) if placed.node == node => {
+                    placed.set.members.into_iter().map(|it| it.key).collect()
+                }
+                Some(_) => continue,
+            };
+            seen.extend(members.clone());
+            sets.push(members);
+        }
+        Ok(sets)
+    }
+
+    /// Returns the replicas that are being moved, and those whose move has ended a short while ago.
+    fn moved_replicas(&self, moves: &[StoredRun]) -> Result<(Members, Members)> {
+        let mut in_motion = Vec::new();
+        let mut just_moved = Vec::new();
+        for stored in moves {
+            let JobProgress { started, finished, .. } = stored.run.progress;
+            let list = match started.and(finished) {
+                _ if stored.is_active() => &mut in_motion,
+                Some(finished) if self.now.duration_since(finished) < READY_TIMEOUT => {
+                    &mut just_moved
+                }
+                _ => continue,
+            };
+            list.push(stored.key.replica.clone());
+            let copies = self.copies_of(&stored.key.replica)?;
+            list.extend(copies.into_iter().flat_map(|it| it.copy.set.members).map(|it| it.key));
+        }
+        Ok((in_motion, just_moved))
+    }
+
+    /// Returns another replica of a member's object that should serve and does not, while the member does.
+    fn unready_sibling(&self, members: &Members) -> Result<Option<ReplicaKey>> {
+        for member in members {
+            if self.is_ready(member)? != Some(true) {
+                continue;
+            }
+            let assigned = self
+                .records
+                .range(ASSIGNMENTS.of_service(&member.group, &member.name).query().keys_only())?;
+            for sibling in ASSIGNMENTS.keys(&assigned) {
+                if !members.contains(&sibling) && self.is_ready(&sibling)? == Some(false) {
+                    return Ok(Some(sibling));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns `None` for a replica that is stopped or has ended.
+    fn is_ready(&self, replica: &ReplicaKey) -> Result<Option<bool>> {
+        // Just after a switch, the assignment and the status are still those of the former node.
+        let locations = self.locations()?;
+        let newest =
+            locations.get(replica).and_then(|known| known.volumes.iter().max_by_key(|it| it.since));
+        let assigned = self.read(&ASSIGNMENTS.key(replica))?.and_then(|it| it.node);
+        let Some(node) = newest.map(|it| it.node).or(assigned) else { return Ok(None) };
+        Ok(match self.read(&STATUSES.key((replica, node)))? {
+            Some(status) if status.state.is_inactive() => None,
+            Some(status) => Some(status.ready && self.is_up(node)?),
+            None => Some(false),
+        })
+    }
+
+    /// Stores a failed run, which tells the user why the data stays.
+    fn record_refusal(
+        &mut self,
+        first: &ReplicaKey,
+        node: u64,
+        drain: u64,
+        refusal: &PlanError,
+    ) -> Result {
+        let task = MoveTask { to: 0, max_stop: MoveTask::MAX_STOP, drain, estimates: Vec::new() };
+        let progress = JobProgress {
+            state: JobRunState::Failed,
+            finished: Some(self.now),
+            message: Mask::default().message(&refusal.to_string()),
+            ..JobProgress::default()
+        };
+        self.add_run(first, sent_by(node, task), progress).map(drop)
+    }
+
+    /// Returns whether a standby on this node has a successor that is still being filled.
+    fn relocates_standby(&self, node: u64) -> Result<bool> {
+        let all = self.copies()?;
+        for successor in all.iter().filter(|stored| stored.copy.state == CopyState::Seeding) {
+            let replaces_one_here = all.iter().any(|stored| {
+                stored.first == successor.first
+                    && stored.node == node
+                    && stored.copy.state == CopyState::Standby
+            });
+            if replaces_one_here
+                && self.failed_update(&successor.first)? < Some(successor.copy.since)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn is_sibling(replica: &ReplicaKey, members: &Members) -> bool {
+    members.iter().any(|member| member.group == replica.group && member.name == replica.name)
+}
+
+fn has_attempts_left(first: &ReplicaKey, moves: &[StoredRun], this_drain: u64) -> bool {
+    let is_attempt = |stored: &&StoredRun| {
+        stored.key.replica == *first
+            && matches!(stored.task, Task::Move { drain, .. } if drain == this_drain)
+    };
+    let attempts: Vec<_> = moves.iter().filter(is_attempt).map(|it| &it.run).collect();
+    // A refused move never had a node.
+    let is_given_up = attempts.iter().any(|run| run.cancelled || run.progress.node_id.is_none());
+    !is_given_up && attempts.len() < MAX_ATTEMPTS
+}

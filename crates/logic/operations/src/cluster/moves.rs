@@ -1,0 +1,222 @@
+//! Starts a move, and switches once its sender has copied everything.
+
+use jiff::Timestamp;
+use smr_keyspace::{COPIES, HEALTH};
+use smr_model::{
+    CopyState, DataTask, GoDuration, JobKey, JobProgress, JobRun, JobRunState, Mask, MoveTask,
+    ReplicaKey, Task,
+    spec::{ContainersSpec, Reschedule},
+};
+
+use crate::{
+    plan::{Plan, PlanError, Result, refused, unless_refused},
+    rows::{PlacedSet, StoredCopy, StoredRun, may_still_switch},
+};
+
+/// A move that may start.
+#[derive(Debug)]
+pub struct CheckedMove {
+    placed: PlacedSet,
+    to: u64,
+}
+
+impl CheckedMove {
+    /// Returns the replica under which its run is stored.
+    pub fn first(&self) -> &ReplicaKey {
+        self.placed.first()
+    }
+
+    /// Returns whether there is anything to copy. Host paths that are only read are not copied.
+    pub fn has_volumes(&self) -> bool {
+        !self.placed.set.volumes.is_empty()
+    }
+}
+
+/// What the leader does about a running move or update of a standby.
+enum Verdict {
+    Wait,
+    /// The copy is of no use any more, for this reason.
+    Fail(String),
+    /// The sender has reported that the target has every write up to `as_of`.
+    Complete {
+        placed: PlacedSet,
+        target: Box<StoredCopy>,
+        as_of: Timestamp,
+    },
+}
+
+impl Plan<'_> {
+    /// Checks that a replica's data can move to a node, or else finds the best one.
+    pub fn check_move(&self, replica: &ReplicaKey, to: Option<u64>) -> Result<CheckedMove> {
+        if let Some(member) = self.records.member_without_copies()? {
+            return Err(PlanError::OlderMember(member));
+        }
+        let name = replica.generated_name();
+        let Some(placed) = self.placed_set(replica)? else {
+            let hint =
+                "`smrctl volume ls` lists the replicas with data; the others move with a drain";
+            return refused(format!("no data pins {name}"), hint);
+        };
+        let from = self.name_of(placed.node);
+        if to == Some(placed.node) {
+            return refused(
+                format!("the data of {name} is on {from} already"),
+                "choose another node",
+            );
+        }
+        if !self.is_up(placed.node)? {
+            let hint = "`smrctl volume failover` uses a standby, and `smrctl volume restore --node` a backup";
+            return refused(format!("{from} is down, and has the data of {name}"), hint);
+        }
+        if self.has(&COPIES.key((placed.first(), placed.node)))? {
+            return refused(
+                format!("the failover of {name} is not complete"),
+                "`smrctl ps` shows why",
+            );
+        }
+        for member in &placed.set.members {
+            if self
+                .candidate(&member.key)?
+                .is_some_and(|found| found.spec().is_some_and(would_lose_files))
+            {
+                return refused(
+                    format!(
+                        "{} would lose the files in its container, outside its volumes",
+                        member.key.generated_name()
+                    ),
+                    "`placement: {moveOnDrain: true}` or `reschedule: always` accepts that",
+                );
+            }
+        }
+        self.refuse_during(&placed, |task| {
+            matches!(task, Task::Move { .. } | Task::Estimate { .. } | Task::Restore { .. })
+        })?;
+        Ok(CheckedMove { to: self.choose_target(&placed, to)?, placed })
+    }
+
+    /// Refuses while a replica of the set has a run that `conflicts`.
+    pub(super) fn refuse_during(&self, placed: &PlacedSet, conflicts: fn(&Task) -> bool) -> Result {
+        for member in &placed.set.members {
+            let runs = self.runs_of(&member.key)?;
+            if let Some(other) =
+                runs.iter().find(|stored| stored.is_active() && conflicts(&stored.task))
+            {
+                let id = other.operation_id();
+                return refused(
+                    format!("{id} is in progress"),
+                    format!("`smrctl operation wait {id}` waits for it"),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the incoming copy, and the run for the sender. `drain` is as in [`MoveTask`].
+    pub fn start_move(
+        &mut self,
+        checked: &CheckedMove,
+        max_stop: GoDuration,
+        drain: u64,
+    ) -> Result<(JobKey, JobRun)> {
+        let CheckedMove { placed, to } = checked;
+        self.begin_copy(placed, *to, CopyState::Incoming)?;
+        let action = format!(
+            "move of {} to {} requested",
+            placed.first().generated_name(),
+            self.name_of(*to)
+        );
+        self.actor_event("operation_started", placed.first(), &action);
+        let task = MoveTask { to: *to, max_stop, drain, estimates: Vec::new() };
+        self.add_run(placed.first(), sent_by(placed.node, task), JobProgress::default())
+    }
+
+    /// Asks the sender how long the move would stop the replicas. It needs [`CheckedMove::has_volumes`].
+    pub fn start_estimate(
+        &mut self,
+        checked: &CheckedMove,
+        max_stop: GoDuration,
+    ) -> Result<(JobKey, JobRun)> {
+        let CheckedMove { placed, to } = checked;
+        let task = MoveTask { to: *to, max_stop, drain: 0, estimates: placed.set.volumes.clone() };
+        self.add_run(placed.first(), sent_by(placed.node, task), JobProgress::default())
+    }
+
+    /// The run ends in the transaction that acts on its copy. So a sender that sees it ended or cancelled
+    /// knows where the data is.
+    pub(super) fn settle_copy(&mut self, replica: &ReplicaKey) -> Result {
+        for stored in self.runs_of(replica)? {
+            let mut progress =
+                JobProgress { finished: Some(self.now), ..stored.run.progress.clone() };
+            match self.verdict(&stored)? {
+                Verdict::Wait => continue,
+                Verdict::Fail(why) => {
+                    progress.state = JobRunState::Failed;
+                    progress.message = Mask::default().message(&why);
+                }
+                Verdict::Complete { placed, target, as_of } => {
+                    if stored.task == Task::Standby {
+                        self.record_update(&target, as_of)?;
+                    } else {
+                        self.delete(&target.row());
+                        self.switch(&placed, target.node)?;
+                        self.leave_copy(&placed, CopyState::Old, as_of)?;
+                    }
+                    progress.state = JobRunState::Completed;
+                    progress.exit_code = Some(0);
+                }
+            }
+            self.guard_value(&stored.key.row(), &stored.run)?;
+            self.put(&stored.key.row(), &JobRun { progress, ..stored.run });
+            break;
+        }
+        Ok(())
+    }
+
+    fn verdict(&mut self, StoredRun { key, task, run }: &StoredRun) -> Result<Verdict> {
+        let to = match (task, run.progress.copied) {
+            _ if !may_still_switch(run) => return Ok(Verdict::Wait),
+            (Task::Move { to, .. }, _) => *to,
+            (Task::Standby, Some(copied)) => copied.node,
+            _ => return Ok(Verdict::Wait),
+        };
+        self.guard_raw(&HEALTH.key(to))?;
+        if !self.is_up(to)? {
+            return Ok(Verdict::Fail(format!("{} went down", self.name_of(to))));
+        }
+        let Some(copy) =
+            self.guard(&COPIES.key((&key.replica, to)))?.filter(|copy| copy.state.receives())
+        else {
+            return Ok(Verdict::Fail("its copy was discarded".to_owned()));
+        };
+        // A release may come during an update. The target of a move was checked for one generation.
+        let is_unchanged = |placed: &PlacedSet| {
+            Some(placed.node) == run.progress.node_id
+                && (placed.set == copy.set
+                    || (*task == Task::Standby && placed.set.volumes == copy.set.volumes))
+        };
+        let Some(placed) =
+            unless_refused(self.placed_set(&key.replica))?.flatten().filter(is_unchanged)
+        else {
+            return Ok(Verdict::Fail("its definition or its volumes have changed".to_owned()));
+        };
+        Ok(match run.progress.copied {
+            Some(copied) => Verdict::Complete {
+                placed,
+                target: Box::new(StoredCopy { first: key.replica.clone(), node: to, copy }),
+                as_of: copied.as_of.min(self.now),
+            },
+            None => Verdict::Wait,
+        })
+    }
+}
+
+pub(super) fn sent_by(node: u64, task: MoveTask) -> DataTask {
+    DataTask { node, transfer: Some(task), ..DataTask::default() }
+}
+
+/// A kept container may have files outside its volumes, and a move does not copy those.
+fn would_lose_files(spec: &ContainersSpec) -> bool {
+    let accepts_that = spec.reschedule == Reschedule::Always
+        || spec.placement.as_ref().is_some_and(|it| it.move_on_drain);
+    spec.keep_container && !accepts_that
+}

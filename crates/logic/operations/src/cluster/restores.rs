@@ -1,0 +1,173 @@
+//! Starts a restore or a listing of snapshots.
+
+use smr_keyspace::{ASSIGNMENTS, LOCATIONS};
+use smr_model::{
+    DataTask, JobKey, JobProgress, JobRun, LocatedVolume, ReplicaKey, Task, VolumeOrigin,
+    VolumeScope,
+};
+
+use super::switch::Relocation;
+use crate::{
+    plan::{Plan, PlanError, Result, unless_refused},
+    rows::job_of,
+};
+
+/// The most listings of one object at a time.
+const MAX_LISTINGS: usize = 8;
+
+/// A request to read a replica's backups. Its texts are those of [`DataTask`].
+#[derive(Debug, Clone, Default)]
+pub struct SnapshotRequest {
+    /// The node that does it; that of the replica by default.
+    pub node: Option<u64>,
+    /// The object whose repository is read.
+    pub from: String,
+    /// The snapshot to restore. Without one, the snapshots are listed.
+    pub snapshot: String,
+    /// A new volume to fill.
+    pub into: String,
+}
+
+fn invalid<T>(name: &'static str, value: String, allowed: impl Into<String>) -> Result<T> {
+    Err(PlanError::Parameter { name, value, allowed: allowed.into() })
+}
+
+impl Plan<'_> {
+    /// Stores the run. A restore onto another node also records that the data is there, and incomplete.
+    pub fn request_snapshots(
+        &mut self,
+        replica: &ReplicaKey,
+        request: SnapshotRequest,
+    ) -> Result<(JobKey, JobRun)> {
+        let SnapshotRequest { node, from, snapshot, into } = request;
+        let is_restore = !snapshot.is_empty();
+        let replaces_data = is_restore && into.is_empty();
+        let volumes = self.guard(&LOCATIONS.key(replica))?.unwrap_or_default().volumes;
+        let node = self.node_for_snapshots(replica, &volumes, node, replaces_data)?;
+        let task = DataTask { node, from, snapshot, into, transfer: None };
+        let runs = self.job_runs(&job_of(replica, task.job()))?;
+        let mut active =
+            runs.iter().map(|(run, _)| run).filter(|run| run.progress.state.is_active());
+        let is_busy = if is_restore {
+            active.any(|run| run.index == replica.index)
+        } else {
+            active.count() >= MAX_LISTINGS
+        };
+        if is_busy {
+            let allowed =
+                "`smrctl operation ls` to find the one in progress; wait for it, or cancel it";
+            return invalid("replica", replica.generated_name(), allowed);
+        }
+        if replaces_data {
+            let relocations = self.relocations_for_restore(replica, &volumes, node)?;
+            self.store_relocations(relocations)?;
+            self.replace_copies(replica, node)?;
+        }
+        if is_restore {
+            self.actor_event(
+                "operation_started",
+                replica,
+                &format!("restore of snapshot {} requested", task.snapshot),
+            );
+        }
+        let (job, mut run) = self.add_run(replica, task, JobProgress::default())?;
+        run.progress.node = self.name_of(node);
+        Ok((job, run))
+    }
+
+    fn node_for_snapshots(
+        &self,
+        replica: &ReplicaKey,
+        volumes: &[LocatedVolume],
+        wanted: Option<u64>,
+        replaces_data: bool,
+    ) -> Result<u64> {
+        let Some(assignment) = self.read(&ASSIGNMENTS.key(replica))? else {
+            return invalid("replica", replica.generated_name(), "one that `smrctl ps` shows");
+        };
+        let home = volumes.iter().max_by_key(|it| it.since).map(|it| it.node).or(assignment.node);
+        let node = match (wanted, home) {
+            (Some(node), _) if self.is_up(node)? => node,
+            (Some(node), _) => return invalid("node", self.name_of(node), "a node that is up"),
+            (None, Some(home)) if self.is_up(home)? => home,
+            (None, _) if !replaces_data => self.records.node_id(),
+            (None, _) => {
+                let allowed = "`--node` with a node that is up, because the replica's own is not";
+                return invalid("replica", replica.generated_name(), allowed);
+            }
+        };
+        if !replaces_data && Some(node) != home && self.is_restricted(node)? {
+            let allowed =
+                "a manager, or the replica's own node; another worker may not read its backups";
+            return invalid("node", self.name_of(node), allowed);
+        }
+        Ok(node)
+    }
+
+    /// Returns the records that bring the replica, and all that share its volumes, to `node`. Its own
+    /// are incomplete until the restore has filled them.
+    fn relocations_for_restore(
+        &self,
+        replica: &ReplicaKey,
+        restored: &[LocatedVolume],
+        node: u64,
+    ) -> Result<Vec<Relocation>> {
+        let mut relocations = Vec::new();
+        for (user, before) in self.locations()?.iter() {
+            let mut after = before.clone();
+            for volume in &mut after.volumes {
+                let Some(namesake) = restored.iter().find(|own| own.source == volume.source) else {
+                    continue;
+                };
+                let is_shared = volume.facts.scope == Some(VolumeScope::Shared);
+                if volume.node != namesake.node && (volume.node == node || is_shared) {
+                    let allowed = format!(
+                        "`--into`, because `{}` has its own data in `{}`",
+                        user.generated_name(),
+                        volume.source
+                    );
+                    return invalid("replica", replica.generated_name(), allowed);
+                }
+                if volume.node == namesake.node && volume.node != node {
+                    self.relocate(volume, node);
+                    volume.facts.is_incoming = user == replica;
+                }
+            }
+            if after == *before {
+                continue;
+            }
+            if let Some(left) = after
+                .volumes
+                .iter()
+                .find(|volume| volume.node != node && volume.kind != VolumeOrigin::Image)
+            {
+                let allowed = format!(
+                    "`{}`, whose backup also has `{}`, or first run `smrctl volume forget` for it",
+                    user.generated_name(),
+                    left.source
+                );
+                return invalid("replica", replica.generated_name(), allowed);
+            }
+            relocations.push(Relocation { replica: user.clone(), before: before.clone(), after });
+        }
+        Ok(relocations)
+    }
+
+    /// A restore onto `node` overwrites the copy there, and leaves one on the former node.
+    fn replace_copies(&mut self, replica: &ReplicaKey, node: u64) -> Result {
+        for stored in self.copies()? {
+            if stored.node == node && stored.copy.set.has(replica) {
+                self.forget_copy(&stored)?;
+            }
+        }
+        // A set that cannot be copied can still be restored.
+        let Some(placed) = unless_refused(self.placed_set(replica))?.flatten() else {
+            return Ok(());
+        };
+        self.refuse_during(&placed, |task| matches!(task, Task::Move { .. }))?;
+        if placed.node != node && self.records.member_without_copies()?.is_none() {
+            self.leave_diverged_copy(&placed)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! Keeps one standby for each set that wants one.
+
+use jiff::{SignedDuration, Timestamp};
+use smr_keyspace::{MEMBERS, NODE_SETTINGS};
+use smr_model::{CopyState, GoDuration, ReplicaKey, VolumeCopy, spec::Standby};
+
+use crate::{
+    plan::{Plan, Result, unless_refused},
+    rows::{PlacedSet, StoredCopy},
+    set::Candidate,
+};
+
+/// How soon a set that has no usable standby is looked at again.
+pub(super) const RETRY_DELAY: SignedDuration = SignedDuration::from_secs(15);
+
+impl Plan<'_> {
+    pub(super) fn keep_standby(&mut self, replica: &ReplicaKey) -> Result<Option<Timestamp>> {
+        let retry = Some(self.now + RETRY_DELAY);
+        let standbys = self.standbys_of(replica)?;
+        let candidate = self.candidate(replica)?;
+        let Some(wanted) = candidate.as_ref().and_then(Candidate::standby) else {
+            return self.retire(&standbys).map(|()| None);
+        };
+        if self.is_copying(replica)? {
+            return Ok(None);
+        }
+        let Some(found) = unless_refused(self.placed_set(replica))? else { return Ok(retry) };
+        let Some(placed) =
+            found.filter(|placed| placed.first() == replica && !placed.set.volumes.is_empty())
+        else {
+            return self.retire(&standbys).map(|()| None);
+        };
+        if !self.is_up(placed.node)? {
+            return self.fail_over_when_due(replica);
+        }
+        // One that is being filled replaces the other when it is complete.
+        let current = standbys.iter().min_by_key(|stored| stored.copy.state == CopyState::Standby);
+        let best = self.node_for_standby(wanted, &placed, current)?;
+        let wake_at = if best.is_some() { None } else { retry };
+        // One in the wrong place is better than none.
+        let usable = current.filter(|stored| stored.copy.set.volumes == placed.set.volumes);
+        let Some(node) = best.or(usable.map(|it| it.node)) else { return Ok(wake_at) };
+        if current.is_some_and(|stored| stored.node == node && stored.copy.set == placed.set) {
+            return Ok(wake_at);
+        }
+        self.retire(
+            standbys
+                .iter()
+                .filter(|stored| stored.node != node && stored.copy.state == CopyState::Seeding),
+        )?;
+        self.begin_copy(&placed, node, CopyState::Seeding)?;
+        self.request_update(replica)?;
+        Ok(wake_at)
+    }
+
+    /// Returns the copies that a schedule updates, and deletes the records of those on removed nodes.
+    fn standbys_of(&mut self, first: &ReplicaKey) -> Result<Vec<StoredCopy>> {
+        let mut standbys = Vec::new();
+        for stored in self.copies_of(first)? {
+            if !self.has(&MEMBERS.key(stored.node))? {
+                self.delete(&stored.row());
+            } else if stored.copy.state.is_updated() {
+                standbys.push(stored);
+            }
+        }
+        Ok(standbys)
+    }
+
+    /// Returns the node that should have the standby, or `None` if none can.
+    fn node_for_standby(
+        &self,
+        wanted: &Standby,
+        placed: &PlacedSet,
+        current: Option<&StoredCopy>,
+    ) -> Result<Option<u64>> {
+        let member = self.member_named(&wanted.node)?;
+        let mut preferred = match member {
+            Some(node) if node != placed.node && !self.is_being_emptied(node)? => Some(node),
+            _ => None,
+        };
+        if let Some(StoredCopy { node, copy, .. }) = current {
+            let is_lost = copy.state == CopyState::Seeding && !self.is_up(*node)?;
+            if !is_lost
+                && !self.is_being_emptied(*node)?
+                && preferred.is_none_or(|preferred| preferred == *node)
+            {
+                if copy.set.volumes == placed.set.volumes {
+                    return Ok(Some(*node));
+                }
+                preferred = Some(*node);
+            }
+        }
+        if member.is_none() && !wanted.node.is_empty() {
+            return Ok(None);
+        }
+        unless_refused(self.choose_target(placed, preferred))
+    }
+
+    /// Names come first: a node may be called `2`.
+    fn member_named(&self, id_or_name: &str) -> Result<Option<u64>> {
+        if id_or_name.is_empty() {
+            return Ok(None);
+        }
+        let rows = self.records.range(MEMBERS.query())?;
+        let by_name = MEMBERS.readable(&rows).find(|(_, member, _)| member.name == id_or_name);
+        let by_id = || MEMBERS.keys(&rows).into_iter().find(|id| id.to_string() == id_or_name);
+        Ok(by_name.map(|(id, ..)| id).or_else(by_id))
+    }
+
+    fn is_being_emptied(&self, node: u64) -> Result<bool> {
+        Ok(self.read(&NODE_SETTINGS.key(node))?.is_some_and(|it| it.moves_volumes))
+    }
+
+    /// Ends the updates of these copies. Only a complete one is worth keeping.
+    fn retire<'c>(&mut self, standbys: impl IntoIterator<Item = &'c StoredCopy>) -> Result {
+        for stored in standbys {
+            let is_complete = stored.copy.state == CopyState::Standby;
+            self.set_state(
+                stored,
+                if is_complete { CopyState::Old } else { CopyState::Discarded },
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Records that `target` is the standby, with every write up to `as_of`.
+    pub(super) fn record_update(&mut self, target: &StoredCopy, as_of: Timestamp) -> Result {
+        let standbys = self.standbys_of(&target.first)?;
+        self.retire(standbys.iter().filter(|stored| stored.node != target.node))?;
+        let complete = VolumeCopy::complete(CopyState::Standby, target.copy.set.clone(), as_of);
+        let failover_after = self.failover_known_to_sender(&target.copy)?;
+        self.put(&target.row(), &VolumeCopy { failover_after, ..complete });
+        Ok(())
+    }
+
+    /// Only a node that knows of `failoverAfter` stops its replicas in time. The sender has read the
+    /// record of the copy, and so knows the generations in it.
+    fn failover_known_to_sender(&self, copy: &VolumeCopy) -> Result<Option<GoDuration>> {
+        let mut longest = None;
+        for member in &copy.set.members {
+            let known = match self.candidate(&member.key)? {
+                Some(current) if current.member == *member => {
+                    current.standby().and_then(|it| it.failover_after)
+                }
+                Some(_) => copy.failover_after,
+                None => None,
+            };
+            let Some(GoDuration(delay)) = known else { return Ok(None) };
+            longest = longest.max(Some(delay));
+        }
+        Ok(longest.map(GoDuration))
+    }
+}

@@ -1,0 +1,138 @@
+//! Records that data is on another node. The scheduler then moves its replicas there.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use smr_keyspace::{COPIES, HEALTH, LOCATIONS, MEMBERS, OBJECTS, VOLUMES};
+use smr_model::{
+    CopyState, Health, ListedVolume, LocatedVolume, NodeVolumes, ReplicaKey, ReplicaVolumes,
+    VolumeCopy, VolumeOrigin,
+};
+
+use crate::{
+    plan::{Plan, Result},
+    rows::PlacedSet,
+};
+
+/// A replica's record before and after its data has come to another node.
+pub(super) struct Relocation {
+    pub(super) replica: ReplicaKey,
+    pub(super) before: ReplicaVolumes,
+    pub(super) after: ReplicaVolumes,
+}
+
+impl Plan<'_> {
+    /// Records that a set's data is on `to`, also for replicas that are not assigned now.
+    pub(super) fn switch(&mut self, placed: &PlacedSet, to: u64) -> Result {
+        let set = &placed.set;
+        let mut relocations = Vec::new();
+        for (replica, before) in self.locations()?.iter() {
+            let mut after = before.clone();
+            for volume in after.volumes.iter_mut().filter(|volume| volume.node == placed.node) {
+                let is_copied = set.sources().any(|source| source == volume.source);
+                let is_read = set.has(replica)
+                    && volume.kind == VolumeOrigin::Bind
+                    && (set.read_paths.contains(&volume.source) || set.overlaps(&volume.source));
+                if is_copied || is_read {
+                    self.relocate(volume, to);
+                }
+            }
+            if after != *before {
+                relocations.push(Relocation {
+                    replica: replica.clone(),
+                    before: before.clone(),
+                    after,
+                });
+            }
+        }
+        for member in &set.members {
+            self.guard_raw(&OBJECTS.key(member.key.object()))?;
+        }
+        self.require(MEMBERS.key(to).exists());
+        self.store_relocations(relocations)
+    }
+
+    pub(super) fn relocate(&self, volume: &mut LocatedVolume, to: u64) {
+        volume.node = to;
+        volume.since = self.now;
+        volume.facts.is_held = false;
+    }
+
+    pub(super) fn store_relocations(&mut self, relocations: Vec<Relocation>) -> Result {
+        let mut left = Vec::new();
+        let mut arrived = Vec::new();
+        for Relocation { replica, before, after } in relocations {
+            self.guard_value(&LOCATIONS.key(&replica), &before)?;
+            self.put(&LOCATIONS.key(&replica), &after);
+            left.extend(
+                before.volumes.iter().filter(|volume| !after.volumes.contains(volume)).cloned(),
+            );
+            arrived.extend(
+                after.volumes.into_iter().filter(|volume| !before.volumes.contains(volume)),
+            );
+        }
+        self.set_forgotten(&left, true)?;
+        self.set_forgotten(&arrived, false)
+    }
+
+    /// Marks volumes in the lists of their nodes, so that no new replica takes them for its data, or
+    /// removes that mark.
+    pub fn set_forgotten(&mut self, volumes: &[LocatedVolume], is_forgotten: bool) -> Result {
+        let mut by_node: BTreeMap<u64, Vec<&String>> = BTreeMap::new();
+        for volume in volumes.iter().filter(|volume| volume.kind == VolumeOrigin::Volume) {
+            by_node.entry(volume.node).or_default().push(&volume.source);
+        }
+        for (node, names) in by_node {
+            // Removed nodes have no volume list.
+            if !self.has(&MEMBERS.key(node))? {
+                continue;
+            }
+            let row = VOLUMES.key(node);
+            let stored = self.raw(&row)?;
+            let before: NodeVolumes =
+                stored.as_ref().map(|kv| VOLUMES.decode(kv)).transpose()?.unwrap_or_default();
+            let mut list = before.clone();
+            for name in names {
+                match list.volumes.get_mut(name) {
+                    Some(listed) => listed.is_forgotten = is_forgotten,
+                    None if is_forgotten => {
+                        list.volumes
+                            .insert(name.clone(), ListedVolume { has_data: None, is_forgotten });
+                    }
+                    None => {}
+                }
+            }
+            if list != before {
+                self.require(row.unchanged(stored.map_or(0, |it| it.mod_revision)));
+                self.put(&row, &list);
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that the node which had a set's data now has only a copy.
+    pub(super) fn leave_copy(
+        &mut self,
+        placed: &PlacedSet,
+        state: CopyState,
+        as_of: Timestamp,
+    ) -> Result {
+        if !placed.set.volumes.is_empty() && self.has(&MEMBERS.key(placed.node))? {
+            let copy = VolumeCopy::complete(state, placed.set.clone(), as_of);
+            self.put(&COPIES.key((placed.first(), placed.node)), &copy);
+        }
+        Ok(())
+    }
+
+    /// Records that the node which had a set's data may have writes that the data now lacks.
+    pub(super) fn leave_diverged_copy(&mut self, placed: &PlacedSet) -> Result {
+        let as_of = self.down_since(placed.node)?.unwrap_or(self.now);
+        self.leave_copy(placed, CopyState::Diverged, as_of)
+    }
+
+    /// Returns when a node was marked as down, and requires that its health is the same at the commit.
+    pub(super) fn down_since(&mut self, node: u64) -> Result<Option<Timestamp>> {
+        let health = self.guard(&HEALTH.key(node))?;
+        Ok(health.filter(|health| health.state == Health::Down).map(|it| it.since))
+    }
+}

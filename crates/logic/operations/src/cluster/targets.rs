@@ -1,0 +1,158 @@
+//! Chooses and checks the node for a copy. It must be able to run the set, since it may have to.
+
+use std::cmp::Reverse;
+
+use smr_keyspace::{COPIES, NODES};
+use smr_model::{CopyState, DataSet, ReplicaKey, VolumeCopy};
+use smr_reconcile::pinning_volumes;
+use smr_scheduler::{Cluster, Scheduler};
+
+use crate::{
+    plan::{Plan, PlanError, Result, refused},
+    rows::{PlacedSet, StoredCopy},
+};
+
+/// The most nodes that are tried for one copy. Each try schedules the whole cluster.
+const MAX_TRIED: usize = 32;
+
+impl Plan<'_> {
+    /// Returns the best node that fits, or only tries `wanted`.
+    pub(super) fn choose_target(&self, placed: &PlacedSet, wanted: Option<u64>) -> Result<u64> {
+        let cluster = self.cluster.ok_or(PlanError::NeedsCluster)?;
+        let copies = self.copies()?;
+        let nodes =
+            wanted.map_or_else(|| self.ranked_targets(placed, cluster, &copies), |node| vec![node]);
+        let mut first_refusal = None;
+        for node in nodes.into_iter().take(MAX_TRIED) {
+            let checked = self.check_overwrites(placed, node, &copies);
+            match checked.and_then(|()| self.check_placement(&placed.set, node, cluster)) {
+                Ok(()) => return Ok(node),
+                Err(refusal) => drop(first_refusal.get_or_insert(refusal)),
+            }
+        }
+        first_refusal
+            .map_or_else(|| refused("no other node accepts replicas", "see `smrctl node ls`"), Err)
+    }
+
+    /// Prefers the same architecture, then a standby or an earlier copy to start from, then little load.
+    fn ranked_targets(
+        &self,
+        placed: &PlacedSet,
+        cluster: &Cluster,
+        copies: &[StoredCopy],
+    ) -> Vec<u64> {
+        let architecture = |node| self.read(&NODES.key(node)).ok().flatten().map(|it| it.arch);
+        let others = cluster.nodes.iter().filter(|node| node.accepts() && node.id != placed.node);
+        let mut nodes: Vec<u64> = others.map(|it| it.id).collect();
+        nodes.sort_by_cached_key(|&node| {
+            let there = || copies.iter().filter(|stored| stored.node == node);
+            let base = there().find(|stored| stored.first == *placed.first());
+            let is_standby = base.map(|stored| stored.copy.state == CopyState::Standby);
+            let replicas = cluster.workloads.iter().flat_map(|it| &it.replicas);
+            let load = replicas.filter(|replica| replica.node == Some(node)).count()
+                + there().filter(|stored| stored.copy.state.receives()).count();
+            (architecture(node) != architecture(placed.node), Reverse(is_standby), load, node)
+        });
+        nodes
+    }
+
+    fn check_overwrites(&self, placed: &PlacedSet, node: u64, copies: &[StoredCopy]) -> Result {
+        self.refuse_if_data(&placed.set, node, "choose another node")?;
+        for StoredCopy { first, copy, .. } in copies.iter().filter(|stored| stored.node == node) {
+            let is_in_the_way = if first == placed.first() {
+                !may_be_overwritten(copy)
+            } else {
+                copy.set.sources().any(|source| placed.set.overlaps(source))
+            };
+            if is_in_the_way {
+                let name = self.name_of(node);
+                let source = copy.set.sources().next().unwrap_or_default();
+                return refused(
+                    format!(
+                        "{name} has a copy of `{source}` that is {}, and is never overwritten",
+                        copy.state.as_str()
+                    ),
+                    format!("`smrctl volume discard {source} {name}` deletes it"),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses if a replica has its data where this set's volumes are on `node`.
+    pub(super) fn refuse_if_data(&self, set: &DataSet, node: u64, hint: &str) -> Result {
+        for (replica, known) in self.locations()?.iter() {
+            for volume in known
+                .volumes
+                .iter()
+                .filter(|volume| volume.node == node && set.overlaps(&volume.source))
+            {
+                let pins =
+                    self.candidate(replica)?.map(|found| pinning_volumes(known, &found.definition));
+                let only_reads = pins.is_some_and(|pins| pins.contains(&(volume, false)));
+                if !only_reads {
+                    let name = self.name_of(node);
+                    return refused(
+                        format!(
+                            "`{}` on {name} is the data of {}",
+                            volume.source,
+                            replica.generated_name()
+                        ),
+                        hint,
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks the scheduler whether the set could run on `node` if its data were there.
+    fn check_placement(&self, set: &DataSet, node: u64, cluster: &Cluster) -> Result {
+        let mut cluster = cluster.clone();
+        for workload in &mut cluster.workloads {
+            for replica in &mut workload.replicas {
+                if set.has(&ReplicaKey::new(&workload.group, &workload.name, replica.index)) {
+                    replica.data_on = Some(node);
+                }
+            }
+        }
+        let mut scheduler = Scheduler::from_cluster(&cluster);
+        scheduler.settle(cluster.now);
+        for member in &set.members {
+            let verdicts = scheduler.explain(&member.key).into_iter().flat_map(|it| it.nodes);
+            let refusals = verdicts.filter(|verdict| verdict.id == node).flat_map(|it| it.refused);
+            let reasons: Vec<String> = refusals.map(|it| it.message).collect();
+            if !reasons.is_empty() {
+                return refused(
+                    format!(
+                        "{} cannot run on {}, which {}",
+                        member.key.generated_name(),
+                        self.name_of(node),
+                        reasons.join("; ")
+                    ),
+                    "choose another node, or change its placement",
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that a node receives a set. A standby stays one, so that its updates remain atomic.
+    pub(super) fn begin_copy(&mut self, placed: &PlacedSet, node: u64, state: CopyState) -> Result {
+        let row = COPIES.key((placed.first(), node));
+        let set = placed.set.clone();
+        let copy = match self.guard(&row)? {
+            Some(before) if !may_be_overwritten(&before) => return Err(PlanError::Conflict),
+            Some(before) if before.state.is_updated() && before.set.volumes == set.volumes => {
+                VolumeCopy { set, ..before }
+            }
+            before => VolumeCopy::begun(state, set, before, self.now),
+        };
+        self.put(&row, &copy);
+        Ok(())
+    }
+}
+
+fn may_be_overwritten(copy: &VolumeCopy) -> bool {
+    copy.state.receives() || copy.state == CopyState::Old
+}

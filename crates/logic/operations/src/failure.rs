@@ -1,0 +1,309 @@
+//! Why a run has failed on its node. Viewers read that, so it becomes text only through a mask.
+
+use std::{fmt, io, time::Duration};
+
+use smr_model::{GoDuration, Mask, MaskedText, Reason, ReplicaKey};
+
+use crate::plan::PlanError;
+
+/// Text of the engine, of restic or of a user's command. It may contain any of their inputs.
+#[derive(Clone, Default)]
+pub struct Quote(String);
+
+impl Quote {
+    /// The most characters that are searched for confidential values.
+    const MAX_KEPT: usize = 8000;
+    /// The most characters in a message. It is shortened after masking, which needs whole values.
+    const MAX_SHOWN: usize = 600;
+
+    /// Keeps the start of a text.
+    pub fn new(text: &str) -> Self {
+        Self(text.chars().take(Self::MAX_KEPT).collect())
+    }
+
+    fn masked(&self, mask: &Mask) -> String {
+        let (text, fields) = mask.hide(&self.0);
+        // A terminal would obey escape sequences.
+        let printable =
+            text.chars().map(|character| if character.is_control() { ' ' } else { character });
+        printable.take(Self::MAX_SHOWN).chain(fields.chars()).collect()
+    }
+}
+
+impl fmt::Debug for Quote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Quote([redacted])")
+    }
+}
+
+/// Why a run has failed. It has no `Display`; see [`message`](Self::message).
+#[derive(Debug)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum Failure {
+    /// A user or a later run has cancelled it.
+    Cancelled,
+    /// Its job or its object is gone.
+    JobRemoved,
+    /// The leader has stored its result.
+    EndedByLeader,
+    /// The leader took its node for lost.
+    CountedAsDown,
+    /// It has exceeded its `timeout`.
+    TimedOut(GoDuration),
+    /// Nothing is left of a run that this node has claimed.
+    Interrupted,
+    /// smr restarted between the claim and the start.
+    NotStarted,
+    /// The kernel has killed it.
+    OutOfMemory,
+    /// It is a restore or move without arguments.
+    NoArguments,
+    /// Its container may not start, or had to stop.
+    Restricted(Reason),
+    /// The engine has refused or failed.
+    Engine(Quote),
+    /// The keyspace cannot be read.
+    Keyspace(Box<PlanError>),
+    /// The replica has no data on this node.
+    NoData,
+    /// The container with this name does not stop.
+    StillWriting(String),
+    /// The container with this name ran while it should have been still.
+    Resumed(String),
+    /// A container uses a volume and can be neither moved nor paused.
+    OtherUser { container: String, node: String, source: String },
+    /// A command has failed.
+    Exited { command: String, code: i64, error: Quote },
+    /// A command has made no progress for this long, after this error.
+    Stalled(Duration, Quote),
+    /// The expected stop of a move, and its limit.
+    StopWouldBeLong(Duration, Duration),
+    /// The stop of a move took twice this limit.
+    StopTooLong(Duration),
+    /// The pause of a standby's update has exceeded this limit.
+    PauseTooLong(Duration),
+    /// The copy accepts no more passes.
+    CopyDiscarded,
+    /// The leader has found no node for the standby of this replica.
+    NoNodeForStandby(ReplicaKey),
+    /// No run matches the request of a sender.
+    NotAdmitted,
+    /// This node is set up without a way to others.
+    NoTransport,
+    /// Another node cannot be reached, or has answered with this message, which it has masked.
+    Peer(String),
+    /// The receiver with this name has failed.
+    Receiver(String, Box<Self>),
+    /// The copier's own message. It knows no confidential value.
+    Copier(String),
+    /// The copier's image cannot be made.
+    CopierImage(io::Error),
+    /// The file of a fence cannot be written.
+    FenceNotWritten(io::Error),
+    /// The receiver cannot create this volume.
+    SpecialVolume(String),
+    /// The receiver could not start this replica.
+    CouldNotStart(ReplicaKey, Box<Self>),
+    /// The generation that a copy was begun for is gone.
+    DefinitionChanged,
+    /// The object has no `backup` any more.
+    NoBackup,
+    /// The backup target cannot be rendered. The text has none of its values.
+    InvalidTarget(String),
+    /// The backup target has not listed its snapshots.
+    TargetSilent(Box<Self>),
+    /// The repository has another password.
+    WrongPassword,
+    /// restic's list of snapshots cannot be parsed.
+    UnreadableOutput(Quote),
+    /// A line of output has more bytes than this.
+    LineTooLong(usize),
+    /// A command has ended before its input.
+    InputNotRead,
+    /// A container of the operation has disappeared.
+    HelperGone,
+    /// The replica does not become ready for a command.
+    NotReady,
+    /// restic has succeeded without a snapshot.
+    NothingSaved,
+    /// The dump has no bytes.
+    EmptyDump,
+    /// The volumes have lost their files since the last backup.
+    EmptyData,
+    /// The last pass of a backup has exceeded `maxPause`.
+    BackupPauseTooLong(Duration),
+    /// The snapshot with this id is complete, and a later step has failed.
+    AfterSnapshot(String, Box<Self>),
+    /// Old snapshots could not be removed.
+    Retention(Box<Self>),
+    /// The repository lacks this snapshot.
+    NoSnapshot(String),
+    /// A check has found no snapshot.
+    NoBackupYet,
+    /// The snapshot has this path, and the replica does not.
+    PathNotMounted(String),
+    /// A dump cannot be loaded.
+    NoLoadCommand,
+    /// restic has succeeded without writing a file.
+    NothingRestored,
+    /// The state of a restore cannot be stored.
+    RestoreNotRecorded,
+    /// The volume of `--into` exists.
+    VolumeExists(String),
+    /// The volume of `--into` was only partly filled.
+    VolumeIncomplete(String, Box<Self>),
+    /// A check cannot tell whether it would fill the disk.
+    SpaceUnknown,
+    /// A check would fill the disk. Both are bytes.
+    NoSpace { needed: u64, free: u64 },
+    /// The container of a check has exited with this code.
+    TrialExited(i64),
+    /// The container of a check does not become ready.
+    TrialNotReady,
+}
+
+impl From<PlanError> for Failure {
+    fn from(error: PlanError) -> Self {
+        Self::Keyspace(Box::new(error))
+    }
+}
+
+impl Failure {
+    /// Returns the message for users. `mask` has the values of the replica and of its backup target.
+    pub fn message(&self, mask: &Mask) -> MaskedText {
+        mask.message(&self.describe(mask))
+    }
+
+    fn describe(&self, mask: &Mask) -> String {
+        match self {
+            Self::Cancelled => "it was cancelled".to_owned(),
+            Self::JobRemoved => "its job was removed".to_owned(),
+            Self::EndedByLeader => "the leader has ended it".to_owned(),
+            Self::CountedAsDown => "its node counted as down".to_owned(),
+            Self::TimedOut(limit) => format!("it took longer than {limit}"),
+            Self::Interrupted => "smr restarted, or its container was removed".to_owned(),
+            Self::NotStarted => "smr restarted before it could start".to_owned(),
+            Self::OutOfMemory => "it ran out of memory".to_owned(),
+            Self::NoArguments => "it lacks its arguments; use `smrctl volume`".to_owned(),
+            Self::Restricted(reason) => reason.message.clone(),
+            Self::Engine(error) => error.masked(mask),
+            Self::Keyspace(error) => error.to_string(),
+            Self::NoData => {
+                "it has no volume with data on this node; `smrctl volume ls` lists them".to_owned()
+            }
+            Self::StillWriting(name) => format!("{name} keeps using the data"),
+            Self::Resumed(name) => format!("{name} was resumed or started during the copy"),
+            Self::OtherUser { container, node, source } => {
+                format!("the container {container} on {node} also uses `{source}`; stop it first")
+            }
+            Self::Exited { command, code, error } => {
+                format!("{command} exited with code {code}: {}", error.masked(mask)).trim_end_matches([':', ' ']).to_owned()
+            }
+            Self::Stalled(limit, error) => {
+                format!("no progress for {} s. {}", limit.as_secs(), error.masked(mask)).trim_end().to_owned()
+            }
+            Self::StopWouldBeLong(expected, limit) => {
+                format!("the stop would take about {:.1} s, more than `--max-stop` ({} s); raise that, and repeat the move", expected.as_secs_f64(), limit.as_secs())
+            }
+            Self::StopTooLong(limit) => {
+                format!("the stop took longer than twice `--max-stop` ({} s)", limit.as_secs())
+            }
+            Self::PauseTooLong(limit) => {
+                format!("reading the changed files took longer than {} s of pause", limit.as_secs())
+            }
+            Self::CopyDiscarded => "its copy was discarded or promoted".to_owned(),
+            Self::NoNodeForStandby(replica) => {
+                format!("no node can have its standby; `smrctl volume move {}/{} NODE --dry-run` says why not", replica.group, replica.generated_name())
+            }
+            Self::NotAdmitted => "no operation lets this node send that copy".to_owned(),
+            Self::NoTransport => "no other node is known".to_owned(),
+            Self::Peer(error) => error.clone(),
+            Self::Receiver(node, cause) => format!("{node}: {}", cause.describe(mask)),
+            Self::Copier(error) => error.clone(),
+            Self::CopierImage(error) => format!("cannot read the running binary: {error}"),
+            Self::FenceNotWritten(error) => format!("cannot write to the data directory: {error}"),
+            Self::SpecialVolume(name) => {
+                format!("the volume `{name}` has a driver or options; create it here first")
+            }
+            Self::CouldNotStart(replica, cause) => {
+                format!("{} could not start: {}", replica.generated_name(), cause.describe(mask))
+            }
+            Self::DefinitionChanged => "its definition has changed".to_owned(),
+            Self::NoBackup => "it has no `backup`".to_owned(),
+            Self::InvalidTarget(why) => why.clone(),
+            Self::TargetSilent(cause) => {
+                format!("the target does not respond: {}", cause.describe(mask))
+            }
+            Self::WrongPassword => "the target's password does not open the repository".to_owned(),
+            Self::UnreadableOutput(error) => error.masked(mask),
+            Self::LineTooLong(bytes) => {
+                format!("a line of output is longer than {} MiB", bytes >> 20)
+            }
+            Self::InputNotRead => "the command did not read all of its input".to_owned(),
+            Self::HelperGone => "its helper container was removed".to_owned(),
+            Self::NotReady => "the replica is not ready; see `smrctl ps`".to_owned(),
+            Self::NothingSaved => "restic has saved no snapshot".to_owned(),
+            Self::EmptyDump => "`dump` has printed nothing".to_owned(),
+            Self::EmptyData => {
+                "the data is empty, but that of the last backup was not; check for an unmounted disk".to_owned()
+            }
+            Self::BackupPauseTooLong(limit) => {
+                format!("the changes took longer than `maxPause` ({} s) to copy; raise it, or use `mode: dump`", limit.as_secs_f64())
+            }
+            Self::AfterSnapshot(id, cause) => {
+                format!("snapshot {id} is complete, but {}", cause.describe(mask))
+            }
+            Self::Retention(cause) => {
+                format!("old ones were not removed: {}", cause.describe(mask))
+            }
+            Self::NoSnapshot(id) => format!("there is no complete snapshot `{id}`"),
+            Self::NoBackupYet => "the replica has no complete backup yet".to_owned(),
+            Self::PathNotMounted(path) => {
+                format!("the snapshot has `{path}`, but the replica has no volume at that path; `--into` restores it into a new volume")
+            }
+            Self::NoLoadCommand => {
+                "the snapshot is a dump, which needs `mode: dump` and `load`".to_owned()
+            }
+            Self::NothingRestored => "restic has restored no file of the snapshot".to_owned(),
+            Self::RestoreNotRecorded => {
+                "the cluster has no quorum to record the restore".to_owned()
+            }
+            Self::VolumeExists(name) => {
+                format!("the volume `{name}` exists already; choose another name")
+            }
+            Self::VolumeIncomplete(name, cause) => {
+                format!("{}; the volume `{name}` is incomplete", cause.describe(mask))
+            }
+            Self::SpaceUnknown => "cannot read the free space".to_owned(),
+            Self::NoSpace { needed, free } => {
+                format!("a test restore needs {} MB, but the node has {} MB free", needed / 1_000_000, free / 1_000_000)
+            }
+            Self::TrialExited(code) => {
+                format!("on the restored data and without a network, the image exited with code {code}")
+            }
+            Self::TrialNotReady => {
+                "on the restored data, the image did not become ready".to_owned()
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_quoted_loses_its_values_however_deep_it_is() {
+        let mut mask = Mask::default();
+        mask.add_variable("spec.envs[0]", "PASSWORD=complete");
+        let exited = Failure::Exited {
+            command: "`after`".to_owned(),
+            code: 1,
+            error: Quote::new("bad\x1bcomplete"),
+        };
+        assert_eq!(
+            &*Failure::AfterSnapshot("a1".to_owned(), Box::new(exited)).message(&mask),
+            "snapshot a1 is complete, but `after` exited with code 1: bad ****** (masked: spec.envs[0])"
+        );
+    }
+}

@@ -1,0 +1,34 @@
+//! Moves, standbys and restores, and the runs that they are stored as.
+//!
+//! A [`Plan`] reads the keyspace and collects one transaction. With it, `cluster/` decides for users
+//! and the leader, and `node/` for the node that does the work. That node steps through a [`Machine`].
+//! The agent and the simulator only execute.
+//!
+//! To follow a move, read [`Plan::check_move`], [`Move`], [`Fences`], and then [`Duty::SettleCopy`].
+//!
+//! Out of scope: copying files (`smr-copier`, restic), and due times (`smr-jobs`).
+//!
+//! Invariants: no replica starts on a recorded copy or on half a restore. A move switches only after its
+//! sender has reported a last pass, and that sender starts nothing until it knows that the run has ended.
+
+mod cluster;
+mod failure;
+mod machine;
+mod node;
+mod plan;
+mod rows;
+mod set;
+#[cfg(test)]
+mod tests;
+
+pub use crate::{
+    cluster::{CheckedMove, Duty, SnapshotRequest},
+    failure::{Failure, Quote},
+    machine::{Clock, CopyCommand, Machine, Step, TimeLimit, Users},
+    node::{
+        Destination, Fence, Fences, Move, Opening, PassRequest, Restore, RestoreCommand, Review,
+        RunResult, StandbyUpdate,
+    },
+    plan::{Changes, Plan, PlanError, Records, StoredObject},
+    rows::{RunKey, StoredCopy, job_of, job_run_key, job_state_key},
+};

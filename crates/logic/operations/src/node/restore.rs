@@ -1,0 +1,130 @@
+//! Replaces a replica's data by a snapshot.
+
+use std::time::Duration;
+
+use smr_keyspace::LOCATIONS;
+use smr_model::ReplicaKey;
+
+use crate::{
+    failure::Failure,
+    machine::{Clock, Machine, Step, TimeLimit},
+    plan::{Plan, PlanError},
+};
+
+/// A change of the leader must not fail a restore, so it waits this long to record its state.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Saves the current data, and then restores files into the stopped replica, or loads a dump into the
+/// running one. Each phase is one command.
+#[derive(Debug)]
+pub struct Restore {
+    remaining: &'static [RestoreCommand],
+}
+
+/// A command for the node of a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreCommand {
+    /// Stops the writers, and lets none start.
+    StopWriters,
+    /// Makes a snapshot of the volumes, unless they are empty.
+    SaveFiles,
+    /// Calls [`Fences::raise`](crate::Fences::raise), and syncs the fence to the disk.
+    RaiseFence,
+    /// Calls [`Plan::mark_incomplete`] until that is stored.
+    MarkIncomplete(bool),
+    /// Makes the volumes equal to the snapshot.
+    CopyBack,
+    /// Waits until the replica is ready.
+    AwaitReplica,
+    /// Makes a snapshot of a new dump.
+    SaveDump,
+    /// Feeds the snapshot to the `load` command.
+    LoadDump,
+}
+
+impl Restore {
+    /// Begins a restore of files.
+    pub fn of_files() -> Self {
+        let remaining = &[
+            RestoreCommand::StopWriters,
+            RestoreCommand::SaveFiles,
+            // After a power cut, this node's keyspace may lack the mark.
+            RestoreCommand::RaiseFence,
+            RestoreCommand::MarkIncomplete(true),
+            RestoreCommand::CopyBack,
+            RestoreCommand::MarkIncomplete(false),
+        ];
+        Self { remaining }
+    }
+
+    /// Begins a restore of a dump. On a new node the volumes are incomplete, and the replica must start
+    /// empty to load it.
+    pub fn of_dump(is_incomplete: bool) -> Self {
+        let remaining = if is_incomplete {
+            &[
+                RestoreCommand::MarkIncomplete(false),
+                RestoreCommand::AwaitReplica,
+                RestoreCommand::LoadDump,
+            ]
+        } else {
+            &[RestoreCommand::AwaitReplica, RestoreCommand::SaveDump, RestoreCommand::LoadDump]
+        };
+        Self { remaining }
+    }
+}
+
+impl Machine for Restore {
+    type Command = RestoreCommand;
+
+    fn step(&mut self, now: Clock) -> Result<Option<Step<RestoreCommand>>, Failure> {
+        let Some(&command) = self.remaining.split_off_first() else { return Ok(None) };
+        let step = Step::new(command);
+        Ok(Some(match command {
+            RestoreCommand::StopWriters => step.showing("stopping the replica"),
+            RestoreCommand::SaveFiles => step.showing("saving the current data"),
+            RestoreCommand::AwaitReplica => step.showing("waiting for the replica"),
+            RestoreCommand::MarkIncomplete(_) => {
+                let limit = TimeLimit {
+                    deadline: now.elapsed + QUORUM_TIMEOUT,
+                    failure: Failure::RestoreNotRecorded,
+                };
+                Step { limit: Some(limit), ..step }
+            }
+            _ => step,
+        }))
+    }
+}
+
+impl Plan<'_> {
+    /// Returns whether a restore has begun to replace a replica's volumes on this node.
+    pub fn is_incomplete(&self, replica: &ReplicaKey) -> Result<bool, PlanError> {
+        let known = self.read(&LOCATIONS.key(replica))?.unwrap_or_default();
+        Ok(known
+            .volumes
+            .iter()
+            .any(|volume| volume.node == self.records.node_id() && volume.facts.is_incoming))
+    }
+
+    /// Records whether a replica's volumes on this node are incomplete. Nothing starts on those.
+    pub fn mark_incomplete(
+        &mut self,
+        replica: &ReplicaKey,
+        is_incomplete: bool,
+    ) -> Result<(), Failure> {
+        let row = LOCATIONS.key(replica);
+        let before = self.guard(&row)?.unwrap_or_default();
+        if !self.has_data_of(replica)? {
+            return Err(Failure::NoData);
+        }
+        let mut after = before.clone();
+        for volume in
+            after.volumes.iter_mut().filter(|volume| volume.node == self.records.node_id())
+        {
+            volume.facts.is_incoming = is_incomplete;
+        }
+        if after != before {
+            self.put(&row, &after);
+        }
+        Ok(())
+    }
+}

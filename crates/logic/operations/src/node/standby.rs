@@ -1,0 +1,119 @@
+//! The sender of a standby's update.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use crate::{
+    failure::Failure,
+    machine::{Clock, CopyCommand, Machine, Step, TimeLimit, Users},
+};
+
+/// The longest pause for an update.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+
+/// Copies a set while it runs, reads the rest during a pause, and sends that afterwards.
+#[derive(Debug, Default)]
+pub struct StandbyUpdate {
+    /// The name of the receiver.
+    target: String,
+    phase: Phase,
+    pause_began: Duration,
+    pause_ended: Duration,
+    /// The moment that the standby gets.
+    as_of: Timestamp,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    New,
+    AwaitingStart,
+    CheckingUsers,
+    Opening,
+    LivePass,
+    Fencing,
+    AwaitingRestart,
+    BlockingStarts,
+    Pausing,
+    Spooling,
+    Verifying,
+    Resuming,
+    SendingSpool,
+    Reporting,
+}
+
+impl StandbyUpdate {
+    /// Begins an update of the standby on the node with this name.
+    pub fn new(target: String) -> Self {
+        Self { target, ..Self::default() }
+    }
+}
+
+impl Machine for StandbyUpdate {
+    type Command = CopyCommand;
+
+    fn step(&mut self, now: Clock) -> Result<Option<Step<CopyCommand>>, Failure> {
+        match self.phase {
+            Phase::BlockingStarts => self.pause_began = now.elapsed,
+            Phase::Pausing => self.as_of = now.time,
+            Phase::Resuming => self.pause_ended = now.elapsed,
+            _ => {}
+        }
+        self.phase = match self.phase {
+            // A pause delays the first health check. Waiting only later would leave more for the pause.
+            Phase::New => Phase::AwaitingStart,
+            Phase::AwaitingStart => Phase::CheckingUsers,
+            Phase::CheckingUsers => Phase::Opening,
+            Phase::Opening => Phase::LivePass,
+            // A complete standby may take over at any time, also while this node is away.
+            Phase::LivePass => Phase::Fencing,
+            // A release asks for an update, so its new container may have started during the pass.
+            Phase::Fencing => Phase::AwaitingRestart,
+            Phase::AwaitingRestart => Phase::BlockingStarts,
+            Phase::BlockingStarts => Phase::Pausing,
+            Phase::Pausing => Phase::Spooling,
+            Phase::Spooling => Phase::Verifying,
+            Phase::Verifying => Phase::Resuming,
+            Phase::Resuming => Phase::SendingSpool,
+            Phase::SendingSpool => Phase::Reporting,
+            Phase::Reporting => return Ok(None),
+        };
+        let Self { target, as_of, .. } = &*self;
+        let during_pause = |command| {
+            let limit = TimeLimit {
+                deadline: self.pause_began + MAX_PAUSE,
+                failure: Failure::PauseTooLong(MAX_PAUSE),
+            };
+            Step { limit: Some(limit), ..Step::new(command) }
+        };
+        Ok(Some(match self.phase {
+            Phase::New | Phase::AwaitingStart | Phase::AwaitingRestart => {
+                Step::new(CopyCommand::AwaitReady).showing("waiting until the replica has started")
+            }
+            Phase::CheckingUsers => Step::new(CopyCommand::CheckUsers(Users::Pausable))
+                .showing(format!("preparing {target}")),
+            Phase::Opening => Step::new(CopyCommand::Open),
+            Phase::LivePass => {
+                Step::new(CopyCommand::SendLive).showing(format!("copying to {target}"))
+            }
+            Phase::Fencing => Step::new(CopyCommand::RaiseFence { awaits_switch: false }),
+            Phase::BlockingStarts => {
+                Step::new(CopyCommand::BlockStarts).showing("reading the rest during a pause")
+            }
+            Phase::Pausing => during_pause(CopyCommand::PauseWriters),
+            Phase::Spooling => during_pause(CopyCommand::Spool(*as_of)),
+            Phase::Verifying => during_pause(CopyCommand::CheckStill),
+            Phase::Resuming => Step::new(CopyCommand::ResumeWriters),
+            Phase::SendingSpool => {
+                Step::new(CopyCommand::SendSpool).showing(format!("sending the rest to {target}"))
+            }
+            Phase::Reporting => {
+                let pause = self.pause_ended.saturating_sub(self.pause_began).as_secs_f64();
+                Step::new(CopyCommand::Report(*as_of)).showing(format!(
+                    "the standby on {target} is from {as_of:.0}; the pause took {pause:.2} s"
+                ))
+            }
+        }))
+    }
+}

@@ -1,0 +1,221 @@
+//! Reads runs, copies, sets and nodes.
+
+use std::cell::Cell;
+
+use smr_keyspace::{ASSIGNMENTS, COPIES, HEALTH, JOB_RUNS, MEMBERS, RowKey, SCHEDULES};
+use smr_model::{
+    DataJob, DataSet, Health, JobKey, JobRun, JobRunState, JobState, OWN_JOB, ReplicaKey,
+    SetMember, Task, VolumeCopy,
+};
+use smr_state::{KeyValue, RangeQuery};
+
+use crate::{
+    plan::{Plan, Result, StoredObject, refused},
+    set::{Candidate, data_set},
+};
+
+/// Identifies a run.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunKey {
+    /// Its replica.
+    pub replica: ReplicaKey,
+    /// Counts the runs of its job.
+    pub number: u64,
+    /// The name of its job.
+    pub job: String,
+}
+
+impl RunKey {
+    /// Parses the key of a row.
+    pub fn from_row(row: &KeyValue) -> Option<Self> {
+        JOB_RUNS.key_of(row).map(|(replica, (number, job))| Self { replica, number, job })
+    }
+
+    /// Parses what [`token`](Self::token) has returned.
+    pub fn from_token(replica: &ReplicaKey, token: &str) -> Option<Self> {
+        let (number, job) = token.strip_prefix("job/")?.split_once('/')?;
+        Some(Self { replica: replica.clone(), number: number.parse().ok()?, job: job.to_owned() })
+    }
+
+    /// Returns what takes the place of the digest in the labels of its container.
+    pub fn token(&self) -> String {
+        format!("job/{}/{}", self.number, self.job)
+    }
+
+    /// Returns the key of its row.
+    pub fn row(&self) -> RowKey<JobRun> {
+        JOB_RUNS.key((&self.replica, (self.number, &self.job)))
+    }
+
+    /// Returns the name of its container and of its log. A user's names have no dots.
+    pub fn container_name(&self) -> String {
+        let job = if self.job == OWN_JOB { String::new() } else { format!(".{}", self.job) };
+        format!("{}{job}.job-{}", self.replica.generated_name(), self.number)
+    }
+}
+
+/// Returns the key of one of the jobs on a replica's data.
+pub fn job_of(replica: &ReplicaKey, job: DataJob) -> JobKey {
+    JobKey { group: replica.group.clone(), name: replica.name.clone(), job: job.name().to_owned() }
+}
+
+/// Returns the key of a job's state.
+pub fn job_state_key(job: &JobKey) -> RowKey<JobState> {
+    SCHEDULES.key(((&job.group, &job.name), &job.job))
+}
+
+/// Returns the key of a job's run.
+pub fn job_run_key(job: &JobKey, run: &JobRun) -> RowKey<JobRun> {
+    JOB_RUNS.key((ReplicaKey::new(&job.group, &job.name, run.index), (run.number, &job.job)))
+}
+
+/// A run, with its key and its decoded task.
+pub(crate) struct StoredRun {
+    pub(crate) key: RunKey,
+    pub(crate) task: Task,
+    pub(crate) run: JobRun,
+}
+
+impl StoredRun {
+    pub(crate) fn is_active(&self) -> bool {
+        self.run.progress.state.is_active()
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.run.progress.state == JobRunState::Running
+    }
+
+    pub(crate) fn operation_id(&self) -> String {
+        let RunKey { replica: ReplicaKey { group, name, .. }, number, job } = self.key.clone();
+        JobKey { group, name, job }.operation_id(number)
+    }
+}
+
+/// Returns whether the leader may yet act on the copy of this run.
+pub(crate) fn may_still_switch(run: &JobRun) -> bool {
+    run.progress.state == JobRunState::Running && !run.cancelled
+}
+
+/// A copy, with the parts of its key.
+#[derive(Debug, Clone)]
+pub struct StoredCopy {
+    /// The first replica of its set.
+    pub first: ReplicaKey,
+    /// Id of the node that has it.
+    pub node: u64,
+    /// Its record.
+    pub copy: VolumeCopy,
+}
+
+impl StoredCopy {
+    pub(crate) fn row(&self) -> RowKey<VolumeCopy> {
+        COPIES.key((&self.first, self.node))
+    }
+}
+
+/// A set, and the node that has its data.
+#[derive(Debug, Clone)]
+pub(crate) struct PlacedSet {
+    pub(crate) node: u64,
+    pub(crate) set: DataSet,
+}
+
+impl PlacedSet {
+    pub(crate) fn first(&self) -> &ReplicaKey {
+        &self.set.members[0].key
+    }
+}
+
+impl Plan<'_> {
+    pub(crate) fn runs(&self, query: RangeQuery) -> Result<Vec<StoredRun>> {
+        let rows = self.records.range(query)?;
+        let runs = JOB_RUNS.readable(&rows).map(|((replica, (number, job)), run, _)| StoredRun {
+            task: run.decode_task(&job),
+            key: RunKey { replica, number, job },
+            run,
+        });
+        Ok(runs.collect())
+    }
+
+    pub(crate) fn runs_of(&self, replica: &ReplicaKey) -> Result<Vec<StoredRun>> {
+        self.runs(JOB_RUNS.under(replica).query())
+    }
+
+    /// Returns whether a node has claimed a move or a standby's update of this set, and not ended it.
+    pub fn is_copying(&self, first: &ReplicaKey) -> Result<bool> {
+        Ok(self.runs_of(first)?.iter().any(|stored| stored.task.is_copy() && stored.is_running()))
+    }
+
+    /// A damaged record is an error, because nothing would keep a replica off that copy.
+    fn read_copies(&self, query: RangeQuery) -> Result<Vec<StoredCopy>> {
+        let mut copies = Vec::new();
+        for row in self.records.range(query)? {
+            if let Some((first, node)) = COPIES.key_of(&row) {
+                copies.push(StoredCopy { first, node, copy: COPIES.decode(&row)? });
+            }
+        }
+        Ok(copies)
+    }
+
+    /// Returns the copies on members.
+    pub fn copies(&self) -> Result<Vec<StoredCopy>> {
+        let mut copies = Vec::new();
+        for stored in self.read_copies(COPIES.query())? {
+            if stored.node == self.records.node_id() || self.has(&MEMBERS.key(stored.node))? {
+                copies.push(stored);
+            }
+        }
+        Ok(copies)
+    }
+
+    pub(crate) fn copies_of(&self, first: &ReplicaKey) -> Result<Vec<StoredCopy>> {
+        self.read_copies(COPIES.under(first).query())
+    }
+
+    /// Returns a replica with its current definition, if it is assigned.
+    pub(crate) fn candidate(&self, key: &ReplicaKey) -> Result<Option<Candidate>> {
+        if !self.has(&ASSIGNMENTS.key(key))? {
+            return Ok(None);
+        }
+        Ok(self.object(&key.object())?.map(|StoredObject { uid, generation, definition }| {
+            Candidate { member: SetMember { key: key.clone(), uid, generation }, definition }
+        }))
+    }
+
+    /// Returns the set of a replica, or `None` if no data pins it.
+    pub(crate) fn placed_set(&self, replica: &ReplicaKey) -> Result<Option<PlacedSet>> {
+        let read_error = Cell::new(None);
+        let candidate = |key: &ReplicaKey| {
+            self.candidate(key).map_err(|error| read_error.set(Some(error))).ok()?
+        };
+        let is_restricted = |node| self.is_restricted(node).unwrap_or(true);
+        let found = data_set(replica, &*self.locations()?, &candidate, &is_restricted);
+        if let Some(error) = read_error.take() {
+            return Err(error);
+        }
+        match found {
+            Ok(found) => Ok(found.map(|(node, set)| PlacedSet { node, set })),
+            Err((why, hint)) => refused(
+                format!("the data of {} cannot be copied: {why}", replica.generated_name()),
+                hint,
+            ),
+        }
+    }
+
+    /// Returns the name of a node for a message.
+    pub fn name_of(&self, node: u64) -> String {
+        let member = self.read(&MEMBERS.key(node)).ok().flatten();
+        member.map_or_else(|| format!("node {node}"), |it| it.name)
+    }
+
+    /// Returns whether a node is a member and not down.
+    pub(crate) fn is_up(&self, node: u64) -> Result<bool> {
+        let is_down =
+            self.read(&HEALTH.key(node))?.is_some_and(|health| health.state == Health::Down);
+        Ok(!is_down && self.has(&MEMBERS.key(node))?)
+    }
+
+    pub(crate) fn is_restricted(&self, node: u64) -> Result<bool> {
+        Ok(self.read(&MEMBERS.key(node))?.is_some_and(|it| it.restricted))
+    }
+}
