@@ -125,7 +125,11 @@ impl World {
     /// Does what the status of a half restored database tells its user to do.
     fn repeat_failed_restore(&mut self) {
         let Some(home) = self.ledger.home else { return };
-        if self.nodes[&home].plan(self.now).is_incomplete(&database::key()).unwrap_or(false) {
+        if self.nodes[&home]
+            .plan(self.now)
+            .has_incomplete_restore(&database::key())
+            .unwrap_or(false)
+        {
             for change in [
                 Change::Availability(home, Availability::Active),
                 Change::Data(DataRequest::Restore(None)),

@@ -10,7 +10,7 @@ use smr_model::{
     spec::{Backup, ContainersSpec, Probe, Standby, Volume, VolumeType},
 };
 use smr_operations::{
-    CopyCommand, Fence, Fences, Machine, RestoreCommand, RunKey, RunResult, Step,
+    CopyCommand, Fence, Fences, Machine, OperationStep, RestoreCommand, RunKey, RunResult,
 };
 use smr_reconcile::Sources;
 use smr_state::Txn;
@@ -105,7 +105,7 @@ pub(crate) enum RunState {
 pub(crate) struct Execution<C> {
     pub(crate) machine: Box<dyn Machine<Command = C>>,
     pub(crate) began: Ms,
-    pub(crate) step: Option<Step<C>>,
+    pub(crate) step: Option<OperationStep<C>>,
     pub(crate) step_began: Ms,
     /// The parts of the command that are done. A crash may come between any two.
     pub(crate) part: usize,

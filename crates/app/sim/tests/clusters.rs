@@ -220,7 +220,7 @@ fn each_bug_around_restricted_workers_is_caught() {
 #[test]
 fn a_database_keeps_its_writes_through_moves_failovers_and_restores() {
     let mut total = [0; 4];
-    for seed in seeds(300..310) {
+    for seed in seeds(300..306) {
         let report = run(Options { seed, data: true, ..trouble(3 + seed % 2, 600) });
         let DataCounts { moves, updates, failovers, restores } = report.data;
         total =

@@ -166,7 +166,7 @@ impl Agent {
             engine: Arc::clone(&engine),
             controller: control_loop.controller_handle(),
             logs,
-            turns: crate::data::Turns::default(),
+            locks: crate::data::ReplicaLocks::default(),
             copies: crate::copies::Copies::open(copies),
         });
         // Before the first plan, which would otherwise start a replica on a copy.

@@ -1,7 +1,7 @@
-//! Sends and receives the volumes of moves and standbys, and keeps replicas off mere copies.
+//! Sends and receives the volumes of moves and standbys, and prevents replicas from starting on a copy.
 //!
 //! The sender is the run of a job (`send.rs`). The receiver keeps no state between requests but its
-//! helper container (`receive.rs`), and [`Jobs::tend_copies`] does what the records ask of it later.
+//! helper container (`receive.rs`), and [`Jobs::reconcile_copies`] later promotes or deletes the copy.
 
 mod copier;
 mod fences;
@@ -27,14 +27,14 @@ use smr_operations::{Failure, Fences, PassRequest, StoredCopy};
 use self::copier::Copier;
 pub use self::receive::CopyReceiver;
 use crate::{
-    data::{Result, Turns, engine_failed, lock},
+    data::{ReplicaLocks, Result, engine_failed, lock},
     jobs::{Jobs, back_off},
 };
 
 /// The body of a request or response.
 pub type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
-/// The way to the receiver of a copy.
+/// Delivers requests to the node that receives a copy.
 #[async_trait]
 pub trait CopyTransport: Send + Sync {
     /// Sends a request to its receiver, or to a manager that passes it on.
@@ -46,7 +46,7 @@ pub trait CopyTransport: Send + Sync {
 pub struct CopyOptions {
     /// The directory that remembers which data may have gone to another node.
     pub fences: Option<PathBuf>,
-    /// The way to other nodes.
+    /// The transport to other nodes.
     pub transport: Option<Arc<dyn CopyTransport>>,
 }
 
@@ -56,9 +56,9 @@ pub(crate) struct Copies {
     fences: Mutex<Fences>,
     fence_directory: Option<PathBuf>,
     /// Lets one request or task at a time create or remove a receiver's container.
-    pub(crate) turns: Turns,
+    pub(crate) locks: ReplicaLocks,
     /// Held while the copier's image is loaded.
-    image_turn: tokio::sync::Mutex<()>,
+    image_lock: tokio::sync::Mutex<()>,
     /// The first replicas of the sets that may have a state volume here.
     with_state: Mutex<BTreeSet<ReplicaKey>>,
     /// Those that may have a receiver's container.
@@ -73,8 +73,8 @@ impl Copies {
                 fences.as_deref().map(fences::read_all).unwrap_or_default(),
             )),
             fence_directory: fences,
-            turns: Turns::default(),
-            image_turn: tokio::sync::Mutex::default(),
+            locks: ReplicaLocks::default(),
+            image_lock: tokio::sync::Mutex::default(),
             with_state: Mutex::default(),
             with_receiver: Mutex::default(),
         }
@@ -83,14 +83,14 @@ impl Copies {
 
 impl Jobs {
     /// Finishes failovers, deletes discarded copies, and removes what no copy needs any more.
-    pub(crate) async fn tend_copies(&self) {
+    pub(crate) async fn reconcile_copies(&self) {
         let mut changes = self.control.reflector([COPIES.range(), JOB_RUNS.range()]);
         loop {
             let recorded = self.control.data_plan().copied_sets();
             let mut must_retry = recorded.is_err();
             let mut sets = recorded.unwrap_or_default();
             sets.extend(lock(&self.copies.with_state).iter().cloned());
-            let results = join_all(sets.iter().map(|first| self.tend(first))).await;
+            let results = join_all(sets.iter().map(|first| self.reconcile_copy(first))).await;
             for (first, result) in sets.iter().zip(results) {
                 let Err(failure) = result else { continue };
                 must_retry = true;
@@ -123,13 +123,13 @@ impl Jobs {
         mask
     }
 
-    async fn tend(&self, first: &ReplicaKey) -> Result {
+    async fn reconcile_copy(&self, first: &ReplicaKey) -> Result {
         let is_receiving = || self.control.data_plan().is_receiving(first);
-        // A receiver has its turn for as long as it fetches images.
+        // Check before locking: a receiver holds the lock while it pulls images.
         if is_receiving()? {
             return Ok(());
         }
-        let _turn = self.copies.turns.take(first).await;
+        let _guard = self.copies.locks.take(first).await;
         let due = self.control.data_plan().due_copy(first)?;
         if let Some(stored) = due {
             self.take_over_or_delete(&stored).await?;
@@ -147,6 +147,23 @@ impl Jobs {
                 .await
                 .map_err(engine_failed)?;
             lock(&self.copies.with_state).remove(first);
+        }
+        Ok(())
+    }
+
+    /// A restore replaces this node's copy by deleting its record, while the copier may still fill, promote
+    /// or delete that copy. Returns once no copier works on a copy without a record.
+    pub(crate) async fn end_orphaned_receivers(&self) -> Result {
+        let sets = lock(&self.copies.with_receiver).clone();
+        for first in &sets {
+            let is_recorded = || self.control.has_row(&COPIES.key((first, self.control.node_id())));
+            if is_recorded()? {
+                continue;
+            }
+            let _guard = self.copies.locks.take(first).await;
+            if !is_recorded()? {
+                self.remove_receiver(first).await?;
+            }
         }
         Ok(())
     }

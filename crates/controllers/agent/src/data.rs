@@ -1,8 +1,8 @@
 //! Backs up, checks and restores the data of this node's replicas. [`crate::jobs`] claims each
 //! operation and stores its result.
 //!
-//! restic runs in a helper container, so the node needs no path of the engine. An operation may be
-//! dropped at any point: [`Work::release`] lets its replicas go on, and after a crash the containers
+//! restic runs in a helper container, so the node needs no access to the engine's files. An operation may be
+//! dropped at any point: [`Work::release`] resumes its replicas, and after a crash the containers
 //! that it has left tell the next process what to undo.
 
 mod backup;
@@ -50,23 +50,23 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Lets the operations of one replica take turns.
 #[derive(Default)]
-pub(crate) struct Turns(Mutex<BTreeMap<ReplicaKey, Weak<tokio::sync::Mutex<()>>>>);
+pub(crate) struct ReplicaLocks(Mutex<BTreeMap<ReplicaKey, Weak<tokio::sync::Mutex<()>>>>);
 
-impl Turns {
+impl ReplicaLocks {
     /// Returns whether this process has begun an operation.
     pub(crate) fn were_taken(&self) -> bool {
         !lock(&self.0).is_empty()
     }
 
     pub(crate) async fn take(&self, replica: &ReplicaKey) -> tokio::sync::OwnedMutexGuard<()> {
-        let turn = {
+        let mutex = {
             let mut all = lock(&self.0);
-            all.retain(|_, turn| turn.strong_count() > 0);
-            let turn = all.get(replica).and_then(Weak::upgrade).unwrap_or_default();
-            all.insert(replica.clone(), Arc::downgrade(&turn));
-            turn
+            all.retain(|_, mutex| mutex.strong_count() > 0);
+            let mutex = all.get(replica).and_then(Weak::upgrade).unwrap_or_default();
+            all.insert(replica.clone(), Arc::downgrade(&mutex));
+            mutex
         };
-        turn.lock_owned().await
+        mutex.lock_owned().await
     }
 }
 
@@ -115,7 +115,7 @@ impl<'a> Backups<'a> {
     pub(crate) async fn list(&self, creates: bool) -> Result<Vec<Snapshot>> {
         self.start_helper(Vec::new(), None, Vec::new()).await?;
         let listing = self.open_repository(creates).await?;
-        self.work.enter("the target works");
+        self.work.begin_step("the target works");
         Ok(listing.views())
     }
 
@@ -136,7 +136,7 @@ impl<'a> Backups<'a> {
 }
 
 /// Returns the mounts of a helper that has these mounts of a replica under `/data`.
-fn under_data(mounts: &[Mount], read_only: bool) -> Vec<Mount> {
+fn helper_mounts(mounts: &[Mount], read_only: bool) -> Vec<Mount> {
     let moved = |mount: &Mount| Mount {
         target: smr_backups::data_path(&mount.target),
         read_only,

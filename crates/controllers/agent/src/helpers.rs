@@ -12,7 +12,7 @@ const INTERRUPT: &str =
 
 pub(crate) fn is_helper(container: &Container) -> bool {
     container.labels.contains_key(LABEL)
-        && container.ownership.as_ref().is_some_and(|it| it.role == Role::OneOff)
+        && container.ownership.as_ref().is_some_and(|owner| owner.role == Role::OneOff)
 }
 
 /// Unpauses what these containers list, and removes them.
@@ -20,14 +20,16 @@ pub(crate) async fn remove_helpers(
     engine: &dyn ContainerEngine,
     mut helpers: Vec<Container>,
 ) -> Result<(), Error> {
-    for id in
-        helpers.iter().filter_map(|it| it.labels.get(LABEL)).flat_map(|it| it.split_whitespace())
+    for id in helpers
+        .iter()
+        .filter_map(|helper| helper.labels.get(LABEL))
+        .flat_map(|it| it.split_whitespace())
     {
         engine.set_paused(id, false).await?;
     }
     // The scratch volumes go with the helper, once the container of a check has let go of them.
-    helpers.sort_by_key(|it| std::cmp::Reverse(it.created_at));
-    helpers.sort_by_key(|it| it.name.ends_with(".helper"));
+    helpers.sort_by_key(|helper| std::cmp::Reverse(helper.created_at));
+    helpers.sort_by_key(|helper| helper.name.ends_with(".helper"));
     for helper in helpers {
         if helper.name.ends_with(".helper") && helper.is_running() {
             let command = ["sh", "-c", INTERRUPT].map(str::to_owned);

@@ -44,7 +44,7 @@ pub(crate) struct Jobs {
     pub(crate) controller: ControllerHandle,
     pub(crate) logs: PastLogs,
     pub(crate) runner: crate::one_offs::Runner,
-    pub(crate) turns: crate::data::Turns,
+    pub(crate) locks: crate::data::ReplicaLocks,
     pub(crate) copies: crate::copies::Copies,
 }
 
@@ -55,7 +55,7 @@ struct KnownRuns {
     open: BTreeSet<RunKey>,
     /// Those that need a task here.
     wanted: BTreeSet<RunKey>,
-    /// Those that have one, which is notified when their row changes.
+    /// The runs that have a task. It is notified when their row changes.
     active: BTreeMap<RunKey, watch::Sender<()>>,
 }
 
@@ -66,10 +66,11 @@ impl Jobs {
         engine: watch::Receiver<EngineStatus>,
         stop: CancellationToken,
     ) {
-        let all =
-            async { tokio::join!(self.follow(engine), self.follow_fences(), self.tend_copies()) };
+        let all = async {
+            tokio::join!(self.follow(engine), self.follow_fences(), self.reconcile_copies())
+        };
         stop.run_until_cancelled(all).await;
-        if self.turns.were_taken() || self.copies.turns.were_taken() {
+        if self.locks.were_taken() || self.copies.locks.were_taken() {
             let end = async {
                 let mut helpers = self.engine.list().await?;
                 helpers.retain(crate::helpers::is_helper);
@@ -98,7 +99,7 @@ impl Jobs {
             tokio::select! {
                 change = changes.next() => self.note_change(change, &mut runs),
                 Some(key) = tasks.next() => drop(runs.active.remove(&key)),
-                // The containers of runs that have ended or were forgotten while smr was away.
+                // The containers of runs that have ended or were forgotten while smr was not running.
                 Ok(()) = engine.changed(), if !has_listed => if let Ok(all) = self.engine.list().await {
                     runs.wanted.extend(all.iter().filter_map(run_of));
                     has_listed = true;

@@ -220,15 +220,18 @@ impl Runner {
         let key = &request.key;
         let id = &container.id;
         self.claim_volumes(key, one_off, container).await?;
-        let session =
-            self.engine.attach(id, request.command.stdin).await.map_err(|it| action_error(&it))?;
+        let session = self
+            .engine
+            .attach(id, request.command.stdin)
+            .await
+            .map_err(|error| action_error(&error))?;
         self.admit(key, id, &container.mounts).await.map_err(refused)?;
         // Do not start if the user gave up, for example during a long pull: they assume the command
         // did not run.
         if request.reply.is_closed() {
             return Err(cancelled());
         }
-        self.engine.start(id).await.map_err(|it| action_error(&it))?;
+        self.engine.start(id).await.map_err(|error| action_error(&error))?;
         self.announce(key, id, &container.mounts).await;
         if let Some(size) = request.command.size.filter(|_| request.command.tty) {
             // The command may have exited already.
@@ -284,8 +287,8 @@ impl Runner {
 /// Removes one-off containers of earlier processes in the background, since their sessions are
 /// gone.
 pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[Container]) {
-    let is_leftover = |it: &&Container| {
-        it.ownership.as_ref().is_some_and(|owner| {
+    let is_leftover = |container: &&Container| {
+        container.ownership.as_ref().is_some_and(|owner| {
             owner.role == Role::OneOff
                 && owner.spec_hash != *PROCESS_TOKEN
                 && RunKey::from_token(&owner.replica, &owner.spec_hash).is_none()
@@ -300,7 +303,8 @@ pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[
         }
     });
     for container in others {
-        let (engine, id) = (Arc::clone(engine), container.id.clone());
+        let engine = Arc::clone(engine);
+        let id = container.id.clone();
         tokio::spawn(async move { remove(engine.as_ref(), &id, LEFTOVER_STOP_TIMEOUT).await });
     }
 }
@@ -321,7 +325,8 @@ fn refused(Reason { code, message }: Reason) -> ActionError {
 }
 
 fn cancelled() -> ActionError {
-    let (code, message) = ("Cancelled".to_owned(), "the node is shutting down".to_owned());
+    let code = "Cancelled".to_owned();
+    let message = "the node is shutting down".to_owned();
     ActionError { kind: ActionErrorKind::Cancelled, code, message }
 }
 

@@ -88,7 +88,7 @@ impl LocalReplicas {
         request: LogRequest,
     ) -> Result<BoxStream<'static, Result<smr_engine::Chunk, smr_engine::Error>>, ApiError> {
         // Only the name of a stored run may become a path.
-        let is_known = self.control.has_row(&run.row())?;
+        let is_known = self.control.has_row(&run.row_key())?;
         if is_known && let Ok(id) = self.container(&run.container_name()).await {
             return self.engine.logs(&id, request).await.map_err(|e| engine_error(&e));
         }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use smr_control::Rollouts;
 use smr_model::{
-    Availability, DataJob, DiskState, Health, JobRun, NodeHealth, ReplicaKey, ReplicaState,
-    ReplicaStatus, RolloutState,
+    Availability, DiskState, Health, JobRun, NodeHealth, ReplicaKey, ReplicaState, ReplicaStatus,
+    RolloutState, Task,
 };
 use smr_reconcile::recovery_period;
 use smr_wire::{
@@ -312,9 +312,11 @@ fn job_condition(job: &smr_wire::JobView, now: Timestamp) -> Option<(String, Con
     const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(2);
     /// How long a failed restore or move is news. If it has left its replica waiting, that has its own alert.
     const RESTORE_NEWS: SignedDuration = SignedDuration::from_hours(1);
-    let data_job = DataJob::named(&job.key.job);
-    let is_overdue = |it: &&JobRun| {
-        data_job.is_some() && it.progress.state.is_active() && it.due + OVERDUE_AFTER < now
+    let task = |run: &JobRun| run.decode_task(&job.key.job);
+    let is_overdue = |run: &&JobRun| {
+        task(run) != Task::Command
+            && run.progress.state.is_active()
+            && run.due + OVERDUE_AFTER < now
     };
     let oldest = job.state.successes.iter().map(|it| it.1).min();
     let limit = job.state.max_age.and_then(|it| SignedDuration::try_from(it.0).ok());
@@ -338,8 +340,10 @@ fn job_condition(job: &smr_wire::JobView, now: Timestamp) -> Option<(String, Con
     let overdue = job.state.last.as_ref().filter(|_| limit.is_none()).filter(is_overdue);
     let run = job.state.problem.as_ref().or(overdue)?;
     let since = run.progress.finished.unwrap_or(run.due);
-    if matches!(data_job, Some(DataJob::Restore | DataJob::Move))
-        && run.is_problem()
+    if matches!(
+        task(run),
+        Task::Restore { .. } | Task::RestoreInto { .. } | Task::Move { .. } | Task::Estimate { .. }
+    ) && run.is_problem()
         && since + RESTORE_NEWS < now
     {
         return None;
@@ -349,13 +353,13 @@ fn job_condition(job: &smr_wire::JobView, now: Timestamp) -> Option<(String, Con
         job.key.operation_id(run.number),
     );
     let details = if run.is_problem() { &run.progress.message } else { &run.progress.step };
-    let (reason, help) = match data_job {
-        None => (run.outcome(), format!("smrctl job history {}", job.key)),
-        Some(DataJob::Snapshots) => (
+    let (reason, help) = match task(run) {
+        Task::Command => (run.outcome(), format!("smrctl job history {}", job.key)),
+        Task::List { .. } | Task::ProbeTarget => (
             format!("the backup target does not work: {details}"),
             "smrctl operation ls".to_owned(),
         ),
-        Some(_) => (format!("{id} {state}: {details}"), "smrctl operation ls".to_owned()),
+        _ => (format!("{id} {state}: {details}"), "smrctl operation ls".to_owned()),
     };
     let (node, state) = (run.progress.node.clone(), state.to_owned());
     Some((job_name(job), Condition { is_waiting: false, node, state, reason, help, since }))

@@ -57,9 +57,14 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         while let Some(next) = change {
             match next {
                 Change::One(batch) => {
-                    due.extend(batch.events.iter().filter_map(|it| concerned(&it.kv, &known)));
-                    let mut objects = batch.events.iter().filter_map(|it| OBJECTS.key_of(&it.kv));
-                    if objects.any(|it| matches!(it.kind, Kind::Backuptarget | Kind::Secret)) {
+                    due.extend(
+                        batch.events.iter().filter_map(|event| concerned(&event.kv, &known)),
+                    );
+                    let mut objects =
+                        batch.events.iter().filter_map(|event| OBJECTS.key_of(&event.kv));
+                    if objects
+                        .any(|object| matches!(object.kind, Kind::Backuptarget | Kind::Secret))
+                    {
                         due.extend(known.keys().cloned());
                     }
                 }
@@ -109,7 +114,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
 
 /// Returns the object whose jobs a changed row may concern.
 fn concerned(kv: &KeyValue, known: &BTreeMap<Service, Timestamp>) -> Option<Service> {
-    let of_replica = |it: smr_model::ReplicaKey| (it.group, it.name);
+    let of_replica = |replica: smr_model::ReplicaKey| (replica.group, replica.name);
     if let Some(object) = OBJECTS.key_of(kv) {
         let service =
             service_of(&object).map(|(group, name)| (group.to_owned(), name.to_owned()))?;
@@ -125,7 +130,7 @@ fn concerned(kv: &KeyValue, known: &BTreeMap<Service, Timestamp>) -> Option<Serv
             .map(of_replica)
             .or_else(|| STOPS.key_of(kv))
     };
-    own.or_else(|| other().filter(|it| known.contains_key(it)))
+    own.or_else(|| other().filter(|service| known.contains_key(service)))
 }
 
 /// Returns whether a stored object may have jobs. Most have none, and need not be decrypted.

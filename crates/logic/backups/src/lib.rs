@@ -12,7 +12,7 @@ mod repository;
 mod tests;
 mod unsettled;
 
-pub use listing::{Listed, Listing, choose};
+pub use listing::{ListedSnapshot, Listing, choose};
 pub use output::{Line, Status};
 pub use repository::{CACHE, DUMP, Exit, Repository, SETUP, Series, data_path};
 pub use unsettled::Unsettled;

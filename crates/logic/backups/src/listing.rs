@@ -15,7 +15,7 @@ pub(crate) const BEFORE_RESTORE: &str = "before-restore";
 /// A snapshot as restic lists it.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-pub struct Listed {
+pub struct ListedSnapshot {
     /// Its id, which changes with its tags.
     pub id: String,
     /// The id that it had before it was tagged or rewritten.
@@ -34,13 +34,13 @@ struct Summary {
     total_bytes_processed: u64,
 }
 
-impl Listed {
-    fn has(&self, tag: &str) -> bool {
-        self.tags.iter().any(|it| it == tag)
+impl ListedSnapshot {
+    fn has_tag(&self, tag: &str) -> bool {
+        self.tags.iter().any(|own| own == tag)
     }
 
-    fn value(&self, name: &str) -> &str {
-        let value = self.tags.iter().find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
+    fn tag_value(&self, name: &str) -> &str {
+        let value = self.tags.iter().find_map(|tag| tag.strip_prefix(name)?.strip_prefix('='));
         value.unwrap_or_default()
     }
 
@@ -48,14 +48,14 @@ impl Listed {
     pub fn view(&self) -> Snapshot {
         let short =
             |text: &str, limit| text.chars().filter(char::is_ascii_graphic).take(limit).collect();
-        let mode = serde_json::from_value(self.value("mode").into());
+        let mode = serde_json::from_value(self.tag_value("mode").into());
         Snapshot {
             id: short(&self.id, 8),
             time: self.time,
             replica: short(&self.hostname, 140),
             mode: mode.unwrap_or(BackupMode::Live),
-            origin: short(self.value("origin"), 32),
-            before_restore: self.has(BEFORE_RESTORE),
+            origin: short(self.tag_value("origin"), 32),
+            before_restore: self.has_tag(BEFORE_RESTORE),
             bytes: self.summary.total_bytes_processed,
         }
     }
@@ -63,7 +63,7 @@ impl Listed {
 
 /// All snapshots of a repository, the oldest first.
 #[derive(Debug, Clone, Default)]
-pub struct Listing(Vec<Listed>);
+pub struct Listing(Vec<ListedSnapshot>);
 
 impl Listing {
     /// Reads the output of `restic snapshots --json`.
@@ -71,63 +71,70 @@ impl Listing {
     /// # Errors
     /// A message if it is something else.
     pub fn parse(output: &[u8]) -> Result<Self, String> {
-        let mut all: Vec<Listed> = serde_json::from_slice(output)
+        let mut all: Vec<ListedSnapshot> = serde_json::from_slice(output)
             .map_err(|error| format!("cannot read restic's list of snapshots: {error}"))?;
-        // Ids become arguments.
-        all.retain(|it| it.id.len() == 64 && it.id.bytes().all(|it| it.is_ascii_hexdigit()));
+        // Ids are passed to restic as arguments, so malformed ones are dropped.
+        all.retain(|snapshot| {
+            snapshot.id.len() == 64 && snapshot.id.bytes().all(|byte| byte.is_ascii_hexdigit())
+        });
         all.sort_by_key(|it| it.time);
         Ok(Self(all))
     }
 
-    fn restorable(&self) -> impl DoubleEndedIterator<Item = &Listed> {
-        self.0.iter().filter(|it| it.has(COMPLETE) || it.has(BEFORE_RESTORE))
+    fn restorable(&self) -> impl DoubleEndedIterator<Item = &ListedSnapshot> {
+        self.0
+            .iter()
+            .filter(|snapshot| snapshot.has_tag(COMPLETE) || snapshot.has_tag(BEFORE_RESTORE))
     }
 
     fn tagged<'a>(
         &'a self,
         series: &'a Series,
         tag: &'a str,
-    ) -> impl DoubleEndedIterator<Item = &'a Listed> {
-        let is_own =
-            |it: &Listed| it.hostname == series.replica && it.value("origin") == series.origin;
-        self.0.iter().filter(move |it| it.has(tag) && is_own(it))
+    ) -> impl DoubleEndedIterator<Item = &'a ListedSnapshot> {
+        let is_own = |snapshot: &ListedSnapshot| {
+            snapshot.hostname == series.replica && snapshot.tag_value("origin") == series.origin
+        };
+        self.0.iter().filter(move |snapshot| snapshot.has_tag(tag) && is_own(snapshot))
     }
 
     /// Returns the newest snapshots that can be restored, the oldest first.
     pub fn views(&self) -> Vec<Snapshot> {
         let newest = self.restorable().rev().take(Snapshot::MAX_LISTED);
-        newest.map(Listed::view).collect::<Vec<_>>().into_iter().rev().collect()
+        newest.map(ListedSnapshot::view).collect::<Vec<_>>().into_iter().rev().collect()
     }
 
     /// Returns the snapshot whose id begins with `id`, if it can be restored.
-    pub fn find(&self, id: &str) -> Option<&Listed> {
-        self.restorable().find(|it| it.id.starts_with(id))
+    pub fn find(&self, id: &str) -> Option<&ListedSnapshot> {
+        self.restorable().find(|snapshot| snapshot.id.starts_with(id))
     }
 
     /// Returns what has become of the snapshot `id` after it was tagged or rewritten.
-    pub fn successor(&self, id: &str) -> Option<&Listed> {
-        self.0.iter().find(|it| it.original == id)
+    pub fn successor(&self, id: &str) -> Option<&ListedSnapshot> {
+        self.0.iter().find(|snapshot| snapshot.original == id)
     }
 
     /// Returns the latest backup of a series.
-    pub fn latest<'a>(&'a self, series: &'a Series) -> Option<&'a Listed> {
+    pub fn latest<'a>(&'a self, series: &'a Series) -> Option<&'a ListedSnapshot> {
         self.tagged(series, COMPLETE).next_back()
     }
 
     /// Returns the backup that the next one may take unchanged files from. A `live` one may have an
-    /// outdated file with a current timestamp, so it serves only its like.
+    /// outdated file with a current timestamp, so it can only be the parent of another `live` backup.
     pub fn parent<'a>(&'a self, series: &'a Series, mode: BackupMode) -> Option<&'a str> {
-        let serves = |it: &&Listed| match it.view().mode {
+        let can_be_parent = |snapshot: &&ListedSnapshot| match snapshot.view().mode {
             BackupMode::Pause | BackupMode::Stop => true,
             BackupMode::Live => mode == BackupMode::Live,
             BackupMode::Dump => false,
         };
-        self.tagged(series, COMPLETE).rfind(serves).map(|it| it.id.as_str())
+        self.tagged(series, COMPLETE).rfind(can_be_parent).map(|it| it.id.as_str())
     }
 
-    /// Returns the ids of what first passes and failed backups of a series have left.
-    pub fn leftovers<'a>(&'a self, series: &'a Series) -> impl Iterator<Item = String> + 'a {
-        self.tagged(series, PARTIAL).filter(|it| !it.has(COMPLETE)).map(|it| it.id.clone())
+    /// Returns the ids of a series' partial snapshots, which first passes and failed backups leave.
+    pub fn partial_ids<'a>(&'a self, series: &'a Series) -> impl Iterator<Item = String> + 'a {
+        self.tagged(series, PARTIAL)
+            .filter(|snapshot| !snapshot.has_tag(COMPLETE))
+            .map(|it| it.id.clone())
     }
 }
 
@@ -142,15 +149,16 @@ pub fn choose<'a>(
     wanted: Option<&str>,
 ) -> Result<&'a Snapshot, String> {
     if let Some(wanted) = wanted {
-        let mut found =
-            all.iter().filter(|it| it.id.starts_with(wanted) || wanted.starts_with(&it.id));
+        let mut found = all
+            .iter()
+            .filter(|snapshot| snapshot.id.starts_with(wanted) || wanted.starts_with(&snapshot.id));
         return match (found.next(), found.next()) {
             (Some(one), None) => Ok(one),
             (None, _) => Err(format!("there is no complete snapshot `{wanted}`")),
             _ => Err(format!("several snapshots begin with `{wanted}`")),
         };
     }
-    let own = all.iter().filter(|it| it.replica == replica && !it.before_restore);
+    let own = all.iter().filter(|snapshot| snapshot.replica == replica && !snapshot.before_restore);
     let origins: BTreeSet<_> = own.clone().map(|it| &it.origin).collect();
     if origins.len() > 1 {
         return Err(format!(

@@ -9,7 +9,7 @@ use serde::Deserialize;
 pub enum Line {
     /// How far a backup or restore has got.
     Status(Status),
-    /// Its result.
+    /// The result of a backup or restore.
     Summary {
         /// The snapshot that a backup has saved.
         #[serde(default)]

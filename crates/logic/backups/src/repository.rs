@@ -101,10 +101,11 @@ fn words(text: &str) -> Vec<String> {
 }
 
 impl Series {
-    /// Returns the arguments for a snapshot that does not count yet. Files that look the same as in
+    /// Returns the arguments for a snapshot with the tag `partial`. Files that look the same as in
     /// `parent` are not read.
-    pub fn backup(&self, mode: BackupMode, parent: Option<&str>) -> Vec<String> {
-        let (Self { replica, origin }, name) = (self, mode.as_str());
+    pub fn backup_arguments(&self, mode: BackupMode, parent: Option<&str>) -> Vec<String> {
+        let Self { replica, origin } = self;
+        let name = mode.as_str();
         let source = match (mode, parent) {
             (BackupMode::Dump, _) => format!("--stdin --stdin-filename {DUMP}"),
             (_, Some(parent)) => format!("--parent {parent}"),
@@ -116,7 +117,7 @@ impl Series {
     }
 
     /// Returns the arguments for the volumes at these mount points, without the excluded files.
-    pub fn files(mount_points: &[&str], exclude: &[String]) -> Vec<String> {
+    pub fn path_arguments(mount_points: &[&str], exclude: &[String]) -> Vec<String> {
         let translate = |pattern: &String| {
             let inner = mount_points.iter().filter_map(|at| {
                 let rest = pattern.strip_prefix(at.trim_end_matches('/'))?;
@@ -125,20 +126,20 @@ impl Series {
             let inner = inner.min_by_key(|(_, rest)| rest.len());
             inner.map_or_else(|| pattern.clone(), |(at, rest)| format!("{}{rest}", data_path(at)))
         };
-        let excluded = exclude.iter().map(|it| format!("--exclude={}", translate(it)));
-        excluded.chain(mount_points.iter().map(|it| data_path(it))).collect()
+        let excluded = exclude.iter().map(|pattern| format!("--exclude={}", translate(pattern)));
+        excluded.chain(mount_points.iter().map(|path| data_path(path))).collect()
     }
 
-    /// Returns the arguments that make a snapshot count: as a backup, or as what a restore replaced.
-    pub fn finish(id: &str, is_backup: bool) -> Vec<String> {
+    /// Returns the arguments that tag a `partial` snapshot as `complete` or `before-restore`.
+    pub fn tag_arguments(id: &str, is_backup: bool) -> Vec<String> {
         let tag = if is_backup { COMPLETE } else { BEFORE_RESTORE };
         words(&format!("tag --add {tag} --remove {PARTIAL} {id}"))
     }
 
     /// Returns the arguments that remove the backups beyond `keep`, unless all are kept.
-    pub fn forget(&self, keep: Keep) -> Option<Vec<String>> {
-        let (Self { replica, origin }, Keep { last, hourly, daily, weekly, monthly, yearly }) =
-            (self, keep);
+    pub fn forget_arguments(&self, keep: Keep) -> Option<Vec<String>> {
+        let Self { replica, origin } = self;
+        let Keep { last, hourly, daily, weekly, monthly, yearly } = keep;
         (keep != Keep::default()).then(|| {
             words(&format!(
                 "forget --host {replica} --tag {COMPLETE},origin={origin} --group-by host --keep-last {last} \

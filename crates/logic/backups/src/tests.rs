@@ -33,7 +33,7 @@ fn only_complete_snapshots_of_one_origin_are_chosen_or_built_on() {
     let parents =
         [BackupMode::Pause, BackupMode::Live].map(|mode| &all.parent(&series, mode).unwrap()[..1]);
     assert_eq!(parents, ["0", "1"]);
-    assert_eq!(all.leftovers(&series).collect::<Vec<_>>(), ["2".repeat(64)]);
+    assert_eq!(all.partial_ids(&series).collect::<Vec<_>>(), ["2".repeat(64)]);
     assert_eq!(choose(&listing(&tags[..4]).views(), "db-1", None).unwrap().id, "11111111");
     let views = all.views();
     assert!(choose(&views, "db-1", None).unwrap_err().contains("--snapshot"));
@@ -50,7 +50,7 @@ fn mount_points_get_distinct_plain_names_and_exclusions_follow_them() {
     let exclude = ["*.tmp", "/a/x", "/a/b/y", "/ab"].map(str::to_owned);
     let expected =
         "--exclude=*.tmp --exclude=/data/a/x --exclude=/data/a-b/y --exclude=/ab /data/a /data/a-b";
-    assert_eq!(Series::files(&["/a", "/a/b"], &exclude).join(" "), expected);
+    assert_eq!(Series::path_arguments(&["/a", "/a/b"], &exclude).join(" "), expected);
 }
 
 #[test]

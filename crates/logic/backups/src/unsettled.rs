@@ -35,8 +35,9 @@ impl Unsettled {
             return;
         }
         // A name may have a wildcard, a line end, or bytes that JSON has replaced.
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-%".contains(it);
-        let parts: Vec<&str> = path.split(|it| !is_plain(it)).collect();
+        let is_plain =
+            |character: char| character.is_ascii_alphanumeric() || "/._-%".contains(character);
+        let parts: Vec<&str> = path.split(|character| !is_plain(character)).collect();
         let mut pattern = parts.join("*");
         while pattern.contains("**") {
             pattern = pattern.replace("**", "*");
@@ -44,13 +45,13 @@ impl Unsettled {
         self.patterns.insert(cut(&pattern, self.depth));
         while self.patterns.len() > MAX_PATTERNS {
             self.depth -= 1;
-            self.patterns = self.patterns.iter().map(|it| cut(it, self.depth)).collect();
+            self.patterns = self.patterns.iter().map(|pattern| cut(pattern, self.depth)).collect();
         }
     }
 
     /// Returns the patterns, one in each line.
     pub fn into_lines(self) -> String {
-        self.patterns.into_iter().map(|it| it + "\n").collect()
+        self.patterns.into_iter().map(|pattern| pattern + "\n").collect()
     }
 }
 

@@ -43,12 +43,15 @@ pub struct LabelledSchedules {
 /// Reads the labels. Of two with the same name, the later one counts.
 ///
 /// # Errors
-/// A message that names the label with the first mistake.
+/// A message that names the label with the first error.
 pub fn schedules_in_labels<'a>(
     labels: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<LabelledSchedules, String> {
-    let (mut schedule, mut jobs, mut warnings) = (Map::new(), Map::new(), Vec::new());
-    let (mut backup, mut standby) = (Map::new(), Map::new());
+    let mut schedule = Map::new();
+    let mut jobs = Map::new();
+    let mut warnings = Vec::new();
+    let mut backup = Map::new();
+    let mut standby = Map::new();
     for (label, text) in labels {
         if let Some(path) = label.strip_prefix(BACKUP) {
             match path.split_once('.') {
@@ -73,12 +76,13 @@ pub fn schedules_in_labels<'a>(
             jobs.entry(name).or_insert_with(|| json!({"name": name}))[camel_case(field)] =
                 value(field, text);
         } else if let Some(rest) =
-            label.strip_prefix(SCHEDULE).filter(|it| it.is_empty() || it.starts_with('.'))
+            label.strip_prefix(SCHEDULE).filter(|rest| rest.is_empty() || rest.starts_with('.'))
         {
             let field = rest.strip_prefix('.').unwrap_or("cron");
             schedule.insert(camel_case(field), value(field, text));
-        } else if let Some((_, ours)) =
-            FOREIGN.iter().find(|it| label.starts_with(it.0) && label.ends_with(".schedule"))
+        } else if let Some((_, ours)) = FOREIGN
+            .iter()
+            .find(|(prefix, _)| label.starts_with(prefix) && label.ends_with(".schedule"))
         {
             warnings.push(format!(
                 "the label `{label}` needs its own scheduler; smr runs the job itself with {ours}"
@@ -125,7 +129,7 @@ fn value(field: &str, text: &str) -> Value {
     let is_typed = !matches!(field, "cron" | "in" | "to" | "timeout" | "max-pause");
     let typed = serde_json::from_str(text)
         .ok()
-        .filter(|it: &Value| is_typed && (it.is_array() || it.is_u64()));
+        .filter(|value: &Value| is_typed && (value.is_array() || value.is_u64()));
     typed.unwrap_or_else(|| text.into())
 }
 

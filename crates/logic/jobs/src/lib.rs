@@ -40,7 +40,7 @@ pub struct Job<'a> {
     pub replicas: &'a BTreeSet<u32>,
     /// Returns whether a node is down or removed.
     pub is_down: &'a dyn Fn(u64) -> bool,
-    /// Set for a job of a backup. Returns whether a run needs a node that is not there.
+    /// Set only for data jobs, which run on one replica at a time. Returns whether a run has no node that is up.
     pub is_stranded: Option<&'a dyn Fn(&JobRun) -> bool>,
 }
 
@@ -51,7 +51,7 @@ pub struct Decision {
     pub state: JobState,
     /// All runs that are kept.
     pub runs: Vec<JobRun>,
-    /// The runs whose end is news.
+    /// The runs that have ended and were not reported yet.
     pub ended: Vec<JobRun>,
     /// When to decide again, if nothing changes before.
     pub wake_at: Option<Timestamp>,
@@ -78,7 +78,7 @@ pub fn decide(now: Timestamp, job: Job<'_>, mut state: JobState, runs: Vec<JobRu
     if let Some(calendar) = &calendar {
         add_due(now, job, calendar, &mut state, &mut runs);
     }
-    state.next = calendar.and_then(|it| it.next_after(state.until));
+    state.next = calendar.and_then(|calendar| calendar.next_after(state.until));
     runs.finish(state)
 }
 

@@ -14,7 +14,7 @@ use crate::{Decision, Job};
 
 /// The time between a failure and its retry.
 const RETRY_DELAY: SignedDuration = SignedDuration::from_secs(10);
-/// The most runs of one replica at a time with `overlap: allow`.
+/// The most runs of one replica retry_at a time with `overlap: allow`.
 const MAX_PARALLEL: usize = 20;
 
 pub(crate) struct Runs<'a> {
@@ -48,7 +48,9 @@ impl<'a> Runs<'a> {
                 (Waiting, _) if !self.job.replicas.contains(&run.index) => {
                     end(run, Skipped, "its replica was stopped or removed");
                 }
-                (Waiting, _) if self.job.is_stranded.is_some_and(|it| it(run)) => {
+                (Waiting, _)
+                    if self.job.is_stranded.is_some_and(|is_stranded| is_stranded(run)) =>
+                {
                     end(run, Missed, "its replica has no node that is up");
                 }
                 (Running, Some(node)) if (self.job.is_down)(node) => {
@@ -69,16 +71,18 @@ impl<'a> Runs<'a> {
     pub(crate) fn add(&mut self, run: &JobRun) {
         let schedule = self.job.schedule;
         for &index in self.job.replicas {
-            let (mut new, runs) = (
-                JobRun { index, timeout: schedule.timeout, ..run.clone() },
-                self.all.entry(index).or_default(),
-            );
+            let mut new = JobRun { index, timeout: schedule.timeout, ..run.clone() };
+            let runs = self.all.entry(index).or_default();
             // Otherwise one run that cannot start would skip all later ones without an alert.
-            for stuck in runs.iter_mut().filter(|it| it.is_open() && !new.manual && !it.manual) {
+            for stuck in runs
+                .iter_mut()
+                .filter(|earlier| earlier.is_open() && !new.manual && !earlier.manual)
+            {
                 end(stuck, Missed, "its replica could not start it before the next one was due");
             }
             let active = || runs.iter().filter(|it| it.progress.state.is_active());
-            let (count, is_one_held) = (active().count(), active().any(|it| it.held));
+            let count = active().count();
+            let is_one_held = active().any(|it| it.held);
             match schedule.overlap {
                 _ if count == 0 => new.held = self.job.is_stranded.is_some(),
                 Overlap::Allow if count < MAX_PARALLEL => {}
@@ -87,7 +91,7 @@ impl<'a> Runs<'a> {
                     new.held = true;
                     runs.iter_mut()
                         .filter(|it| it.progress.state.is_active())
-                        .for_each(|it| it.cancelled = true);
+                        .for_each(|earlier| earlier.cancelled = true);
                 }
                 _ => end(&mut new, Skipped, "the previous run had not ended"),
             }
@@ -95,22 +99,25 @@ impl<'a> Runs<'a> {
         }
     }
 
-    /// Releases, repeats and forgets runs, and sums them up in the state.
+    /// Releases held runs, retries failed ones, trims the history and updates the job's state.
     pub(crate) fn finish(mut self, mut state: JobState) -> Decision {
         self.end_abandoned();
-        let (schedule, mut ended, mut wake_at) = (self.job.schedule, Vec::new(), state.next);
-        let is_going = |it: &JobRun| it.progress.state.is_active() && !it.held;
+        let schedule = self.job.schedule;
+        let mut ended = Vec::new();
+        let mut wake_at = state.next;
+        let is_in_progress = |run: &JobRun| run.progress.state.is_active() && !run.held;
         // The replicas of a service are not all paused at once, and they share a repository.
         let takes_turns = self.job.is_stranded.is_some();
-        let mut is_taken = takes_turns && self.all.values().flatten().any(is_going);
+        let mut is_taken = takes_turns && self.all.values().flatten().any(is_in_progress);
         for (index, runs) in &mut self.all {
             if !is_taken
-                && !runs.iter().any(is_going)
+                && !runs.iter().any(is_in_progress)
                 && let Some(next) = runs.iter_mut().find(|it| it.held)
             {
-                (next.held, is_taken) = (false, takes_turns);
+                next.held = false;
+                is_taken = takes_turns;
             }
-            let latest = runs.iter().rposition(|it| it.progress.state != Skipped);
+            let latest = runs.iter().rposition(|run| run.progress.state != Skipped);
             let mut retry = None;
             for (position, run) in runs.iter_mut().enumerate() {
                 if run.settled || run.progress.state.is_active() {
@@ -123,21 +130,24 @@ impl<'a> Runs<'a> {
                     && Some(position) == latest
                     && self.job.replicas.contains(index);
                 // A node's clock may be far ahead.
-                let at = run
+                let retry_at = run
                     .progress
                     .finished
-                    .filter(|it| *it <= self.now + RETRY_DELAY)
-                    .map(|it| it + RETRY_DELAY);
-                if let Some(at) = at.filter(|at| is_repeated && *at > self.now) {
-                    wake_at = Some(wake_at.map_or(at, |next| next.min(at)));
+                    .filter(|finished| *finished <= self.now + RETRY_DELAY)
+                    .map(|finished| finished + RETRY_DELAY);
+                if let Some(retry_at) =
+                    retry_at.filter(|retry_at| is_repeated && *retry_at > self.now)
+                {
+                    wake_at = Some(wake_at.map_or(retry_at, |next| next.min(retry_at)));
                     continue;
                 }
                 run.settled = true;
                 ended.push(run.clone());
                 if is_repeated {
                     state.last_number += 1;
-                    let (number, attempt, timeout) =
-                        (state.last_number, run.attempt + 1, schedule.timeout);
+                    let number = state.last_number;
+                    let attempt = run.attempt + 1;
+                    let timeout = schedule.timeout;
                     retry = Some(JobRun {
                         number,
                         index: *index,
@@ -148,7 +158,7 @@ impl<'a> Runs<'a> {
                         ..JobRun::default()
                     });
                 } else if run.is_problem()
-                    && state.problem.as_ref().is_none_or(|it| it.number <= run.number)
+                    && state.problem.as_ref().is_none_or(|problem| problem.number <= run.number)
                 {
                     state.problem = Some(run.clone());
                 }
@@ -157,23 +167,24 @@ impl<'a> Runs<'a> {
             forget_oldest(runs, schedule.history_length(), self.job.replicas.contains(index));
         }
         let runs: Vec<JobRun> = self.all.into_values().flatten().collect();
-        for success in runs.iter().filter(|it| it.progress.state == Completed) {
+        for success in runs.iter().filter(|run| run.progress.state == Completed) {
             state.last_success = state.last_success.max(success.progress.finished);
             if let Some(finished) = success.progress.finished.filter(|_| takes_turns) {
-                state
-                    .successes
-                    .retain(|it| it.0 != success.index && self.job.replicas.contains(&it.0));
+                state.successes.retain(|(index, _)| {
+                    *index != success.index && self.job.replicas.contains(index)
+                });
                 state.successes.push((success.index, finished));
                 state.successes.sort_unstable();
             }
             // The success of another replica says nothing, unless the failed one is gone.
-            let is_same =
-                |it: &JobRun| it.index == success.index || !self.job.replicas.contains(&it.index);
-            state.problem.take_if(|it| it.number <= success.number && is_same(it));
+            let is_same = |problem: &JobRun| {
+                problem.index == success.index || !self.job.replicas.contains(&problem.index)
+            };
+            state.problem.take_if(|problem| problem.number <= success.number && is_same(problem));
         }
-        let shown = runs.iter().filter(|it| it.progress.state != Skipped);
+        let shown = runs.iter().filter(|run| run.progress.state != Skipped);
         state.last = shown
-            .max_by_key(|it| (it.number, it.is_problem(), it.progress.state.is_active()))
+            .max_by_key(|run| (run.number, run.is_problem(), run.progress.state.is_active()))
             .map(JobRun::summary)
             .or(state.last);
         Decision { state, runs, ended, wake_at }
@@ -184,12 +195,12 @@ impl<'a> Runs<'a> {
 fn forget_oldest(runs: &mut Vec<JobRun>, kept: usize, has_replica: bool) {
     let kept = if has_replica { kept } else { 1 };
     for is_skipped in [false, true] {
-        let is_old = |it: &JobRun| it.settled && (it.progress.state == Skipped) == is_skipped;
-        let mut excess = runs.iter().filter(|it| is_old(it)).count().saturating_sub(kept);
-        runs.retain(|it| {
-            let goes = excess > 0 && is_old(it);
-            excess -= usize::from(goes);
-            !goes
+        let is_old = |run: &JobRun| run.settled && (run.progress.state == Skipped) == is_skipped;
+        let mut excess = runs.iter().filter(|run| is_old(run)).count().saturating_sub(kept);
+        runs.retain(|run| {
+            let should_remove = excess > 0 && is_old(run);
+            excess -= usize::from(should_remove);
+            !should_remove
         });
     }
 }

@@ -7,19 +7,20 @@ use smr_model::{
 
 /// Returns the schedules of the object `name`, by the names of their jobs.
 pub fn schedules<'a>(name: &str, spec: &'a ContainersSpec) -> Vec<(&'a str, Schedule)> {
-    let own = spec.schedule.iter().map(|it| (OWN_JOB, it.clone()));
-    let commands = spec.jobs.iter().map(|it| (it.name.as_str(), it.schedule.clone()));
-    let data = spec
-        .backup
-        .iter()
-        .flat_map(|it| DataJob::OF_BACKUP.map(|job| (job.name(), it.schedule_of(job, name))));
-    let standby = spec.standby.iter().map(|it| (DataJob::Standby.name(), it.schedule()));
+    let own = spec.schedule.iter().map(|schedule| (OWN_JOB, schedule.clone()));
+    let commands = spec.jobs.iter().map(|job| (job.name.as_str(), job.schedule.clone()));
+    let data = spec.backup.iter().flat_map(|backup| {
+        DataJob::OF_BACKUP.map(|job| (job.name(), backup.schedule_of(job, name)))
+    });
+    let standby = spec.standby.iter().map(|standby| (DataJob::Standby.name(), standby.schedule()));
     own.chain(commands).chain(data).chain(standby).collect()
 }
 
-/// Returns the schedule of one job. Any object can be moved, but has that job only from then on.
+/// Returns the schedule of one job. Any object can be moved, so the move job needs no declaration.
 pub fn schedule_of(name: &str, spec: &ContainersSpec, job: &str) -> Option<Schedule> {
-    let declared = schedules(name, spec).into_iter().find(|it| it.0 == job).map(|it| it.1);
+    let declared = schedules(name, spec)
+        .into_iter()
+        .find_map(|(name, schedule)| (name == job).then_some(schedule));
     declared.or_else(|| (job == DataJob::Move.name()).then(Schedule::default))
 }
 

@@ -51,12 +51,12 @@ impl Plan<'_> {
         if jobs.iter().any(|job| smr_jobs::copies_data(job)) {
             replicas.extend(LOCATIONS.keys(&located));
         }
-        let copies = replicas
+        let copy_duties = replicas
             .into_iter()
             .flat_map(|replica| [Duty::SettleCopy(replica.clone()), Duty::KeepStandby(replica)]);
         let schedule =
             |job| Duty::Schedule(JobKey { group: group.to_owned(), name: name.to_owned(), job });
-        Ok(copies.chain(jobs.into_iter().map(schedule)).collect())
+        Ok(copy_duties.chain(jobs.into_iter().map(schedule)).collect())
     }
 
     /// Lists the duties for a node that is drained with `--move-volumes`, in their order.
@@ -67,7 +67,7 @@ impl Plan<'_> {
         Ok(relocations.chain([Duty::EmptyNode(node)]).collect())
     }
 
-    /// Decides. Returns when to decide again even if no record changes.
+    /// Plans the writes for a duty. Returns when to decide again even if no record changes.
     pub fn perform(&mut self, duty: &Duty) -> Result<Option<Timestamp>> {
         match duty {
             Duty::SettleCopy(replica) => self.settle_copy(replica).map(|()| None),

@@ -46,7 +46,7 @@ pub enum Failure {
     JobRemoved,
     /// The leader has stored its result.
     EndedByLeader,
-    /// The leader took its node for lost.
+    /// The leader has marked its node as down.
     CountedAsDown,
     /// It has exceeded its `timeout`.
     TimedOut(GoDuration),
@@ -68,7 +68,7 @@ pub enum Failure {
     NoData,
     /// The container with this name does not stop.
     StillWriting(String),
-    /// The container with this name ran while it should have been still.
+    /// The container with this name ran while it should have been paused or stopped.
     Resumed(String),
     /// A container uses a volume and can be neither moved nor paused.
     OtherUser { container: String, node: String, source: String },
@@ -76,9 +76,9 @@ pub enum Failure {
     Exited { command: String, code: i64, error: Quote },
     /// A command has made no progress for this long, after this error.
     Stalled(Duration, Quote),
-    /// The expected stop of a move, and its limit.
+    /// A move's estimated downtime (first) exceeds `--max-stop` (second).
     StopWouldBeLong(Duration, Duration),
-    /// The stop of a move took twice this limit.
+    /// A move's downtime has exceeded twice this limit.
     StopTooLong(Duration),
     /// The pause of a standby's update has exceeded this limit.
     PauseTooLong(Duration),
@@ -88,7 +88,7 @@ pub enum Failure {
     NoNodeForStandby(ReplicaKey),
     /// No run matches the request of a sender.
     NotAdmitted,
-    /// This node is set up without a way to others.
+    /// This node has no transport to other nodes.
     NoTransport,
     /// Another node cannot be reached, or has answered with this message, which it has masked.
     Peer(String),
@@ -118,7 +118,7 @@ pub enum Failure {
     UnreadableOutput(Quote),
     /// A line of output has more bytes than this.
     LineTooLong(usize),
-    /// A command has ended before its input.
+    /// A command has exited before it had read all its input.
     InputNotRead,
     /// A container of the operation has disappeared.
     HelperGone,

@@ -8,7 +8,7 @@
 //!
 //! Out of scope: copying files (`smr-copier`, restic), and due times (`smr-jobs`).
 //!
-//! Invariants: no replica starts on a recorded copy or on half a restore. A move switches only after its
+//! Invariants: no replica starts on a recorded copy or on half restored files. A move switches only after its
 //! sender has reported a last pass, and that sender starts nothing until it knows that the run has ended.
 
 mod cluster;
@@ -24,11 +24,11 @@ mod tests;
 pub use crate::{
     cluster::{CheckedMove, Duty, SnapshotRequest},
     failure::{Failure, Quote},
-    machine::{Clock, CopyCommand, Machine, Step, TimeLimit, Users},
+    machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},
     node::{
         Destination, Fence, Fences, Move, Opening, PassRequest, Restore, RestoreCommand, Review,
         RunResult, StandbyUpdate,
     },
     plan::{Changes, Plan, PlanError, Records, StoredObject},
-    rows::{RunKey, StoredCopy, job_of, job_run_key, job_state_key},
+    rows::{RunKey, StoredCopy, data_job_key, job_run_key, job_state_key},
 };

@@ -10,13 +10,13 @@ use crate::failure::Failure;
 ///
 /// The executor calls [`step`](Self::step) at the start and after each command that has succeeded. A
 /// failed command, a cancellation and a crash all end the operation where it is, and let its replicas
-/// go on. So the data must be safe after every command.
+/// resume. So the data must be safe after every command.
 pub trait Machine {
     /// What it asks of its executor.
     type Command;
 
     /// Enters the next phase. Returns `None` once the operation is complete.
-    fn step(&mut self, now: Clock) -> Result<Option<Step<Self::Command>>, Failure>;
+    fn step(&mut self, now: Clock) -> Result<Option<OperationStep<Self::Command>>, Failure>;
 }
 
 /// The time of a step.
@@ -30,7 +30,7 @@ pub struct Clock {
 
 /// The work of one phase.
 #[derive(Debug)]
-pub struct Step<C> {
+pub struct OperationStep<C> {
     /// What to do.
     pub command: C,
     /// What users see from now on.
@@ -39,7 +39,7 @@ pub struct Step<C> {
     pub limit: Option<TimeLimit>,
 }
 
-/// The end of the time for a command.
+/// A command's deadline, and the failure to report if it is missed.
 #[derive(Debug)]
 pub struct TimeLimit {
     /// As in [`Clock::elapsed`].
@@ -48,7 +48,7 @@ pub struct TimeLimit {
     pub failure: Failure,
 }
 
-impl<C> Step<C> {
+impl<C> OperationStep<C> {
     pub(crate) fn new(command: C) -> Self {
         Self { command, progress: None, limit: None }
     }
@@ -64,7 +64,7 @@ pub enum CopyCommand {
     /// Waits a while for replicas that are starting to become ready.
     AwaitReady,
     /// Fails if another container than these uses the volumes.
-    CheckUsers(Users),
+    CheckUsers(AllowedUsers),
     /// Starts the copier at both ends, and learns what the receiver has.
     Open,
     /// Sends what has changed, while the writers run.
@@ -80,10 +80,10 @@ pub enum CopyCommand {
     /// Like `SendLast`, into a local file, so that a pause need not wait for the network.
     Spool(Timestamp),
     /// Fails if a writer was started or resumed.
-    CheckStill,
-    /// Lets the writers go on.
+    CheckNoWriterRuns,
+    /// Resumes the writers.
     ResumeWriters,
-    /// Sends that file.
+    /// Sends the file that `Spool` has written.
     SendSpool,
     /// Calls [`Fences::raise`](crate::Fences::raise), and syncs the fence to the disk.
     RaiseFence {
@@ -96,7 +96,7 @@ pub enum CopyCommand {
 
 /// The containers that may use the volumes of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Users {
+pub enum AllowedUsers {
     /// The replicas of the set, which move with it.
     Members,
     /// Readers, and the containers of smr, which it can pause.

@@ -23,14 +23,14 @@ pub trait Records {
     fn range(&self, query: RangeQuery) -> Result<Vec<KeyValue>>;
     /// Decrypts the row of an object.
     fn decode_object(&self, row: &KeyValue) -> Result<StoredObject>;
-    /// Returns the name of a member whose version knows no copies.
+    /// Returns the name of a member whose version does not support volume copies.
     fn member_without_copies(&self) -> Result<Option<String>>;
 }
 
 /// The current version of an object.
 #[derive(Debug, Clone)]
 pub struct StoredObject {
-    /// Tells it from an earlier object of its name.
+    /// Distinguishes it from an earlier object with the same name.
     pub uid: String,
     /// Counts its changes.
     pub generation: u64,
@@ -49,7 +49,7 @@ pub enum PlanError {
         /// What to do instead.
         hint: String,
     },
-    /// An argument does not fit.
+    /// An argument is invalid.
     #[error("`{name}` cannot be `{value}`")]
     Parameter {
         /// Its name.
@@ -59,7 +59,7 @@ pub enum PlanError {
         /// What it may be.
         allowed: String,
     },
-    /// The member with this name runs a version that knows no copies.
+    /// The member with this name runs a version that does not support volume copies.
     #[error("node `{0}` does not support moves and standby copies of volumes yet")]
     OlderMember(String),
     /// A row has changed between two reads. Plan again.
@@ -129,32 +129,32 @@ impl<'a> Plan<'a> {
         Self { actor, ..self }
     }
 
-    /// Lets it choose nodes.
+    /// Adds the scheduler's view, which is needed to choose a target node.
     #[must_use]
     pub fn with_cluster(self, cluster: &'a Cluster) -> Self {
         Self { cluster: Some(cluster), ..self }
     }
 
-    /// Ends it.
+    /// Returns the transaction and the events to store.
     pub fn into_changes(self) -> Changes {
         self.changes
     }
 
-    pub(crate) fn raw<V>(&self, key: &RowKey<V>) -> Result<Option<KeyValue>> {
+    pub(crate) fn read_raw<V>(&self, key: &RowKey<V>) -> Result<Option<KeyValue>> {
         Ok(self.records.range(key.query())?.pop())
     }
 
-    pub(crate) fn has<V>(&self, key: &RowKey<V>) -> Result<bool> {
+    pub(crate) fn row_exists<V>(&self, key: &RowKey<V>) -> Result<bool> {
         Ok(!self.records.range(key.query().keys_only())?.is_empty())
     }
 
     pub(crate) fn read<V: DeserializeOwned>(&self, key: &RowKey<V>) -> Result<Option<V>> {
-        Ok(self.raw(key)?.as_ref().map(decode).transpose()?)
+        Ok(self.read_raw(key)?.as_ref().map(decode).transpose()?)
     }
 
     /// Reads a row, and requires that it is unchanged, or still absent, at the commit.
     pub(crate) fn guard_raw<V>(&mut self, key: &RowKey<V>) -> Result<Option<KeyValue>> {
-        let row = self.raw(key)?;
+        let row = self.read_raw(key)?;
         self.require(key.unchanged(row.as_ref().map_or(0, |it| it.mod_revision)));
         Ok(row)
     }
@@ -174,7 +174,7 @@ impl<'a> Plan<'a> {
     }
 
     pub(crate) fn object(&self, key: &ObjectKey) -> Result<Option<StoredObject>> {
-        self.raw(&OBJECTS.key(key))?.map(|row| self.records.decode_object(&row)).transpose()
+        self.read_raw(&OBJECTS.key(key))?.map(|row| self.records.decode_object(&row)).transpose()
     }
 
     /// Returns the volume records of all replicas, which are read once.

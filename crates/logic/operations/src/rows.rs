@@ -11,7 +11,7 @@ use smr_state::{KeyValue, RangeQuery};
 
 use crate::{
     plan::{Plan, Result, StoredObject, refused},
-    set::{Candidate, data_set},
+    set::{AssignedReplica, data_set},
 };
 
 /// Identifies a run.
@@ -37,13 +37,13 @@ impl RunKey {
         Some(Self { replica: replica.clone(), number: number.parse().ok()?, job: job.to_owned() })
     }
 
-    /// Returns what takes the place of the digest in the labels of its container.
+    /// Returns the run's identifier, which its container's labels have in place of a digest.
     pub fn token(&self) -> String {
         format!("job/{}/{}", self.number, self.job)
     }
 
     /// Returns the key of its row.
-    pub fn row(&self) -> RowKey<JobRun> {
+    pub fn row_key(&self) -> RowKey<JobRun> {
         JOB_RUNS.key((&self.replica, (self.number, &self.job)))
     }
 
@@ -55,7 +55,7 @@ impl RunKey {
 }
 
 /// Returns the key of one of the jobs on a replica's data.
-pub fn job_of(replica: &ReplicaKey, job: DataJob) -> JobKey {
+pub fn data_job_key(replica: &ReplicaKey, job: DataJob) -> JobKey {
     JobKey { group: replica.group.clone(), name: replica.name.clone(), job: job.name().to_owned() }
 }
 
@@ -108,7 +108,7 @@ pub struct StoredCopy {
 }
 
 impl StoredCopy {
-    pub(crate) fn row(&self) -> RowKey<VolumeCopy> {
+    pub(crate) fn row_key(&self) -> RowKey<VolumeCopy> {
         COPIES.key((&self.first, self.node))
     }
 }
@@ -157,11 +157,13 @@ impl Plan<'_> {
         Ok(copies)
     }
 
-    /// Returns the copies on members.
+    /// Returns all copies, except those on removed nodes.
     pub fn copies(&self) -> Result<Vec<StoredCopy>> {
         let mut copies = Vec::new();
         for stored in self.read_copies(COPIES.query())? {
-            if stored.node == self.records.node_id() || self.has(&MEMBERS.key(stored.node))? {
+            if stored.node == self.records.node_id()
+                || self.row_exists(&MEMBERS.key(stored.node))?
+            {
                 copies.push(stored);
             }
         }
@@ -173,12 +175,12 @@ impl Plan<'_> {
     }
 
     /// Returns a replica with its current definition, if it is assigned.
-    pub(crate) fn candidate(&self, key: &ReplicaKey) -> Result<Option<Candidate>> {
-        if !self.has(&ASSIGNMENTS.key(key))? {
+    pub(crate) fn assigned_replica(&self, key: &ReplicaKey) -> Result<Option<AssignedReplica>> {
+        if !self.row_exists(&ASSIGNMENTS.key(key))? {
             return Ok(None);
         }
         Ok(self.object(&key.object())?.map(|StoredObject { uid, generation, definition }| {
-            Candidate { member: SetMember { key: key.clone(), uid, generation }, definition }
+            AssignedReplica { member: SetMember { key: key.clone(), uid, generation }, definition }
         }))
     }
 
@@ -186,7 +188,7 @@ impl Plan<'_> {
     pub(crate) fn placed_set(&self, replica: &ReplicaKey) -> Result<Option<PlacedSet>> {
         let read_error = Cell::new(None);
         let candidate = |key: &ReplicaKey| {
-            self.candidate(key).map_err(|error| read_error.set(Some(error))).ok()?
+            self.assigned_replica(key).map_err(|error| read_error.set(Some(error))).ok()?
         };
         let is_restricted = |node| self.is_restricted(node).unwrap_or(true);
         let found = data_set(replica, &*self.locations()?, &candidate, &is_restricted);
@@ -203,7 +205,7 @@ impl Plan<'_> {
     }
 
     /// Returns the name of a node for a message.
-    pub fn name_of(&self, node: u64) -> String {
+    pub fn node_name(&self, node: u64) -> String {
         let member = self.read(&MEMBERS.key(node)).ok().flatten();
         member.map_or_else(|| format!("node {node}"), |it| it.name)
     }
@@ -212,7 +214,7 @@ impl Plan<'_> {
     pub(crate) fn is_up(&self, node: u64) -> Result<bool> {
         let is_down =
             self.read(&HEALTH.key(node))?.is_some_and(|health| health.state == Health::Down);
-        Ok(!is_down && self.has(&MEMBERS.key(node))?)
+        Ok(!is_down && self.row_exists(&MEMBERS.key(node))?)
     }
 
     pub(crate) fn is_restricted(&self, node: u64) -> Result<bool> {

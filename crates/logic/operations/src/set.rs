@@ -9,19 +9,19 @@ use smr_model::{
 };
 use smr_reconcile::pinning_volumes;
 
-/// One transaction switches them all.
+/// The most replicas in a set, because one transaction switches them all.
 const MAX_MEMBERS: usize = 64;
 
 /// An assigned replica, with its current definition.
 #[derive(Debug, Clone)]
-pub(crate) struct Candidate {
+pub(crate) struct AssignedReplica {
     /// The replica.
     pub(crate) member: SetMember,
     /// Its definition.
     pub(crate) definition: Definition,
 }
 
-impl Candidate {
+impl AssignedReplica {
     /// Returns the `spec` of its main container.
     pub(crate) fn spec(&self) -> Option<&ContainersSpec> {
         let Spec::Containers(spec, _) = &self.definition.spec else { return None };
@@ -35,7 +35,7 @@ impl Candidate {
     fn has_host_path(&self, path: &str) -> bool {
         let Spec::Containers(spec, init) = &self.definition.spec else { return false };
         let mut mounts = spec.volumes.iter().chain(init.iter().flat_map(|it| &it.volumes));
-        mounts.any(|it| smr_model::is_same_path(&it.host_path, path))
+        mounts.any(|mount| smr_model::is_same_path(&mount.host_path, path))
     }
 }
 
@@ -49,68 +49,92 @@ pub(crate) type Refusal = (String, &'static str);
 pub(crate) fn data_set(
     replica: &ReplicaKey,
     records: &BTreeMap<ReplicaKey, ReplicaVolumes>,
-    candidate: &dyn Fn(&ReplicaKey) -> Option<Candidate>,
+    candidate: &dyn Fn(&ReplicaKey) -> Option<AssignedReplica>,
     is_restricted: &dyn Fn(u64) -> bool,
 ) -> Result<Option<(u64, DataSet)>, Refusal> {
-    let read = |key: &ReplicaKey| {
-        let found = candidate(key)?;
-        let pins = pinning_volumes(records.get(key)?, &found.definition);
-        Some((found, pins))
+    let load = |key: &ReplicaKey| {
+        let replica = candidate(key)?;
+        Some(Pinned { pins: pinning_volumes(records.get(key)?, &replica.definition), replica })
     };
-    let Some(first) = read(replica) else { return Ok(None) };
-    let Some(node) = first.1.iter().map(|it| it.0).max_by_key(|it| it.since).map(|it| it.node)
-    else {
-        return Ok(None);
-    };
+    let Some(first) = load(replica) else { return Ok(None) };
+    let newest = first.pins.iter().map(|(volume, _)| volume).max_by_key(|it| it.since);
+    let Some(node) = newest.map(|it| it.node) else { return Ok(None) };
     let mut members = vec![first];
     let mut seen = BTreeSet::from([replica]);
     let mut next = 0;
-    while let Some((_, own)) = members.get(next).filter(|_| members.len() <= MAX_MEMBERS) {
-        let own = own.clone();
+    while let Some(member) = members.get(next) {
+        let is_namesake = |volume: &LocatedVolume| {
+            volume.node == node && member.pins.iter().any(|(own, _)| own.source == volume.source)
+        };
+        let mut joined = Vec::new();
         for (key, known) in records {
-            let is_same = |it: &LocatedVolume| {
-                it.node == node && own.iter().any(|own| own.0.source == it.source)
-            };
-            let other =
-                (!seen.contains(key) && known.volumes.iter().any(is_same)).then(|| read(key));
-            // Replicas that only read the same path have nothing in common.
-            let shares = |(volume, writes): &(&LocatedVolume, bool)| {
-                volume.node == node
-                    && own.iter().any(|it| it.0.source == volume.source && (it.1 || *writes))
-            };
-            if let Some(other) = other.flatten().filter(|it| it.1.iter().any(shares)) {
+            // Loading decrypts, so the records are compared first.
+            if !seen.contains(key)
+                && known.volumes.iter().any(is_namesake)
+                && let Some(other) = load(key).filter(|other| member.shares_data(other, node))
+            {
                 seen.insert(key);
-                members.push(other);
+                joined.push(other);
             }
+        }
+        members.extend(joined);
+        if members.len() > MAX_MEMBERS {
+            return Err((
+                format!("more than {MAX_MEMBERS} replicas share its data"),
+                "scale them down first",
+            ));
         }
         next += 1;
     }
-    if members.len() > MAX_MEMBERS {
-        return Err((
-            format!("more than {MAX_MEMBERS} replicas share its data"),
-            "scale them down first",
-        ));
-    }
-    members.sort_by_key(|(it, _)| (it.standby().is_none(), it.member.key.clone()));
-    let mut written = BTreeMap::<CopiedVolume, bool>::new();
-    for (member, pins) in &members {
-        for (volume, writes) in pins {
-            check(member, volume, node, is_restricted(node))?;
-            let is_directory = volume.kind == VolumeOrigin::Bind;
-            let copied = CopiedVolume { source: volume.source.clone(), is_directory };
-            *written.entry(copied).or_default() |= *writes || !is_directory;
+    members.sort_by_key(|Pinned { replica, .. }| {
+        (replica.standby().is_none(), replica.member.key.clone())
+    });
+    for Pinned { replica, pins } in &members {
+        for (volume, _) in pins {
+            check_copyable(replica, volume, node, is_restricted(node))?;
         }
     }
-    let (volumes, read): (Vec<_>, Vec<_>) = written.into_iter().partition(|it| it.1);
-    let mut set = DataSet {
+    Ok(Some((node, set_of(members)?)))
+}
+
+/// A replica, and the volumes that pin it, each with whether it writes to that.
+struct Pinned<'a> {
+    replica: AssignedReplica,
+    pins: Vec<(&'a LocatedVolume, bool)>,
+}
+
+impl Pinned<'_> {
+    /// Replicas that only read the same path have nothing in common.
+    fn shares_data(&self, other: &Self, node: u64) -> bool {
+        other.pins.iter().filter(|(theirs, _)| theirs.node == node).any(|(theirs, they_write)| {
+            self.pins
+                .iter()
+                .any(|(ours, we_write)| ours.source == theirs.source && (*we_write || *they_write))
+        })
+    }
+}
+
+/// All volumes are copied, but only those host directories that a member writes to.
+fn set_of(members: Vec<Pinned<'_>>) -> Result<DataSet, Refusal> {
+    let mut copied = BTreeSet::new();
+    let mut read_paths = BTreeSet::new();
+    for (volume, is_written) in members.iter().flat_map(|it| &it.pins) {
+        let is_directory = volume.kind == VolumeOrigin::Bind;
+        if *is_written || !is_directory {
+            copied.insert(CopiedVolume { source: volume.source.clone(), is_directory });
+        } else {
+            read_paths.insert(volume.source.clone());
+        }
+    }
+    let set = DataSet {
         userns_mode: members[0]
-            .0
+            .replica
             .spec()
             .map(|it| it.engine.userns_mode.clone())
             .unwrap_or_default(),
-        members: members.into_iter().map(|it| it.0.member).collect(),
-        volumes: volumes.into_iter().map(|it| it.0).collect(),
-        read_paths: read.into_iter().map(|it| it.0.source).collect(),
+        members: members.into_iter().map(|it| it.replica.member).collect(),
+        volumes: copied.into_iter().collect(),
+        read_paths: Vec::new(),
     };
     if let Some(inner) = set.sources().find(|path| set.encloses(path)) {
         return Err((
@@ -118,18 +142,18 @@ pub(crate) fn data_set(
             "mount only the outer one, or move it by hand",
         ));
     }
-    set.read_paths = set.read_paths.iter().filter(|path| !set.encloses(path)).cloned().collect();
-    Ok(Some((node, set)))
+    read_paths.retain(|path| !set.encloses(path) && set.sources().all(|source| source != path));
+    Ok(DataSet { read_paths: read_paths.into_iter().collect(), ..set })
 }
 
-fn check(
-    member: &Candidate,
+fn check_copyable(
+    member: &AssignedReplica,
     volume: &LocatedVolume,
     node: u64,
     is_restricted: bool,
 ) -> Result<(), Refusal> {
     let source = &volume.source;
-    let is_doubtful = volume.kind == VolumeOrigin::Bind
+    let is_templated_path = volume.kind == VolumeOrigin::Bind
         && (source.contains(MASK) || (is_restricted && !member.has_host_path(source)));
     Err(if volume.node != node {
         (
@@ -140,7 +164,7 @@ fn check(
         (format!("`{source}` is on shared storage, and pins its replica"), "mark it as `movable`")
     } else if volume.facts.is_incoming {
         (format!("the restore of `{source}` is not complete"), "see `smrctl operation ls`")
-    } else if is_doubtful {
+    } else if is_templated_path {
         (
             format!("the host path at `{}` comes from a template", volume.mount_point),
             "write the path itself",

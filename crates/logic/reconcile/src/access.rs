@@ -60,7 +60,7 @@ pub enum Cause {
         of: ReplicaKey,
         /// The name or path of the volume.
         source: String,
-        /// What the copy is good for.
+        /// The state of the copy.
         state: CopyState,
         /// The name of this node.
         node: String,
@@ -97,7 +97,7 @@ pub enum Sources {
 /// A cause, and the containers that it concerns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restriction {
-    /// Why.
+    /// Why access is restricted.
     pub cause: Cause,
     /// It concerns all containers of this replica.
     pub replica: Option<ReplicaKey>,
@@ -146,7 +146,7 @@ fn effect(cause: &Cause, kind: ContainerKind, is_own: bool) -> Access {
         (Cause::IncompleteRestore(..), Restorer) => Access::Allowed,
         // These are about the volumes of the new definition.
         (Cause::DataElsewhere(_) | Cause::OtherWriter(_), Outdated) => Access::Allowed,
-        // Backups must go on until a user has decided between two writers.
+        // Backups must continue until a user has decided between two writers.
         (Cause::OtherWriter(_), Reader) => Access::Allowed,
         // The replica's own containers follow the handover.
         (Cause::ReplicaLeft, OneOff | Restorer) => Access::MustStop(cause.clone()),

@@ -174,7 +174,7 @@ impl<R: Records> Controller<R> {
         }
     }
 
-    /// Returns whether the containers with these sources have obeyed: none is being started or
+    /// Returns whether the containers with these sources comply with their restrictions: none is being started or
     /// replaced, and none runs that must stop.
     pub fn is_at_rest(&self, sources: &Sources) -> bool {
         let must_stop = |access| matches!(access, Access::MustStop(_));

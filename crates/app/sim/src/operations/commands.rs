@@ -3,7 +3,9 @@
 use std::task::Poll;
 
 use smr_model::{Copied, CopyState, EngineState};
-use smr_operations::{CopyCommand, Failure, PassRequest, Quote, RestoreCommand, RunKey, Users};
+use smr_operations::{
+    AllowedUsers, CopyCommand, Failure, PassRequest, Quote, RestoreCommand, RunKey,
+};
 use smr_reconcile::Cause;
 
 use crate::{
@@ -96,13 +98,19 @@ impl World {
             {
                 return Ok(Progress::Waiting);
             }
-            CopyCommand::CheckUsers(Users::Members) if node.process.one_off_until.is_some() => {
+            CopyCommand::CheckUsers(AllowedUsers::Members)
+                if node.process.one_off_until.is_some() =>
+            {
                 return Err(Failure::StillWriting("a job".to_owned()));
             }
-            CopyCommand::CheckStill if has_writer(node, |state| state != EngineState::Paused) => {
+            CopyCommand::CheckNoWriterRuns
+                if has_writer(node, |state| state != EngineState::Paused) =>
+            {
                 return Err(Failure::Resumed("a container".to_owned()));
             }
-            CopyCommand::AwaitReady | CopyCommand::CheckUsers(_) | CopyCommand::CheckStill => {}
+            CopyCommand::AwaitReady
+            | CopyCommand::CheckUsers(_)
+            | CopyCommand::CheckNoWriterRuns => {}
             CopyCommand::Open | CopyCommand::SendSpool => {
                 return self.send(node.id, key, transfer, part);
             }

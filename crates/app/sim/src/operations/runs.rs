@@ -81,7 +81,7 @@ impl World {
             if let Some(run) = node.plan(self.now).claimable_run(&key)? {
                 node.process.run =
                     Some((key.clone(), RunState::Claiming(run.decode_task(&key.job))));
-            } else if node.plan(self.now).owed_run(&key)?.is_some() {
+            } else if node.plan(self.now).claimed_run(&key)?.is_some() {
                 node.process.run =
                     Some((key.clone(), self.end_run(node, &key, Some(Failure::Interrupted))));
             }

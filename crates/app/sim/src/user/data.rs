@@ -42,13 +42,13 @@ impl DataRequest {
                     snapshot: "5eed".to_owned(),
                     ..SnapshotRequest::default()
                 };
-                node.decide(now, |plan| plan.request_snapshots(&key, request))
+                node.decide(now, |plan| plan.request_restore_or_listing(&key, request))
             }
             Self::Discard(id) => node.decide(now, |plan| plan.discard_copy(database::VOLUME, id)),
             Self::Cancel => node.range(JOB_RUNS.query()).ok()?.iter().find_map(|stored| {
                 let run =
                     JOB_RUNS.decode(stored).ok().filter(|run| run.progress.state.is_active())?;
-                let row = RunKey::from_row(stored)?.row();
+                let row = RunKey::from_row(stored)?.row_key();
                 Some(
                     Txn::new()
                         .when(row.unchanged(stored.mod_revision))

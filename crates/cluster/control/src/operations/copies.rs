@@ -14,7 +14,7 @@ impl Control {
             replica: first.generated_name(),
             sources: copy.set.sources().map(str::to_owned).collect(),
             node_id: *node,
-            node: self.data_plan().name_of(*node),
+            node: self.data_plan().node_name(*node),
             state: copy.state.as_str().to_owned(),
             as_of: copy.as_of,
         }

@@ -2,7 +2,7 @@
 
 use smr_keyspace::{JOB_RUNS, OBJECTS};
 use smr_model::{DataJob, GoDuration, JobKey, JobRun, MoveTask, ReplicaKey};
-use smr_operations::{Plan, PlanError, SnapshotRequest, job_of, job_state_key};
+use smr_operations::{Plan, PlanError, SnapshotRequest, data_job_key, job_state_key};
 use smr_wire::{BackupState, DataAction, DataRequest, OperationList, OperationView, VolumeList};
 
 use crate::{Actor, Control, Error};
@@ -15,12 +15,13 @@ impl Control {
     /// Lists the operations that are kept, the oldest first, without the snapshots of listings.
     pub async fn operations(&self) -> Result<OperationList, Error> {
         self.barrier().await?;
-        let (rows, mut items) = (self.scan(JOB_RUNS.query())?.kvs, Vec::new());
+        let rows = self.scan(JOB_RUNS.query())?.kvs;
+        let mut items = Vec::new();
         for ((replica, (_, job)), run, _) in JOB_RUNS.readable(&rows) {
-            let view = |job| OperationView::new(job_of(&replica, job), run.summary());
+            let view = |job| OperationView::new(data_job_key(&replica, job), run.summary());
             items.extend(DataJob::named(&job).map(view));
         }
-        items.sort_by_key(|it| (it.run.due, it.run.index));
+        items.sort_by_key(|view| (view.run.due, view.run.index));
         Ok(OperationList { items })
     }
 
@@ -31,16 +32,22 @@ impl Control {
         let settings = self.rows(&smr_keyspace::NODE_SETTINGS)?.into_iter();
         list.emptying = settings.filter(|it| it.1.moves_volumes).map(|it| it.0).collect();
         let known = self.replica_volumes()?.into_keys();
-        let replicas: std::collections::BTreeMap<_, _> =
-            known.map(|it| ((it.group.clone(), it.generated_name()), it)).collect();
+        let replicas: std::collections::BTreeMap<_, _> = known
+            .map(|replica| ((replica.group.clone(), replica.generated_name()), replica))
+            .collect();
         for volume in &mut list.items {
             let Some(replica) = replicas.get(&(volume.group.clone(), volume.replica.clone()))
             else {
                 continue;
             };
-            let state = |job| self.row(&job_state_key(&job_of(replica, job))).ok().flatten();
-            let success =
-                |job| state(job)?.successes.iter().find(|it| it.0 == replica.index).map(|it| it.1);
+            let state = |job| self.row(&job_state_key(&data_job_key(replica, job))).ok().flatten();
+            let success = |job| {
+                state(job)?
+                    .successes
+                    .iter()
+                    .find(|(index, _)| *index == replica.index)
+                    .map(|(_, time)| *time)
+            };
             let backup = |_| BackupState {
                 last: success(DataJob::Backup),
                 checked: success(DataJob::Check),
@@ -55,17 +62,20 @@ impl Control {
         /// The most names in the note.
         const SHOWN: usize = 3;
         let known = self.replica_volumes().ok().filter(|_| !self.is_restricted_worker())?;
-        let mut objects: Vec<JobKey> = known.keys().map(|it| job_of(it, DataJob::Backup)).collect();
+        let mut objects: Vec<JobKey> =
+            known.keys().map(|replica| data_job_key(replica, DataJob::Backup)).collect();
         objects.dedup();
-        objects.retain(|it| {
-            let object = OBJECTS.key(ReplicaKey::new(&it.group, &it.name, 1).object());
+        objects.retain(|job| {
+            let object = OBJECTS.key(ReplicaKey::new(&job.group, &job.name, 1).object());
             self.has_row(&object).unwrap_or(false)
-                && !self.has_row(&job_state_key(it)).unwrap_or(true)
+                && !self.has_row(&job_state_key(job)).unwrap_or(true)
         });
         let names: Vec<String> =
-            objects.iter().take(SHOWN).map(|it| format!("{}/{}", it.group, it.name)).collect();
-        let more = objects.len().checked_sub(SHOWN + 1).map(|it| format!(" and {} more", it + 1));
-        let (names, more) = (names.join(", "), more.unwrap_or_default());
+            objects.iter().take(SHOWN).map(|job| format!("{}/{}", job.group, job.name)).collect();
+        let more =
+            objects.len().checked_sub(SHOWN + 1).map(|count| format!(" and {} more", count + 1));
+        let names = names.join(", ");
+        let more = more.unwrap_or_default();
         (!objects.is_empty()).then(|| {
             format!("the volumes of {names}{more} have no `backup`; see `smrctl volume ls`")
         })
@@ -83,7 +93,7 @@ impl Control {
                 DataAction::Move | DataAction::Estimate => {
                     self.request_move(plan, replica, request)
                 }
-                _ => self.request_snapshots(plan, replica, request),
+                _ => self.request_restore_or_listing(plan, replica, request),
             };
             let ((job, run), changes) = self.decide(tx, actor, start).await?;
             if !request.dry_run {
@@ -107,7 +117,7 @@ impl Control {
         let checked = plan.check_move(replica, Some(self.find_member(&request.node)?.id))?;
         let is_estimate = request.action == DataAction::Estimate;
         if request.dry_run || (is_estimate && !checked.has_volumes()) {
-            Ok((job_of(checked.first(), DataJob::Move), JobRun::default()))
+            Ok((data_job_key(checked.first(), DataJob::Move), JobRun::default()))
         } else if is_estimate {
             plan.start_estimate(&checked, max_stop)
         } else {
@@ -115,7 +125,7 @@ impl Control {
         }
     }
 
-    fn request_snapshots(
+    fn request_restore_or_listing(
         &self,
         plan: &mut Plan<'_>,
         replica: &ReplicaKey,
@@ -128,18 +138,20 @@ impl Control {
             _ => (DataJob::Snapshots, String::new()),
         };
         // Only an object with `backup` has these jobs.
-        self.job_state(&job_of(replica, job))?;
+        self.job_state(&data_job_key(replica, job))?;
         let node = if node.is_empty() { None } else { Some(self.find_member(&node)?.id) };
-        plan.request_snapshots(replica, SnapshotRequest { node, from, snapshot, into })
+        plan.request_restore_or_listing(replica, SnapshotRequest { node, from, snapshot, into })
     }
 }
 
 /// These become arguments and paths.
 fn check_names(request: &DataRequest) -> Result<(), Error> {
-    let is_name = |it: &str| {
-        it.len() <= 128
-            && it.starts_with(|it: char| it.is_ascii_alphanumeric())
-            && it.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it))
+    let is_name = |text: &str| {
+        text.len() <= 128
+            && text.starts_with(|text: char| text.is_ascii_alphanumeric())
+            && text
+                .chars()
+                .all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
     };
     let DataRequest { from, snapshot, into, .. } = request;
     let is_id =

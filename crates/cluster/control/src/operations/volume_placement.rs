@@ -40,7 +40,8 @@ impl Control {
         // An attempt may commit some of its transactions before it meets a conflict.
         let placed = tokio::sync::Mutex::new(BTreeMap::new());
         self.update(&format!("volume {volume}"), async |tx| {
-            let (member, mut placed) = (self.find_member(node)?, placed.lock().await);
+            let member = self.find_member(node)?;
+            let mut placed = placed.lock().await;
             // Read the revisions first, so that a record that changes while the updates are
             // computed fails the compare.
             let records = self.scan(LOCATIONS.query().keys_only())?.kvs;

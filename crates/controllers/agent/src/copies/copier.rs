@@ -1,4 +1,4 @@
-//! Runs `smr-copier` in a helper container, so that it works without a path of the engine.
+//! Runs `smr-copier` in a helper container, so that it works without access to the engine's data directory.
 
 use std::{io, path::Path, pin::pin, sync::LazyLock, time::Duration};
 
@@ -10,7 +10,7 @@ use smr_model::{
     CopiedVolume, DataSet, EngineSpec, Mount, MountKind, ReplicaKey, VolumeCopy,
     spec::EngineOptions,
 };
-use smr_operations::{Failure, Quote, Users};
+use smr_operations::{AllowedUsers, Failure, Quote};
 use tokio::{sync::mpsc, time::timeout};
 
 use super::{Chunks, socket};
@@ -59,7 +59,7 @@ pub(super) fn pipe() -> (mpsc::Sender<Bytes>, Chunks) {
     (sender, stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok).boxed())
 }
 
-/// Where a command reads and writes. Without `output`, that is returned.
+/// Where a command reads and writes. If `output` is `None`, standard output is returned.
 #[derive(Default)]
 pub(super) struct Streams<'a> {
     pub(super) input: Option<Chunks>,
@@ -159,7 +159,7 @@ impl<'a> Copier<'a> {
     async fn load_image(&self) -> Result {
         let engine = self.jobs.engine.as_ref();
         let image = self.image;
-        let _turn = self.jobs.copies.image_turn.lock().await;
+        let _guard = self.jobs.copies.image_lock.lock().await;
         if engine.image_present(&image.reference).await.map_err(engine_failed)? {
             return Ok(());
         }
@@ -169,7 +169,7 @@ impl<'a> Copier<'a> {
             .flatten()
             .map_err(Failure::CopierImage)?
             .into_iter()
-            .map(|it| Ok(Bytes::from(it)));
+            .map(|piece| Ok(Bytes::from(piece)));
         engine.load_image(stream::iter(pieces).boxed()).await.map_err(engine_failed)?;
         let is_earlier =
             |name: &String| name.starts_with(Image::REPOSITORY) && *name != image.reference;
@@ -185,7 +185,7 @@ impl<'a> Copier<'a> {
         self.run_with(command, Streams::default()).await
     }
 
-    /// Runs a command. If nobody reads `output` any more it never ends, so that the reader's error counts.
+    /// Runs a command. If nobody reads `output` any more it never ends, so that the reader's error is reported.
     pub(super) async fn run_with(&self, command: Command, streams: Streams<'_>) -> Result<Vec<u8>> {
         let Streams { input, output, report } = streams;
         // Only a pass reports its progress, so the other commands have no time limit.
@@ -194,7 +194,7 @@ impl<'a> Copier<'a> {
         } else {
             Duration::from_hours(24 * 30)
         };
-        // Another engine may have a volume of the same name on this host, but not this socket.
+        // The name is random, because another engine on this host may have a volume of the same name.
         let socket = (input.is_some() || output.is_some())
             .then(|| format!("socket-{:016x}", fastrand::u64(..)));
         let task = Task { command, roots: self.roots.clone(), state: STATE.into(), socket };
@@ -222,8 +222,8 @@ impl<'a> Copier<'a> {
             drop(stdin);
             std::future::pending::<()>().await;
         });
-        let mut kept = Vec::new();
-        let mut lines = Vec::new();
+        let mut stdout = Vec::new();
+        let mut stderr = Vec::new();
         let mut error = String::new();
         loop {
             let chunk = tokio::select! {
@@ -239,16 +239,16 @@ impl<'a> Copier<'a> {
                         std::future::pending::<()>().await;
                     }
                 }
-                (Channel::Stdout, None) if kept.len() < MAX_OUTPUT => {
-                    kept.extend_from_slice(&chunk.bytes)
+                (Channel::Stdout, None) if stdout.len() < MAX_OUTPUT => {
+                    stdout.extend_from_slice(&chunk.bytes)
                 }
-                (Channel::Stderr, _) if lines.len() < MAX_OUTPUT => {
-                    lines.extend_from_slice(&chunk.bytes)
+                (Channel::Stderr, _) if stderr.len() < MAX_OUTPUT => {
+                    stderr.extend_from_slice(&chunk.bytes)
                 }
                 _ => {}
             }
-            while let Some(end) = lines.iter().position(|it| *it == b'\n') {
-                let line: Vec<u8> = lines.drain(..=end).collect();
+            while let Some(end) = stderr.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = stderr.drain(..=end).collect();
                 match serde_json::from_slice(&line) {
                     Ok(Report::Failed(why)) => error = why,
                     Ok(other) => report.iter().for_each(|report| report(other.clone())),
@@ -257,12 +257,12 @@ impl<'a> Copier<'a> {
             }
         }
         match control.exit_code().await.map_err(engine_failed)? {
-            0 => Ok(kept),
+            0 => Ok(stdout),
             // The engine reports on standard output that a command cannot start.
             code if error.is_empty() => Err(Failure::Exited {
                 command: "the copier".to_owned(),
                 code,
-                error: Quote::new(&String::from_utf8_lossy(&kept)),
+                error: Quote::new(&String::from_utf8_lossy(&stdout)),
             }),
             _ => Err(Failure::Copier(error)),
         }
@@ -286,7 +286,7 @@ impl Jobs {
 
     /// Fails if a running container uses one of a set's volumes and is not allowed to. Any container may
     /// read a host directory.
-    pub(super) async fn check_users(&self, set: &DataSet, allowed: Users) -> Result {
+    pub(super) async fn check_users(&self, set: &DataSet, allowed: AllowedUsers) -> Result {
         let running = self.engine.all_running().await.map_err(engine_failed)?;
         for container in running.iter().filter(|container| !is_helper(container)) {
             let owner = container
@@ -295,11 +295,11 @@ impl Jobs {
                 .filter(|_| self.engine.owner().owns(&container.labels));
             let is_allowed = |mount: &Mount| match allowed {
                 _ if mount.read_only && mount.kind != MountKind::Volume => true,
-                Users::Members => {
+                AllowedUsers::Members => {
                     owner.is_some_and(|owner| owner.role != Role::OneOff && set.has(&owner.replica))
                 }
-                Users::Pausable => mount.read_only || owner.is_some(),
-                Users::Nobody => false,
+                AllowedUsers::Pausable => mount.read_only || owner.is_some(),
+                AllowedUsers::Nobody => false,
             };
             for mount in container.mounts.iter().filter(|mount| !is_allowed(mount)) {
                 if let Some(source) =

@@ -27,14 +27,14 @@ pub(super) fn read_all(directory: &Path) -> Vec<Option<Fence>> {
     let mut paths: Vec<PathBuf> = match listed {
         Ok(paths) => paths,
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        Err(error) => return vec![logged(directory, Err(error))],
+        Err(error) => return vec![log_read_result(directory, Err(error))],
     };
     paths.retain(|path| path.extension().is_none_or(|extension| extension != TEMPORARY));
     let read = |path: &Path| Ok(serde_json::from_slice(&fs::read(path)?)?);
-    paths.iter().map(|path| logged(path, read(path))).collect()
+    paths.iter().map(|path| log_read_result(path, read(path))).collect()
 }
 
-fn logged(path: &Path, fence: io::Result<Fence>) -> Option<Fence> {
+fn log_read_result(path: &Path, fence: io::Result<Fence>) -> Option<Fence> {
     match &fence {
         Ok(fence) => {
             tracing::info!(replica = %fence.first, "its data may have gone to another node, so it starts only with a quorum")
@@ -79,7 +79,7 @@ impl Jobs {
         written.map_err(io::Error::other).flatten().map_err(Failure::FenceNotWritten)
     }
 
-    /// Tells the controller where nothing may start, and deletes the fences that have served.
+    /// Tells the controller where nothing may start, and deletes obsolete fences.
     pub(crate) fn review_fences(&self) -> Result<(), PlanError> {
         // The lock keeps the messages in the order of the states that they were made from.
         let mut fences = lock(&self.copies.fences);

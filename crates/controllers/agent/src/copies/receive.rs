@@ -9,7 +9,7 @@ use smr_keyspace::OBJECTS;
 use smr_model::{
     CopyState, DataSet, Definition, Kind, MaskedText, SetMember, Spec, VolumeCopy, spec::PullPolicy,
 };
-use smr_operations::{Failure, Opening, PassRequest, Users};
+use smr_operations::{AllowedUsers, Failure, Opening, PassRequest};
 use smr_reconcile::{Action, Role};
 
 use super::{
@@ -67,7 +67,7 @@ impl CopyReceiver {
                 .await?;
             return Ok(stream::empty().boxed());
         };
-        let _turn = jobs.copies.turns.take(&first).await;
+        let _guard = jobs.copies.locks.take(&first).await;
         // An outdated keyspace may say that the data is here, from before an earlier move.
         jobs.raise_fence(&first, &mounts(&copy.set.volumes), false).await?;
         jobs.prepare(&copy, &opening).await?;
@@ -92,7 +92,7 @@ impl CopyReceiver {
 impl Jobs {
     /// Makes sure that the set could start here, before anything is stopped for it.
     async fn prepare(&self, copy: &VolumeCopy, opening: &Opening) -> Result<(), Failure> {
-        self.check_users(&copy.set, Users::Nobody).await?;
+        self.check_users(&copy.set, AllowedUsers::Nobody).await?;
         for member in &copy.set.members {
             let fetched = self.fetch_images(member).await;
             fetched.map_err(|cause| Failure::CouldNotStart(member.key.clone(), Box::new(cause)))?;

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::data::{Result, Work, engine_failed};
 
-/// What a stop needs besides the last pass and the replica's own stop and start.
+/// The downtime of a move in addition to the last pass and the replica's own stop and start.
 const SWITCH_TIME: Duration = Duration::from_secs(2);
 /// The most devices that the log names in one pass.
 const MAX_SKIPPED: usize = 20;
@@ -42,23 +42,24 @@ impl Work<'_> {
     /// Carries out a move, or an update of the standby.
     pub(crate) async fn copy(&self, task: &Task) -> Result {
         let copies = COPIES.under(self.replica).range();
-        let stored = match self
-            .jobs
-            .store_until(copies, |plan| plan.destination(self.replica, task))
-            .await?
-        {
-            Destination::Copy(stored) => stored,
-            Destination::NoData => {
-                self.enter("it has no data on this node");
-                return Ok(());
-            }
-            Destination::CopiedWith(first) => {
-                self.enter(&format!("its data is copied with that of {}", first.generated_name()));
-                return Ok(());
-            }
-        };
+        let stored =
+            match self.jobs.store_until(copies, |plan| plan.destination(self.replica, task)).await?
+            {
+                Destination::Copy(stored) => stored,
+                Destination::NoData => {
+                    self.begin_step("it has no data on this node");
+                    return Ok(());
+                }
+                Destination::CopiedWith(first) => {
+                    self.begin_step(&format!(
+                        "its data is copied with that of {}",
+                        first.generated_name()
+                    ));
+                    return Ok(());
+                }
+            };
         let set = &stored.copy.set;
-        let target = self.jobs.control.data_plan().name_of(stored.node);
+        let target = self.jobs.control.data_plan().node_name(stored.node);
         let sender = Sender {
             work: self,
             copier: Copier::new(
@@ -84,7 +85,7 @@ impl Work<'_> {
         self.with_access(&sender.mounts, ContainerKind::Reader, copy).await
     }
 
-    /// Says in its step how long a move would stop the replicas.
+    /// Reports in the progress message how long a move would stop the replicas.
     pub(crate) async fn estimate(&self, volumes: &[CopiedVolume]) -> Result {
         let copier = Copier::new(self.jobs, self.replica, self.container_name("sender"), volumes)?;
         copier
@@ -93,7 +94,7 @@ impl Work<'_> {
         let report = |report| {
             if let Report::Estimate { files, bytes, milliseconds } = report {
                 let stop = (Duration::from_millis(milliseconds) + SWITCH_TIME).as_secs_f64().ceil();
-                self.enter(&format!(
+                self.begin_step(&format!(
                     "it has {} MB in {files} files, and would be stopped for about {stop} s, besides its own stop and start",
                     bytes / 1_000_000
                 ));
@@ -125,7 +126,7 @@ impl Sender<'_> {
             }
             CopyCommand::SendLast(as_of) => self.pass(last_pass(as_of, false)).await?,
             CopyCommand::Spool(as_of) => drop(self.copier.run(last_pass(as_of, true)).await?),
-            CopyCommand::CheckStill => work.check_still(mounts).await?,
+            CopyCommand::CheckNoWriterRuns => work.check_no_writer_runs(mounts).await?,
             CopyCommand::ResumeWriters => work.resume_writers().await,
             CopyCommand::SendSpool => self.pass(Command::SendSpool).await?,
             CopyCommand::RaiseFence { awaits_switch } => {
@@ -133,7 +134,7 @@ impl Sender<'_> {
             }
             CopyCommand::Report(as_of) => {
                 let copied = Copied { node: self.to, as_of };
-                let run = work.key.row().range();
+                let run = work.key.row_key().range();
                 work.jobs
                     .store_until(run, |plan| plan.report_copy(work.key, copied, &work.step()))
                     .await?;
@@ -152,10 +153,10 @@ impl Sender<'_> {
             to: self.to,
             opening,
         };
-        jobs.send_pass(&request, body).await.map_err(|cause| self.at_receiver(cause))
+        jobs.send_pass(&request, body).await.map_err(|cause| self.receiver_failure(cause))
     }
 
-    fn at_receiver(&self, cause: Failure) -> Failure {
+    fn receiver_failure(&self, cause: Failure) -> Failure {
         Failure::Receiver(self.target.clone(), Box::new(cause))
     }
 
@@ -194,7 +195,7 @@ impl Sender<'_> {
         let streams = Streams { input: None, output: Some(output), report: Some(&report) };
         let mut send = Box::pin(self.copier.run_with(command, streams));
         let mut receive = Box::pin(self.request(None, body));
-        let stalled = |_| self.at_receiver(Failure::Stalled(STALL_TIMEOUT, Quote::default()));
+        let stalled = |_| self.receiver_failure(Failure::Stalled(STALL_TIMEOUT, Quote::default()));
         tokio::select! {
             biased;
             sent = &mut send => {

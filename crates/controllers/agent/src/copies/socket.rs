@@ -39,8 +39,9 @@ pub(super) async fn attach(mut session: ExecSession, directory: &str, name: &str
         {}
     });
     // An error ends the stream. The copier's exit code tells more.
-    let data = ReaderStream::with_capacity(reader, READ_BYTES)
-        .filter_map(|it| ready(it.ok().map(|bytes| Ok(Chunk { channel: Channel::Stdout, bytes }))));
+    let data = ReaderStream::with_capacity(reader, READ_BYTES).filter_map(|read| {
+        ready(read.ok().map(|bytes| Ok(Chunk { channel: Channel::Stdout, bytes })))
+    });
     ExecSession {
         input,
         output: stream::select(session.output, data).boxed(),

@@ -9,7 +9,7 @@ use smr_operations::Failure;
 use smr_reconcile::ContainerKind;
 use tokio::time::{Instant, timeout};
 
-use super::{Backups, Result, commands::Output, under_data, words};
+use super::{Backups, Result, commands::Output, helper_mounts, words};
 
 /// Every backup with a multiple of this as its number also frees the space of removed snapshots.
 const PRUNE_EVERY: u64 = 7;
@@ -19,7 +19,7 @@ impl Backups<'_> {
         let work = self.work;
         let (replica, mounts) = self.replica_data(ContainerKind::Reader).await?;
         let mode = self.settings.mode;
-        let read = if mode == BackupMode::Dump { Vec::new() } else { under_data(&mounts, true) };
+        let read = if mode == BackupMode::Dump { Vec::new() } else { helper_mounts(&mounts, true) };
         let helper = self.start_helper(read, Some(&replica), Vec::new()).await?;
         let before = self.open_repository(true).await?;
         let save = self.save(&mounts, &helper, before.parent(&self.series, mode));
@@ -29,17 +29,17 @@ impl Backups<'_> {
         if bytes == 0 && before.latest(&self.series).is_some_and(|latest| latest.view().bytes > 0) {
             return Err(Failure::EmptyData);
         }
-        self.restic(&Series::finish(&id, true)).await?;
+        self.restic(&Series::tag_arguments(&id, true)).await?;
         let listing = self.open_repository(false).await?;
         let snapshot = listing.successor(&id).ok_or(Failure::NothingSaved)?.view();
-        let late = |cause| Failure::AfterSnapshot(snapshot.id.clone(), Box::new(cause));
-        after_hook.map_err(late)?;
+        let after_snapshot = |cause| Failure::AfterSnapshot(snapshot.id.clone(), Box::new(cause));
+        after_hook.map_err(after_snapshot)?;
         self.remove_old(&listing)
             .await
-            .map_err(|cause| late(Failure::Retention(Box::new(cause))))?;
+            .map_err(|cause| after_snapshot(Failure::Retention(Box::new(cause))))?;
         let downtime = downtime
             .map(|time| format!("; the {} took {:.1} s", mode.as_str(), time.as_secs_f64()));
-        work.enter(&format!(
+        work.begin_step(&format!(
             "snapshot {} is complete{}",
             snapshot.id,
             downtime.unwrap_or_default()
@@ -48,7 +48,7 @@ impl Backups<'_> {
     }
 
     /// Returns the id and the size of a snapshot that is not yet tagged as complete, and how long the
-    /// service was paused or stopped. The caller lets it go on.
+    /// service was paused or stopped. The caller resumes the service.
     async fn save(
         &self,
         mounts: &[Mount],
@@ -64,7 +64,7 @@ impl Backups<'_> {
             }
             BackupMode::Live => {
                 work.run_before(&self.settings).await?;
-                work.enter("copying");
+                work.begin_step("copying");
                 Ok((self.save_files(mounts, parent).await?, None))
             }
             mode @ (BackupMode::Pause | BackupMode::Stop) => {
@@ -72,10 +72,10 @@ impl Backups<'_> {
                 let first = self.first_pass(mounts, parent, unsettled).await?;
                 let first = self.has_exact_timestamps(mounts).await?.then_some(first.as_str());
                 if mode == BackupMode::Stop {
-                    work.enter("waiting for the jobs that use the data");
+                    work.begin_step("waiting for the jobs that use the data");
                     work.await_jobs(mounts).await?;
                 } else {
-                    work.enter("waiting until the replica has started");
+                    work.begin_step("waiting until the replica has started");
                     work.await_ready(mounts).await;
                 }
                 work.run_before(&self.settings).await?;
@@ -87,10 +87,11 @@ impl Backups<'_> {
 
     /// Returns the id and the size of a snapshot of the dump.
     pub(super) async fn save_dump(&self, container: &str) -> Result<(String, u64)> {
-        self.work.enter("dumping");
+        self.work.begin_step("dumping");
         let restic = self
             .start_restic(
-                &[words("--retry-lock 10m"), self.series.backup(BackupMode::Dump, None)].concat(),
+                &[words("--retry-lock 10m"), self.series.backup_arguments(BackupMode::Dump, None)]
+                    .concat(),
                 true,
             )
             .await?;
@@ -110,8 +111,8 @@ impl Backups<'_> {
     fn arguments(&self, mounts: &[Mount], parent: Option<&str>) -> Vec<String> {
         let mount_points: Vec<&str> = mounts.iter().map(|it| it.target.as_str()).collect();
         [
-            self.series.backup(self.settings.mode, parent),
-            Series::files(&mount_points, &self.settings.exclude),
+            self.series.backup_arguments(self.settings.mode, parent),
+            Series::path_arguments(&mount_points, &self.settings.exclude),
         ]
         .concat()
     }
@@ -143,10 +144,10 @@ impl Backups<'_> {
         parent: Option<&str>,
         mut unsettled: Unsettled,
     ) -> Result<String> {
-        self.work.enter("copying");
+        self.work.begin_step("copying");
         self.sync(mounts).await?;
         let mut ended = self.try_restic(&self.arguments(mounts, parent), "").await?;
-        // Files may disappear under it.
+        // The running service may delete files during this pass, so an incomplete snapshot is accepted.
         if ended.code != smr_backups::Exit::INCOMPLETE {
             ended = ended.restic_success()?;
         }
@@ -180,7 +181,7 @@ impl Backups<'_> {
     async fn last_pass(&self, mounts: &[Mount], first: Option<&str>) -> Result<(String, u64)> {
         let work = self.work;
         let pauses = self.settings.mode == BackupMode::Pause;
-        work.enter(&format!("copying the rest during a {}", self.settings.mode.as_str()));
+        work.begin_step(&format!("copying the rest during a {}", self.settings.mode.as_str()));
         if pauses {
             work.block_starts(mounts).await?;
         } else {
@@ -197,14 +198,16 @@ impl Backups<'_> {
         let limit = self.settings.pause_limit();
         let (saved, ()) =
             timeout(limit, copy).await.map_err(|_| Failure::BackupPauseTooLong(limit))??;
-        work.check_still(mounts).await?;
+        work.check_no_writer_runs(mounts).await?;
         Ok(saved)
     }
 
     async fn remove_old(&self, listing: &Listing) -> Result {
-        let Some(forget) = self.series.forget(self.settings.retention()) else { return Ok(()) };
-        self.work.enter("removing old snapshots");
-        let leftovers: Vec<String> = listing.leftovers(&self.series).take(1000).collect();
+        let Some(forget) = self.series.forget_arguments(self.settings.retention()) else {
+            return Ok(());
+        };
+        self.work.begin_step("removing old snapshots");
+        let leftovers: Vec<String> = listing.partial_ids(&self.series).take(1000).collect();
         if !leftovers.is_empty() {
             self.restic(&[words("forget"), leftovers].concat()).await?;
         }

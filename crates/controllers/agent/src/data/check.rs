@@ -35,7 +35,7 @@ impl Backups<'_> {
         let snapshot = listing.latest(&self.series).ok_or(Failure::NoBackupYet)?;
         let view = snapshot.view();
         let is_dump = view.mode == BackupMode::Dump;
-        self.work.enter("verifying the repository");
+        self.work.begin_step("verifying the repository");
         self.restic(&words("check")).await?;
         self.check_space(view.bytes).await?;
         if !is_dump {
@@ -44,10 +44,10 @@ impl Backups<'_> {
         let done = format!("snapshot {} was restored", view.id);
         // The image of a scheduled job would do its work and exit, so it is not started.
         if replica.target.rendered.is_scheduled {
-            self.work.enter(&done);
+            self.work.begin_step(&done);
             return Ok(view);
         }
-        self.work.enter("starting the image on the restored data");
+        self.work.begin_step("starting the image on the restored data");
         let spec = trial_spec(&replica, &helper, self.work.container_name("trial"), is_dump);
         let trial = self
             .work
@@ -73,7 +73,7 @@ impl Backups<'_> {
             }
             sleep(PROBE_INTERVAL * 4).await;
         }
-        self.work.enter(&format!("{done}, and the image runs on it"));
+        self.work.begin_step(&format!("{done}, and the image runs on it"));
         Ok(view)
     }
 
@@ -82,14 +82,18 @@ impl Backups<'_> {
         let request = LogRequest { tail: Some(50), ..LogRequest::default() };
         let Ok(mut chunks) = self.work.jobs.engine.logs(id, request).await else { return };
         while let Some(Ok(chunk)) = chunks.next().await {
-            self.work.quote(chunk.channel, String::from_utf8_lossy(&chunk.bytes).trim_end());
+            self.work.log_output(chunk.channel, String::from_utf8_lossy(&chunk.bytes).trim_end());
         }
     }
 
     /// A check must not fill the disk under the running services.
     async fn check_space(&self, bytes: u64) -> Result {
         let line = self.in_helper(&words(&format!("df -Pk {CACHE}"))).await?;
-        let free = line.split_whitespace().rev().nth(2).and_then(|it| it.parse::<u64>().ok());
+        let free = line
+            .split_whitespace()
+            .rev()
+            .nth(2)
+            .and_then(|kilobytes| kilobytes.parse::<u64>().ok());
         let free = free.ok_or(Failure::SpaceUnknown)?.saturating_mul(1024);
         let needed = bytes.saturating_add(bytes / 10 + RESERVE);
         if free < needed {
@@ -114,7 +118,7 @@ impl Backups<'_> {
                 match &probe.check {
                     ProbeCheck::Command(command) => {
                         let outcome = engine.exec_check(id, command, probe.timeout).await;
-                        results.push(outcome.is_ok_and(|it| it.exit_code == 0));
+                        results.push(outcome.is_ok_and(|outcome| outcome.exit_code == 0));
                     }
                     ProbeCheck::Healthcheck => results.push(container.health == Health::Healthy),
                     ProbeCheck::Url { .. } | ProbeCheck::Tcp(_) => {}

@@ -21,15 +21,15 @@ const MAX_LINE: usize = 64 << 20;
 
 /// How a command has ended.
 #[derive(Default)]
-pub(super) struct Ended {
+pub(super) struct ExecOutcome {
     pub(super) code: i64,
-    /// Its first error of a file, or else its last line of standard error.
+    /// The first error about a file, or else its last line of standard error.
     error: Quote,
     /// The snapshot that it has saved, and the size of its files.
     pub(super) saved: Option<(String, u64)>,
 }
 
-impl Ended {
+impl ExecOutcome {
     /// Fails unless the exit code is 0.
     pub(super) fn success(self, what: &str) -> Result<Self> {
         match self.code {
@@ -65,7 +65,7 @@ impl Work<'_> {
         command: &[String],
         stdin: bool,
     ) -> Result<ExecSession> {
-        self.hide_replica().await;
+        self.mask_replica_secrets().await;
         let request = ExecRequest { command: command.to_vec(), stdin, ..ExecRequest::default() };
         self.jobs.engine.exec(id, request).await.map_err(engine_failed)
     }
@@ -75,7 +75,7 @@ impl Work<'_> {
         &self,
         from: ExecSession,
         mut to: ExecSession,
-    ) -> Result<(Ended, Ended)> {
+    ) -> Result<(ExecOutcome, ExecOutcome)> {
         let input = std::mem::replace(&mut to.input, mpsc::channel(1).0);
         // The reader may say nothing for as long as it gets input.
         let mut reader = std::pin::pin!(self.follow(to, Output::Log, Duration::from_hours(24 * 7)));
@@ -88,12 +88,16 @@ impl Work<'_> {
             }
             read = &mut reader => match read? {
                 read if read.code == 0 => Ok((writer.await?, read)),
-                read => Ok((Ended::default(), read)),
+                read => Ok((ExecOutcome::default(), read)),
             },
         }
     }
 
-    pub(super) async fn finish(&self, session: ExecSession, output: Output<'_>) -> Result<Ended> {
+    pub(super) async fn finish(
+        &self,
+        session: ExecSession,
+        output: Output<'_>,
+    ) -> Result<ExecOutcome> {
         self.follow(session, output, STALL_TIMEOUT).await
     }
 
@@ -103,13 +107,13 @@ impl Work<'_> {
         mut session: ExecSession,
         mut output: Output<'_>,
         limit: Duration,
-    ) -> Result<Ended> {
-        let mut ended = Ended::default();
+    ) -> Result<ExecOutcome> {
+        let mut ended = ExecOutcome::default();
         let mut status = Status::default();
         let mut has_file_error = false;
         let mut deadline = Instant::now() + limit;
         let [mut stdout, mut stderr] = [BytesMut::new(), BytesMut::new()];
-        let stalled = |ended: &Ended| Failure::Stalled(limit, ended.error.clone());
+        let stalled = |ended: &ExecOutcome| Failure::Stalled(limit, ended.error.clone());
         loop {
             let chunk =
                 timeout_at(deadline, session.output.next()).await.map_err(|_| stalled(&ended))?;
@@ -130,7 +134,7 @@ impl Work<'_> {
             }
             for line in take_lines(&mut stderr, is_last)? {
                 let text = Line::error_text(&line);
-                self.quote(Channel::Stderr, &text);
+                self.log_output(Channel::Stderr, &text);
                 // After errors of files, restic's last line only counts them.
                 if !has_file_error {
                     ended.error = Quote::new(&text);
@@ -148,7 +152,7 @@ impl Work<'_> {
                     (_, Some(Line::Summary { snapshot_id, total_bytes_processed })) => {
                         ended.saved = Some((snapshot_id, total_bytes_processed));
                     }
-                    _ => self.quote(Channel::Stdout, &String::from_utf8_lossy(&line)),
+                    _ => self.log_output(Channel::Stdout, &String::from_utf8_lossy(&line)),
                 }
                 deadline = Instant::now() + limit;
             }

@@ -38,7 +38,7 @@ impl Backups<'_> {
     ) -> Result<Container> {
         let engine = self.work.jobs.engine.as_ref();
         let image = self.target.restic_image();
-        self.work.enter(&format!("starting {image}"));
+        self.work.begin_step(&format!("starting {image}"));
         let pull = Action::Pull {
             role: smr_reconcile::Role::Main,
             if_missing: true,
@@ -56,14 +56,14 @@ impl Backups<'_> {
             ..Mount::default()
         }));
         scratch.push(CACHE.to_owned());
-        // A volume without a name goes with its container.
+        // An anonymous volume is removed with its container.
         mounts.extend(scratch.into_iter().map(|target| Mount {
             kind: MountKind::Volume,
             target,
             ..Mount::default()
         }));
         let options = EngineOptions {
-            // restic takes a lock of its own host for stale if the process is gone. The operations of
+            // restic treats a lock with its own hostname as stale if the process is gone. The operations of
             // a replica take turns, and no other has this name.
             hostname: format!(
                 "smr-{}-{}",

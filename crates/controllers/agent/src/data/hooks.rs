@@ -16,7 +16,7 @@ impl Work<'_> {
     /// Runs `before`, if the replica runs.
     pub(super) async fn run_before(&self, backup: &Backup) -> Result {
         let Some(id) = self.running_container().await? else { return Ok(()) };
-        *lock(&self.owed_hook) =
+        *lock(&self.pending_after_hook) =
             (!backup.after.is_empty()).then(|| (id.clone(), backup.after.clone()));
         self.run_hook("`before`", &id, &backup.before).await
     }
@@ -24,7 +24,7 @@ impl Work<'_> {
     /// Undoes a pause, a stop and [`Self::run_before`], as far as they have happened.
     pub(crate) async fn release(&self) -> Result {
         self.resume_writers().await;
-        let Some((prepared, after)) = lock(&self.owed_hook).take() else { return Ok(()) };
+        let Some((prepared, after)) = lock(&self.pending_after_hook).take() else { return Ok(()) };
         // After a stop, the replica has a new container.
         let id = match self.running_container().await? {
             Some(id) if id == prepared => id,

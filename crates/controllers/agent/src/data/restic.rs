@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::{
     Backups, Result,
-    commands::{Ended, Output},
+    commands::{ExecOutcome, Output},
     engine_failed, words,
 };
 
@@ -53,7 +53,11 @@ impl Backups<'_> {
     }
 
     /// Runs restic. If the repository is locked, removes the locks of dead processes and waits for others.
-    pub(super) async fn try_restic(&self, arguments: &[String], input: &str) -> Result<Ended> {
+    pub(super) async fn try_restic(
+        &self,
+        arguments: &[String],
+        input: &str,
+    ) -> Result<ExecOutcome> {
         let run = async |arguments: &[String], input: &str| {
             let mut session = self.start_restic(arguments, !input.is_empty()).await?;
             let sender = std::mem::replace(&mut session.input, mpsc::channel(1).0);
@@ -69,7 +73,7 @@ impl Backups<'_> {
         run(&[&words("--retry-lock 10m"), arguments].concat(), input).await
     }
 
-    pub(super) async fn restic(&self, arguments: &[String]) -> Result<Ended> {
+    pub(super) async fn restic(&self, arguments: &[String]) -> Result<ExecOutcome> {
         self.try_restic(arguments, "").await?.restic_success()
     }
 
@@ -85,7 +89,7 @@ impl Backups<'_> {
             return listing.map_err(|error| Failure::UnreadableOutput(Quote::new(&error)));
         }
         if creates {
-            self.work.enter("creating the repository");
+            self.work.begin_step("creating the repository");
             let session = self.start_restic(&words("init"), false).await?;
             self.work.follow(session, Output::Log, CONTACT_TIMEOUT).await?.restic_success()?;
         }

@@ -1,23 +1,24 @@
 //! Replaces a replica's data by a snapshot, or fills a new volume with one.
 
-use smr_backups::{DUMP, Exit, Listed, Series, data_path};
-use smr_model::{Mount, MountKind, Snapshot, spec::BackupMode};
+use smr_backups::{DUMP, Exit, ListedSnapshot, Series, data_path};
+use smr_model::{Mount, MountKind, Snapshot, alias_of, spec::BackupMode};
 use smr_operations::{Failure, Restore, RestoreCommand};
-use smr_reconcile::ContainerKind;
+use smr_reconcile::{ContainerKind, OneOff};
 
-use super::{Backups, Result, engine_failed, under_data, words};
+use super::{Backups, Result, engine_failed, helper_mounts, words};
 
 impl Backups<'_> {
     pub(crate) async fn restore(&self, id: &str) -> Result<Snapshot> {
         let work = self.work;
         let (replica, mounts) = self.replica_data(ContainerKind::Restorer).await?;
-        self.start_helper(under_data(&mounts, false), Some(&replica), Vec::new()).await?;
+        work.jobs.end_orphaned_receivers().await?;
+        self.start_helper(helper_mounts(&mounts, false), Some(&replica), Vec::new()).await?;
         let snapshot = self.find(id).await?;
         let machine = if snapshot.view().mode == BackupMode::Dump {
             if self.settings.load.is_empty() {
                 return Err(Failure::NoLoadCommand);
             }
-            Restore::of_dump(work.jobs.control.data_plan().is_incomplete(work.replica)?)
+            Restore::of_dump(work.jobs.control.data_plan().has_incomplete_restore(work.replica)?)
         } else {
             let is_mounted =
                 |path: &str| mounts.iter().any(|mount| data_path(&mount.target) == path);
@@ -26,23 +27,31 @@ impl Backups<'_> {
             }
             Restore::of_files()
         };
-        let restore = work.drive(machine, |command| self.execute(command, &mounts, &snapshot));
+        let restore =
+            work.drive(machine, |command| self.execute(command, &replica, &mounts, &snapshot));
         work.with_access(&mounts, ContainerKind::Restorer, restore).await?;
-        work.enter(&format!("snapshot {} is restored", snapshot.view().id));
+        work.begin_step(&format!("snapshot {} is restored", snapshot.view().id));
         Ok(snapshot.view())
     }
 
     async fn execute(
         &self,
         command: RestoreCommand,
+        replica: &OneOff,
         mounts: &[Mount],
-        snapshot: &Listed,
+        snapshot: &ListedSnapshot,
     ) -> Result {
         let work = self.work;
         match command {
             RestoreCommand::StopWriters => work.stop_writers(mounts).await,
             RestoreCommand::SaveFiles => self.save_current_files(mounts).await,
-            RestoreCommand::RaiseFence => work.jobs.raise_fence(work.replica, mounts, false).await,
+            RestoreCommand::RaiseFence => {
+                // The file is not encrypted, so it names no host path that was made from a secret.
+                let mut public = mounts.to_vec();
+                public
+                    .retain(|mount| alias_of(&replica.locations.aliases, &mount.source).is_none());
+                work.jobs.raise_fence(work.replica, &public, false).await
+            }
             RestoreCommand::MarkIncomplete(is_incomplete) => {
                 work.jobs.store(|plan| plan.mark_incomplete(work.replica, is_incomplete)).await
             }
@@ -50,13 +59,13 @@ impl Backups<'_> {
             RestoreCommand::AwaitReplica => work.ready_container().await.map(drop),
             RestoreCommand::SaveDump => {
                 let (id, _) = self.save_dump(&work.ready_container().await?).await?;
-                self.restic(&Series::finish(&id, false)).await.map(drop)
+                self.restic(&Series::tag_arguments(&id, false)).await.map(drop)
             }
             RestoreCommand::LoadDump => self.load(&work.ready_container().await?, snapshot).await,
         }
     }
 
-    async fn find(&self, id: &str) -> Result<Listed> {
+    async fn find(&self, id: &str) -> Result<ListedSnapshot> {
         let found = self.open_repository(false).await?.find(id).cloned();
         found.ok_or_else(|| Failure::NoSnapshot(id.to_owned()))
     }
@@ -69,17 +78,18 @@ impl Backups<'_> {
         if self.in_helper(&first_file).await?.is_empty() {
             return Ok(());
         }
-        let arguments = [self.series.backup(BackupMode::Stop, None), words(&paths)].concat();
+        let arguments =
+            [self.series.backup_arguments(BackupMode::Stop, None), words(&paths)].concat();
         let ended = self.try_restic(&arguments, "").await?;
         // Damaged files may be the reason for the restore.
         let ended = if ended.code == Exit::INCOMPLETE { ended } else { ended.restic_success()? };
         let (id, _) = ended.saved.ok_or(Failure::NothingSaved)?;
-        self.restic(&Series::finish(&id, false)).await.map(drop)
+        self.restic(&Series::tag_arguments(&id, false)).await.map(drop)
     }
 
     /// Makes the volumes under the helper's `/data` equal to a snapshot, and syncs them.
-    pub(super) async fn copy_back(&self, snapshot: &Listed) -> Result {
-        self.work.enter("restoring");
+    pub(super) async fn copy_back(&self, snapshot: &ListedSnapshot) -> Result {
+        self.work.begin_step("restoring");
         // Restoring each volume by its own path would lose the owner and mode of its root.
         let mut arguments = words(&format!(
             "restore {}:/data --target /data --json --delete --sparse --verify",
@@ -100,8 +110,8 @@ impl Backups<'_> {
         self.in_helper(&[words("sync -f"), snapshot.paths.clone()].concat()).await.map(drop)
     }
 
-    pub(super) async fn load(&self, container: &str, snapshot: &Listed) -> Result {
-        self.work.enter("loading the dump");
+    pub(super) async fn load(&self, container: &str, snapshot: &ListedSnapshot) -> Result {
+        self.work.begin_step("loading the dump");
         let dump = self
             .start_restic(&words(&format!("dump --no-lock {} {DUMP}", snapshot.id)), false)
             .await?;
@@ -120,7 +130,7 @@ impl Backups<'_> {
         // The snapshot decides where the volume belongs, and a mistake should leave none behind.
         self.start_helper(Vec::new(), None, Vec::new()).await?;
         let snapshot = self.find(id).await?;
-        self.work.remove(&["helper"]).await;
+        self.work.remove_containers(&["helper"]).await;
         let target = match &snapshot.paths[..] {
             [only] if only != DUMP => only.clone(),
             _ => "/data".to_owned(),
@@ -136,7 +146,7 @@ impl Backups<'_> {
             self.copy_back(&snapshot).await
         };
         filled.map_err(|cause| Failure::VolumeIncomplete(name.to_owned(), Box::new(cause)))?;
-        self.work.enter(&format!("snapshot {} is in the volume `{name}`", snapshot.view().id));
+        self.work.begin_step(&format!("snapshot {} is in the volume `{name}`", snapshot.view().id));
         Ok(snapshot.view())
     }
 }

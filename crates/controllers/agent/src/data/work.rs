@@ -5,7 +5,7 @@ use std::{sync::Mutex, time::Duration};
 use jiff::Timestamp;
 use smr_engine::{Channel, Chunk};
 use smr_model::{Mask, MaskedText, Mount, ReplicaKey};
-use smr_operations::{Clock, Failure, Machine, RunKey, Step, TimeLimit};
+use smr_operations::{Clock, Failure, Machine, OperationStep, RunKey, TimeLimit};
 use smr_reconcile::{Access, Cause, ContainerKind};
 use tokio::time::{Instant, timeout};
 
@@ -27,7 +27,7 @@ pub(crate) struct Work<'a> {
     pub(crate) key: &'a RunKey,
     pub(crate) replica: &'a ReplicaKey,
     /// The id of the container in which `before` has run, and the `after` that must follow.
-    pub(super) owed_hook: Mutex<Option<(String, Vec<String>)>>,
+    pub(super) pending_after_hook: Mutex<Option<(String, Vec<String>)>>,
     /// What it is doing, and the bytes that this has read.
     step: Mutex<(String, Option<u64>)>,
     log: Mutex<Tail>,
@@ -40,7 +40,7 @@ impl<'a> Work<'a> {
             jobs,
             key,
             replica: &key.replica,
-            owed_hook: Mutex::default(),
+            pending_after_hook: Mutex::default(),
             step: Mutex::default(),
             log: Mutex::default(),
             mask: Mutex::default(),
@@ -56,9 +56,11 @@ impl<'a> Work<'a> {
         let began = Instant::now();
         loop {
             let now = Clock { time: Timestamp::now(), elapsed: began.elapsed() };
-            let Some(Step { command, progress, limit }) = machine.step(now)? else { return Ok(()) };
+            let Some(OperationStep { command, progress, limit }) = machine.step(now)? else {
+                return Ok(());
+            };
             if let Some(progress) = progress {
-                self.enter(&progress);
+                self.begin_step(&progress);
             }
             let executed = Box::pin(execute(command));
             match limit {
@@ -99,26 +101,26 @@ impl<'a> Work<'a> {
         kind: ContainerKind,
         attempt: impl Fn(&Replicas, &ReplicaKey) -> Result<T> + Clone + Send + 'static,
     ) -> Result<T> {
-        let look = |is_patient: bool| {
+        let try_access = |should_wait: bool| {
             let key = self.replica.clone();
             let attempt = attempt.clone();
             self.jobs.controller.until(move |replicas| {
-                // Only another restore ends that, and it waits for this operation.
-                let is_hopeless = matches!(
+                // Fail at once: only a new restore completes the data, and it would queue behind this operation.
+                let needs_restore = matches!(
                     replicas.access(&key, &[], kind),
                     Access::MustStop(Cause::IncompleteRestore(..))
                 );
                 let result = attempt(replicas, &key);
-                (result.is_ok() || is_hopeless || !is_patient).then_some(result)
+                (result.is_ok() || needs_restore || !should_wait).then_some(result)
             })
         };
-        let patient = look(true);
-        let last = look(false);
-        let result = match timeout(ACCESS_TIMEOUT, patient).await {
+        let waiting = try_access(true);
+        let last = try_access(false);
+        let result = match timeout(ACCESS_TIMEOUT, waiting).await {
             Ok(result) => result,
             Err(_) => last.await,
         };
-        self.hide_replica().await;
+        self.mask_replica_secrets().await;
         result
     }
 
@@ -128,7 +130,7 @@ impl<'a> Work<'a> {
     }
 
     /// Hides the values that the replica has now. A release may change them during the operation.
-    pub(super) async fn hide_replica(&self) {
+    pub(super) async fn mask_replica_secrets(&self) {
         let key = self.replica.clone();
         if let Some(mask) =
             self.jobs.controller.ask(move |replicas| replicas.mask(&key).cloned()).await
@@ -141,7 +143,7 @@ impl<'a> Work<'a> {
         failure.message(&lock(&self.mask))
     }
 
-    pub(crate) fn enter(&self, step: &str) {
+    pub(crate) fn begin_step(&self, step: &str) {
         self.note(step);
         *lock(&self.step) = (step.to_owned(), None);
     }
@@ -165,7 +167,7 @@ impl<'a> Work<'a> {
     }
 
     /// Logs a line of restic or of a user's command.
-    pub(super) fn quote(&self, channel: Channel, line: &str) {
+    pub(super) fn log_output(&self, channel: Channel, line: &str) {
         self.log(channel, &lock(&self.mask).hide(line).0);
     }
 
@@ -182,8 +184,8 @@ impl<'a> Work<'a> {
         format!("{}.{role}", self.key.container_name())
     }
 
-    /// Removes the containers with these roles, however long the engine is away.
-    pub(crate) async fn remove(&self, roles: &[&str]) {
+    /// Removes the containers with these roles, retrying while the engine is unreachable.
+    pub(crate) async fn remove_containers(&self, roles: &[&str]) {
         let engine = self.jobs.engine.as_ref();
         let attempt = async || {
             let mut found = Vec::new();

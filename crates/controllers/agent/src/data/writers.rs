@@ -1,4 +1,4 @@
-//! Keeps all that writes to a replica's data still, and lets it go on.
+//! Pauses or stops the containers that write to a replica's data, and resumes them.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ impl Work<'_> {
     }
 
     /// Returns whether something becomes true of the containers with these mounts within `limit`.
-    async fn becomes(
+    async fn wait_until(
         &self,
         mounts: &[Mount],
         limit: Duration,
@@ -54,13 +54,13 @@ impl Work<'_> {
     /// The engine restarts the interval of a health check after a pause, so frequent pauses could keep a
     /// new container from ever becoming ready.
     pub(crate) async fn await_ready(&self, mounts: &[Mount]) {
-        self.becomes(mounts, READY_TIMEOUT, |replicas, sources| !replicas.is_starting(sources))
+        self.wait_until(mounts, READY_TIMEOUT, |replicas, sources| !replicas.is_starting(sources))
             .await;
     }
 
     /// A stop would end the jobs that use the data, and a routine backup is no reason for that.
     pub(super) async fn await_jobs(&self, mounts: &[Mount]) -> Result {
-        let have_ended = self.becomes(mounts, JOB_TIMEOUT, |replicas, sources| {
+        let have_ended = self.wait_until(mounts, JOB_TIMEOUT, |replicas, sources| {
             replicas.one_offs_using(sources).next().is_none()
         });
         if have_ended.await {
@@ -102,7 +102,7 @@ impl Work<'_> {
         controller.change(move |replicas| replicas.restrict_for_operation(&key, restricted, cause));
         let restricted = sources(mounts);
         let grace = controller.ask(move |replicas| replicas.longest_stop(&restricted)).await;
-        if self.becomes(mounts, grace.saturating_add(REST_TIMEOUT), Replicas::is_at_rest).await {
+        if self.wait_until(mounts, grace.saturating_add(REST_TIMEOUT), Replicas::is_at_rest).await {
             return Ok(());
         }
         let name = self.writers(mounts).await?.pop().map(|it| it.name);
@@ -130,7 +130,7 @@ impl Work<'_> {
     }
 
     /// Fails unless all writers are still paused or stopped.
-    pub(crate) async fn check_still(&self, mounts: &[Mount]) -> Result {
+    pub(crate) async fn check_no_writer_runs(&self, mounts: &[Mount]) -> Result {
         match self
             .writers(mounts)
             .await?
@@ -144,7 +144,7 @@ impl Work<'_> {
 
     /// Undoes a pause and a stop, as far as they have happened.
     pub(crate) async fn resume_writers(&self) {
-        self.remove(&["paused"]).await;
+        self.remove_containers(&["paused"]).await;
         let key = self.replica.clone();
         self.jobs.controller.change(move |replicas| replicas.end_operation(&key));
     }

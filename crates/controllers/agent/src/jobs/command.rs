@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Where a command runs.
-enum Place {
+enum CommandTarget {
     /// In a new container, with this command unless it is the object's own schedule.
     New(Option<Vec<String>>),
     /// In the replica's container with this id.
@@ -30,14 +30,14 @@ enum Place {
 }
 
 /// How a command has ended: its exit code, and what else went wrong.
-struct End {
+struct CommandOutcome {
     exit_code: Option<i64>,
     failure: Option<Failure>,
 }
 
-fn run_result(end: Result<End>, mask: &Mask) -> RunResult {
-    let End { exit_code, failure } =
-        end.unwrap_or_else(|failure| End { exit_code: None, failure: Some(failure) });
+fn run_result(end: Result<CommandOutcome>, mask: &Mask) -> RunResult {
+    let CommandOutcome { exit_code, failure } =
+        end.unwrap_or_else(|failure| CommandOutcome { exit_code: None, failure: Some(failure) });
     let message = failure.map(|failure| failure.message(mask)).unwrap_or_default();
     RunResult { exit_code, message, ..RunResult::default() }
 }
@@ -55,11 +55,11 @@ impl Run<'_> {
         };
         let rendered = &one_off.target.rendered;
         let end = match place {
-            Place::Replica(id, command) => {
+            CommandTarget::Replica(id, command) => {
                 self.claim().await.then_some(())?;
                 self.exec(&id, command).await
             }
-            Place::New(command) => {
+            CommandTarget::New(command) => {
                 // A pull may take long, and the run's time counts from its claim.
                 let created = self.create(&one_off, command).await;
                 self.claim().await.then_some(())?;
@@ -72,7 +72,7 @@ impl Run<'_> {
         Some(run_result(end, &rendered.mask))
     }
 
-    /// Goes on with a run that an earlier process has claimed. That quotes nothing.
+    /// Resumes a run that an earlier process has claimed. Its errors quote nothing, so they need no mask.
     pub(super) async fn resume(&self) -> RunResult {
         run_result(self.supervise(STOP_TIMEOUT).await, &Mask::default())
     }
@@ -99,7 +99,11 @@ impl Run<'_> {
         Ok(container)
     }
 
-    async fn start(&self, container: &ObservedContainer, grace: Duration) -> Result<End> {
+    async fn start(
+        &self,
+        container: &ObservedContainer,
+        grace: Duration,
+    ) -> Result<CommandOutcome> {
         let ObservedContainer { id, mounts, .. } = container;
         let run = async {
             tokio::select! {
@@ -113,7 +117,7 @@ impl Run<'_> {
     }
 
     /// Waits for the started container, and stops it when the run or its access to the data ends.
-    async fn supervise(&self, grace: Duration) -> Result<End> {
+    async fn supervise(&self, grace: Duration) -> Result<CommandOutcome> {
         let engine = self.jobs.engine.as_ref();
         let container = self.container().await.ok_or(Failure::Interrupted)?;
         if container.state == EngineState::Created {
@@ -150,13 +154,13 @@ impl Run<'_> {
         if let Some(path) = self.log_path() {
             save_container(engine, id, &path).await;
         }
-        Ok(End {
+        Ok(CommandOutcome {
             exit_code: ended.exit_code,
             failure: stopped_by.or(ended.oom_killed.then_some(Failure::OutOfMemory)),
         })
     }
 
-    /// Returns the run's container, however long the engine is away.
+    /// Returns the run's container, retrying while the engine is unreachable.
     async fn container(&self) -> Option<Container> {
         let engine = &self.jobs.engine;
         loop {
@@ -170,7 +174,7 @@ impl Run<'_> {
     }
 
     /// Runs a command in the replica's container. Docker cannot stop one, so it always gets to end.
-    async fn exec(&self, id: &str, command: Vec<String>) -> Result<End> {
+    async fn exec(&self, id: &str, command: Vec<String>) -> Result<CommandOutcome> {
         let mut ended = pin!(async {
             let mut session = self
                 .jobs
@@ -191,7 +195,7 @@ impl Run<'_> {
             exit = &mut ended => (exit, None),
             failure = self.must_stop() => (ended.await, Some(failure)),
         };
-        Ok(End { exit_code: Some(exit.map_err(engine_failed)?), failure })
+        Ok(CommandOutcome { exit_code: Some(exit.map_err(engine_failed)?), failure })
     }
 
     pub(super) async fn remove_container(&self) {
@@ -210,7 +214,7 @@ struct Preparation {
 }
 
 impl Preparation {
-    fn try_now(&mut self, replicas: &Replicas) -> Option<(OneOff, Place)> {
+    fn try_now(&mut self, replicas: &Replicas) -> Option<(OneOff, CommandTarget)> {
         let replica = replicas.replica(&self.key.replica)?;
         let wanted = replica.wanted.as_ref()?;
         if replica.engine_down.is_some() {
@@ -219,13 +223,14 @@ impl Preparation {
         let status = &replica.status;
         let place = if self.key.job == OWN_JOB {
             let is_scheduled = wanted.target.as_ref().ok()?.rendered.is_scheduled;
-            (is_scheduled && status.state == ReplicaState::Scheduled).then_some(Place::New(None))?
+            (is_scheduled && status.state == ReplicaState::Scheduled)
+                .then_some(CommandTarget::New(None))?
         } else {
             let Job { place, command, .. } = self.job_at(wanted.generation)?;
             match place {
-                JobPlace::New => Place::New(Some(command.clone())),
+                JobPlace::New => CommandTarget::New(Some(command.clone())),
                 JobPlace::Replica if status.ready => {
-                    Place::Replica(status.container_id.clone(), command.clone())
+                    CommandTarget::Replica(status.container_id.clone(), command.clone())
                 }
                 JobPlace::Replica => return None,
             }

@@ -17,11 +17,11 @@ impl Run<'_> {
     pub(super) async fn operate(&self, task: &Task) -> Option<RunResult> {
         self.claim().await.then_some(())?;
         let work = Work::new(self.jobs, &self.key);
-        let mut turn = None;
+        let mut guard = None;
         let operation = async {
             // A user waits for a listing, and it touches no data.
             if !matches!(task, Task::List { .. }) {
-                turn = Some(self.jobs.turns.take(&self.key.replica).await);
+                guard = Some(self.jobs.locks.take(&self.key.replica).await);
             }
             Box::pin(perform(&work, task)).await
         };
@@ -30,14 +30,14 @@ impl Run<'_> {
             failure = self.must_stop() => Err(failure),
             never = self.report_progress(&work) => match never {},
         };
-        // Without the turn, what is stopped or paused belongs to another operation.
-        if turn.is_some()
+        // Unless this run holds the replica's lock, what is stopped or paused belongs to another operation.
+        if guard.is_some()
             && let Err(failure) = work.release().await
         {
             work.note(&work.message(&failure));
         }
-        work.remove(&["trial", "helper", "sender"]).await;
-        drop(turn);
+        work.remove_containers(&["trial", "helper", "sender"]).await;
+        drop(guard);
         if let Some(path) = self.log_path() {
             let _ = work.take_log().save(&path).await;
         }

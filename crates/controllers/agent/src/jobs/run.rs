@@ -37,7 +37,7 @@ impl Run<'_> {
     }
 
     fn row(&self) -> Option<JobRun> {
-        self.jobs.control.row(&self.key.row()).ok()?
+        self.jobs.control.row(&self.key.row_key()).ok()?
     }
 
     /// Returns the file for the log, unless the run is forgotten and nothing would delete that.

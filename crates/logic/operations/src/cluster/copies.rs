@@ -1,4 +1,4 @@
-//! What a user can do with a copy that is left over: delete it, or make it the data again.
+//! What a user can do with a copy that is left over: delete it, or promote it to the live data.
 
 use smr_keyspace::COPIES;
 use smr_model::{CopyState, ReplicaKey, VolumeCopy};
@@ -10,15 +10,15 @@ use crate::{
 
 impl Plan<'_> {
     pub(super) fn set_state(&mut self, stored: &StoredCopy, state: CopyState) -> Result {
-        self.guard_value(&stored.row(), &stored.copy)?;
-        self.put(&stored.row(), &VolumeCopy { state, ..stored.copy.clone() });
+        self.guard_value(&stored.row_key(), &stored.copy)?;
+        self.put(&stored.row_key(), &VolumeCopy { state, ..stored.copy.clone() });
         Ok(())
     }
 
     /// Deletes the record of a copy, unless that has changed. Replicas may then start on its volumes.
     pub fn forget_copy(&mut self, stored: &StoredCopy) -> Result {
-        self.guard_value(&stored.row(), &stored.copy)?;
-        self.delete(&stored.row());
+        self.guard_value(&stored.row_key(), &stored.copy)?;
+        self.delete(&stored.row_key());
         Ok(())
     }
 
@@ -29,7 +29,7 @@ impl Plan<'_> {
 
     /// Asks a node to delete its copy of a volume. Returns the copy as it was.
     pub fn discard_copy(&mut self, volume: &str, node: u64) -> Result<StoredCopy> {
-        let name = self.name_of(node);
+        let name = self.node_name(node);
         let hint = "`smrctl volume ls` lists the copies; the data itself is never discarded";
         let found =
             self.copy_with(volume, node)?.filter(|stored| stored.copy.state != CopyState::Promoted);
@@ -46,11 +46,11 @@ impl Plan<'_> {
         Ok(stored)
     }
 
-    /// Makes an old copy the data again. Returns its first replica, or `None` if the node has no copy.
+    /// Promotes an old or diverged copy to the live data. Returns its first replica, or `None` if the node has no copy.
     pub fn revive_copy(&mut self, volume: &str, node: u64) -> Result<Option<ReplicaKey>> {
         let Some(stored) = self.copy_with(volume, node)? else { return Ok(None) };
         let Some(placed) = self.placed_set(&stored.first)? else { return Ok(None) };
-        let name = self.name_of(node);
+        let name = self.node_name(node);
         let state = stored.copy.state;
         if !matches!(state, CopyState::Old | CopyState::Diverged)
             || stored.copy.set.volumes != placed.set.volumes
@@ -60,12 +60,12 @@ impl Plan<'_> {
                 "`smrctl volume failover` uses a standby, and `smrctl volume restore` a backup",
             );
         }
-        let is_failover_stuck = self.has(&COPIES.key((placed.first(), placed.node)))?;
+        let is_failover_stuck = self.row_exists(&COPIES.key((placed.first(), placed.node)))?;
         if self.is_up(placed.node)? && !is_failover_stuck {
             return refused(
                 format!(
                     "{} is up, and has newer data than the copy on {name}",
-                    self.name_of(placed.node)
+                    self.node_name(placed.node)
                 ),
                 "`smrctl volume move` loses nothing",
             );

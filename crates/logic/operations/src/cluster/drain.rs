@@ -21,7 +21,7 @@ const MAX_ATTEMPTS: usize = 3;
 /// How long a replica may take to become ready after a move, before the drain gives up on the others.
 const READY_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
-/// The replicas of a set, the first one first.
+/// The replicas of a set, starting with the one that identifies the set.
 type Members = Vec<ReplicaKey>;
 
 impl Plan<'_> {

@@ -1,4 +1,4 @@
-//! Makes a standby the data, on request or after `failoverAfter`.
+//! Promotes a standby, on request or after `failoverAfter`.
 
 use jiff::{SignedDuration, Timestamp};
 use smr_keyspace::LOCATIONS;
@@ -8,7 +8,7 @@ use super::standby::RETRY_DELAY;
 use crate::{
     plan::{Plan, Result, refused, unless_refused},
     rows::{PlacedSet, StoredCopy},
-    set::Candidate,
+    set::AssignedReplica,
 };
 
 impl Plan<'_> {
@@ -23,7 +23,7 @@ impl Plan<'_> {
             "{} has lost its writes after {:.0}, and was failed over to {}",
             placed.first().generated_name(),
             standby.copy.as_of.unwrap_or_default(),
-            self.name_of(standby.node)
+            self.node_name(standby.node)
         );
         self.actor_event("volume_failover", placed.first(), &action);
         Ok(standby)
@@ -38,8 +38,10 @@ impl Plan<'_> {
             return refused(format!("no data pins {name}"), hint);
         };
         if self.down_since(placed.node)?.is_none() && self.is_up(placed.node)? {
-            let message =
-                format!("{} is up, and has newer data than any standby", self.name_of(placed.node));
+            let message = format!(
+                "{} is up, and has newer data than any standby",
+                self.node_name(placed.node)
+            );
             return refused(message, "`smrctl volume move` loses nothing");
         }
         let copies = self.copies_of(placed.first())?;
@@ -55,7 +57,7 @@ impl Plan<'_> {
             return refused(
                 format!(
                     "{} has the standby of {name}, and is down too",
-                    self.name_of(standby.node)
+                    self.node_name(standby.node)
                 ),
                 hint,
             );
@@ -77,7 +79,7 @@ impl Plan<'_> {
                 return Ok(None);
             }
             match self
-                .candidate(&member.key)?
+                .assigned_replica(&member.key)?
                 .and_then(|found| due_time(&found, &standby.copy, down_since))
             {
                 Some(due) => latest = latest.max(due),
@@ -92,7 +94,11 @@ impl Plan<'_> {
 }
 
 /// Returns when the standby takes over for one replica, or `None` if it must not, or would lose too much.
-fn due_time(replica: &Candidate, copy: &VolumeCopy, down_since: Timestamp) -> Option<Timestamp> {
+fn due_time(
+    replica: &AssignedReplica,
+    copy: &VolumeCopy,
+    down_since: Timestamp,
+) -> Option<Timestamp> {
     let wanted = replica.standby()?;
     let max_loss = SignedDuration::try_from(wanted.loss_limit()).unwrap_or(SignedDuration::MAX);
     if down_since.duration_since(copy.as_of?) > max_loss {

@@ -57,7 +57,7 @@ impl Plan<'_> {
                 "`smrctl volume ls` lists the replicas with data; the others move with a drain";
             return refused(format!("no data pins {name}"), hint);
         };
-        let from = self.name_of(placed.node);
+        let from = self.node_name(placed.node);
         if to == Some(placed.node) {
             return refused(
                 format!("the data of {name} is on {from} already"),
@@ -68,7 +68,7 @@ impl Plan<'_> {
             let hint = "`smrctl volume failover` uses a standby, and `smrctl volume restore --node` a backup";
             return refused(format!("{from} is down, and has the data of {name}"), hint);
         }
-        if self.has(&COPIES.key((placed.first(), placed.node)))? {
+        if self.row_exists(&COPIES.key((placed.first(), placed.node)))? {
             return refused(
                 format!("the failover of {name} is not complete"),
                 "`smrctl ps` shows why",
@@ -76,7 +76,7 @@ impl Plan<'_> {
         }
         for member in &placed.set.members {
             if self
-                .candidate(&member.key)?
+                .assigned_replica(&member.key)?
                 .is_some_and(|found| found.spec().is_some_and(would_lose_files))
             {
                 return refused(
@@ -123,7 +123,7 @@ impl Plan<'_> {
         let action = format!(
             "move of {} to {} requested",
             placed.first().generated_name(),
-            self.name_of(*to)
+            self.node_name(*to)
         );
         self.actor_event("operation_started", placed.first(), &action);
         let task = MoveTask { to: *to, max_stop, drain, estimates: Vec::new() };
@@ -147,7 +147,7 @@ impl Plan<'_> {
         for stored in self.runs_of(replica)? {
             let mut progress =
                 JobProgress { finished: Some(self.now), ..stored.run.progress.clone() };
-            match self.verdict(&stored)? {
+            match self.evaluate_copy(&stored)? {
                 Verdict::Wait => continue,
                 Verdict::Fail(why) => {
                     progress.state = JobRunState::Failed;
@@ -157,7 +157,7 @@ impl Plan<'_> {
                     if stored.task == Task::Standby {
                         self.record_update(&target, as_of)?;
                     } else {
-                        self.delete(&target.row());
+                        self.delete(&target.row_key());
                         self.switch(&placed, target.node)?;
                         self.leave_copy(&placed, CopyState::Old, as_of)?;
                     }
@@ -165,14 +165,14 @@ impl Plan<'_> {
                     progress.exit_code = Some(0);
                 }
             }
-            self.guard_value(&stored.key.row(), &stored.run)?;
-            self.put(&stored.key.row(), &JobRun { progress, ..stored.run });
+            self.guard_value(&stored.key.row_key(), &stored.run)?;
+            self.put(&stored.key.row_key(), &JobRun { progress, ..stored.run });
             break;
         }
         Ok(())
     }
 
-    fn verdict(&mut self, StoredRun { key, task, run }: &StoredRun) -> Result<Verdict> {
+    fn evaluate_copy(&mut self, StoredRun { key, task, run }: &StoredRun) -> Result<Verdict> {
         let to = match (task, run.progress.copied) {
             _ if !may_still_switch(run) => return Ok(Verdict::Wait),
             (Task::Move { to, .. }, _) => *to,
@@ -181,7 +181,7 @@ impl Plan<'_> {
         };
         self.guard_raw(&HEALTH.key(to))?;
         if !self.is_up(to)? {
-            return Ok(Verdict::Fail(format!("{} went down", self.name_of(to))));
+            return Ok(Verdict::Fail(format!("{} went down", self.node_name(to))));
         }
         let Some(copy) =
             self.guard(&COPIES.key((&key.replica, to)))?.filter(|copy| copy.state.receives())

@@ -9,13 +9,13 @@ use smr_model::{
 use super::switch::Relocation;
 use crate::{
     plan::{Plan, PlanError, Result, unless_refused},
-    rows::job_of,
+    rows::data_job_key,
 };
 
 /// The most listings of one object at a time.
 const MAX_LISTINGS: usize = 8;
 
-/// A request to read a replica's backups. Its texts are those of [`DataTask`].
+/// A request to read a replica's backups. Its string fields mean the same as in [`DataTask`].
 #[derive(Debug, Clone, Default)]
 pub struct SnapshotRequest {
     /// The node that does it; that of the replica by default.
@@ -34,7 +34,7 @@ fn invalid<T>(name: &'static str, value: String, allowed: impl Into<String>) -> 
 
 impl Plan<'_> {
     /// Stores the run. A restore onto another node also records that the data is there, and incomplete.
-    pub fn request_snapshots(
+    pub fn request_restore_or_listing(
         &mut self,
         replica: &ReplicaKey,
         request: SnapshotRequest,
@@ -45,7 +45,7 @@ impl Plan<'_> {
         let volumes = self.guard(&LOCATIONS.key(replica))?.unwrap_or_default().volumes;
         let node = self.node_for_snapshots(replica, &volumes, node, replaces_data)?;
         let task = DataTask { node, from, snapshot, into, transfer: None };
-        let runs = self.job_runs(&job_of(replica, task.job()))?;
+        let runs = self.job_runs(&data_job_key(replica, task.job()))?;
         let mut active =
             runs.iter().map(|(run, _)| run).filter(|run| run.progress.state.is_active());
         let is_busy = if is_restore {
@@ -71,7 +71,7 @@ impl Plan<'_> {
             );
         }
         let (job, mut run) = self.add_run(replica, task, JobProgress::default())?;
-        run.progress.node = self.name_of(node);
+        run.progress.node = self.node_name(node);
         Ok((job, run))
     }
 
@@ -85,21 +85,22 @@ impl Plan<'_> {
         let Some(assignment) = self.read(&ASSIGNMENTS.key(replica))? else {
             return invalid("replica", replica.generated_name(), "one that `smrctl ps` shows");
         };
-        let home = volumes.iter().max_by_key(|it| it.since).map(|it| it.node).or(assignment.node);
-        let node = match (wanted, home) {
+        let current_node =
+            volumes.iter().max_by_key(|it| it.since).map(|it| it.node).or(assignment.node);
+        let node = match (wanted, current_node) {
             (Some(node), _) if self.is_up(node)? => node,
-            (Some(node), _) => return invalid("node", self.name_of(node), "a node that is up"),
-            (None, Some(home)) if self.is_up(home)? => home,
+            (Some(node), _) => return invalid("node", self.node_name(node), "a node that is up"),
+            (None, Some(current_node)) if self.is_up(current_node)? => current_node,
             (None, _) if !replaces_data => self.records.node_id(),
             (None, _) => {
                 let allowed = "`--node` with a node that is up, because the replica's own is not";
                 return invalid("replica", replica.generated_name(), allowed);
             }
         };
-        if !replaces_data && Some(node) != home && self.is_restricted(node)? {
+        if !replaces_data && Some(node) != current_node && self.is_restricted(node)? {
             let allowed =
                 "a manager, or the replica's own node; another worker may not read its backups";
-            return invalid("node", self.name_of(node), allowed);
+            return invalid("node", self.node_name(node), allowed);
         }
         Ok(node)
     }

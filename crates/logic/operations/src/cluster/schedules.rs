@@ -12,7 +12,7 @@ use smr_state::Revision;
 
 use crate::{
     plan::{Plan, Result},
-    rows::{job_of, job_run_key, job_state_key},
+    rows::{data_job_key, job_run_key, job_state_key},
 };
 
 /// The most runs that one transaction forgets. The others follow in the next.
@@ -33,7 +33,7 @@ impl Plan<'_> {
         task: DataTask,
         progress: JobProgress,
     ) -> Result<(JobKey, JobRun)> {
-        let job = job_of(replica, task.job());
+        let job = data_job_key(replica, task.job());
         self.guard_raw(&OBJECTS.key(replica.object()))?;
         // The request was checked against the other operations.
         self.require(JOB_RUNS.of_service(&job.group, &job.name).unchanged_since(self.start));
@@ -62,7 +62,7 @@ impl Plan<'_> {
         let runs = self.job_runs(job)?;
         let Some(decision) = self.decide_runs(job, &object, state.clone(), &runs)? else {
             self.forget_runs(job, runs.iter().map(|(run, _)| run));
-            // The deletions bring another call.
+            // If runs remain, these deletions trigger another call.
             if runs.len() <= MAX_DELETIONS {
                 self.delete(&job_state_key(job));
             }
@@ -174,7 +174,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Asks for a run whenever the target has changed, so that a mistake shows now and not at night.
+    /// Asks for a run whenever the target has changed, so that an error shows before the next backup.
     fn probe_changed_target(&self, spec: &ContainersSpec, state: &mut JobState) -> Result {
         let Some(key) = spec.backup_target() else { return Ok(()) };
         let (_, used) =
@@ -182,7 +182,7 @@ impl Plan<'_> {
         let mut revision = 0;
         for object in used {
             revision =
-                revision.max(self.raw(&OBJECTS.key(object))?.map_or(0, |it| it.mod_revision));
+                revision.max(self.read_raw(&OBJECTS.key(object))?.map_or(0, |it| it.mod_revision));
         }
         let version = format!("{}/{}@{revision}", key.group, key.name);
         if state.tried_target != version {
@@ -192,9 +192,9 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Asks for an update of a replica's standby, unless one is asked for.
+    /// Asks for an update of a replica's standby, unless a request is pending.
     pub(super) fn request_update(&mut self, replica: &ReplicaKey) -> Result {
-        let row = job_state_key(&job_of(replica, DataJob::Standby));
+        let row = job_state_key(&data_job_key(replica, DataJob::Standby));
         self.guard_raw(&OBJECTS.key(replica.object()))?;
         let mut state = self.guard(&row)?.unwrap_or_default();
         if state.requested.is_empty() {
@@ -206,7 +206,7 @@ impl Plan<'_> {
 
     /// Returns when the last update of a replica's standby was due, if it has failed.
     pub(super) fn failed_update(&self, replica: &ReplicaKey) -> Result<Option<Timestamp>> {
-        let state = self.read(&job_state_key(&job_of(replica, DataJob::Standby)))?;
+        let state = self.read(&job_state_key(&data_job_key(replica, DataJob::Standby)))?;
         Ok(state.and_then(|it| it.problem).map(|it| it.due))
     }
 }

@@ -7,7 +7,7 @@ use smr_model::{CopyState, GoDuration, ReplicaKey, VolumeCopy, spec::Standby};
 use crate::{
     plan::{Plan, Result, unless_refused},
     rows::{PlacedSet, StoredCopy},
-    set::Candidate,
+    set::AssignedReplica,
 };
 
 /// How soon a set that has no usable standby is looked at again.
@@ -17,8 +17,8 @@ impl Plan<'_> {
     pub(super) fn keep_standby(&mut self, replica: &ReplicaKey) -> Result<Option<Timestamp>> {
         let retry = Some(self.now + RETRY_DELAY);
         let standbys = self.standbys_of(replica)?;
-        let candidate = self.candidate(replica)?;
-        let Some(wanted) = candidate.as_ref().and_then(Candidate::standby) else {
+        let candidate = self.assigned_replica(replica)?;
+        let Some(wanted) = candidate.as_ref().and_then(AssignedReplica::standby) else {
             return self.retire(&standbys).map(|()| None);
         };
         if self.is_copying(replica)? {
@@ -33,7 +33,7 @@ impl Plan<'_> {
         if !self.is_up(placed.node)? {
             return self.fail_over_when_due(replica);
         }
-        // One that is being filled replaces the other when it is complete.
+        // Prefer a seeding copy: it replaces the current standby when it is complete.
         let current = standbys.iter().min_by_key(|stored| stored.copy.state == CopyState::Standby);
         let best = self.node_for_standby(wanted, &placed, current)?;
         let wake_at = if best.is_some() { None } else { retry };
@@ -57,8 +57,8 @@ impl Plan<'_> {
     fn standbys_of(&mut self, first: &ReplicaKey) -> Result<Vec<StoredCopy>> {
         let mut standbys = Vec::new();
         for stored in self.copies_of(first)? {
-            if !self.has(&MEMBERS.key(stored.node))? {
-                self.delete(&stored.row());
+            if !self.row_exists(&MEMBERS.key(stored.node))? {
+                self.delete(&stored.row_key());
             } else if stored.copy.state.is_updated() {
                 standbys.push(stored);
             }
@@ -129,7 +129,7 @@ impl Plan<'_> {
         self.retire(standbys.iter().filter(|stored| stored.node != target.node))?;
         let complete = VolumeCopy::complete(CopyState::Standby, target.copy.set.clone(), as_of);
         let failover_after = self.failover_known_to_sender(&target.copy)?;
-        self.put(&target.row(), &VolumeCopy { failover_after, ..complete });
+        self.put(&target.row_key(), &VolumeCopy { failover_after, ..complete });
         Ok(())
     }
 
@@ -138,7 +138,7 @@ impl Plan<'_> {
     fn failover_known_to_sender(&self, copy: &VolumeCopy) -> Result<Option<GoDuration>> {
         let mut longest = None;
         for member in &copy.set.members {
-            let known = match self.candidate(&member.key)? {
+            let known = match self.assigned_replica(&member.key)? {
                 Some(current) if current.member == *member => {
                     current.standby().and_then(|it| it.failover_after)
                 }

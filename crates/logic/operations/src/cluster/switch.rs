@@ -84,11 +84,11 @@ impl Plan<'_> {
         }
         for (node, names) in by_node {
             // Removed nodes have no volume list.
-            if !self.has(&MEMBERS.key(node))? {
+            if !self.row_exists(&MEMBERS.key(node))? {
                 continue;
             }
             let row = VOLUMES.key(node);
-            let stored = self.raw(&row)?;
+            let stored = self.read_raw(&row)?;
             let before: NodeVolumes =
                 stored.as_ref().map(|kv| VOLUMES.decode(kv)).transpose()?.unwrap_or_default();
             let mut list = before.clone();
@@ -117,7 +117,7 @@ impl Plan<'_> {
         state: CopyState,
         as_of: Timestamp,
     ) -> Result {
-        if !placed.set.volumes.is_empty() && self.has(&MEMBERS.key(placed.node))? {
+        if !placed.set.volumes.is_empty() && self.row_exists(&MEMBERS.key(placed.node))? {
             let copy = VolumeCopy::complete(state, placed.set.clone(), as_of);
             self.put(&COPIES.key((placed.first(), placed.node)), &copy);
         }

@@ -65,7 +65,7 @@ impl Plan<'_> {
                 copy.set.sources().any(|source| placed.set.overlaps(source))
             };
             if is_in_the_way {
-                let name = self.name_of(node);
+                let name = self.node_name(node);
                 let source = copy.set.sources().next().unwrap_or_default();
                 return refused(
                     format!(
@@ -87,11 +87,12 @@ impl Plan<'_> {
                 .iter()
                 .filter(|volume| volume.node == node && set.overlaps(&volume.source))
             {
-                let pins =
-                    self.candidate(replica)?.map(|found| pinning_volumes(known, &found.definition));
+                let pins = self
+                    .assigned_replica(replica)?
+                    .map(|found| pinning_volumes(known, &found.definition));
                 let only_reads = pins.is_some_and(|pins| pins.contains(&(volume, false)));
                 if !only_reads {
-                    let name = self.name_of(node);
+                    let name = self.node_name(node);
                     return refused(
                         format!(
                             "`{}` on {name} is the data of {}",
@@ -127,7 +128,7 @@ impl Plan<'_> {
                     format!(
                         "{} cannot run on {}, which {}",
                         member.key.generated_name(),
-                        self.name_of(node),
+                        self.node_name(node),
                         reasons.join("; ")
                     ),
                     "choose another node, or change its placement",

@@ -79,7 +79,7 @@ impl Fences {
         Fence { first, sources: fenced.clone() }
     }
 
-    /// Records why a copy could not take over, for the status. Returns whether that is news.
+    /// Records why a copy could not take over, for the status. Returns whether the error has changed.
     pub fn note_error(&mut self, first: &ReplicaKey, error: &MaskedText) -> bool {
         self.errors.insert(first.clone(), error.clone()).as_ref() != Some(error)
     }
@@ -87,13 +87,17 @@ impl Fences {
     /// Brings the fences up to date with the keyspace. After an error, the last review stays in force.
     pub fn review(&mut self, plan: &Plan<'_>) -> Result<Review> {
         let mut review = Review::default();
-        let mut unknown = BTreeSet::new();
+        let mut in_force = Vec::new();
         // The runs are read before the copies. A move that has ended by then has left its record.
         for (first, sources) in &self.all {
             if self.needs_barrier
                 || (self.awaiting_switch.contains(first) && plan.may_switch_away(first)?)
             {
-                unknown.extend(sources.clone());
+                in_force.push(Restriction {
+                    cause: Cause::MayHaveMoved,
+                    replica: Some(first.clone()),
+                    sources: Sources::Data(sources.clone()),
+                });
                 continue;
             }
             self.awaiting_switch.remove(first);
@@ -124,9 +128,8 @@ impl Fences {
         }
         if self.needs_barrier && self.has_unreadable {
             restrict(Cause::MayHaveMoved, Sources::AllData);
-        } else if !unknown.is_empty() {
-            restrict(Cause::MayHaveMoved, Sources::Data(unknown));
         }
+        review.restrictions.extend(in_force);
         Ok(review)
     }
 }
@@ -147,7 +150,7 @@ impl Plan<'_> {
             stored.node == self.records.node_id() || stored.copy.state.is_updated()
         };
         Ok(self.is_working_on(first)?
-            || self.is_incomplete(first)?
+            || self.has_incomplete_restore(first)?
             || self.copies_of(first)?.iter().any(matters))
     }
 }

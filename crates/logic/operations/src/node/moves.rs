@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use crate::{
     failure::Failure,
-    machine::{Clock, CopyCommand, Machine, Step, TimeLimit, Users},
+    machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},
 };
 
 const MAX_PASSES: usize = 5;
@@ -42,7 +42,7 @@ enum Phase {
 }
 
 impl Move {
-    /// Begins a move to the node with this name. It gives up rather than expect a stop above `max_stop`.
+    /// Begins a move to the node with this name. It fails if the estimated downtime stays above `max_stop`.
     pub fn new(target: String, max_stop: Duration) -> Self {
         Self {
             target,
@@ -77,7 +77,7 @@ impl Move {
 impl Machine for Move {
     type Command = CopyCommand;
 
-    fn step(&mut self, now: Clock) -> Result<Option<Step<CopyCommand>>, Failure> {
+    fn step(&mut self, now: Clock) -> Result<Option<OperationStep<CopyCommand>>, Failure> {
         match self.phase {
             Phase::LivePass | Phase::LastPass => {
                 self.passes.push(now.elapsed.saturating_sub(self.phase_began))
@@ -94,7 +94,7 @@ impl Machine for Move {
             Phase::RecheckingUsers => Phase::Stopping,
             Phase::Stopping => Phase::LastPass,
             Phase::LastPass => Phase::Verifying,
-            // After the report, the leader may switch at any time, also while this node is away.
+            // After the report, the leader may switch at any time, even while this node is down.
             Phase::Verifying => Phase::Fencing,
             Phase::Fencing => Phase::Reporting,
             Phase::Reporting => return Ok(None),
@@ -102,19 +102,21 @@ impl Machine for Move {
         let target = &self.target;
         let step = match self.phase {
             Phase::New | Phase::CheckingUsers | Phase::RecheckingUsers => {
-                Step::new(CopyCommand::CheckUsers(Users::Members))
+                OperationStep::new(CopyCommand::CheckUsers(AllowedUsers::Members))
             }
-            Phase::Opening => Step::new(CopyCommand::Open).showing(format!("preparing {target}")),
-            Phase::LivePass => Step::new(CopyCommand::SendLive)
+            Phase::Opening => {
+                OperationStep::new(CopyCommand::Open).showing(format!("preparing {target}"))
+            }
+            Phase::LivePass => OperationStep::new(CopyCommand::SendLive)
                 .showing(format!("copying to {target}, pass {}", self.passes.len() + 1)),
-            Phase::Stopping => Step::new(CopyCommand::StopWriters).showing("stopping"),
-            Phase::LastPass => Step::new(CopyCommand::SendLast(self.as_of()))
+            Phase::Stopping => OperationStep::new(CopyCommand::StopWriters).showing("stopping"),
+            Phase::LastPass => OperationStep::new(CopyCommand::SendLast(self.as_of()))
                 .showing("copying the rest during the stop"),
-            Phase::Verifying => Step::new(CopyCommand::CheckStill),
-            Phase::Fencing => Step::new(CopyCommand::RaiseFence { awaits_switch: true }),
+            Phase::Verifying => OperationStep::new(CopyCommand::CheckNoWriterRuns),
+            Phase::Fencing => OperationStep::new(CopyCommand::RaiseFence { awaits_switch: true }),
             Phase::Reporting => {
                 let seconds = self.passes.last().map_or(0.0, Duration::as_secs_f64);
-                Step::new(CopyCommand::Report(self.as_of()))
+                OperationStep::new(CopyCommand::Report(self.as_of()))
                     .showing(format!("moved to {target}; the last pass took {seconds:.2} s"))
             }
         };
@@ -122,7 +124,7 @@ impl Machine for Move {
             deadline: stopped.elapsed.saturating_add(self.max_stop.saturating_mul(2)),
             failure: Failure::StopTooLong(self.max_stop),
         });
-        Ok(Some(Step { limit, ..step }))
+        Ok(Some(OperationStep { limit, ..step }))
     }
 }
 

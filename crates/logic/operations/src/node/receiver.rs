@@ -1,4 +1,4 @@
-//! What the node with a copy accepts, and what it owes that copy later.
+//! What the node with a copy accepts, and when it must promote or delete the copy.
 
 use std::collections::BTreeSet;
 
@@ -41,17 +41,17 @@ impl Plan<'_> {
     /// Returns the copy that a request of the node `caller` may write to, here or through this manager.
     pub fn admit_pass(&self, caller: u64, request: &PassRequest) -> Result<Option<VolumeCopy>> {
         let PassRequest { replica, run: (number, job), from, to, .. } = request.clone();
-        let me = self.records.node_id();
+        let this_node = self.records.node_id();
         let may_relay = |node| {
             self.read(&MEMBERS.key(node)).map(|member| member.is_some_and(|it| !it.restricted))
         };
-        let may_ask = if to == me {
+        let may_ask = if to == this_node {
             caller == from || may_relay(caller)?
         } else {
-            caller == from && may_relay(me)?
+            caller == from && may_relay(this_node)?
         };
         let key = RunKey { replica, number, job };
-        let Some(run) = self.read(&key.row())? else { return Ok(None) };
+        let Some(run) = self.read(&key.row_key())? else { return Ok(None) };
         let Some(copy) = self.read(&COPIES.key((&key.replica, to)))? else { return Ok(None) };
         let is_its_copy = match run.decode_task(&key.job) {
             Task::Move { to: target, .. } => target == to && copy.state.receives(),
@@ -62,7 +62,7 @@ impl Plan<'_> {
         Ok((may_ask && is_its_copy && is_sending && from != to).then_some(copy))
     }
 
-    /// Returns the first replicas of the sets that have a copy, and of which this node has that or the data.
+    /// Returns the first replicas of the copied sets whose copy or live data is on this node.
     pub fn copied_sets(&self) -> Result<BTreeSet<ReplicaKey>> {
         let mut sets = BTreeSet::new();
         for (first, node) in COPIES.keys(&self.records.range(COPIES.query().keys_only())?) {

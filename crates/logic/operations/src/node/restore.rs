@@ -7,7 +7,7 @@ use smr_model::ReplicaKey;
 
 use crate::{
     failure::Failure,
-    machine::{Clock, Machine, Step, TimeLimit},
+    machine::{Clock, Machine, OperationStep, TimeLimit},
     plan::{Plan, PlanError},
 };
 
@@ -76,9 +76,9 @@ impl Restore {
 impl Machine for Restore {
     type Command = RestoreCommand;
 
-    fn step(&mut self, now: Clock) -> Result<Option<Step<RestoreCommand>>, Failure> {
+    fn step(&mut self, now: Clock) -> Result<Option<OperationStep<RestoreCommand>>, Failure> {
         let Some(&command) = self.remaining.split_off_first() else { return Ok(None) };
-        let step = Step::new(command);
+        let step = OperationStep::new(command);
         Ok(Some(match command {
             RestoreCommand::StopWriters => step.showing("stopping the replica"),
             RestoreCommand::SaveFiles => step.showing("saving the current data"),
@@ -88,7 +88,7 @@ impl Machine for Restore {
                     deadline: now.elapsed + QUORUM_TIMEOUT,
                     failure: Failure::RestoreNotRecorded,
                 };
-                Step { limit: Some(limit), ..step }
+                OperationStep { limit: Some(limit), ..step }
             }
             _ => step,
         }))
@@ -97,7 +97,7 @@ impl Machine for Restore {
 
 impl Plan<'_> {
     /// Returns whether a restore has begun to replace a replica's volumes on this node.
-    pub fn is_incomplete(&self, replica: &ReplicaKey) -> Result<bool, PlanError> {
+    pub fn has_incomplete_restore(&self, replica: &ReplicaKey) -> Result<bool, PlanError> {
         let known = self.read(&LOCATIONS.key(replica))?.unwrap_or_default();
         Ok(known
             .volumes

@@ -16,7 +16,7 @@ use crate::{
 /// How a run has ended on its node. It has succeeded if it has the exit code 0 and no message.
 #[derive(Debug, Clone, Default)]
 pub struct RunResult {
-    /// When.
+    /// When the run ended.
     pub finished: Timestamp,
     /// The exit code of its command.
     pub exit_code: Option<i64>,
@@ -32,13 +32,15 @@ impl Plan<'_> {
     /// Returns a run while this node may claim it.
     pub fn claimable_run(&mut self, key: &RunKey) -> Result<Option<JobRun>> {
         let Some(assignment) = self.guard(&ASSIGNMENTS.key(&key.replica))? else { return Ok(None) };
-        let Some(run) = self.guard(&key.row())?.filter(JobRun::is_open) else { return Ok(None) };
+        let Some(run) = self.guard(&key.row_key())?.filter(JobRun::is_open) else {
+            return Ok(None);
+        };
         Ok((run.node(&key.job, assignment.node) == Some(self.records.node_id())).then_some(run))
     }
 
     /// Returns a run that this node has claimed and not ended.
-    pub fn owed_run(&mut self, key: &RunKey) -> Result<Option<JobRun>> {
-        Ok(self.guard(&key.row())?.filter(|run| run.is_owed_by(self.records.node_id())))
+    pub fn claimed_run(&mut self, key: &RunKey) -> Result<Option<JobRun>> {
+        Ok(self.guard(&key.row_key())?.filter(|run| run.is_owed_by(self.records.node_id())))
     }
 
     /// Claims a run if this node may. Returns whether it is this node's already.
@@ -46,7 +48,7 @@ impl Plan<'_> {
         let Some(run) = self.claimable_run(key)? else {
             // A run that counts as lost may be repeated elsewhere.
             return Ok(self
-                .owed_run(key)?
+                .claimed_run(key)?
                 .is_some_and(|run| run.progress.state == JobRunState::Running));
         };
         let progress = JobProgress {
@@ -56,13 +58,13 @@ impl Plan<'_> {
             started: Some(self.now),
             ..JobProgress::default()
         };
-        self.put(&key.row(), &JobRun { progress, ..run });
+        self.put(&key.row_key(), &JobRun { progress, ..run });
         Ok(false)
     }
 
     /// Returns why a claimed run must stop.
     pub fn reason_to_stop(&self, key: &RunKey) -> Result<Option<Failure>> {
-        Ok(match self.read(&key.row())? {
+        Ok(match self.read(&key.row_key())? {
             None => Some(Failure::JobRemoved),
             Some(run) if run.cancelled => Some(Failure::Cancelled),
             Some(run) if run.progress.finished.is_some() => Some(Failure::EndedByLeader),
@@ -72,16 +74,16 @@ impl Plan<'_> {
 
     /// Stores what an operation is doing.
     pub fn report_step(&mut self, key: &RunKey, step: &MaskedText) -> Result {
-        if let Some(mut run) = self.owed_run(key)?.filter(|run| run.progress.step != *step) {
+        if let Some(mut run) = self.claimed_run(key)?.filter(|run| run.progress.step != *step) {
             run.progress.step = step.clone();
-            self.put(&key.row(), &run);
+            self.put(&key.row_key(), &run);
         }
         Ok(())
     }
 
     /// Stores the result of a run, unless the leader has ended it.
     pub fn finish_run(&mut self, key: &RunKey, result: &RunResult) -> Result {
-        let Some(run) = self.owed_run(key)? else { return Ok(()) };
+        let Some(run) = self.claimed_run(key)? else { return Ok(()) };
         let RunResult { finished, exit_code, message, step, snapshots } = result.clone();
         let has_succeeded = exit_code == Some(0) && message.is_empty();
         let state = if has_succeeded { JobRunState::Completed } else { JobRunState::Failed };
@@ -94,7 +96,7 @@ impl Plan<'_> {
             snapshots,
             ..run.progress
         };
-        self.put(&key.row(), &JobRun { progress, ..run });
+        self.put(&key.row_key(), &JobRun { progress, ..run });
         Ok(())
     }
 }

@@ -51,7 +51,7 @@ impl Plan<'_> {
             Task::Move { to, .. } => stored.node == *to,
             _ => stored.copy.state.is_updated(),
         });
-        // One that is being filled replaces the other when it is complete.
+        // Prefer a seeding copy: it replaces the current standby when it is complete.
         if let Some(chosen) =
             copies.into_iter().min_by_key(|stored| stored.copy.state == CopyState::Standby)
         {
@@ -75,7 +75,7 @@ impl Plan<'_> {
         copied: Copied,
         step: &MaskedText,
     ) -> Result<Poll<()>, Failure> {
-        let mut run = self.guard(&key.row())?.ok_or(Failure::JobRemoved)?;
+        let mut run = self.guard(&key.row_key())?.ok_or(Failure::JobRemoved)?;
         if run.progress.state == JobRunState::Completed {
             return Ok(Poll::Ready(()));
         }
@@ -85,7 +85,7 @@ impl Plan<'_> {
         if run.progress.copied.is_none() {
             run.progress.copied = Some(copied);
             run.progress.step = step.clone();
-            self.put(&key.row(), &run);
+            self.put(&key.row_key(), &run);
         }
         Ok(Poll::Pending)
     }

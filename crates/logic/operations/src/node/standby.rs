@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use crate::{
     failure::Failure,
-    machine::{Clock, CopyCommand, Machine, Step, TimeLimit, Users},
+    machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},
 };
 
 /// The longest pause for an update.
@@ -20,7 +20,7 @@ pub struct StandbyUpdate {
     phase: Phase,
     pause_began: Duration,
     pause_ended: Duration,
-    /// The moment that the standby gets.
+    /// After this update, the standby has every write up to this time.
     as_of: Timestamp,
 }
 
@@ -53,7 +53,7 @@ impl StandbyUpdate {
 impl Machine for StandbyUpdate {
     type Command = CopyCommand;
 
-    fn step(&mut self, now: Clock) -> Result<Option<Step<CopyCommand>>, Failure> {
+    fn step(&mut self, now: Clock) -> Result<Option<OperationStep<CopyCommand>>, Failure> {
         match self.phase {
             Phase::BlockingStarts => self.pause_began = now.elapsed,
             Phase::Pausing => self.as_of = now.time,
@@ -61,12 +61,12 @@ impl Machine for StandbyUpdate {
             _ => {}
         }
         self.phase = match self.phase {
-            // A pause delays the first health check. Waiting only later would leave more for the pause.
+            // A pause delays the first health check. Wait before the pass: later changes lengthen the pause.
             Phase::New => Phase::AwaitingStart,
             Phase::AwaitingStart => Phase::CheckingUsers,
             Phase::CheckingUsers => Phase::Opening,
             Phase::Opening => Phase::LivePass,
-            // A complete standby may take over at any time, also while this node is away.
+            // A complete standby may take over at any time, even while this node is down.
             Phase::LivePass => Phase::Fencing,
             // A release asks for an update, so its new container may have started during the pass.
             Phase::Fencing => Phase::AwaitingRestart,
@@ -85,32 +85,33 @@ impl Machine for StandbyUpdate {
                 deadline: self.pause_began + MAX_PAUSE,
                 failure: Failure::PauseTooLong(MAX_PAUSE),
             };
-            Step { limit: Some(limit), ..Step::new(command) }
+            OperationStep { limit: Some(limit), ..OperationStep::new(command) }
         };
         Ok(Some(match self.phase {
             Phase::New | Phase::AwaitingStart | Phase::AwaitingRestart => {
-                Step::new(CopyCommand::AwaitReady).showing("waiting until the replica has started")
+                OperationStep::new(CopyCommand::AwaitReady)
+                    .showing("waiting until the replica has started")
             }
-            Phase::CheckingUsers => Step::new(CopyCommand::CheckUsers(Users::Pausable))
-                .showing(format!("preparing {target}")),
-            Phase::Opening => Step::new(CopyCommand::Open),
+            Phase::CheckingUsers => {
+                OperationStep::new(CopyCommand::CheckUsers(AllowedUsers::Pausable))
+                    .showing(format!("preparing {target}"))
+            }
+            Phase::Opening => OperationStep::new(CopyCommand::Open),
             Phase::LivePass => {
-                Step::new(CopyCommand::SendLive).showing(format!("copying to {target}"))
+                OperationStep::new(CopyCommand::SendLive).showing(format!("copying to {target}"))
             }
-            Phase::Fencing => Step::new(CopyCommand::RaiseFence { awaits_switch: false }),
-            Phase::BlockingStarts => {
-                Step::new(CopyCommand::BlockStarts).showing("reading the rest during a pause")
-            }
+            Phase::Fencing => OperationStep::new(CopyCommand::RaiseFence { awaits_switch: false }),
+            Phase::BlockingStarts => OperationStep::new(CopyCommand::BlockStarts)
+                .showing("reading the rest during a pause"),
             Phase::Pausing => during_pause(CopyCommand::PauseWriters),
             Phase::Spooling => during_pause(CopyCommand::Spool(*as_of)),
-            Phase::Verifying => during_pause(CopyCommand::CheckStill),
-            Phase::Resuming => Step::new(CopyCommand::ResumeWriters),
-            Phase::SendingSpool => {
-                Step::new(CopyCommand::SendSpool).showing(format!("sending the rest to {target}"))
-            }
+            Phase::Verifying => during_pause(CopyCommand::CheckNoWriterRuns),
+            Phase::Resuming => OperationStep::new(CopyCommand::ResumeWriters),
+            Phase::SendingSpool => OperationStep::new(CopyCommand::SendSpool)
+                .showing(format!("sending the rest to {target}")),
             Phase::Reporting => {
                 let pause = self.pause_ended.saturating_sub(self.pause_began).as_secs_f64();
-                Step::new(CopyCommand::Report(*as_of)).showing(format!(
+                OperationStep::new(CopyCommand::Report(*as_of)).showing(format!(
                     "the standby on {target} is from {as_of:.0}; the pause took {pause:.2} s"
                 ))
             }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use smr_model::{DataSet, ReplicaKey, SetMember, SourceName};
 
-use crate::set::{Candidate, Refusal, data_set};
+use crate::set::{AssignedReplica, Refusal, data_set};
 
 /// Returns the set of the replica `a`. Each replica has a name, a node, and mounts like `/srv/x:ro`.
 fn set_of(replicas: &[(&str, u64, &[&str])]) -> Result<DataSet, Refusal> {
@@ -27,8 +27,10 @@ fn set_of(replicas: &[(&str, u64, &[&str])]) -> Result<DataSet, Refusal> {
         let key = ReplicaKey::new("g", *name, 1);
         let member = SetMember { key: key.clone(), uid: String::new(), generation: 1 };
         records.insert(key.clone(), serde_json::from_value(json!({"volumes": located})).unwrap());
-        candidates
-            .insert(key, Candidate { member, definition: parsed.documents.remove(0).definition });
+        candidates.insert(
+            key,
+            AssignedReplica { member, definition: parsed.documents.remove(0).definition },
+        );
     }
     let candidate = |key: &ReplicaKey| candidates.get(key).cloned();
     Ok(data_set(&ReplicaKey::new("g", "a", 1), &records, &candidate, &|_| false)?.unwrap().1)

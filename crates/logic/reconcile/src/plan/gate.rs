@@ -42,7 +42,7 @@ impl Replica {
         self.is_running() || self.init.iter().any(|init| init.is_running())
     }
 
-    /// Returns whether the planner must leave its usual course. While data is busy, probes fail and
+    /// Returns whether normal planning is suspended. While data is busy, probes fail and
     /// a container that is removed cannot be replaced. Other causes only delay a start.
     pub(super) fn is_suspended(&self) -> bool {
         match self.access(ContainerKind::Replica) {
@@ -54,8 +54,8 @@ impl Replica {
 }
 
 impl Planner<'_> {
-    /// Stops what must stop, and starts nothing. The replica starts again when the cause ends, also
-    /// if a crash of smr ends it.
+    /// Stops what must stop, and starts nothing. The replica starts again when the restriction is lifted, even
+    /// if that happens because smr crashed.
     pub(super) fn suspend(&mut self, desired: &DesiredReplica) {
         let access = self.replica.access(ContainerKind::Replica);
         if !self.replica.has_running_container() {

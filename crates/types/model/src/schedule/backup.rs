@@ -202,16 +202,16 @@ impl Backup {
 
     /// Returns the mistakes other than those in its schedules.
     pub fn mistakes(&self) -> impl Iterator<Item = Mistake> {
-        let ((group, name), is_dump) = (self.target(), self.mode == BackupMode::Dump);
-        let is_name = |it: &str| !it.is_empty() && !it.contains(['/', ' ']);
+        let (group, name) = self.target();
+        let is_dump = self.mode == BackupMode::Dump;
+        let is_name = |text: &str| !text.is_empty() && !text.contains(['/', ' ']);
         let needs_dump = "write `mode: dump`, or remove it";
-        let is_pattern = |it: &String| !it.is_empty() && !it.contains('\n');
+        let is_pattern = |text: &String| !text.is_empty() && !text.contains('\n');
         // A shell reports only the exit code of the last command, and gzip succeeds without input.
-        let hides_errors = self.dump.get(1).is_some_and(|it| it == "-c")
-            && self
-                .dump
-                .get(2)
-                .is_some_and(|it| it.replace("||", "").contains('|') && !it.contains("pipefail"));
+        let hides_errors = self.dump.get(1).is_some_and(|flag| flag == "-c")
+            && self.dump.get(2).is_some_and(|script| {
+                script.replace("||", "").contains('|') && !script.contains("pipefail")
+            });
         that_apply([
             (
                 hides_errors,
@@ -266,10 +266,12 @@ impl BackupTargetSpec {
     pub fn mistakes(&self) -> impl Iterator<Item = Mistake> {
         let is_url = self.is_directory()
             || self.url.starts_with("((")
-            || BACKENDS.iter().any(|it| self.url.len() > it.len() && self.url.starts_with(it));
+            || BACKENDS
+                .iter()
+                .any(|prefix| self.url.len() > prefix.len() && self.url.starts_with(prefix));
         let is_sftp = self.url.starts_with("sftp:");
         let urls = "write `s3:https://HOST/BUCKET`, `sftp:USER@HOST:/PATH`, `rest:https://HOST` or `/DIRECTORY`";
-        let is_variable = |it: &String| it.contains('=');
+        let is_variable = |text: &String| text.contains('=');
         that_apply([
             (!is_url, ("url", "is not in restic's notation", urls)),
             (

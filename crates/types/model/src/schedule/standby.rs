@@ -42,8 +42,8 @@ impl Standby {
 
     /// Returns when the copy is updated.
     pub fn schedule(&self) -> Schedule {
-        let (interval, cron) =
-            (Some(self.interval()), format!("every {}", GoDuration(self.interval())));
+        let interval = Some(self.interval());
+        let cron = format!("every {}", GoDuration(self.interval()));
         Schedule { cron, interval, overlap: Overlap::Wait, history: Some(3), ..Schedule::default() }
     }
 
