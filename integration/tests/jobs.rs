@@ -117,6 +117,29 @@ fn a_run_outlives_an_apply_and_a_restart_of_smr_but_not_its_object() -> Result<(
 }
 
 #[test]
+fn a_command_in_the_replica_outlives_a_restart_of_smr_and_has_its_exit_code() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let mut node = Node::start(&lab, "")?;
+    node.apply(
+        "kind: containers\nmeta: {group: ops, name: db}\nspec: {image: busybox, tag: latest, args: [sleep, '600'], jobs: \
+         [{name: a, cron: '@yearly', in: replica, command: 'touch /begun; until test -e /end; do sleep 0.1; done; exit 3'}]}",
+    )?;
+    let root = format!("/proc/{}/root", lab.container_pid("ops-db-1")?);
+    node.ok(&["job", "run", "ops/db/a"])?;
+    wait("its start", LIMIT, || {
+        fs::metadata(format!("{root}/begun")).map_err(|error| error.to_string())
+    })?;
+    node.kill()?;
+    node.restart()?;
+    node.ok(&["run", "containers/ops/db", "--", "sleep", "1"])?;
+    node.ok(&["job", "run", "ops/db/a"])?;
+    wait_states(&node, "ops/db/a", &["running", "skipped"])?;
+    fs::write(format!("{root}/end"), "")?;
+    assert_eq!(wait_states(&node, "ops/db/a", &["failed", "skipped"])?[0]["exitCode"], 3);
+    Ok(())
+}
+
+#[test]
 fn compose_files_stacks_and_docker_run_have_jobs_also_on_a_restricted_worker() -> Result<()> {
     const PROJECT: &str = r#"
 name: shop
@@ -183,6 +206,14 @@ volumes: {data: {}}
             .stderr
             .contains("needs a service")
     );
+
+    for (command, scheduled) in [(&["stop", "-t", "0", "tool"][..], 3), (&["start", "tool"], 4)] {
+        manager.docker_ok(command)?;
+        smr_integration::wait("the next runs", std::time::Duration::from_secs(60), || {
+            let jobs = manager.ok(&["job", "ls", "-o", "json"]).map_err(|it| it.to_string())?;
+            if jobs.matches(r#""next": ""#).count() == scheduled { Ok(()) } else { Err(jobs) }
+        })?;
+    }
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use smr_integration::{Cluster, Rig, wait};
+use smr_integration::{Cluster, Rig, pace, wait};
 
 use crate::backups::wait_output;
 
@@ -84,5 +84,14 @@ fn a_writer_stays_on_a_node_whose_engine_has_crashed() {
     let cluster = start(&rig);
     rig[3].kill_dockerd().unwrap();
     wait_output(&cluster[1], &["ps", "-o", "json"], "still writes to", true).unwrap();
+    // By the time that the engine returns, a failover is overdue.
+    pace(Duration::from_secs(22));
     assert_eq!(wait_writers(&rig, 1).len(), 1);
+    rig[3].start_dockerd().unwrap();
+    cluster.wait_ready().unwrap();
+    wait_output(&cluster[1], &["ps", "-o", "json"], "still writes to", false).unwrap();
+    cluster
+        .wait_running("the writer on its node", "shop-db-", LIMIT, |found| found.len() == 1)
+        .unwrap();
+    assert_eq!(cluster.running("shop-db-").unwrap()[0].1, 3);
 }

@@ -137,3 +137,26 @@ fn a_restricted_worker_gets_only_a_target_that_allows_it() -> Result<()> {
     manager.apply(&server.target(""))?;
     wait_output(manager, &["alerts", "-o", "json"], "allowWorkers", true)
 }
+
+#[test]
+fn a_restore_onto_another_node_stops_the_running_replica() -> Result<()> {
+    let Some(mut rig) = Rig::require(2) else { return Ok(()) };
+    let server = BackupServer::start(rig.add_bare_machine(9)?, &rig.address_of(9), rig.dir())?;
+    for host in rig.hosts() {
+        BackupServer::install_restic(host)?;
+    }
+    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    crate::workers::join(&mut cluster, 1)?;
+    let (manager, replica) = (&cluster[1], "shop/shop-files-1");
+    manager.apply(&server.target("allowWorkers: true"))?;
+    manager.apply(&files(""))?;
+    sh(manager, replica, "echo saved > /data/file")?;
+    operate(manager, "backup", "shop/files", &[])?;
+    sh(manager, replica, "echo later > /data/file")?;
+
+    let (from, to) = if rig[1].container_pid("shop-files-1").is_ok() { (1, 2) } else { (2, 1) };
+    operate(manager, "restore", "shop/files", &["--yes", "--node", &format!("n{to}")])?;
+    assert_eq!(sh(manager, replica, "cat /data/file")?, "saved\n");
+    assert!(rig[from].container_pid("shop-files-1").is_err());
+    Ok(())
+}

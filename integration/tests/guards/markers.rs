@@ -43,7 +43,8 @@ const REPLICAS: &[(&str, &str, &str, &str)] = &[
         "running",
         "",
         r#"args: [sleep, "1000"], envs: [A=MARK-dump-env], secrets: [{group: m, name: db, key: password}],
-  jobs: [{name: new, cron: "@yearly", command: ["tool -pMARK-job"]}],
+  jobs: [{name: new, cron: "@yearly", command: ["tool -pMARK-job"]},
+    {name: inside, cron: "@yearly", in: replica, command: ["tool -pMARK-inside"]}],
   backup: {to: ops/offsite, mode: dump, load: [cat],
     dump: [sh, -c, 'echo denied $A $(cat /run/secrets/password) MARK-dump >&2; exit 1']}"#,
     ),
@@ -165,12 +166,15 @@ fn no_marker_reaches_a_viewer_the_log_or_the_store() {
         .unwrap();
     }
 
-    for job in ["m/runs/new", "m/runs/volume.backup"] {
+    for job in ["m/runs/new", "m/runs/inside", "m/runs/volume.backup"] {
         node.ok(&["job", "run", job]).unwrap();
     }
-    for alert in
-        ["spec.jobs[0].command[0]", "code 1: denied", "the backup target does not work: restic"]
-    {
+    for alert in [
+        "spec.jobs[0].command[0]",
+        "m/runs/inside",
+        "code 1: denied",
+        "the backup target does not work: restic",
+    ] {
         crate::backups::wait_output(&node, &["alerts", "-o", "json"], alert, true).unwrap();
     }
 

@@ -59,6 +59,14 @@ pub fn interrupted(
     run(&mut world, 11_000);
     ask(&mut world, leader, Change::Data(DataRequest::Failover));
     run(&mut world, 500);
+    // The former node starts again, and still cannot learn of the failover.
+    if world.ledger.counts.failovers > 0 {
+        for other in 1..=3 {
+            world.network.cut(other, home);
+        }
+        world.crash(home, true, 500);
+        run(&mut world, 8000);
+    }
     (report(world), was_interrupted)
 }
 

@@ -39,7 +39,6 @@ pub(crate) fn action_failed(ActionError { message, .. }: ActionError) -> Failure
     Failure::Engine(Quote::new(&message))
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "it is the argument of `map_err`")]
 pub(crate) fn engine_failed(error: smr_engine::Error) -> Failure {
     action_failed(action_error(&error))
 }

@@ -153,6 +153,13 @@ pub(crate) async fn complete_records(
     {
         for (key, known) in control.replica_volumes().unwrap_or_default() {
             for volume in known.volumes.iter().filter(is_incomplete) {
+                // While this node is still marked as down, a failover is overdue and would follow at once.
+                if volume.facts.is_held
+                    && !(is_up_for_quorum(&control).await
+                        && *engine_status.borrow() == EngineStatus::Ready)
+                {
+                    continue;
+                }
                 let facts = examine(&control, engine.as_ref(), &key, volume).await;
                 let facts = VolumeFacts { is_held: false, ..facts.unwrap_or(volume.facts) };
                 let update = |known: &mut ReplicaVolumes| {

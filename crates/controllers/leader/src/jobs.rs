@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, de::IgnoredAny};
 use smr_control::{Change, Control, Error, Reflector};
 use smr_keyspace::{
-    ASSIGNMENTS, COPIES, JOB_RUNS, LOCATIONS, OBJECTS, SCHEDULES, STOPS, service_of,
+    ASSIGNMENTS, COPIES, JOB_RUNS, LOCATIONS, OBJECTS, RUNS, SCHEDULES, STOPS, service_of,
 };
 use smr_model::{Health, Kind};
 use smr_store::KeyValue;
@@ -36,6 +36,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         JOB_RUNS.range(),
         ASSIGNMENTS.range(),
         STOPS.range(),
+        RUNS.range(),
         COPIES.range(),
         LOCATIONS.range(),
     ];
@@ -127,6 +128,7 @@ fn concerned(kv: &KeyValue, known: &BTreeMap<Service, Timestamp>) -> Option<Serv
         ASSIGNMENTS
             .key_of(kv)
             .or_else(|| LOCATIONS.key_of(kv))
+            .or_else(|| RUNS.key_of(kv))
             .map(of_replica)
             .or_else(|| STOPS.key_of(kv))
     };

@@ -355,12 +355,16 @@ for at, line in enumerate(sys.stdin): pages[at] = 65 + at; print(flush=True)";
     let mut writer = writer.spawn().unwrap();
     let mut lines = io::BufReader::new(writer.stdout.take().unwrap()).lines();
     from.open(&to, false);
-    // A last pass does not sync, so here the page stays dirty.
-    for update in ["1", "2"] {
+    let mut write = || {
         writeln!(writer.stdin.as_ref().unwrap()).unwrap();
         lines.next().unwrap().unwrap();
-        to.run(Command::Receive { journals: false }, &from.pass(Some(update))).unwrap();
-    }
+    };
+    write();
+    let first_pass = from.pass(Some("1"));
+    // The page is dirty only until the receiver syncs the file system, which both share here.
+    write();
+    to.run(Command::Receive { journals: false }, &first_pass).unwrap();
+    to.run(Command::Receive { journals: false }, &from.pass(Some("2"))).unwrap();
     writer.wait().unwrap();
     assert_eq!(fs::read(to.tree().join("mapped")).unwrap(), b"AB");
 }

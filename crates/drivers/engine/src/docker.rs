@@ -12,6 +12,7 @@ mod compose;
 mod containers;
 mod convert;
 mod disk;
+mod earlier_exec;
 mod events;
 mod exec;
 mod failure;
@@ -269,6 +270,10 @@ impl ContainerEngine for DockerEngine {
 
     async fn stop(&self, id: &str, signal: Option<&str>, timeout: Duration) -> Result<(), Error> {
         self.stop_container(id, signal, timeout).await
+    }
+
+    async fn wait_for_exec(&self, id: &str, command: &[String]) -> Result<Option<i64>, Error> {
+        self.wait_for_earlier_exec(id, command).await
     }
 
     async fn set_paused(&self, id: &str, is_paused: bool) -> Result<(), Error> {

@@ -115,6 +115,12 @@ pub trait ContainerEngine: ImageStore {
     /// Succeeds if it is stopped or missing. Fails with [`Error::NotOurs`] if it has another owner.
     async fn stop(&self, id: &str, signal: Option<&str>, timeout: Duration) -> Result<(), Error>;
 
+    /// Waits for a command that runs in a container without a session, and returns its exit code.
+    /// Returns `None` if no such command runs.
+    async fn wait_for_exec(&self, _id: &str, _command: &[String]) -> Result<Option<i64>, Error> {
+        Ok(None)
+    }
+
     /// Pauses or resumes a container. Resuming succeeds if it is missing or not paused. Fails with
     /// [`Error::NotOurs`] if it has another owner.
     async fn set_paused(&self, id: &str, _is_paused: bool) -> Result<(), Error> {

@@ -26,8 +26,8 @@ pub use crate::{
     failure::{Failure, Quote},
     machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},
     node::{
-        Destination, Fence, Fences, Move, Opening, PassRequest, Restore, RestoreCommand, Review,
-        RunResult, StandbyUpdate,
+        Destination, Fence, Fences, Move, NOT_STARTED, Opening, PassRequest, Restore,
+        RestoreCommand, Review, RunResult, StandbyUpdate,
     },
     plan::{Changes, Plan, PlanError, Records, StoredObject},
     rows::{RunKey, StoredCopy, data_job_key, job_run_key, job_state_key},

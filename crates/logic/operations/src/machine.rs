@@ -63,6 +63,8 @@ impl<C> OperationStep<C> {
 pub enum CopyCommand {
     /// Waits a while for replicas that are starting to become ready.
     AwaitReady,
+    /// Waits a while for the jobs and one-off containers that use the volumes to end.
+    AwaitJobs,
     /// Fails if another container than these uses the volumes.
     CheckUsers(AllowedUsers),
     /// Starts the copier at both ends, and learns what the receiver has.

@@ -1,4 +1,4 @@
-//! What the node with the data, and the one that receives it, decide.
+//! The decisions of the source node and the receiving node in a data operation.
 
 mod fences;
 mod moves;
@@ -13,7 +13,7 @@ pub use self::{
     moves::Move,
     receiver::{Opening, PassRequest},
     restore::{Restore, RestoreCommand},
-    runs::RunResult,
+    runs::{NOT_STARTED, RunResult},
     sender::Destination,
     standby::StandbyUpdate,
 };

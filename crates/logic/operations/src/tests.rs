@@ -15,7 +15,9 @@ use smr_reconcile::Sources;
 use smr_scheduler::{Cluster, Node};
 use smr_state::{Command, KeyValue, Machine, MemoryView, Op, RangeQuery, Txn};
 
-use crate::{Duty, Fences, Plan, Records, StoredObject, plan::Result, rows::StoredRun};
+use crate::{
+    Duty, Fences, Plan, Records, RunKey, RunResult, StoredObject, plan::Result, rows::StoredRun,
+};
 
 /// The keyspace of node 1, which has the data of all replicas of `g/db`. Node 2 is empty.
 #[derive(Default)]
@@ -235,4 +237,15 @@ fn an_unreadable_record_is_an_error_and_not_an_absence() {
     keyspace.put(&LOCATIONS.key(db(1)), &json!("damaged"));
     let failure = keyspace.plan(|plan| plan.destination(&db(1), &Task::Standby).unwrap_err());
     assert!(failure.message(&Mask::default()).contains("/smr/location/"));
+}
+
+#[test]
+fn no_run_starts_beside_one_that_is_lost_and_still_going() {
+    let mut keyspace = Keyspace::new(1, "");
+    let [lost, next] = [1, 2].map(|number| RunKey { replica: db(1), number, job: "a".to_owned() });
+    keyspace.put(&lost.row_key(), &json!({"number": 1, "index": 1, "state": "lost", "nodeId": 1}));
+    keyspace.put(&next.row_key(), &json!({"number": 2, "index": 1}));
+    assert!(keyspace.plan(|plan| plan.claimable_run(&next).unwrap()).is_none());
+    keyspace.plan(|plan| plan.finish_run(&lost, &RunResult::default()).unwrap());
+    assert!(keyspace.plan(|plan| plan.claimable_run(&next).unwrap()).is_some());
 }

@@ -88,7 +88,7 @@ pub enum Cause {
 pub enum Sources {
     /// These, however they are mounted.
     Mounted(BTreeSet<String>),
-    /// These, except host paths that are only read, as the agent of a monitoring tool does.
+    /// The listed volumes and host paths. Read-only mounts of host paths, such as a monitoring agent's, are exempt.
     Data(BTreeSet<String>),
     /// All volumes and writable host paths.
     AllData,
@@ -218,7 +218,7 @@ impl Cause {
             ),
             Self::QuorumLost => Reason::new(
                 QUORUM_LOST,
-                "its node has lost the quorum, so another may write to its data",
+                "its node has no quorum or counts as down, so another may write to its data",
             ),
             Self::ReplicaLeft => Reason::new("NotHere", "its replica has left this node"),
             Self::DataElsewhere(reason) | Self::OtherWriter(reason) | Self::Handover(reason) => {

@@ -108,7 +108,11 @@ impl World {
             {
                 return Err(Failure::Resumed("a container".to_owned()));
             }
+            CopyCommand::AwaitJobs if node.process.one_off_until.is_some() => {
+                return Ok(Progress::Waiting);
+            }
             CopyCommand::AwaitReady
+            | CopyCommand::AwaitJobs
             | CopyCommand::CheckUsers(_)
             | CopyCommand::CheckNoWriterRuns => {}
             CopyCommand::Open | CopyCommand::SendSpool => {

@@ -10,6 +10,12 @@ use crate::{Actor, Control, Error};
 /// The most manual runs that wait for the leader.
 const MAX_REQUESTS: usize = 8;
 
+/// A lost run goes on if its node was only partitioned.
+fn may_still_run(run: &JobRun) -> bool {
+    let is_unreported = run.progress.node_id.is_some_and(|node| run.is_owed_by(node));
+    run.progress.state.is_active() || (is_unreported && !run.cancelled)
+}
+
 impl Control {
     /// Lists all jobs.
     pub async fn jobs(&self) -> Result<JobList, Error> {
@@ -80,7 +86,7 @@ impl Control {
                         .data_plan()
                         .job_runs(key)?
                         .into_iter()
-                        .filter(|(it, _)| it.progress.state.is_active())
+                        .filter(|(run, _)| may_still_run(run))
                     {
                         let row = job_run_key(key, &run);
                         numbers.push(run.number);

@@ -2,6 +2,7 @@
 
 use smr_keyspace::{ALERTS, EVENTS, JOB_RUNS, RUNS_MASKED, RowKey, SCHEDULES};
 use smr_model::{JobRun, JobRunState, Task};
+use smr_operations::NOT_STARTED;
 use smr_state::{KeyValue, Op};
 
 use crate::{Control, Error, Transaction};
@@ -42,10 +43,16 @@ fn cleaned(row: &KeyValue) -> Option<Op> {
     let key = RowKey::listed(row);
     if let Some((_, (_, job))) = JOB_RUNS.key_of(row) {
         let mut run = JOB_RUNS.decode(row).ok()?;
-        // The log of an operation has the same text. Its node deletes that with the run.
-        let has_log = run.settled && run.decode_task(&job) != Task::Command;
-        clean(&mut run, &job)
-            .then(|| if has_log { key.delete() } else { key.put_raw(smr_keyspace::encode(&run)) })
+        let has_changed = clean(&mut run, &job);
+        // These logs have such a text too. Their node deletes them with the run.
+        let is_in_log = match run.decode_task(&job) {
+            Task::Command => run.progress.exit_code.is_some_and(|code| NOT_STARTED.contains(&code)),
+            _ => has_changed,
+        };
+        if is_in_log && run.settled {
+            return Some(key.delete());
+        }
+        has_changed.then(|| key.put_raw(smr_keyspace::encode(&run)))
     } else if let Some((_, job)) = SCHEDULES.key_of(row) {
         let mut state = SCHEDULES.decode(row).ok()?;
         let mut has_changed = false;

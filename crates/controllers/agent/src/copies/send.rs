@@ -24,6 +24,8 @@ use crate::data::{Result, Work, engine_failed};
 
 /// The downtime of a move in addition to the last pass and the replica's own stop and start.
 const SWITCH_TIME: Duration = Duration::from_secs(2);
+/// How long a move waits for a job to end.
+const JOB_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most devices that the log names in one pass.
 const MAX_SKIPPED: usize = 20;
 
@@ -112,11 +114,13 @@ impl Sender<'_> {
             |as_of: Timestamp, spools| Command::Send { commit: Some(as_of.to_string()), spools };
         match command {
             CopyCommand::AwaitReady => work.await_ready(mounts).await,
+            // `CheckUsers` names one that does not end.
+            CopyCommand::AwaitJobs => drop(work.await_jobs(mounts, JOB_TIMEOUT).await),
             CopyCommand::CheckUsers(allowed) => work.jobs.check_users(self.set, allowed).await?,
             CopyCommand::Open => self.open().await?,
             CopyCommand::SendLive => {
                 let since = Instant::now();
-                self.pass(Command::Send { commit: None, spools: false }).await?;
+                self.run_pass(Command::Send { commit: None, spools: false }).await?;
                 work.note(&format!("the pass took {:.2} s", since.elapsed().as_secs_f64()));
             }
             CopyCommand::StopWriters => work.stop_writers(mounts).await?,
@@ -124,11 +128,11 @@ impl Sender<'_> {
             CopyCommand::PauseWriters => {
                 work.pause_writers(mounts, &self.copier.image.reference).await?
             }
-            CopyCommand::SendLast(as_of) => self.pass(last_pass(as_of, false)).await?,
+            CopyCommand::SendLast(as_of) => self.run_pass(last_pass(as_of, false)).await?,
             CopyCommand::Spool(as_of) => drop(self.copier.run(last_pass(as_of, true)).await?),
             CopyCommand::CheckNoWriterRuns => work.check_no_writer_runs(mounts).await?,
             CopyCommand::ResumeWriters => work.resume_writers().await,
-            CopyCommand::SendSpool => self.pass(Command::SendSpool).await?,
+            CopyCommand::SendSpool => self.run_pass(Command::SendSpool).await?,
             CopyCommand::RaiseFence { awaits_switch } => {
                 work.jobs.raise_fence(work.replica, mounts, awaits_switch).await?
             }
@@ -182,7 +186,7 @@ impl Sender<'_> {
     }
 
     /// Sends the output of a command, and waits until the receiver has it on its disk.
-    async fn pass(&self, command: Command) -> Result {
+    async fn run_pass(&self, command: Command) -> Result {
         let skipped = AtomicUsize::new(0);
         let report = |report| match report {
             Report::Progress(progress) => self.work.advance(progress.read),

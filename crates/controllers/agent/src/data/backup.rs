@@ -13,6 +13,8 @@ use super::{Backups, Result, commands::Output, helper_mounts, words};
 
 /// Every backup with a multiple of this as its number also frees the space of removed snapshots.
 const PRUNE_EVERY: u64 = 7;
+/// How long a backup that stops its replica waits for a job to end.
+const JOB_TIMEOUT: Duration = Duration::from_mins(10);
 
 impl Backups<'_> {
     pub(crate) async fn back_up(&self) -> Result<Snapshot> {
@@ -69,18 +71,19 @@ impl Backups<'_> {
             }
             mode @ (BackupMode::Pause | BackupMode::Stop) => {
                 let unsettled = Unsettled::new(helper.started_at.ok_or(Failure::HelperGone)?);
-                let first = self.first_pass(mounts, parent, unsettled).await?;
-                let first = self.has_exact_timestamps(mounts).await?.then_some(first.as_str());
+                let first_snapshot = self.first_pass(mounts, parent, unsettled).await?;
+                let first_snapshot =
+                    self.has_exact_timestamps(mounts).await?.then_some(first_snapshot.as_str());
                 if mode == BackupMode::Stop {
                     work.begin_step("waiting for the jobs that use the data");
-                    work.await_jobs(mounts).await?;
+                    work.await_jobs(mounts, JOB_TIMEOUT).await?;
                 } else {
                     work.begin_step("waiting until the replica has started");
                     work.await_ready(mounts).await;
                 }
                 work.run_before(&self.settings).await?;
                 let since = Instant::now();
-                Ok((self.last_pass(mounts, first).await?, Some(since.elapsed())))
+                Ok((self.last_pass(mounts, first_snapshot).await?, Some(since.elapsed())))
             }
         }
     }
@@ -178,7 +181,11 @@ impl Backups<'_> {
     }
 
     /// Copies what has changed while nothing writes.
-    async fn last_pass(&self, mounts: &[Mount], first: Option<&str>) -> Result<(String, u64)> {
+    async fn last_pass(
+        &self,
+        mounts: &[Mount],
+        first_snapshot: Option<&str>,
+    ) -> Result<(String, u64)> {
         let work = self.work;
         let pauses = self.settings.mode == BackupMode::Pause;
         work.begin_step(&format!("copying the rest during a {}", self.settings.mode.as_str()));
@@ -193,7 +200,7 @@ impl Backups<'_> {
             }
             // A page that stayed dirty could change again without a new timestamp, and the next
             // backup would take its file from this one.
-            tokio::try_join!(self.save_files(mounts, first), self.sync(mounts))
+            tokio::try_join!(self.save_files(mounts, first_snapshot), self.sync(mounts))
         };
         let limit = self.settings.pause_limit();
         let (saved, ()) =

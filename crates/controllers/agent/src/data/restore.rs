@@ -127,7 +127,7 @@ impl Backups<'_> {
         if self.work.jobs.engine.volume_exists(name).await.map_err(engine_failed)? {
             return Err(Failure::VolumeExists(name.to_owned()));
         }
-        // The snapshot decides where the volume belongs, and a mistake should leave none behind.
+        // The snapshot's paths determine the mount point. A failed lookup must not leave an empty volume.
         self.start_helper(Vec::new(), None, Vec::new()).await?;
         let snapshot = self.find(id).await?;
         self.work.remove_containers(&["helper"]).await;

@@ -15,8 +15,6 @@ use crate::{helpers::is_helper, message::Replicas};
 const REST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a pause waits for a replica to become ready. One that never does still needs its copies.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
-/// How long a backup that stops its replica waits for a job to end.
-const JOB_TIMEOUT: Duration = Duration::from_mins(10);
 
 fn sources(mounts: &[Mount]) -> Sources {
     Sources::Mounted(written_sources(mounts).into_iter().map(str::to_owned).collect())
@@ -58,9 +56,9 @@ impl Work<'_> {
             .await;
     }
 
-    /// A stop would end the jobs that use the data, and a routine backup is no reason for that.
-    pub(super) async fn await_jobs(&self, mounts: &[Mount]) -> Result {
-        let have_ended = self.wait_until(mounts, JOB_TIMEOUT, |replicas, sources| {
+    /// A stop would end the jobs that use the data, and a backup or a move is no reason for that.
+    pub(crate) async fn await_jobs(&self, mounts: &[Mount], limit: Duration) -> Result {
+        let have_ended = self.wait_until(mounts, limit, |replicas, sources| {
             replicas.one_offs_using(sources).next().is_none()
         });
         if have_ended.await {

@@ -5,12 +5,13 @@ use std::{pin::pin, time::Duration};
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
 use smr_control::Control;
-use smr_engine::{Chunk, Container, ExecRequest};
+use smr_engine::{Channel, Chunk, Container, ExecRequest};
+use smr_keyspace::STATUSES;
 use smr_model::{
     EngineState, Mask, OWN_JOB, ReplicaState, Spec,
     spec::{Job, JobPlace},
 };
-use smr_operations::{Failure, RunKey, RunResult};
+use smr_operations::{Failure, NOT_STARTED, RunKey, RunResult};
 use smr_reconcile::{ContainerKind, ObservedContainer, OneOff};
 
 use super::{STOP_TIMEOUT, back_off, run::Run};
@@ -20,6 +21,9 @@ use crate::{
     one_offs,
     past_logs::{Tail, save_container},
 };
+
+/// Longer output is that of a command, and not an error of the engine.
+const MAX_START_ERROR: usize = 256 << 10;
 
 /// Where a command runs.
 enum CommandTarget {
@@ -57,7 +61,7 @@ impl Run<'_> {
         let end = match place {
             CommandTarget::Replica(id, command) => {
                 self.claim().await.then_some(())?;
-                self.exec(&id, command).await
+                self.exec(&id, command, &rendered.mask).await
             }
             CommandTarget::New(command) => {
                 // A pull may take long, and the run's time counts from its claim.
@@ -74,7 +78,23 @@ impl Run<'_> {
 
     /// Resumes a run that an earlier process has claimed. Its errors quote nothing, so they need no mask.
     pub(super) async fn resume(&self) -> RunResult {
-        run_result(self.supervise(STOP_TIMEOUT).await, &Mask::default())
+        let outcome = match self.supervise(STOP_TIMEOUT).await {
+            Err(Failure::Interrupted) => self.resume_exec().await.ok_or(Failure::Interrupted),
+            outcome => outcome,
+        };
+        run_result(outcome, &Mask::default())
+    }
+
+    /// A command in the replica's container outlives smr too. If its run ended now, the next one would
+    /// start beside it.
+    async fn resume_exec(&self) -> Option<CommandOutcome> {
+        let control = &self.jobs.control;
+        let status = control.row(&STATUSES.key((&self.key.replica, control.node_id()))).ok()??;
+        let job = job_at(control, &self.key, status.generation)
+            .filter(|job| job.place == JobPlace::Replica)?;
+        let exit_code =
+            self.jobs.engine.wait_for_exec(&status.container_id, &job.command).await.ok()??;
+        Some(CommandOutcome { exit_code: Some(exit_code), failure: None })
     }
 
     async fn create(
@@ -174,22 +194,38 @@ impl Run<'_> {
     }
 
     /// Runs a command in the replica's container. Docker cannot stop one, so it always gets to end.
-    async fn exec(&self, id: &str, command: Vec<String>) -> Result<CommandOutcome> {
+    async fn exec(&self, id: &str, command: Vec<String>, mask: &Mask) -> Result<CommandOutcome> {
         let mut ended = pin!(async {
             let mut session = self
                 .jobs
                 .engine
                 .exec(id, ExecRequest { command, ..ExecRequest::default() })
                 .await?;
+            let stamped = |channel, bytes: &[u8]| Chunk {
+                channel,
+                bytes: [format!("{} ", Timestamp::now()).as_bytes(), bytes].concat().into(),
+            };
             let mut log = Tail::default();
+            let mut output_prefix = Vec::new();
             while let Some(Chunk { channel, bytes }) = session.output.next().await.transpose()? {
-                let bytes = [format!("{} ", Timestamp::now()).as_bytes(), &bytes].concat().into();
-                log.push(Chunk { channel, bytes });
+                log.push(stamped(channel, &bytes));
+                output_prefix.extend(bytes.iter().take(MAX_START_ERROR - output_prefix.len()));
+            }
+            let exit_code = session.control.exit_code().await;
+            // If the command cannot start, the engine quotes it in place of its output.
+            if output_prefix.len() < MAX_START_ERROR
+                && exit_code.as_ref().ok().is_none_or(|code| NOT_STARTED.contains(code))
+            {
+                log = Tail::default();
+                log.push(stamped(
+                    Channel::Stdout,
+                    mask.hide(&String::from_utf8_lossy(&output_prefix)).0.as_bytes(),
+                ));
             }
             if let Some(path) = self.log_path() {
                 let _ = log.save(&path).await;
             }
-            session.control.exit_code().await
+            exit_code
         });
         let (exit, failure) = tokio::select! {
             exit = &mut ended => (exit, None),
@@ -203,6 +239,13 @@ impl Run<'_> {
             one_offs::remove(self.jobs.engine.as_ref(), &container.id, STOP_TIMEOUT).await;
         }
     }
+}
+
+/// Returns the job of a run as a generation of its object defines it.
+fn job_at(control: &Control, key: &RunKey, generation: u64) -> Option<Job> {
+    let object = control.generation(&key.replica.object(), generation).ok()??;
+    let Spec::Containers(spec, _) = object.definition.spec else { return None };
+    spec.jobs.into_iter().find(|job| job.name == key.job)
 }
 
 /// Finds out whether a run's replica is ready for it.
@@ -226,7 +269,7 @@ impl Preparation {
             (is_scheduled && status.state == ReplicaState::Scheduled)
                 .then_some(CommandTarget::New(None))?
         } else {
-            let Job { place, command, .. } = self.job_at(wanted.generation)?;
+            let Job { place, command, .. } = self.cached_job(wanted.generation)?;
             match place {
                 JobPlace::New => CommandTarget::New(Some(command.clone())),
                 JobPlace::Replica if status.ready => {
@@ -238,12 +281,9 @@ impl Preparation {
         Some((OneOff::new(replica, ContainerKind::OneOff).ok()?, place))
     }
 
-    fn job_at(&mut self, generation: u64) -> Option<&Job> {
+    fn cached_job(&mut self, generation: u64) -> Option<&Job> {
         if self.job.as_ref().is_none_or(|(known, _)| *known != generation) {
-            let object = self.control.generation(&self.key.replica.object(), generation).ok()??;
-            let Spec::Containers(spec, _) = object.definition.spec else { return None };
-            self.job =
-                Some((generation, spec.jobs.into_iter().find(|job| job.name == self.key.job)));
+            self.job = Some((generation, job_at(&self.control, &self.key, generation)));
         }
         self.job.as_ref()?.1.as_ref()
     }

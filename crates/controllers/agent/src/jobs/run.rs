@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use jiff::Timestamp;
-use smr_model::{JobRun, Task};
+use smr_model::{JobRun, Mask, Task};
 use smr_operations::{Failure, RunKey, RunResult};
 use tokio::{sync::watch, time::timeout};
 
@@ -26,11 +26,14 @@ impl Run<'_> {
             },
             None => None,
         };
-        if let Some(result) = result {
-            let result = RunResult { finished: Timestamp::now(), ..result };
-            if let Err(error) = self.jobs.store(|plan| plan.finish_run(&self.key, &result)).await {
-                tracing::error!(replica = %self.key.replica, job = self.key.job, %error, "cannot store the result of a run");
-            }
+        // The run may have been claimed, and marked as lost before it could start.
+        let not_started = || RunResult {
+            message: Failure::CountedAsDown.message(&Mask::default()),
+            ..RunResult::default()
+        };
+        let result = RunResult { finished: Timestamp::now(), ..result.unwrap_or_else(not_started) };
+        if let Err(error) = self.jobs.store(|plan| plan.finish_run(&self.key, &result)).await {
+            tracing::error!(replica = %self.key.replica, job = self.key.job, %error, "cannot store the result of a run");
         }
         self.remove_container().await;
         self.key

@@ -145,7 +145,7 @@ impl Plan<'_> {
         let Some(node) = newest.map(|it| it.node).or(assigned) else { return Ok(None) };
         Ok(match self.read(&STATUSES.key((replica, node)))? {
             Some(status) if status.state.is_inactive() => None,
-            Some(status) => Some(status.ready && self.is_up(node)?),
+            Some(status) => Some(status.ready && !status.is_unhealthy() && self.is_up(node)?),
             None => Some(false),
         })
     }

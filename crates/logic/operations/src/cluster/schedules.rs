@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, OBJECTS, STOPS};
+use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, OBJECTS, RUNS, STOPS};
 use smr_model::{
     DataJob, DataTask, GoDuration, JobKey, JobProgress, JobRun, JobState, Kind, OWN_JOB, ObjectKey,
-    ReplicaKey, Spec, Task, spec::ContainersSpec,
+    ReplicaKey, RunIntent, Spec, Task, spec::ContainersSpec,
 };
 use smr_state::Revision;
 
@@ -122,6 +122,13 @@ impl Plan<'_> {
             None => {
                 let stops = self.read(&STOPS.key((&job.group, &job.name)))?.unwrap_or_default();
                 replicas.retain(|index| !stops.contains(*index));
+                // `docker stop` has a record of its own.
+                let kept = self.records.range(RUNS.of_service(&job.group, &job.name).query())?;
+                for (replica, state, _) in RUNS.readable(&kept) {
+                    if spec.keep_container && state.intent == RunIntent::Stop {
+                        replicas.remove(&replica.index);
+                    }
+                }
                 if job.job != OWN_JOB {
                     replicas = replicas.pop_first().into_iter().collect();
                 }

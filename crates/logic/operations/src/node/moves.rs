@@ -30,6 +30,7 @@ pub struct Move {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     New,
+    AwaitingJobs,
     CheckingUsers,
     Opening,
     LivePass,
@@ -69,7 +70,7 @@ impl Move {
         Ok(has_passes_left && is_improving && latest > QUICK_PASS)
     }
 
-    fn as_of(&self) -> Timestamp {
+    fn stopped_at(&self) -> Timestamp {
         self.stopped.map(|it| it.time).unwrap_or_default()
     }
 }
@@ -87,7 +88,8 @@ impl Machine for Move {
         }
         self.phase_began = now.elapsed;
         self.phase = match self.phase {
-            Phase::New => Phase::CheckingUsers,
+            Phase::New => Phase::AwaitingJobs,
+            Phase::AwaitingJobs => Phase::CheckingUsers,
             Phase::CheckingUsers => Phase::Opening,
             Phase::Opening | Phase::LivePass if self.needs_live_pass()? => Phase::LivePass,
             Phase::Opening | Phase::LivePass => Phase::RecheckingUsers,
@@ -101,7 +103,9 @@ impl Machine for Move {
         };
         let target = &self.target;
         let step = match self.phase {
-            Phase::New | Phase::CheckingUsers | Phase::RecheckingUsers => {
+            Phase::New | Phase::AwaitingJobs => OperationStep::new(CopyCommand::AwaitJobs)
+                .showing("waiting for the jobs that use the data"),
+            Phase::CheckingUsers | Phase::RecheckingUsers => {
                 OperationStep::new(CopyCommand::CheckUsers(AllowedUsers::Members))
             }
             Phase::Opening => {
@@ -110,13 +114,13 @@ impl Machine for Move {
             Phase::LivePass => OperationStep::new(CopyCommand::SendLive)
                 .showing(format!("copying to {target}, pass {}", self.passes.len() + 1)),
             Phase::Stopping => OperationStep::new(CopyCommand::StopWriters).showing("stopping"),
-            Phase::LastPass => OperationStep::new(CopyCommand::SendLast(self.as_of()))
+            Phase::LastPass => OperationStep::new(CopyCommand::SendLast(self.stopped_at()))
                 .showing("copying the rest during the stop"),
             Phase::Verifying => OperationStep::new(CopyCommand::CheckNoWriterRuns),
             Phase::Fencing => OperationStep::new(CopyCommand::RaiseFence { awaits_switch: true }),
             Phase::Reporting => {
                 let seconds = self.passes.last().map_or(0.0, Duration::as_secs_f64);
-                OperationStep::new(CopyCommand::Report(self.as_of()))
+                OperationStep::new(CopyCommand::Report(self.stopped_at()))
                     .showing(format!("moved to {target}; the last pass took {seconds:.2} s"))
             }
         };
@@ -159,6 +163,6 @@ mod tests {
         });
         let deadlines: Vec<_> =
             steps.map(|step| step.limit.map_or(0, |limit| limit.deadline.as_secs())).collect();
-        assert_eq!(deadlines, [0, 0, 0, 0, 0, 65, 65, 65, 65]);
+        assert_eq!(deadlines, [0, 0, 0, 0, 0, 0, 66, 66, 66, 66]);
     }
 }

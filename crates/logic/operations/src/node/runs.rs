@@ -13,6 +13,9 @@ use crate::{
     rows::RunKey,
 };
 
+/// The exit codes with which engines report that they could not start a command in a container.
+pub const NOT_STARTED: [i64; 3] = [126, 127, 128];
+
 /// How a run has ended on its node. It has succeeded if it has the exit code 0 and no message.
 #[derive(Debug, Clone, Default)]
 pub struct RunResult {
@@ -35,7 +38,15 @@ impl Plan<'_> {
         let Some(run) = self.guard(&key.row_key())?.filter(JobRun::is_open) else {
             return Ok(None);
         };
-        Ok((run.node(&key.job, assignment.node) == Some(self.records.node_id())).then_some(run))
+        let this_node = self.records.node_id();
+        if run.node(&key.job, assignment.node) != Some(this_node) {
+            return Ok(None);
+        }
+        // The leader takes a lost run for ended, but after a partition it may still be running here.
+        let has_lost_run = self.runs_of(&key.replica)?.iter().any(|other| {
+            other.key.job == key.job && !other.is_running() && other.run.is_owed_by(this_node)
+        });
+        Ok((!has_lost_run).then_some(run))
     }
 
     /// Returns a run that this node has claimed and not ended.

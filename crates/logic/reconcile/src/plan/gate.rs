@@ -59,7 +59,11 @@ impl Planner<'_> {
     pub(super) fn suspend(&mut self, desired: &DesiredReplica) {
         let access = self.replica.access(ContainerKind::Replica);
         if !self.replica.has_running_container() {
-            if !self.replica.status.state.is_inactive() {
+            let awaits_restore = matches!(access, Access::MustStop(Cause::IncompleteRestore(..)));
+            if let Some(reason) = desired.transfer.as_ref().filter(|_| awaits_restore) {
+                // The restore waits for the other node, which stops its container when it sees this state.
+                self.wait_in(ReplicaState::Transfering, reason);
+            } else if !self.replica.status.state.is_inactive() {
                 self.enter(ReplicaState::Pending, access.cause().map(|cause| cause.reason()));
             }
         } else if let Access::MustStop(_) = access {
