@@ -82,7 +82,7 @@ mod tests {
     fn files_with_a_size_are_explored_and_others_are_not() {
         let filter = super::generated_tests();
         assert!(
-            filter.contains("test(#moves::faults::*)") && !filter.contains("#access::"),
+            filter.contains("test(#etcd::same::*)") && !filter.contains("#access::"),
             "{filter}"
         );
     }
