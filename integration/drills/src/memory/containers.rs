@@ -73,7 +73,10 @@ impl Container {
             "StartedAt": time(self.started), "FinishedAt": time(self.finished),
         });
         if let Some(health) = self.health {
-            state["Health"] = json!({"Status": health, "FailingStreak": 0, "Log": []});
+            // With a shorter streak, `unhealthy` would be the trace of a pause.
+            let retries = self.config["Healthcheck"]["Retries"].as_u64().filter(|it| *it > 0);
+            let streak = if health == "unhealthy" { retries.unwrap_or(3) } else { 0 };
+            state["Health"] = json!({"Status": health, "FailingStreak": streak, "Log": []});
         }
         json!({
             "Id": self.id, "Name": format!("/{}", self.name), "Created": self.created,
