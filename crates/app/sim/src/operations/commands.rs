@@ -70,7 +70,7 @@ fn restrict<C>(node: &mut Node, part: &Part<C>, cause: Cause) -> Result {
     }
 }
 
-/// A write to the keyspace has two parts, so that a crash can come while it is on its way.
+/// A write to the keyspace has two parts, so that a crash can occur while it is in flight.
 fn written<C>(node: &mut Node, part: &Part<C>, is_stored: bool) -> Progress {
     if is_stored {
         Progress::Done

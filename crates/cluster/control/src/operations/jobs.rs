@@ -10,7 +10,7 @@ use crate::{Actor, Control, Error};
 /// The most manual runs that wait for the leader.
 const MAX_REQUESTS: usize = 8;
 
-/// A lost run goes on if its node was only partitioned.
+/// A lost run continues if its node was only partitioned.
 fn may_still_run(run: &JobRun) -> bool {
     let is_unreported = run.progress.node_id.is_some_and(|node| run.is_owed_by(node));
     run.progress.state.is_active() || (is_unreported && !run.cancelled)

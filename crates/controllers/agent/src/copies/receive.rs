@@ -68,7 +68,7 @@ impl CopyReceiver {
             return Ok(stream::empty().boxed());
         };
         let _guard = jobs.copies.locks.take(&first).await;
-        // An outdated keyspace may say that the data is here, from before an earlier move.
+        // An outdated keyspace may record the data as local, from before an earlier move.
         jobs.raise_fence(&first, &mounts(&copy.set.volumes), false).await?;
         jobs.prepare(&copy, &opening).await?;
         // A failover may have come in between, and its receiver must not be replaced.
