@@ -152,8 +152,9 @@ pub(super) fn make(arguments: &[&str]) -> Command {
         command.env("CARGO_TARGET_DIR", target);
     }
     // Incremental artifacts and debug info slow down the build of all test binaries and fill the
-    // disk. Panics show file and line without them.
-    command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
+    // disk. Panics show file and line without them. A developer who rebuilds often can opt in.
+    let incremental = env::var_os("CARGO_INCREMENTAL").unwrap_or_else(|| "0".into());
+    command.env("CARGO_INCREMENTAL", incremental).env("CARGO_PROFILE_DEV_DEBUG", "false");
     command
 }
 
