@@ -2,6 +2,7 @@
 
 mod databases;
 mod faults;
+mod identity;
 mod reports;
 mod ways;
 
@@ -166,6 +167,9 @@ mod from_6f08f85 {
         node.install_private_binary(&smr_binary()?)?;
         node.restart()?;
         operate(&node, "check", "shop/files", &[])?;
+        operate(&node, "backup", "shop/files", &[])?;
+        let all = snapshots(&node, "shop/files")?;
+        assert_eq!(all[0]["origin"], all[1]["origin"], "the series continues");
         sh(&node, replica, "rm /data/file")?;
         operate(&node, "restore", "shop/files", &["--yes"])?;
         assert_eq!(sh(&node, replica, "cat /data/file")?, "released\n");

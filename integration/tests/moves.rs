@@ -1,6 +1,7 @@
 //! Volumes that move between real hosts, and standbys that take over.
 
 mod faults;
+mod identity;
 mod standby;
 
 use std::{
@@ -28,13 +29,13 @@ fn files(name: &str, volume: &str, fields: &str) -> String {
     )
 }
 
-fn docker(host: &Lab, arguments: &[&str]) -> Result<String> {
+pub(crate) fn docker(host: &Lab, arguments: &[&str]) -> Result<String> {
     let output = host.docker_cli().args(arguments).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-fn directory(host: &Lab, volume: &str) -> Result<PathBuf> {
+pub(crate) fn directory(host: &Lab, volume: &str) -> Result<PathBuf> {
     Ok(PathBuf::from(docker(host, &["volume", "inspect", "-f", "{{.Mountpoint}}/", volume])?))
 }
 

@@ -1,5 +1,6 @@
 //! What an operator does, and what happens to a machine. Each file adds its operations to [`OPERATIONS`].
 
+mod accidents;
 mod broken_release;
 pub(crate) mod data;
 mod drain;

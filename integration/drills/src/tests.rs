@@ -104,6 +104,16 @@ fn faults_that_were_found_stay_fixed() {
 }
 
 #[test]
+fn accidents_pass_on_real_hosts() {
+    let Some(campaign) = campaign(Engines::Real) else { return };
+    campaign
+        .run(&parse(&[
+            "shop=compose:database; unmount shop/database; prune shop/database; wipe shop/database",
+        ]))
+        .unwrap();
+}
+
+#[test]
 fn generated_sequences_pass_in_memory() {
     let Some(campaign) = campaign(Engines::Memory) else { return };
     campaign.run(&generated(smr_testkit::size(6, 24), Sequence::generate)).unwrap();

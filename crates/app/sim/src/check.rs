@@ -77,6 +77,10 @@ pub enum Check {
     NothingLost,
     /// A replica starts only on data that it had at one moment.
     NoHalfCopy,
+    /// Nothing starts on lost data, and intact or emptied data starts without a command.
+    StartsWithData,
+    /// Without a command, an empty or new database overwrites no copy.
+    CopiesKept,
     /// Eventually every move, restore, failover and drain has ended.
     OperationsEnd,
 }

@@ -22,6 +22,11 @@ pub(crate) const VOLUME: &str = "rows";
 
 pub(crate) type Blocks = [u64; 2];
 
+/// A volume without files.
+pub(crate) const EMPTY: Blocks = [0; 2];
+/// What a database writes that has initialized itself after an accident. Nodes only see that it has files.
+pub(crate) const REINITIALIZED: Blocks = [u64::MAX; 2];
+
 pub(crate) fn key() -> ReplicaKey {
     ReplicaKey::new("app", NAME, 1)
 }
@@ -65,6 +70,8 @@ pub(crate) struct Files {
     pub(crate) fences: BTreeMap<ReplicaKey, Fence>,
     /// The start of smr in which the last container was started.
     pub(crate) started_in: u64,
+    /// Whether something other than the copier has changed the copy, which its digest shows.
+    pub(crate) is_damaged: bool,
 }
 
 impl Files {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     check::{Check, Failure},
-    database::Blocks,
+    database::{Blocks, EMPTY, REINITIALIZED},
 };
 
 /// How often the data has changed its place or was replaced.
@@ -45,6 +45,10 @@ pub(crate) struct Ledger {
     /// The nodes whose data a user has given up, each with the last start of smr that need not know.
     abandoned: BTreeMap<u64, u64>,
     pub(crate) counts: DataCounts,
+    /// The node whose copy a restore has filled, and with which write.
+    pub(crate) filled_copy: Option<(u64, u64)>,
+    /// The node whose volume an accident has emptied.
+    pub(crate) wiped: Option<u64>,
 }
 
 impl Ledger {
@@ -86,6 +90,8 @@ impl Ledger {
             self.counts.restores += 1;
             self.abandoned.remove(&node);
             self.latest = write;
+        } else {
+            self.filled_copy = Some((node, write));
         }
     }
 
@@ -99,6 +105,10 @@ impl Ledger {
         let fail = |check, problem: String| {
             Err(Failure { check, message: format!("n{node} writes to {problem}") })
         };
+        if self.wiped == Some(node) && [EMPTY, REINITIALIZED].contains(volume) {
+            *volume = REINITIALIZED;
+            return Ok(());
+        }
         let [found, other] = std::mem::replace(volume, [self.next_number(); 2]);
         if found != other {
             return fail(Check::NoHalfCopy, format!("a mixture of the writes {found} and {other}"));

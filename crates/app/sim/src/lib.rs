@@ -10,6 +10,7 @@
 //!
 //! The same seed produces the same sequence of events.
 
+mod accidents;
 mod agent;
 mod bug;
 mod check;
@@ -44,6 +45,7 @@ mod voter_config;
 mod workers;
 mod world;
 
+pub use accidents::{Accident, accident};
 pub use bug::Bug;
 pub use check::{Check, Failure};
 pub use ingress::ConnectionCounts;

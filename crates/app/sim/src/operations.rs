@@ -61,14 +61,22 @@ impl World {
             return;
         };
         let left = smr_state::get(&newest.state.view, &COPIES.path((database::key(), former)));
+        let filled = self
+            .ledger
+            .filled_copy
+            .take()
+            .filter(|(node, _)| *node == volume.node && !volume.facts.is_incoming);
         let switch = match left.ok().flatten().and_then(|row| COPIES.decode(&row).ok()) {
-            _ if volume.facts.is_incoming => Switch::Restore,
+            _ if volume.facts.is_incoming || filled.is_some() => Switch::Restore,
             Some(copy) if copy.state == CopyState::Diverged => {
                 Switch::Failover(self.nodes[&former].boot)
             }
             _ => Switch::Move,
         };
         self.ledger.switched(former, volume.node, switch);
+        if let Some((node, write)) = filled {
+            self.ledger.restored(node, write);
+        }
         self.log(|| format!("the data goes from n{former} to n{}: {switch:?}", volume.node));
     }
 
@@ -110,9 +118,10 @@ impl World {
             && node.engine.volumes.contains_key(database::VOLUME)
             && node.mirror.locations.contains_key(&key)
             && controller.one_off(&key, ContainerKind::OneOff).is_ok()
+            && node.check_start(self.now).is_none()
         {
             node.process.one_off_until = Some(self.now + self.random.between(100, 3000));
-            controller.track_one_off(
+            node.agent.controller.track_one_off(
                 ONE_OFF,
                 OneOffContainer { replica: key, mounts: database::mounts(), is_starting: false },
             );
@@ -142,6 +151,9 @@ impl World {
         } else {
             id
         };
+        if self.strike(id) {
+            return;
+        }
         self.crash(victim, interruption != Interruption::Kill, 500);
         for other in self.nodes.keys().copied().filter(|other| *other != victim).collect::<Vec<_>>()
         {

@@ -18,6 +18,23 @@ pub enum Operation {
     Restore,
 }
 
+pub(crate) fn ask(world: &mut World, node: u64, change: Change) {
+    world.start_user_request(node, "", UserOperation::Change(change));
+}
+
+/// Returns the leader, and the node on which the database writes.
+pub(crate) fn start_database(world: &mut World, standby_every: Option<u64>) -> Option<(u64, u64)> {
+    let leader = run_until(world, 60_000, leader_with_voters)?;
+    // A follower learns of a commit later than the leader.
+    let home = leader % 3 + 1;
+    ask(world, home, Change::Apply(database::NAME, Box::new(database::spec(1, standby_every))));
+    let is_set_up = |world: &World| {
+        world.ledger.latest > 50 && (standby_every.is_none() || world.ledger.counts.updates > 0)
+    };
+    (run_until(world, 60_000, |world| world.ledger.home.filter(|_| is_set_up(world)))? == home)
+        .then_some((leader, home))
+}
+
 /// Interrupts an operation after `parts` parts of its commands. Also returns whether it had that many.
 pub fn interrupted(
     options: Options,
@@ -25,26 +42,12 @@ pub fn interrupted(
     parts: usize,
     interruption: Interruption,
 ) -> (Report, bool) {
-    let mut world = World::new(Options { nodes: Some(3), steps: 0, data: true, ..options });
-    let ask = |world: &mut World, node, change| {
-        world.start_user_request(node, "", UserOperation::Change(change))
-    };
-    let Some(leader) = run_until(&mut world, 60_000, leader_with_voters) else {
-        return (setup_failed(world, "no voters"), false);
-    };
     let standby = (operation == Operation::StandbyUpdate).then_some(3600);
     let release = |tag| Change::Apply(database::NAME, Box::new(database::spec(tag, standby)));
-    // A follower learns of a commit later than the leader.
-    let home = leader % 3 + 1;
-    ask(&mut world, home, release(1));
-    let is_set_up = |world: &World| {
-        world.ledger.latest > 50 && (standby.is_none() || world.ledger.counts.updates > 0)
-    };
-    if run_until(&mut world, 60_000, |world| world.ledger.home.filter(|_| is_set_up(world)))
-        != Some(home)
-    {
+    let mut world = World::new(Options { nodes: Some(3), steps: 0, data: true, ..options });
+    let Some((leader, home)) = start_database(&mut world, standby) else {
         return (setup_failed(world, "no database"), false);
-    }
+    };
     // A slow disk has much to lose.
     world.with_node(home, |node, _| node.raft.disk.slow = true);
     world.interruption = Some((parts, interruption));
@@ -58,7 +61,7 @@ pub fn interrupted(
         run_until(&mut world, 20_000, |world| world.interruption.is_none().then_some(0)).is_some();
     run(&mut world, 11_000);
     ask(&mut world, leader, Change::Data(DataRequest::Failover));
-    run(&mut world, 500);
+    run(&mut world, 900);
     // The former node starts again, and still cannot learn of the failover.
     if world.ledger.counts.failovers > 0 {
         for other in 1..=3 {
@@ -198,12 +201,12 @@ fn leader(world: &World) -> Option<u64> {
     leaders.max_by_key(|it| it.raft.term).map(|it| it.id)
 }
 
-fn run(world: &mut World, duration: Ms) {
+pub(crate) fn run(world: &mut World, duration: Ms) {
     let end = world.now + duration;
     while world.now < end && world.advance() {}
 }
 
-fn run_until(
+pub(crate) fn run_until(
     world: &mut World,
     timeout: Ms,
     mut found: impl FnMut(&World) -> Option<u64>,
@@ -218,7 +221,7 @@ fn run_until(
 }
 
 /// Fails a scenario whose setup did not work out.
-fn setup_failed(mut world: World, reason: &str) -> Report {
+pub(crate) fn setup_failed(mut world: World, reason: &str) -> Report {
     world.checker.fail(Check::ClusterConverges, format!("scenario setup failed: {reason}"));
     report(world)
 }

@@ -65,6 +65,8 @@ pub(crate) struct World {
     pub(crate) ledger: Ledger,
     /// A crash that follows after this many more parts of commands.
     pub(crate) interruption: Option<(usize, Interruption)>,
+    /// What happens to the data at that interruption.
+    pub(crate) accident: Option<crate::Accident>,
     pub(crate) trace: Trace,
     /// The number of steps remaining (`steps`) and taken (`taken`).
     pub(crate) steps: u64,
@@ -90,6 +92,7 @@ impl World {
             checker: InvariantChecker::default(),
             ledger: Ledger::default(),
             interruption: None,
+            accident: None,
             trace: Trace::new(options.trace),
             steps: options.steps,
             steps_taken: 0,
@@ -270,7 +273,11 @@ impl World {
                 }),
                 _ => None,
             };
-            let outcome = node.engine.execute(clock, key, &job.what, cx.random);
+            let uses_data = *key == database::key()
+                && (started.is_some() || matches!(job.what, EngineOp::Create { .. }));
+            let refusal = if uses_data && node.engine.up { node.check_start(cx.now) } else { None };
+            let outcome =
+                refusal.unwrap_or_else(|| node.engine.execute(clock, key, &job.what, cx.random));
             // The ledger checks the database, whose data does move.
             if started.is_some() && *key == database::key() {
                 node.files.started_in = boot;

@@ -278,6 +278,23 @@ fn a_restore_survives_a_crash_after_every_command() {
 }
 
 #[test]
+fn no_accident_during_an_update_reaches_the_standby() {
+    for (offset, accident) in smr_sim::Accident::ALL.into_iter().enumerate() {
+        // An update has 20 parts.
+        let moments = seeds(0..20).enumerate().skip(smr_testkit::size(offset % 3, 0));
+        for (parts, seed) in moments.step_by(smr_testkit::size(3, 1)) {
+            let report = smr_sim::accident(Options { seed, ..Options::default() }, accident, parts);
+            if let Some(failure) = report.failure {
+                panic!(
+                    "{}\n\nseed {seed}, {accident:?} after {parts} parts: {failure}",
+                    report.story
+                );
+            }
+        }
+    }
+}
+
+#[test]
 fn a_due_time_runs_once_and_running_it_twice_is_caught() {
     let of = |seed, bug| {
         smr_sim::scheduled_job(&Options { seed, steps: 2000, bug, ..Options::default() })

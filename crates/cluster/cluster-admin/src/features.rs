@@ -56,6 +56,7 @@ impl ClusterAdmin<'_> {
             | Feature::VolumeLists
             | Feature::ReleasedApplications
             | Feature::MaskedRuns
+            | Feature::DataIdentity
             | Feature::Releases => return Ok(None),
         };
         Ok(services.first().map(|(group, name)| format!("containers/{group}/{name}")))

@@ -150,6 +150,7 @@ impl ClusterAdmin<'_> {
                 if is_ready && !force {
                     return Err(ClusterError::NodeReady { name: member.name }.into());
                 }
+                self.control.data_plan().refuse_last_copies(member.id)?;
                 tx.require(MEMBERS.unchanged_since(seen));
                 tx.require(MEMBERS.key(member.id).exists());
                 tx.require(CERTIFICATES.unchanged_since(seen));

@@ -225,7 +225,7 @@ impl Control {
             name: replica.generated_name(),
             node_id: decision.node(),
             node: view.name(decision.node()),
-            reason: decision.reason().cloned(),
+            reason: decision.reason().map(|reason| self.with_ways_around_node(replica, reason)),
         };
         let replicas = wanted.iter().map(placed).collect();
         let about = wanted.iter().find(|(_, it)| it.reason().is_some()).or(wanted.first());
@@ -438,7 +438,7 @@ impl Control {
     }
 
     /// Returns all members as scheduler nodes. If there are no members yet, uses the node statuses.
-    fn scheduler_nodes(&self) -> Result<Vec<Node>, Error> {
+    pub(crate) fn scheduler_nodes(&self) -> Result<Vec<Node>, Error> {
         let statuses = self.rows(&NODES)?;
         let settings = self.rows(&NODE_SETTINGS)?;
         let health = self.rows(&HEALTH)?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use smr_keyspace::{LOCATIONS, OBJECTS, VOLUMES};
+use smr_keyspace::{LOCATIONS, OBJECTS, VOLUME_DATA, VOLUMES};
 use smr_model::{Definition, LocatedVolume, NodeVolumes, Spec, VolumeOrigin};
 use smr_wire::{VolumeView, Warning};
 
@@ -36,6 +36,18 @@ impl Control {
         .await
     }
 
+    /// Records that one of this node's volumes was deleted; see [`Plan::volume_deleted`](smr_operations::Plan::volume_deleted).
+    pub async fn volume_deleted(&self, name: &str, was_requested: bool) -> Result<(), Error> {
+        let actor = crate::Actor::node(self.node_name());
+        self.update_optimistically(&format!("volume {name}"), async |tx| {
+            let ((), changes) =
+                self.decide(tx, &actor, |plan| plan.volume_deleted(name, was_requested)).await?;
+            tx.add(changes);
+            Ok(())
+        })
+        .await
+    }
+
     /// Deletes every mention of a volume that has been removed from its nodes. They do so too, but
     /// later, and a removed node never does.
     pub async fn forget_removed_volume(&self, name: &str) -> Result<(), Error> {
@@ -55,6 +67,11 @@ impl Control {
                     tx.require(key.unchanged(seen));
                     tx.push(put_or_delete(&key, &known));
                     records += 1;
+                }
+            }
+            for (node, source) in self.keys(&VOLUME_DATA)? {
+                if source == name && self.data_plan().holders(node, name)?.is_empty() {
+                    tx.push(VOLUME_DATA.key((node, name)).delete());
                 }
             }
             for kv in self.scan(VOLUMES.query())?.kvs {

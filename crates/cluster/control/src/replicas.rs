@@ -29,7 +29,8 @@ impl Control {
         self.barrier().await?;
         let (revision, views) =
             self.replica_views(query.group.as_deref(), query.name.as_deref())?;
-        let items: Vec<ReplicaStatus> = views.into_iter().map(|view| view.status).collect();
+        let mut items: Vec<ReplicaStatus> = views.into_iter().map(|view| view.status).collect();
+        self.explain_data(&mut items);
         let objects: BTreeSet<_> =
             items.iter().map(|it| (it.key.group.clone(), it.key.name.clone())).collect();
         let addresses = self.service_addresses()?.into_iter();
@@ -60,7 +61,8 @@ impl Control {
     /// Returns the details of a replica by generated name.
     pub async fn replica(&self, group: &str, generated: &str) -> Result<ReplicaDetail, Error> {
         self.barrier().await?;
-        let status = self.find_replica(group, generated).await?;
+        let mut status = self.find_replica(group, generated).await?;
+        self.explain_data(std::slice::from_mut(&mut status));
         let definition = match self.get(&status.key.object(), false).await {
             Ok(object) => object.definition,
             // The object is deleted and the replica is about to be.

@@ -2,6 +2,7 @@
 //! stays until the volume is removed or a user forgets it.
 
 mod admission;
+mod standby_notes;
 
 use std::collections::BTreeMap;
 
@@ -231,5 +232,6 @@ pub fn view(
         node: names.get(&volume.node).cloned().unwrap_or_default(),
         since: volume.since,
         backup: None,
+        problem: None,
     }
 }

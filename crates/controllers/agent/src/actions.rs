@@ -21,6 +21,7 @@ use crate::{
     network::{NodeNetwork, bridge_address},
     past_logs::PastLogs,
     probes,
+    volume_checks::check_start,
     volume_seeds::VolumeSeeds,
     volumes,
 };
@@ -30,6 +31,9 @@ pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long container creation waits for the node's DNS resolver before the replica says so.
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the check of a new container's volumes also counts for its start.
+const CHECK_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The action executor, with the dependencies and concurrency limits that all actions share.
 pub(crate) struct Executor {
@@ -191,10 +195,13 @@ impl Executor {
         {
             spec.image = name;
         }
+        // Seeds and the files of the image would fill an empty volume.
+        check_start(&self.control, engine, key, &spec.mounts).await?;
         if role == smr_engine::Role::Main {
             volumes::mount_declared(engine, key, service, &mut spec).await?;
         }
-        volumes::check_volumes_exist(engine, key, &spec).await?;
+        let shares: Vec<_> = spec.mounts.iter().filter(|it| it.is_share).cloned().collect();
+        volumes::check_volumes_exist(engine, key, &shares).await?;
         let first_seeds = self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
         let id = engine
             .create(&spec, &ownership)
@@ -218,6 +225,21 @@ impl Executor {
             spec_hash: hash,
             mounts: volumes::data_mounts(spec.mounts),
         })
+    }
+
+    /// Checks the data of an existing container, unless its creation has just done so.
+    async fn recheck_data(&self, key: &ReplicaKey, id: &str) -> Result<(), ActionError> {
+        if !self.control.has_row(&smr_keyspace::LOCATIONS.key(key)).unwrap_or(true) {
+            return Ok(());
+        }
+        let found = self.engine.inspect(id).await.map_err(|error| action_error(&error))?;
+        let Some(container) = found.filter(|it| !it.is_running()) else { return Ok(()) };
+        let is_recent =
+            |time| jiff::Timestamp::now().duration_since(time).unsigned_abs() < CHECK_LIFETIME;
+        if container.started_at.is_none() && container.created_at.is_some_and(is_recent) {
+            return Ok(());
+        }
+        check_start(&self.control, self.engine.as_ref(), key, &container.mounts).await
     }
 
     /// Starts a kept container. An earlier attempt with an unknown result may have started it
@@ -282,11 +304,13 @@ impl Executor {
             }
             Action::Start { id, .. } | Action::RestartOld { id } => {
                 let _turn = acquire_permit(&self.operations).await?;
+                self.recheck_data(key, &id).await?;
                 engine.start(&id).await.map_err(failed)?;
                 Ok(Outcome::Started)
             }
             Action::Resume { id, last_start } => {
                 let _turn = acquire_permit(&self.operations).await?;
+                self.recheck_data(key, &id).await?;
                 self.resume(&id, last_start).await.map(Outcome::Resumed)
             }
             Action::Update { id, name, spec } => {

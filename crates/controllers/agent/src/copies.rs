@@ -130,13 +130,23 @@ impl Jobs {
             return Ok(());
         }
         let _guard = self.copies.locks.take(first).await;
+        let unchecked = self.control.data_plan().unchecked_standby(first)?;
+        if let Some(stored) = unchecked {
+            let error =
+                self.verify(&stored).await.err().map(|it| it.message(&self.mask_of_set(first)));
+            self.try_store(|plan| plan.report_check(&stored, error.clone())).await?;
+        }
         let due = self.control.data_plan().due_copy(first)?;
         if let Some(stored) = due {
             self.take_over_or_delete(&stored).await?;
             self.try_store(|plan| plan.forget_copy(&stored)).await?;
         }
         // This also ends a pass whose copy a restore has replaced.
-        if !is_receiving()? && lock(&self.copies.with_receiver).contains(first) {
+        // One under a former name is removed by the task that has started it.
+        if !is_receiving()?
+            && lock(&self.copies.with_receiver).contains(first)
+            && !self.control.data_plan().has_renamed_copy(first)?
+        {
             self.remove_receiver(first).await?;
         }
         if self.control.data_plan().needs_copier_state(first)? {
@@ -168,12 +178,30 @@ impl Jobs {
         Ok(())
     }
 
-    async fn take_over_or_delete(&self, StoredCopy { first, copy, .. }: &StoredCopy) -> Result {
+    /// Applies a standby's journal, and fails unless its files are those of a complete update.
+    async fn verify(&self, StoredCopy { first, copy, .. }: &StoredCopy) -> Result {
+        match (self.recover(first, copy).await, &copy.renamed_from) {
+            (Err(_), Some(former)) => self.recover(former, copy).await,
+            (result, _) => result,
+        }
+    }
+
+    /// Like [`verify`](Self::verify), with the journal that is kept under the name of `first`.
+    async fn recover(&self, first: &ReplicaKey, copy: &VolumeCopy) -> Result {
         let copier = Copier::receiver(self, first, copy)?;
         copier.start(&copy.set, false, &[]).await?;
+        let recovered = copier.run(Command::Recover).await;
+        self.remove_receiver(first).await?;
+        recovered.map(drop)
+    }
+
+    async fn take_over_or_delete(&self, stored: &StoredCopy) -> Result {
+        let StoredCopy { first, copy, .. } = stored;
         if copy.state == CopyState::Promoted {
-            return copier.run(Command::Recover).await.map(drop);
+            return self.verify(stored).await;
         }
+        let copier = Copier::receiver(self, first, copy)?;
+        copier.start(&copy.set, false, &[]).await?;
         copier.run(Command::Clear).await?;
         self.remove_receiver(first).await?;
         self.remove_empty_volumes(copy).await

@@ -12,6 +12,7 @@ mod helper;
 mod hooks;
 mod restic;
 mod restore;
+mod series;
 mod work;
 mod writers;
 
@@ -23,7 +24,7 @@ use std::{
 use smr_backups::{Repository, Series};
 use smr_keyspace::OBJECTS;
 use smr_model::{
-    Mount, MountKind, ReplicaKey, Snapshot, Spec,
+    BackupSeries, Mount, MountKind, ReplicaKey, Snapshot, Spec,
     spec::{Backup, BackupTargetSpec},
 };
 use smr_operations::{Failure, Quote};
@@ -74,6 +75,8 @@ pub(crate) struct Backups<'a> {
     work: &'a Work<'a>,
     settings: Backup,
     series: Series,
+    /// The series as it is recorded with the data, or else as it would begin.
+    record: BackupSeries,
     target: BackupTargetSpec,
     repository: Repository,
 }
@@ -101,11 +104,19 @@ impl<'a> Backups<'a> {
             id.chars().filter(char::is_ascii_alphanumeric).rev().take(8).collect::<String>()
         };
         let origin = format!("{}-{}", short(&work.jobs.engine.owner().cluster), short(&object.uid));
+        let first = || BackupSeries {
+            path: own,
+            host: replica.generated_name(),
+            origin,
+            ..BackupSeries::default()
+        };
+        let record = control.data_plan().series_of(replica)?.unwrap_or_else(first);
         Ok(Self {
             work,
             settings: *spec.backup.ok_or(Failure::NoBackup)?,
-            series: Series { replica: replica.generated_name(), origin },
-            repository: Repository::new(&target, if from.is_empty() { &own } else { from }),
+            series: Series { replica: record.host.clone(), origin: record.origin.clone() },
+            repository: Repository::new(&target, if from.is_empty() { &record.path } else { from }),
+            record,
             target,
         })
     }
@@ -115,7 +126,12 @@ impl<'a> Backups<'a> {
         self.start_helper(Vec::new(), None, Vec::new()).await?;
         let listing = self.open_repository(creates).await?;
         self.work.begin_step("the target works");
-        Ok(listing.views())
+        let mut snapshots = listing.views();
+        // A recreated container continues the series under the name of its predecessor.
+        for snapshot in snapshots.iter_mut().filter(|it| it.replica == self.record.host) {
+            snapshot.replica = self.work.replica.generated_name();
+        }
+        Ok(snapshots)
     }
 
     /// Returns the replica as it is rendered here, with the mounts that hold its data.

@@ -67,7 +67,12 @@ impl Jobs {
         stop: CancellationToken,
     ) {
         let all = async {
-            tokio::join!(self.follow(engine), self.follow_fences(), self.reconcile_copies())
+            tokio::join!(
+                self.follow(engine),
+                self.follow_fences(),
+                self.reconcile_copies(),
+                self.watch_volumes()
+            )
         };
         stop.run_until_cancelled(all).await;
         if self.locks.were_taken() || self.copies.locks.were_taken() {

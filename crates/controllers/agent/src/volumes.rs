@@ -44,14 +44,13 @@ fn is_same_path(one: &str, other: &str) -> bool {
     one.trim_end_matches('/') == other.trim_end_matches('/')
 }
 
-/// Verifies that previously used volumes still exist, because the engine would create empty ones.
+/// Verifies that shared storage, and what a helper reads, exists, because the engine would create it empty.
 pub(crate) async fn check_volumes_exist(
     engine: &dyn ContainerEngine,
     key: &ReplicaKey,
-    spec: &EngineSpec,
+    mounts: &[Mount],
 ) -> Result<(), ActionError> {
-    let known = spec.mounts.iter().filter(|it| it.must_exist && it.kind == MountKind::Volume);
-    for mount in known {
+    for mount in mounts.iter().filter(|it| it.must_exist && it.kind == MountKind::Volume) {
         if !engine.volume_exists(&mount.source).await.map_err(|it| action_error(&it))? {
             if mount.is_share {
                 return Err(share_missing(
@@ -88,7 +87,7 @@ fn volume_missing(key: &ReplicaKey, what: &str) -> ActionError {
     let replica = format!("containers/{}/{}", key.group, key.generated_name());
     ActionError {
         kind: ActionErrorKind::NotFound,
-        code: "VolumeMissing".to_owned(),
+        code: smr_model::Reason::VOLUME_MISSING.to_owned(),
         message: format!(
             "{what}, but it held this replica's data: restore it (check for an unmounted disk), or run `smrctl volume \
              forget {replica}` to start without the data"

@@ -10,6 +10,7 @@ use smr_model::{
     Availability, DiskState, Health, JobRun, NodeHealth, ReplicaKey, ReplicaState, ReplicaStatus,
     RolloutState, Task,
 };
+use smr_operations::DataProblem;
 use smr_reconcile::recovery_period;
 use smr_wire::{
     AuthorityInfo, CertificateInfo, GitopsState, GitopsStatus, GitopsView, NodeView,
@@ -35,6 +36,7 @@ pub(crate) struct ClusterView {
     pub(crate) rollouts: Rollouts,
     pub(crate) gitops: Vec<GitopsView>,
     pub(crate) jobs: Vec<smr_wire::JobView>,
+    pub(crate) data: Vec<DataProblem>,
     pub(crate) certificates: Vec<CertificateInfo>,
     pub(crate) authorities: Vec<AuthorityInfo>,
     /// The certificates of routes, by host.
@@ -85,6 +87,7 @@ impl ClusterView {
         evaluation.conditions.extend(self.rollouts());
         evaluation.conditions.extend(self.jobs.iter().filter_map(|job| job_condition(job, now)));
         evaluation.conditions.extend(self.certificates(now));
+        evaluation.conditions.extend(self.data.iter().map(data_condition));
         self.evaluate_replicas(&mut evaluation, active, now);
         for (host, certificate) in &self.routes {
             let name = routes::alert_name(host);
@@ -182,6 +185,8 @@ impl ClusterView {
             .chain(self.jobs.iter().map(job_name))
             .chain([CA_ALERT.to_owned()]);
         let mut removed = objects.clone();
+        // The alert of a volume also ends when its data is back on another node.
+        removed.retain(|object| !object.starts_with("data/"));
         while !removed.is_empty()
             && let Some(object) = existing.next()
         {
@@ -303,6 +308,24 @@ fn is_down(node: &NodeView) -> bool {
     node.health.as_ref().is_some_and(|health| health.state == Health::Down)
 }
 
+fn data_condition(problem: &DataProblem) -> (String, Condition) {
+    let DataProblem { replicas, node, source, state, since, reason, .. } = problem.clone();
+    let ReplicaKey { group, name, .. } = &replicas[0];
+let name = format!("data/{group}/{name}/{node}/{}", source.trim_start_matches('/'));
+    let help = "smrctl volume ls".to_owned();
+    (
+        name,
+        Condition {
+            is_waiting: false,
+            node,
+            state: state.to_owned(),
+            reason: reason.message,
+            help,
+            since,
+        },
+    )
+}
+
 fn job_name(job: &smr_wire::JobView) -> String {
     format!("job/{}", job.key)
 }
@@ -342,7 +365,11 @@ fn job_condition(job: &smr_wire::JobView, now: Timestamp) -> Option<(String, Con
     let since = run.progress.finished.unwrap_or(run.due);
     if matches!(
         task(run),
-        Task::Restore { .. } | Task::RestoreInto { .. } | Task::Move { .. } | Task::Estimate { .. }
+        Task::Restore { .. }
+            | Task::RestoreElsewhere { .. }
+            | Task::RestoreInto { .. }
+            | Task::Move { .. }
+            | Task::Estimate { .. }
     ) && run.is_problem()
         && since + RESTORE_NEWS < now
     {

@@ -67,6 +67,7 @@ impl Alerting {
             GITOPS.range(),
             SITES.range(),
             smr_keyspace::SCHEDULES.range(),
+            smr_keyspace::VOLUME_DATA.range(),
             // Routes and `certkey` objects.
             OBJECTS.range(),
         ];
@@ -220,6 +221,11 @@ impl Driver {
         self.view.rollouts = control.rollouts().await?.1;
         self.view.gitops = control.gitops(None).await?.items;
         self.view.jobs = control.jobs().await?.items;
+        match control.data_plan().data_problems() {
+            Ok(problems) => self.view.data = problems,
+            // One damaged record must not silence all other alerts.
+            Err(error) => tracing::debug!(%error, "cannot read the state of the volumes"),
+        }
         self.view.routes = smr_certificates::certificate_statuses(control, now)?;
         let config = &self.alerting.config;
         let timing = Timing { after: config.after, waiting: config.waiting, quiet: config.quiet };

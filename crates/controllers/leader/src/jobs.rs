@@ -11,9 +11,10 @@ use jiff::Timestamp;
 use serde::{Deserialize, de::IgnoredAny};
 use smr_control::{Change, Control, Error, Reflector};
 use smr_keyspace::{
-    ASSIGNMENTS, COPIES, JOB_RUNS, LOCATIONS, OBJECTS, RUNS, SCHEDULES, STOPS, service_of,
+    ASSIGNMENTS, COPIES, JOB_RUNS, LOCATIONS, OBJECTS, RUNS, SCHEDULES, STOPS, VOLUME_DATA,
+    service_of,
 };
-use smr_model::{Health, Kind};
+use smr_model::{Feature, Health, Kind};
 use smr_store::KeyValue;
 
 use crate::{error::ControllerError, term::Term};
@@ -39,11 +40,13 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         RUNS.range(),
         COPIES.range(),
         LOCATIONS.range(),
+        VOLUME_DATA.range(),
     ];
     let mut changes = Reflector::new(term.store(), ranges);
     // By object with jobs, when to look at it again.
     let mut known = BTreeMap::<Service, Timestamp>::new();
     let mut down = BTreeSet::new();
+    let mut tracks_data = false;
     loop {
         let sleep = known
             .values()
@@ -65,12 +68,15 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
                         batch.events.iter().filter_map(|event| OBJECTS.key_of(&event.kv));
                     if objects
                         .any(|object| matches!(object.kind, Kind::Backuptarget | Kind::Secret))
+                        || batch.events.iter().any(|event| is_lost_data(&event.kv))
                     {
                         due.extend(known.keys().cloned());
                     }
                 }
                 Change::Everything => {
-                    for query in [OBJECTS.query(), SCHEDULES.query(), COPIES.query()] {
+                    for query in
+                        [OBJECTS.query(), SCHEDULES.query(), COPIES.query(), LOCATIONS.query()]
+                    {
                         due.extend(
                             term.store()
                                 .range(&query)?
@@ -82,6 +88,13 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
                 }
             }
             change = changes.try_next();
+        }
+        // The data of earlier versions gets its records once the last member is upgraded.
+        let is_upgraded =
+            term.control().older_node(Feature::DataIdentity).is_ok_and(|it| it.is_none());
+        if !std::mem::replace(&mut tracks_data, is_upgraded) && is_upgraded {
+            let located = term.store().range(&LOCATIONS.query().keys_only())?.kvs;
+            due.extend(located.iter().filter_map(|kv| concerned(kv, &known)));
         }
         let before = std::mem::replace(&mut down, {
             let nodes = nodes.borrow_and_update();
@@ -124,15 +137,22 @@ fn concerned(kv: &KeyValue, known: &BTreeMap<Service, Timestamp>) -> Option<Serv
     let own =
         SCHEDULES.key_of(kv).map(|it| it.0).or_else(|| Some(of_replica(JOB_RUNS.key_of(kv)?.0)));
     let own = own.or_else(|| Some(of_replica(COPIES.key_of(kv)?.0)));
+    let own = own.or_else(|| LOCATIONS.key_of(kv).map(of_replica));
     let other = || {
         ASSIGNMENTS
             .key_of(kv)
-            .or_else(|| LOCATIONS.key_of(kv))
             .or_else(|| RUNS.key_of(kv))
             .map(of_replica)
             .or_else(|| STOPS.key_of(kv))
     };
     own.or_else(|| other().filter(|service| known.contains_key(service)))
+}
+
+/// Returns whether a row reports a loss that may lead to a failover.
+fn is_lost_data(row: &KeyValue) -> bool {
+    VOLUME_DATA.contains(&row.key)
+        && !row.value.is_empty()
+        && VOLUME_DATA.decode(row).is_ok_and(|data| data.has_copy && data.lost_since().is_some())
 }
 
 /// Returns whether a stored object may have jobs. Most have none, and need not be decrypted.

@@ -38,6 +38,7 @@ mod sysctls;
 mod transfer;
 mod update;
 mod usage;
+mod volume_contents;
 mod volume_files;
 mod volumes;
 
@@ -399,6 +400,10 @@ impl ContainerEngine for DockerEngine {
 
     async fn named_volumes(&self) -> Result<Vec<Volume>, Error> {
         self.all_named_volumes().await
+    }
+
+    async fn volume_contents(&self, source: &str) -> Result<smr_model::VolumeContents, Error> {
+        self.examine(source).await
     }
 
     async fn volume_is_empty(&self, name: &str) -> Result<bool, Error> {

@@ -219,6 +219,10 @@ pub trait ContainerEngine: ImageStore {
     /// those that hold container files.
     async fn named_volumes(&self) -> Result<Vec<Volume>, Error>;
 
+    /// Examines a volume, or an absolute host path, without creating or changing it. Fails with
+    /// [`Error::ImageMissing`] if the engine has no image at all.
+    async fn volume_contents(&self, source: &str) -> Result<smr_model::VolumeContents, Error>;
+
     /// Returns whether a volume is empty. Fails with [`Error::NotFound`] if it is missing.
     async fn volume_is_empty(&self, name: &str) -> Result<bool, Error>;
 

@@ -499,6 +499,18 @@ impl ContainerEngine for MemoryEngine {
         Ok(world.volumes.values().filter(|volume| !volume.name.contains('.')).cloned().collect())
     }
 
+    async fn volume_contents(&self, source: &str) -> Result<smr_model::VolumeContents, Error> {
+        use smr_model::VolumeContents::{Empty, Files, Missing};
+        self.begin_call(Operation::VolumeIsEmpty, source).await?;
+        let world = self.world();
+        Ok(match world.volumes.get(source) {
+            _ if source.starts_with('/') => Files,
+            None => Missing,
+            Some(_) if world.written.contains(source) => Files,
+            Some(_) => Empty { modified: world.now() },
+        })
+    }
+
     async fn volume_is_empty(&self, name: &str) -> Result<bool, Error> {
         self.begin_call(Operation::VolumeIsEmpty, name).await?;
         let world = self.world();

@@ -162,6 +162,8 @@ pub(crate) fn label_changes(
 
 async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
     let client = settings.client()?;
+    // A node that has removed itself answers no more, so ask first.
+    let volumes = client.volumes().await.map(|list| list.items).unwrap_or_default();
     let removing = client.remove_node(&args.node.node, args.force);
     let removed = with_progress_note(settings, "removing the node", removing).await?;
     let status = &removed.node.status;
@@ -171,6 +173,23 @@ async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
             "revoked: {} of {}, issued to that machine's administrators",
             certificate.serial, certificate.name
         ))?;
+    }
+
+    let mut left: Vec<_> = volumes
+        .iter()
+        .filter(|it| it.node_id == status.id)
+        .map(|it| format!("`{}` of {}/{}", it.source, it.group, it.replica))
+        .collect();
+    if left.len() > 10 {
+        left.truncate(10);
+        left.push("and more".to_owned());
+    }
+    if !left.is_empty() {
+        settings.printer.note(format_args!(
+            "warning: it has data: {}. A volume of an image without a copy or backup starts empty elsewhere; \
+             other replicas wait, and `smrctl ps` shows their ways out",
+            left.join(", ")
+        ));
     }
     if let Some(own) = &removed.kept {
         own_certificate::replace(settings, &client, own).await;

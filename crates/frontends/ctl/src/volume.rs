@@ -49,13 +49,24 @@ async fn list(settings: &Settings, output: Output) -> Outcome {
             }
         }
     }
+    let problems = list.items.iter().filter_map(|volume| Some(&volume.problem.as_ref()?.message));
+    for message in problems.collect::<std::collections::BTreeSet<_>>() {
+        printer.note(format_args!("warning: {message}"));
+    }
+    for copy in list.copies.iter().filter(|copy| !copy.problem.is_empty()) {
+        printer.note(format_args!(
+            "warning: the standby of {} on {} cannot take over: {}",
+            copy.replica, copy.node, copy.problem
+        ));
+    }
     settings.note_stale(&client, Some(list.revision));
     Ok(DONE)
 }
 
 async fn place(settings: &Settings, args: VolumePlaceArgs) -> Outcome {
     let client = settings.client()?;
-    let request = VolumePlace { volume: args.volume, node: args.node };
+    let request =
+        VolumePlace { volume: args.volume, node: args.node, may_be_empty: args.may_be_empty };
     let done = client.place_volume(&request).await?;
     let printer = settings.printer;
     match args.output.output {

@@ -14,5 +14,5 @@ mod unsettled;
 
 pub use listing::{ListedSnapshot, Listing, choose};
 pub use output::{Line, Status};
-pub use repository::{CACHE, DUMP, Exit, Repository, SETUP, Series, data_path};
+pub use repository::{CACHE, DUMP, Exit, Repository, SETUP, Series, SnapshotKind, data_path};
 pub use unsettled::Unsettled;

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde::Deserialize;
-use smr_model::{Snapshot, spec::BackupMode};
+use smr_model::{BackupSeries, LocatedVolume, Snapshot, spec::BackupMode};
 
-use crate::Series;
+use crate::{DUMP, Series, data_path};
 
 pub(crate) const COMPLETE: &str = "complete";
+pub(crate) const DOUBTED: &str = "doubted";
 pub(crate) const PARTIAL: &str = "partial";
 pub(crate) const BEFORE_RESTORE: &str = "before-restore";
 
@@ -56,6 +57,7 @@ impl ListedSnapshot {
             mode: mode.unwrap_or(BackupMode::Live),
             origin: short(self.tag_value("origin"), 32),
             before_restore: self.has_tag(BEFORE_RESTORE),
+            doubted: self.has_tag(DOUBTED),
             bytes: self.summary.total_bytes_processed,
         }
     }
@@ -119,6 +121,25 @@ impl Listing {
         self.tagged(series, COMPLETE).next_back()
     }
 
+    /// Returns the time of a backup that the repository has lost, as when a share is not mounted. Retention
+    /// never removes the latest backup, so only a later one may have replaced it.
+    pub fn vanished(&self, series: &Series, recorded: &BackupSeries) -> Option<Timestamp> {
+        let mut times = self.tagged(series, COMPLETE).map(|it| it.time);
+        match recorded.vanished {
+            Some(lost) => (!times.any(|time| time <= lost)).then_some(lost),
+            None => (!times.any(|time| time >= recorded.last)).then_some(recorded.last),
+        }
+    }
+
+    /// Returns whether the latest backup of a series is of data that this volume has replaced since.
+    pub fn predates(&self, series: &Series, volume: &LocatedVolume) -> bool {
+        self.latest(series).is_some_and(|latest| {
+            latest.time < volume.since
+                && (latest.paths == [DUMP]
+                    || latest.paths.contains(&data_path(&volume.mount_point)))
+        })
+    }
+
     /// Returns the backup that the next one may take unchanged files from. A `live` one may have an
     /// outdated file with a current timestamp, so it can only be the parent of another `live` backup.
     pub fn parent<'a>(&'a self, series: &'a Series, mode: BackupMode) -> Option<&'a str> {
@@ -158,11 +179,13 @@ pub fn choose<'a>(
             _ => Err(format!("several snapshots begin with `{wanted}`")),
         };
     }
-    let own = all.iter().filter(|snapshot| snapshot.replica == replica && !snapshot.before_restore);
+    let own = all.iter().filter(|snapshot| {
+        snapshot.replica == replica && !snapshot.before_restore && !snapshot.doubted
+    });
     let origins: BTreeSet<_> = own.clone().map(|it| &it.origin).collect();
     if origins.len() > 1 {
         return Err(format!(
-            "`{replica}` has backups from {} clusters or objects, and the latest may be of an empty \
+            "`{replica}` has backups from {} clusters or volumes, and the latest may be of an empty \
             database; choose one with `--snapshot`",
             origins.len()
         ));

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use smr_model::spec::{BackupMode, BackupTargetSpec, Keep};
 
-use crate::listing::{BEFORE_RESTORE, COMPLETE, PARTIAL};
+use crate::listing::{BEFORE_RESTORE, COMPLETE, DOUBTED, PARTIAL};
 
 /// The helper's directory for restic's cache and temporary files.
 pub const CACHE: &str = "/cache";
@@ -86,13 +86,24 @@ pub fn data_path(mount_point: &str) -> String {
     path
 }
 
+/// What a snapshot has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SnapshotKind {
+    /// The data.
+    Backup,
+    /// What a volume had after it lost its files.
+    Doubted,
+    /// What a restore has replaced.
+    BeforeRestore,
+}
+
 /// The snapshots that one replica makes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Series {
     /// The name of the replica.
     pub replica: String,
-    /// Identifies the cluster and the object. The empty database of a new cluster thus never
-    /// displaces the snapshots of the old one.
+    /// Identifies the cluster and the data, so that a new, empty database never displaces the snapshots
+    /// of the old one.
     pub origin: String,
 }
 
@@ -130,10 +141,14 @@ impl Series {
         excluded.chain(mount_points.iter().map(|path| data_path(path))).collect()
     }
 
-    /// Returns the arguments that tag a `partial` snapshot as `complete` or `before-restore`.
-    pub fn tag_arguments(id: &str, is_backup: bool) -> Vec<String> {
-        let tag = if is_backup { COMPLETE } else { BEFORE_RESTORE };
-        words(&format!("tag --add {tag} --remove {PARTIAL} {id}"))
+    /// Returns the arguments that give a `partial` snapshot its final tags.
+    pub fn tag_arguments(id: &str, kind: SnapshotKind) -> Vec<String> {
+        let tags = match kind {
+            SnapshotKind::Backup => COMPLETE,
+            SnapshotKind::Doubted => &format!("{COMPLETE},{DOUBTED}"),
+            SnapshotKind::BeforeRestore => BEFORE_RESTORE,
+        };
+        words(&format!("tag --add {tags} --remove {PARTIAL} {id}"))
     }
 
     /// Returns the arguments that remove the backups beyond `keep`, unless all are kept.

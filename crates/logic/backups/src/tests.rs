@@ -66,3 +66,23 @@ fn the_patterns_of_unsettled_files_cover_odd_names_and_stay_few() {
     }
     assert_eq!(many.into_lines(), "/data/v/0\n/data/v/1\n");
 }
+
+#[test]
+fn a_doubted_snapshot_is_restored_only_by_its_id() {
+    let views = listing(&["complete origin=a", "complete doubted origin=a"]).views();
+    assert_eq!(choose(&views, "db-1", None).unwrap().id, "00000000");
+    assert!(choose(&views, "db-1", Some("1111")).unwrap().doubted);
+}
+
+#[test]
+fn backups_count_as_vanished_until_an_earlier_one_is_back() {
+    let series = Series { replica: "db-1".into(), origin: "a".into() };
+    let original = listing(&["complete origin=a"]);
+    let later = listing(&["", "complete origin=a"]);
+    let last = original.views()[0].time;
+    let mut record = smr_model::BackupSeries { last, ..Default::default() };
+    assert_eq!(later.vanished(&series, &record), None, "retention has replaced it");
+    record.vanished = listing(&[]).vanished(&series, &record);
+    assert_eq!(later.vanished(&series, &record), Some(last));
+    assert_eq!(original.vanished(&series, &record), None);
+}

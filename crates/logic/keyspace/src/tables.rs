@@ -156,6 +156,11 @@ tables! {
         writers: &[Leader, User, NodeInKey], worker: Own, encrypted: &[],
         removed_with: None, since: Feature::VolumeCopies,
     }
+    /// By node and volume name or host path, the identity and condition of the data there.
+    VOLUME_DATA[(u64, Text)]: smr_model::VolumeData = "/smr/volume-data/" {
+        writers: &[Leader, User, NodeInKey], worker: Own, encrypted: &[],
+        removed_with: None, since: Feature::DataIdentity,
+    }
     /// Empty. Their revisions serialize the first claims of a volume: see [`volume_claim`].
     VOLUME_CLAIMS[u64]: Raw = "/smr/volume-claim/" {
         writers: &[AnyNode], worker: Nothing, encrypted: &[],

@@ -3,9 +3,11 @@
 mod copies;
 mod drain;
 mod failover;
+mod identity;
 mod moves;
 mod restores;
 mod schedules;
+mod sets;
 mod standby;
 mod switch;
 mod targets;
@@ -22,6 +24,10 @@ use crate::plan::{Plan, Result};
 /// A decision of the leader. Each is a transaction of its own, and may be repeated at any time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Duty {
+    /// Keeps the records of the data in the replica's volumes.
+    TrackVolumes(ReplicaKey),
+    /// Keeps the record of the replica's copy on a node.
+    TrackCopy(ReplicaKey, u64),
     /// Ends the replica's move or the update of its standby, once that is complete or of no use.
     SettleCopy(ReplicaKey),
     /// Gives the replica a standby if it wants one, and fails over when that is due.
@@ -44,19 +50,31 @@ impl Plan<'_> {
                 smr_jobs::schedules(name, &spec).into_iter().map(|(job, _)| job.to_owned()),
             );
         }
-        let located = self.records.range(LOCATIONS.of_service(group, name).query().keys_only())?;
+        let located = self.records.range(LOCATIONS.of_service(group, name).query())?;
         let copied = self.records.range(COPIES.of_service(group, name).query().keys_only())?;
         let mut replicas: BTreeSet<ReplicaKey> =
             COPIES.keys(&copied).into_iter().map(|(first, _)| first).collect();
         if jobs.iter().any(|job| smr_jobs::copies_data(job)) {
             replicas.extend(LOCATIONS.keys(&located));
         }
+        let mut tracking = Vec::new();
+        let mut sources = BTreeSet::new();
+        for (replica, known, _) in LOCATIONS.readable(&located) {
+            tracking.push(Duty::TrackVolumes(replica));
+            sources.extend(known.volumes.into_iter().map(|it| it.source));
+        }
+        // After a rename, the copies of its volumes are still recorded under the former name.
+        for ((first, node), copy, _) in COPIES.readable(&self.records.range(COPIES.query())?) {
+            if replicas.contains(&first) || copy.set.sources().any(|it| sources.contains(it)) {
+                tracking.push(Duty::TrackCopy(first, node));
+            }
+        }
         let copy_duties = replicas
             .into_iter()
             .flat_map(|replica| [Duty::SettleCopy(replica.clone()), Duty::KeepStandby(replica)]);
         let schedule =
             |job| Duty::Schedule(JobKey { group: group.to_owned(), name: name.to_owned(), job });
-        Ok(copy_duties.chain(jobs.into_iter().map(schedule)).collect())
+        Ok(tracking.into_iter().chain(copy_duties).chain(jobs.into_iter().map(schedule)).collect())
     }
 
     /// Lists the duties for a node that is drained with `--move-volumes`, in their order.
@@ -70,6 +88,8 @@ impl Plan<'_> {
     /// Plans the writes for a duty. Returns when to decide again even if no record changes.
     pub fn perform(&mut self, duty: &Duty) -> Result<Option<Timestamp>> {
         match duty {
+            Duty::TrackVolumes(replica) => self.track_volumes(replica).map(|()| None),
+            Duty::TrackCopy(first, node) => self.track_copy(first, *node).map(|()| None),
             Duty::SettleCopy(replica) => self.settle_copy(replica).map(|()| None),
             Duty::KeepStandby(replica) => self.keep_standby(replica),
             Duty::Schedule(job) => self.schedule(job),

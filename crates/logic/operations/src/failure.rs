@@ -84,6 +84,8 @@ pub enum Failure {
     PauseTooLong(Duration),
     /// The copy accepts no more passes.
     CopyDiscarded,
+    /// The copy has earlier data under the name of this volume.
+    OtherData(String),
     /// The leader has found no node for the standby of this replica.
     NoNodeForStandby(ReplicaKey),
     /// No run matches the request of a sender.
@@ -212,7 +214,8 @@ impl Failure {
                 format!("reading the changed files took longer than {} s of pause", limit.as_secs())
             }
             Self::CopyDiscarded => "its copy was discarded or promoted".to_owned(),
-            Self::NoNodeForStandby(replica) => {
+            Self::OtherData(source) => format!("the copy has other data than `{source}` has now, and is not overwritten"),
+Self::NoNodeForStandby(replica) => {
                 format!("no node can have its standby; `smrctl volume move {}/{} NODE --dry-run` says why not", replica.group, replica.generated_name())
             }
             Self::NotAdmitted => "no operation lets this node send that copy".to_owned(),
@@ -245,7 +248,7 @@ impl Failure {
             Self::NothingSaved => "restic has saved no snapshot".to_owned(),
             Self::EmptyDump => "`dump` has printed nothing".to_owned(),
             Self::EmptyData => {
-                "the data is empty, but that of the last backup was not; check for an unmounted disk".to_owned()
+                "the data is empty, but that of the last backup was not; check for an unmounted disk, or allow that with `smrctl volume place VOLUME NODE --may-be-empty`".to_owned()
             }
             Self::BackupPauseTooLong(limit) => {
                 format!("the changes took longer than `maxPause` ({} s) to copy; raise it, or use `mode: dump`", limit.as_secs_f64())

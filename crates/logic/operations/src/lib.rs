@@ -10,12 +10,14 @@
 //!
 //! Invariants: no replica starts on a recorded copy or on half restored files. A move switches only after its
 //! sender has reported a last pass, and that sender starts nothing until it knows that the run has ended.
+//! Data that is lost, doubted or of another id overwrites no copy.
 
 mod cluster;
 mod failure;
 mod machine;
 mod node;
 mod plan;
+mod problems;
 mod rows;
 mod set;
 #[cfg(test)]
@@ -27,8 +29,9 @@ pub use crate::{
     machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},
     node::{
         Destination, Fence, Fences, Move, NOT_STARTED, Opening, PassRequest, Restore,
-        RestoreCommand, Review, RunResult, StandbyUpdate,
+        RestoreCommand, Review, RunResult, StandbyUpdate, StartVerdict,
     },
     plan::{Changes, Plan, PlanError, Records, StoredObject},
+    problems::DataProblem,
     rows::{RunKey, StoredCopy, data_job_key, job_run_key, job_state_key},
 };

@@ -67,6 +67,8 @@ pub enum CopyCommand {
     AwaitJobs,
     /// Fails if another container than these uses the volumes.
     CheckUsers(AllowedUsers),
+    /// Examines the volumes, stores what it has found, and calls [`Plan::check_source`](crate::Plan::check_source).
+    CheckData,
     /// Starts the copier at both ends, and learns what the receiver has.
     Open,
     /// Sends what has changed, while the writers run.

@@ -1,14 +1,17 @@
 //! The decisions of the source node and the receiving node in a data operation.
 
+mod contents;
 mod fences;
 mod moves;
 mod receiver;
 mod restore;
 mod runs;
 mod sender;
+mod series;
 mod standby;
 
 pub use self::{
+    contents::StartVerdict,
     fences::{Fence, Fences, Review},
     moves::Move,
     receiver::{Opening, PassRequest},

@@ -5,7 +5,7 @@ use std::{cell::OnceCell, collections::BTreeMap, error::Error, rc::Rc};
 use jiff::Timestamp;
 use serde::{Serialize, de::DeserializeOwned};
 use smr_keyspace::{DecodeError, LOCATIONS, OBJECTS, RowKey, decode};
-use smr_model::{Definition, Event, ObjectKey, ReplicaKey, ReplicaVolumes};
+use smr_model::{Definition, Event, Feature, ObjectKey, ReplicaKey, ReplicaVolumes};
 use smr_scheduler::Cluster;
 use smr_state::{Compare, KeyValue, RangeQuery, Revision, Txn};
 
@@ -23,8 +23,8 @@ pub trait Records {
     fn range(&self, query: RangeQuery) -> Result<Vec<KeyValue>>;
     /// Decrypts the row of an object.
     fn decode_object(&self, row: &KeyValue) -> Result<StoredObject>;
-    /// Returns the name of a member whose version does not support volume copies.
-    fn member_without_copies(&self) -> Result<Option<String>>;
+    /// Returns the name of a member whose version lacks a feature.
+    fn member_without(&self, feature: Feature) -> Result<Option<String>>;
 }
 
 /// The current version of an object.
@@ -104,7 +104,7 @@ pub struct Plan<'a> {
     /// The revision before anything was read.
     pub(crate) start: Revision,
     pub(crate) cluster: Option<&'a Cluster>,
-    actor: &'a str,
+    pub(crate) actor: &'a str,
     locations: OnceCell<Rc<BTreeMap<ReplicaKey, ReplicaVolumes>>>,
     changes: Changes,
 }
@@ -185,6 +185,11 @@ impl<'a> Plan<'a> {
         let rows = self.records.range(LOCATIONS.query())?;
         let all = LOCATIONS.readable(&rows).map(|(replica, volumes, _)| (replica, volumes));
         Ok(Rc::clone(self.locations.get_or_init(|| Rc::new(all.collect()))))
+    }
+
+    /// Returns whether all members keep the records of data, and verify a copy before the switch to it.
+    pub(crate) fn tracks_data(&self) -> Result<bool> {
+        Ok(self.records.member_without(Feature::DataIdentity)?.is_none())
     }
 
     pub(crate) fn require(&mut self, compare: Compare) {

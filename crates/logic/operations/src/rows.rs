@@ -1,17 +1,18 @@
 //! Reads runs, copies, sets and nodes.
 
-use std::cell::Cell;
-
-use smr_keyspace::{ASSIGNMENTS, COPIES, HEALTH, JOB_RUNS, MEMBERS, RowKey, SCHEDULES};
-use smr_model::{
-    DataJob, DataSet, Health, JobKey, JobRun, JobRunState, JobState, OWN_JOB, ReplicaKey,
-    SetMember, Task, VolumeCopy,
+use smr_keyspace::{
+    ASSIGNMENTS, COPIES, HEALTH, JOB_RUNS, LOCATIONS, MEMBERS, RowKey, SCHEDULES, VOLUME_DATA,
 };
+use smr_model::{
+    DataJob, DataSet, Health, JobKey, JobRun, JobRunState, JobState, LocatedVolume, OWN_JOB,
+    ReplicaKey, SetMember, Task, VolumeCopy, VolumeData,
+};
+use smr_reconcile::pinning_volumes;
 use smr_state::{KeyValue, RangeQuery};
 
 use crate::{
-    plan::{Plan, Result, StoredObject, refused},
-    set::{AssignedReplica, data_set},
+    plan::{Plan, Result, StoredObject},
+    set::DefinedReplica,
 };
 
 /// Identifies a run.
@@ -174,34 +175,42 @@ impl Plan<'_> {
         self.read_copies(COPIES.under(first).query())
     }
 
-    /// Returns a replica with its current definition, if it is assigned.
-    pub(crate) fn assigned_replica(&self, key: &ReplicaKey) -> Result<Option<AssignedReplica>> {
-        if !self.row_exists(&ASSIGNMENTS.key(key))? {
-            return Ok(None);
-        }
+    /// Returns a replica with its current definition, if its object exists. It may be scaled away.
+    pub(crate) fn defined_replica(&self, key: &ReplicaKey) -> Result<Option<DefinedReplica>> {
         Ok(self.object(&key.object())?.map(|StoredObject { uid, generation, definition }| {
-            AssignedReplica { member: SetMember { key: key.clone(), uid, generation }, definition }
+            DefinedReplica { member: SetMember { key: key.clone(), uid, generation }, definition }
         }))
     }
 
-    /// Returns the set of a replica, or `None` if no data pins it.
-    pub(crate) fn placed_set(&self, replica: &ReplicaKey) -> Result<Option<PlacedSet>> {
-        let read_error = Cell::new(None);
-        let candidate = |key: &ReplicaKey| {
-            self.assigned_replica(key).map_err(|error| read_error.set(Some(error))).ok()?
-        };
-        let is_restricted = |node| self.is_restricted(node).unwrap_or(true);
-        let found = data_set(replica, &*self.locations()?, &candidate, &is_restricted);
-        if let Some(error) = read_error.take() {
-            return Err(error);
-        }
-        match found {
-            Ok(found) => Ok(found.map(|(node, set)| PlacedSet { node, set })),
-            Err((why, hint)) => refused(
-                format!("the data of {} cannot be copied: {why}", replica.generated_name()),
-                hint,
-            ),
-        }
+    /// Returns a replica with its current definition, if it is assigned.
+    pub(crate) fn assigned_replica(&self, key: &ReplicaKey) -> Result<Option<DefinedReplica>> {
+        if self.row_exists(&ASSIGNMENTS.key(key))? { self.defined_replica(key) } else { Ok(None) }
+    }
+
+    /// Returns the volumes that pin a replica and that it writes to.
+    pub fn written_volumes(&self, key: &ReplicaKey) -> Result<Vec<LocatedVolume>> {
+        let Some(known) = self.read(&LOCATIONS.key(key))? else { return Ok(Vec::new()) };
+        let pins = self.object(&key.object())?.map(|it| pinning_volumes(&known, &it.definition));
+        Ok(pins
+            .into_iter()
+            .flatten()
+            .filter(|(_, is_written)| *is_written)
+            .map(|(it, _)| it.clone())
+            .collect())
+    }
+
+    /// Returns the replicas that have a record of this volume, each with that record.
+    pub fn holders(&self, node: u64, source: &str) -> Result<Vec<(ReplicaKey, LocatedVolume)>> {
+        let locations = self.locations()?;
+        let all =
+            locations.iter().flat_map(|(key, known)| known.volumes.iter().map(move |it| (key, it)));
+        let found = all.filter(|(_, volume)| volume.node == node && volume.source == source);
+        Ok(found.map(|(key, volume)| (key.clone(), volume.clone())).collect())
+    }
+
+    /// Returns the record of the data in a volume, once the leader has made one.
+    pub fn volume_data(&self, node: u64, source: &str) -> Result<Option<VolumeData>> {
+        self.read(&VOLUME_DATA.key((node, source)))
     }
 
     /// Returns the name of a node for a message.

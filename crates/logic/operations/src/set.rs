@@ -7,21 +7,21 @@ use smr_model::{
     Spec, VolumeOrigin, VolumeScope,
     spec::{ContainersSpec, Standby},
 };
-use smr_reconcile::pinning_volumes;
+use smr_reconcile::{is_mounted_by, pinning_volumes};
 
 /// The most replicas in a set, because one transaction switches them all.
 const MAX_MEMBERS: usize = 64;
 
-/// An assigned replica, with its current definition.
+/// A replica, with its current definition.
 #[derive(Debug, Clone)]
-pub(crate) struct AssignedReplica {
+pub(crate) struct DefinedReplica {
     /// The replica.
     pub(crate) member: SetMember,
     /// Its definition.
     pub(crate) definition: Definition,
 }
 
-impl AssignedReplica {
+impl DefinedReplica {
     /// Returns the `spec` of its main container.
     pub(crate) fn spec(&self) -> Option<&ContainersSpec> {
         let Spec::Containers(spec, _) = &self.definition.spec else { return None };
@@ -32,10 +32,26 @@ impl AssignedReplica {
         self.spec()?.standby.as_deref()
     }
 
-    fn has_host_path(&self, path: &str) -> bool {
+    pub(crate) fn has_host_path(&self, path: &str) -> bool {
         let Spec::Containers(spec, init) = &self.definition.spec else { return false };
         let mut mounts = spec.volumes.iter().chain(init.iter().flat_map(|it| &it.volumes));
         mounts.any(|mount| smr_model::is_same_path(&mount.host_path, path))
+    }
+}
+
+/// What a set has besides the replicas that write to the same data, and their current mounts.
+#[derive(Debug, Default)]
+pub(crate) struct Extras {
+    /// Volumes of earlier releases, which a rollback needs.
+    pub(crate) sources: BTreeSet<String>,
+    /// Replicas that only read a volume, and so have no record of it.
+    pub(crate) readers: Vec<ReplicaKey>,
+}
+
+impl Extras {
+    /// Keeps the volumes of an earlier set, even if a release has dropped them since.
+    pub(crate) fn keeping(set: &DataSet) -> Self {
+        Self { sources: set.sources().map(str::to_owned).collect(), readers: Vec::new() }
     }
 }
 
@@ -48,19 +64,41 @@ pub(crate) type Refusal = (String, &'static str);
 /// records, so `is_restricted` tells whose host paths must be those of the definitions.
 pub(crate) fn data_set(
     replica: &ReplicaKey,
+    extras: &Extras,
     records: &BTreeMap<ReplicaKey, ReplicaVolumes>,
-    candidate: &dyn Fn(&ReplicaKey) -> Option<AssignedReplica>,
+    candidate: &dyn Fn(&ReplicaKey) -> Option<DefinedReplica>,
     is_restricted: &dyn Fn(u64) -> bool,
 ) -> Result<Option<(u64, DataSet)>, Refusal> {
+    let is_in_use = |volume: &LocatedVolume| {
+        records.iter().any(|(key, known)| {
+            let mut namesakes = known
+                .volumes
+                .iter()
+                .filter(|it| it.node == volume.node && it.source == volume.source);
+            namesakes
+                .any(|it| candidate(key).is_some_and(|user| is_mounted_by(it, &user.definition)))
+        })
+    };
+    let no_record = ReplicaVolumes::default();
     let load = |key: &ReplicaKey| {
         let replica = candidate(key)?;
-        Some(Pinned { pins: pinning_volumes(records.get(key)?, &replica.definition), replica })
+        let known = records.get(key).unwrap_or(&no_record);
+        let mut pins = pinning_volumes(known, &replica.definition);
+        for volume in known.volumes.iter().filter(|it| extras.sources.contains(&it.source)) {
+            let is_beside =
+                pins.iter().all(|(pin, _)| pin.node == volume.node && pin.source != volume.source);
+            if is_beside && !is_in_use(volume) {
+                pins.push((volume, true));
+            }
+        }
+        Some(Pinned { replica, pins })
     };
     let Some(first) = load(replica) else { return Ok(None) };
     let newest = first.pins.iter().map(|(volume, _)| volume).max_by_key(|it| it.since);
     let Some(node) = newest.map(|it| it.node) else { return Ok(None) };
     let mut members = vec![first];
     let mut seen = BTreeSet::from([replica]);
+    members.extend(extras.readers.iter().filter(|key| seen.insert(key)).filter_map(load));
     let mut next = 0;
     while let Some(member) = members.get(next) {
         let is_namesake = |volume: &LocatedVolume| {
@@ -86,8 +124,8 @@ pub(crate) fn data_set(
         }
         next += 1;
     }
-    members.sort_by_key(|Pinned { replica, .. }| {
-        (replica.standby().is_none(), replica.member.key.clone())
+    members.sort_by_key(|Pinned { replica, pins }| {
+        (pins.is_empty(), replica.standby().is_none(), replica.member.key.clone())
     });
     for Pinned { replica, pins } in &members {
         for (volume, _) in pins {
@@ -99,7 +137,7 @@ pub(crate) fn data_set(
 
 /// A replica, and the volumes that pin it, each with whether it writes to that.
 struct Pinned<'a> {
-    replica: AssignedReplica,
+    replica: DefinedReplica,
     pins: Vec<(&'a LocatedVolume, bool)>,
 }
 
@@ -147,14 +185,17 @@ fn set_of(members: Vec<Pinned<'_>>) -> Result<DataSet, Refusal> {
 }
 
 fn check_copyable(
-    member: &AssignedReplica,
+    member: &DefinedReplica,
     volume: &LocatedVolume,
     node: u64,
     is_restricted: bool,
 ) -> Result<(), Refusal> {
     let source = &volume.source;
     let is_templated_path = volume.kind == VolumeOrigin::Bind
-        && (source.contains(MASK) || (is_restricted && !member.has_host_path(source)));
+        && (source.contains(MASK)
+            || (is_restricted
+                && is_mounted_by(volume, &member.definition)
+                && !member.has_host_path(source)));
     Err(if volume.node != node {
         (
             format!("`{source}` is on another node than the rest of its data"),

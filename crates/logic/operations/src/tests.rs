@@ -1,5 +1,6 @@
 //! Single decisions on a small keyspace. `smr-sim` runs them together, with faults.
 
+mod identity;
 mod sets;
 
 use jiff::Timestamp;
@@ -24,11 +25,14 @@ use crate::{
 struct Keyspace {
     view: MemoryView,
     second: i64,
+    /// Whether it decides as node 2.
+    is_second_node: bool,
+    has_older_member: bool,
 }
 
 impl Records for Keyspace {
     fn node_id(&self) -> u64 {
-        1
+        1 + u64::from(self.is_second_node)
     }
 
     fn node_name(&self) -> &'static str {
@@ -51,8 +55,8 @@ impl Records for Keyspace {
         })
     }
 
-    fn member_without_copies(&self) -> Result<Option<String>> {
-        Ok(None)
+    fn member_without(&self, feature: smr_model::Feature) -> Result<Option<String>> {
+        Ok((self.has_older_member && feature == smr_model::Feature::DataIdentity).then(String::new))
     }
 }
 
@@ -67,12 +71,7 @@ impl Keyspace {
             let member = json!({"id": id, "name": format!("n{id}"), "peer": "a:1", "epoch": 1, "joined": keyspace.now()});
             keyspace.put(&MEMBERS.key(id), &member);
         }
-        let text = format!(
-            "kind: containers\nmeta: {{group: g, name: db}}\nspec: {{image: i, tag: t, {fields}}}"
-        );
-        let definition =
-            smr_model::parse(&text, &SourceName::new("test")).documents.remove(0).definition;
-        keyspace.put(&OBJECTS.key(db(1).object()), &json!(definition));
+        keyspace.define("db", fields);
         for index in 1..=replicas {
             let assignment =
                 json!({"node": 1, "uid": "u", "generation": 1, "since": keyspace.now()});
@@ -83,6 +82,15 @@ impl Keyspace {
             keyspace.report_ready(index, 1);
         }
         keyspace
+    }
+
+    fn define(&mut self, name: &str, fields: &str) {
+        let text = format!(
+            "kind: containers\nmeta: {{group: g, name: {name}}}\nspec: {{image: i, tag: t, {fields}}}"
+        );
+        let definition =
+            smr_model::parse(&text, &SourceName::new("test")).documents.remove(0).definition;
+        self.put(&OBJECTS.key(definition.key()), &json!(definition));
     }
 
     fn now(&self) -> Timestamp {
@@ -127,7 +135,9 @@ impl Keyspace {
     }
 
     fn lead(&mut self) {
-        let duties = self.plan(|plan| plan.duties_of_object("g", "db").unwrap());
+        let duties = self.plan(|plan| {
+            ["db", "renamed"].map(|name| plan.duties_of_object("g", name).unwrap()).concat()
+        });
         for duty in duties.into_iter().chain([Duty::EmptyNode(1), Duty::EmptyNode(1)]) {
             self.plan(|plan| plan.perform(&duty).unwrap());
         }
@@ -147,6 +157,17 @@ impl Keyspace {
         self.plan(|plan| plan.claim_run(key).unwrap());
         assert!(self.plan(|plan| plan.report_copy(key, copied, &"".into()).unwrap()).is_pending());
         self.lead();
+    }
+
+    /// Lets node 2 answer the check of a failover, if there is one.
+    fn check_standby(&mut self, error: Option<&'static str>) {
+        self.is_second_node = true;
+        let unchecked = self.plan(|plan| plan.unchecked_standby(&db(1)).unwrap());
+        self.is_second_node = false;
+        if let Some(stored) = unchecked {
+            self.plan(|plan| plan.report_check(&stored, error.map(Into::into)).unwrap());
+            self.lead();
+        }
     }
 
     fn data_node(&mut self, index: u32) -> u64 {
@@ -205,6 +226,7 @@ fn a_standby_takes_over_only_if_it_is_recent_and_the_writer_has_stopped() {
         let switched = (down_at..1100).find(|second| {
             keyspace.second = *second;
             keyspace.lead();
+            keyspace.check_standby(None);
             keyspace.data_node(1) == 2
         });
         assert_eq!(switched, expected, "{fields} {down_at} {is_held}");

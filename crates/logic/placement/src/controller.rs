@@ -8,8 +8,8 @@ use std::{
 
 use jiff::Timestamp;
 use smr_keyspace::{
-    ASSIGNMENTS, Change, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, REMOVED, RESTARTS, ROLLOUTS,
-    Row, STATUSES, VOLUMES, service_of,
+    ASSIGNMENTS, COPIES, Change, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, REMOVED, RESTARTS,
+    ROLLOUTS, Row, STATUSES, VOLUMES, service_of,
 };
 use smr_model::{Assignment, Kind, ObjectKey, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout};
 use smr_scheduler::{KeptContainer, Node, Scheduler};
@@ -46,6 +46,8 @@ pub struct Controller {
     pub(crate) scheduler: Scheduler,
     /// Replicas with a restart token.
     pub(crate) restarts: BTreeSet<ReplicaKey>,
+    /// The copies of volumes, by first replica and node.
+    pub(crate) copies: BTreeSet<(ReplicaKey, u64)>,
     /// Objects that need a new decision.
     pub(crate) dirty: BTreeMap<GroupName, Scope>,
     /// Objects that may need more previous generations loaded.
@@ -88,6 +90,7 @@ impl Controller {
             objects: BTreeMap::new(),
             scheduler: Scheduler::new(),
             restarts: BTreeSet::new(),
+            copies: BTreeSet::new(),
             dirty: BTreeMap::new(),
             needs_history: BTreeSet::new(),
             nodes_changed: true,
@@ -115,6 +118,7 @@ impl Controller {
             LOCATIONS.prefix(),
             RESTARTS.prefix(),
             VOLUMES.prefix(),
+            COPIES.prefix(),
         ];
         let all = NODE_PREFIXES.into_iter().chain(others).map(str::to_owned);
         all.chain(objects).collect()
@@ -162,6 +166,13 @@ impl Controller {
                 list => self.volumes.set_list(node, list.readable()),
             }
             self.mark_searches_dirty();
+        } else if let Some(copy) = COPIES.parse(key) {
+            let name = (copy.0.group.clone(), copy.0.name.clone());
+            let has_changed =
+                if kv.is_some() { self.copies.insert(copy) } else { self.copies.remove(&copy) };
+            if has_changed {
+                self.mark(name, Scope::Placement);
+            }
         } else if let Some(replica) = RESTARTS.parse(key) {
             match kv {
                 Some(_) => drop(self.restarts.insert(replica)),
@@ -243,6 +254,15 @@ impl Controller {
     /// Returns whether something was removed since the last call.
     pub fn take_has_garbage(&mut self) -> bool {
         std::mem::take(&mut self.has_garbage)
+    }
+
+    /// Returns the nodes with a copy for a replica of this object that has no data.
+    pub(crate) fn copies_of_forgotten_data(&self, name: &GroupName) -> impl Iterator<Item = u64> {
+        let bound = |index| (ReplicaKey::new(&name.0, &name.1, index), 0);
+        let object = self.objects.get(name);
+        let has_data = move |index| object.is_some_and(|it| it.locations.contains_key(&index));
+        let copies = self.copies.range(bound(0)..bound(u32::MAX));
+        copies.filter(move |(first, _)| !has_data(first.index)).map(|(_, node)| *node)
     }
 
     /// Marks all objects with a volume search as dirty, after a change that may affect the result.

@@ -310,7 +310,9 @@ impl Controller {
                 workload.with_shared_storage(delay, self.port_conflicts.lacks_share(name));
             let workload =
                 workload.with_image_platforms(platforms.to_vec()).with_max_moves(max_moves);
-            self.scheduler.set_workload(workload.with_replicas(replicas).with_blocked(blocked));
+            let workload = workload.with_replicas(replicas).with_blocked(blocked);
+            let workload = workload.avoiding_copies(self.copies_of_forgotten_data(name));
+            self.scheduler.set_workload(workload);
         }
         if results.searches.is_empty() {
             self.searching.remove(name);

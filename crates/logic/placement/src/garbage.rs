@@ -7,7 +7,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use smr_keyspace::{
     ASSIGNMENTS, EVENT_SLOTS, EVENTS, HEALTH, HISTORY, HOLDS, INSTANCES, LOCATIONS, NODE_SETTINGS,
-    NODES, OBJECTS, REMOVED, RESTARTS, RowKey, STATUSES, TOKENS, VOLUMES, service_object,
+    NODES, OBJECTS, REMOVED, RESTARTS, RowKey, STATUSES, TOKENS, VOLUME_DATA, VOLUMES,
+    service_object,
 };
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeOrigin, docker_names};
 use smr_state::{Compare, Op, RangeOutcome, RangeQuery, Revision, Txn};
@@ -137,12 +138,33 @@ pub fn garbage<E>(
         }
     }
     removals.extend(redundant_locations(of_deleted));
+    removals.extend(unlocated_data(&read)?);
     for (id, token, revision) in TOKENS.view::<Token>().readable(&read(&TOKENS.query())?.kvs) {
         if now.duration_since(token.expires) > EXPIRED_TOKEN_RETENTION {
             removals.push(Removal::unchanged(&TOKENS.key(id), revision));
         }
     }
     Ok(removals)
+}
+
+/// Selects the records of data that no replica has any more. One with backups stays, so that a
+/// container that is created again on the same host path continues them.
+fn unlocated_data<E>(
+    read: impl Fn(&RangeQuery) -> Result<RangeOutcome, E>,
+) -> Result<Vec<Removal>, E> {
+    // A location is older than the record of its data, so it is read second.
+    let data = read(&VOLUME_DATA.query())?.kvs;
+    let mut located = BTreeSet::new();
+    for row in read(&LOCATIONS.query())?.kvs {
+        let Ok(record) = LOCATIONS.decode(&row) else { return Ok(Vec::new()) };
+        located.extend(record.volumes.into_iter().map(|it| (it.node, it.source)));
+    }
+    let unused = VOLUME_DATA
+        .readable(&data)
+        .filter(|(key, data, _)| !data.is_protected() && !located.contains(key));
+    Ok(unused
+        .map(|(key, _, revision)| Removal::unchanged(&VOLUME_DATA.key(key), revision))
+        .collect())
 }
 
 /// Selects among the location records of deleted Docker containers. Each `docker run` has a new

@@ -1,5 +1,6 @@
 //! Checks what a worker asks its manager to write. It may change only what describes itself.
 
+mod data;
 mod leases;
 mod reports;
 
@@ -8,13 +9,13 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use smr_keyspace::{
     COPIES, EVENTS, INVENTORIES, JOB_RUNS, KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, LOCATIONS,
-    MEMBERS, NODE_SETTINGS, NODES, RowKey, STATUSES, SUBNETS, TRUST, VOLUMES, WorkerView, decode,
-    table_of,
+    MEMBERS, NODE_SETTINGS, NODES, RowKey, STATUSES, SUBNETS, TRUST, VOLUME_DATA, VOLUMES,
+    WorkerView, decode, table_of,
 };
 use smr_mesh::{LinkReport, Pools};
 use smr_model::{
-    Availability, CopyState, Inventory, LocatedVolume, NodeSettings, NodeStatus, NodeVolumes,
-    ReplicaKey, ReplicaVolumes,
+    Availability, Inventory, LocatedVolume, NodeSettings, NodeStatus, NodeVolumes, ReplicaKey,
+    ReplicaVolumes,
 };
 use smr_state::{Compare, KeyRange, KeyValue, Op, Target, Txn};
 
@@ -110,13 +111,11 @@ impl Worker<'_> {
         if let Some(replica) = LOCATIONS.parse(key) {
             return self.admit_locations(&replica, value, txn);
         }
-        if let Some((first, _)) = COPIES.parse(key).filter(|it| it.1 == self.id && value.is_none())
-        {
-            let state = self.guarded(&COPIES.key((first, self.id)), txn)?.map(|it| it.state);
-            if state.is_none_or(|it| matches!(it, CopyState::Promoted | CopyState::Discarded)) {
-                txn.then.push(Op::delete(key));
-                return Ok(());
-            }
+        if let Some((first, _)) = COPIES.parse(key).filter(|(_, node)| *node == self.id) {
+            return self.admit_copy(&COPIES.key((first, self.id)), value, txn);
+        }
+        if let Some((_, source)) = VOLUME_DATA.parse(key).filter(|(node, _)| *node == self.id) {
+            return self.admit_data(&VOLUME_DATA.key((self.id, source)), value, txn);
         }
         let Some(value) = value else {
             if !is_own(LINK_REPORTS.parse(key)) && !is_own(KEY_REQUESTS.parse(key)) {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use smr_keyspace::{
     ASSIGNMENTS, AUTHORITIES, COPIES, EVENTS, HISTORY, HOLDS, IMAGES, INSTANCES, INVENTORIES,
     JOB_RUNS, KEPT_FILES, KEY_REQUESTS, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, PULLED_IMAGES,
-    RESTARTS, RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS, TRUST, Table, VOLUMES,
-    WorkerView, service_of, table_of,
+    RESTARTS, RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS, TRUST, Table, VOLUME_DATA,
+    VOLUMES, WorkerView, service_of, table_of,
 };
 use smr_model::{Kind, ObjectKey, ReplicaKey};
 
@@ -77,7 +77,12 @@ impl Place {
                 .or_else(|| Some(COPIES.parse(key)?.0))
         };
         let object = || HOLDS.parse(key).or_else(|| Some(KEPT_FILES.parse(key)?.0)).map(Arc::new);
-        let node = || NODE_TABLES.iter().find_map(|table| table.parse(key));
+        let node = || {
+            NODE_TABLES
+                .iter()
+                .find_map(|table| table.parse(key))
+                .or_else(|| Some(VOLUME_DATA.parse(key)?.0))
+        };
         Self {
             is_shared: key == AUTHORITIES.as_str(),
             outline_of: ASSIGNMENTS.parse(key).map(service).or_else(outlined),

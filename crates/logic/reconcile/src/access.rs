@@ -195,7 +195,8 @@ impl Cause {
                 DATA_BUSY,
                 format!(
                     "`{source}` on this node is only a copy ({}) of the data of {}; \
-                     `smrctl volume discard {source} {node}` deletes it",
+                     `smrctl volume ls` shows where that is, and whether this is its last copy; \
+                     `smrctl volume place {source} {node}` makes it the data",
                     state.as_str(),
                     of.generated_name()
                 ),

@@ -71,7 +71,7 @@ pub use spread::local_indexes;
 pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};
 pub use volumes::{
     MovableMounts, SHARE_MISSING, VolumeLocations, VolumeSettings, data_on, image_volume,
-    is_same_service, pinning_volume, pinning_volumes, service_image_volume, service_of,
-    shares_volumes, without_abandoned_volumes,
+    is_mounted_by, is_same_service, pinning_volume, pinning_volumes, service_image_volume,
+    service_of, shares_volumes, without_abandoned_volumes,
 };
 pub use writers::{Hold, Writer, written_sources};

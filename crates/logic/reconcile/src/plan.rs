@@ -219,7 +219,9 @@ impl Planner<'_> {
             }
             // A missing prerequisite makes the replica pending, not failed.
             let state = match problem.code.as_str() {
-                MISSING_OBJECT | DATA_ELSEWHERE | NOT_CLAIMED => ReplicaState::Pending,
+                MISSING_OBJECT | DATA_ELSEWHERE | NOT_CLAIMED | Reason::VOLUME_MISSING => {
+                    ReplicaState::Pending
+                }
                 _ => ReplicaState::DaemonFailure,
             };
             self.enter(state, Some(problem));

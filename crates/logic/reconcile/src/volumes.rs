@@ -165,14 +165,22 @@ pub fn pinning_volumes<'v>(
     known.volumes.iter().filter(pins).map(|it| (it, is_written(it))).collect()
 }
 
+/// Returns whether a definition mounts a recorded volume.
+pub fn is_mounted_by(known: &LocatedVolume, definition: &Definition) -> bool {
+    matches!(&definition.spec, Spec::Containers(spec, init) if mobility(known, spec, init.as_deref()).is_some())
+}
+
 /// Drops the image-declared volumes of removed nodes. The definition does not ask for such a
-/// volume, so the replica starts elsewhere with an empty one.
+/// volume, so the replica starts elsewhere with an empty one, unless a copy or backup has its data.
 pub fn without_abandoned_volumes(
     known: &ReplicaVolumes,
     is_removed: impl Fn(u64) -> bool,
 ) -> Cow<'_, ReplicaVolumes> {
-    let is_abandoned =
-        |volume: &LocatedVolume| volume.kind == VolumeOrigin::Image && is_removed(volume.node);
+    let is_abandoned = |volume: &LocatedVolume| {
+        volume.kind == VolumeOrigin::Image
+            && !volume.facts.is_recoverable
+            && is_removed(volume.node)
+    };
     if !known.volumes.iter().any(is_abandoned) {
         return Cow::Borrowed(known);
     }

@@ -7,10 +7,7 @@ use smr_keyspace::{
     ASSIGNMENTS, Change, HEALTH, HOLDS, LOCATIONS, MEMBERS, NODES, OBJECTS, RESTARTS, RUNS, Row,
     STATUSES, STOPS, spanning,
 };
-use smr_model::{
-    Assignment, EngineState, Health, LocatedVolume, ReplicaKey, ReplicaState, ReplicaVolumes,
-    VolumeOrigin,
-};
+use smr_model::{Assignment, EngineState, Health, ReplicaKey, ReplicaState, ReplicaVolumes};
 use smr_reconcile::{OtherNode, RemoteStatus, has_container};
 use smr_state::KeyRange;
 
@@ -196,15 +193,6 @@ impl Cluster {
         self.locations.insert(replica.clone(), volumes);
     }
 
-    /// Returns the replicas that have a volume with this name on `node`.
-    pub(crate) fn replicas_with_volume(&self, node: u64, source: &str) -> Vec<ReplicaKey> {
-        let has_volume = |volumes: &ReplicaVolumes| {
-            volumes.volumes.iter().any(|it| is_volume(it, source) && it.node == node)
-        };
-        let found = self.locations.iter().filter(|(_, volumes)| has_volume(volumes));
-        found.map(|(replica, _)| replica.clone()).collect()
-    }
-
     /// Returns the statuses that other nodes report for a replica.
     pub(crate) fn remote_statuses(&self, replica: &ReplicaKey) -> Vec<OtherNode> {
         let Some(of_replica) = self.statuses.get(replica) else { return Vec::new() };
@@ -249,11 +237,6 @@ impl Cluster {
             None => format!("node {node}"),
         }
     }
-}
-
-/// Returns whether this is the engine volume called `name`, as opposed to a bind mount.
-pub fn is_volume(volume: &LocatedVolume, name: &str) -> bool {
-    volume.kind != VolumeOrigin::Bind && volume.source == name
 }
 
 /// Reduces a status to the parts that affect dependents. Intermediate startup states are dropped,

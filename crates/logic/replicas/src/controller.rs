@@ -310,7 +310,10 @@ impl<R: Records> Controller<R> {
         let mut failure = None;
         if let Outcome::Failed(problem) = &mut outcome {
             // The probe has masked a check's output, which it had to do before shortening it.
-            if problem.code != Reason::UNHEALTHY {
+            // The refusal of a start quotes only records, and a mask would garble its commands.
+            let quotes_records =
+                problem.code == Reason::VOLUME_MISSING && problem.kind == ActionErrorKind::Refused;
+            if problem.code != Reason::UNHEALTHY && !quotes_records {
                 problem.message = self.masked(key, &problem.message);
             }
             failure = Some(problem.clone());

@@ -316,9 +316,4 @@ impl<R: Records> Controller<R> {
         }
         self.dirty.insert(key.clone());
     }
-
-    /// Returns the replicas that have a volume with this name on this node.
-    pub fn replicas_with_volume(&self, name: &str) -> Vec<ReplicaKey> {
-        self.state.cluster.replicas_with_volume(self.state.node_id, name)
-    }
 }

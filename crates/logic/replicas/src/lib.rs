@@ -34,7 +34,7 @@ mod sole_writers;
 mod swarm_health;
 mod writers;
 
-pub use cluster::{PREFIXES, is_volume, watch_range};
+pub use cluster::{PREFIXES, watch_range};
 pub use command::{Command, Report};
 pub use controller::Controller;
 pub use engine::{ContainerChange, ContainerEvent, ListedContainer};

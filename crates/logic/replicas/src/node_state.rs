@@ -193,6 +193,8 @@ impl<R: Records> NodeState<R> {
             if let Ok(status) = STATUSES.decode(kv) {
                 let mut entry = ReplicaEntry::new(status.clone());
                 entry.reported = Some(status);
+                // A machine that restores a backup takes over the id of the lost one, but has its own name.
+                entry.replica.status.node.clone_from(&self.node.name);
                 self.entries.insert(key, entry);
             }
         }

@@ -193,6 +193,9 @@ impl RefusalFormatter<'_> {
                 let limit = self.rules.max_per_node.unwrap_or_default();
                 format!("{has} reached the limit of {limit} per node")
             }
+            Refusal::ForeignPort if self.rules.avoids_copies => format!(
+                "{has} a copy of its earlier data, on which nothing starts; see `smrctl volume ls`"
+            ),
             Refusal::ForeignPort if self.rules.lacks_share => {
                 format!("{has} no access to its shared storage")
             }

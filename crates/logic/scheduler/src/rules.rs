@@ -135,6 +135,8 @@ pub(crate) struct Rules {
     pub(crate) pinned: bool,
     /// Whether nodes are blocked because they do not reach its shared storage.
     pub(crate) lacks_share: bool,
+    /// Whether the blocked nodes have only a copy of its data.
+    pub(crate) avoids_copies: bool,
 }
 
 /// Maximum number of `spreadOver` levels, limited by the bits in a score.
@@ -157,6 +159,16 @@ impl crate::Workload {
             let rules = std::sync::Arc::make_mut(&mut self.rules);
             rules.grace = rules.grace.max(min_grace.unwrap_or_default());
             rules.lacks_share = lacks_share;
+        }
+        self
+    }
+
+    /// Also blocks the nodes that have a copy of forgotten data, because nothing starts on a copy.
+    #[must_use]
+    pub fn avoiding_copies(mut self, nodes: impl Iterator<Item = u64>) -> Self {
+        for node in nodes {
+            std::sync::Arc::make_mut(&mut self.rules).avoids_copies = true;
+            self.blocked.insert(node);
         }
         self
     }
@@ -212,6 +224,7 @@ impl Rules {
             keeps_container: spec.keep_container,
             grace: spec.reschedule_grace.map_or(Duration::ZERO, |it| it.0),
             lacks_share: false,
+            avoids_copies: false,
             pinned: spec.volumes.iter().any(|volume| spec.is_pinned_by(volume)),
         }
     }

@@ -47,6 +47,7 @@ features! {
     Schedules: Level(12), "scheduled jobs and backups";
     VolumeCopies: Level(13), "moves and standby copies of volumes";
     MaskedRuns: Level(14), "masked errors of jobs and backups";
+    DataIdentity: Level(15), "the identity of data";
 }
 
 /// The feature level of this binary.

@@ -49,6 +49,7 @@ mod url_login;
 mod validate;
 mod variables;
 mod volume_copy;
+mod volume_data;
 mod yaml;
 
 pub use cluster::{
@@ -118,5 +119,6 @@ pub use variables::{
     is_command_label, mask_changed_variable, mask_variables, masked_values, restore_variables,
     variable_fields,
 };
-pub use volume_copy::{CopyState, DataSet, SetMember, VolumeCopy};
+pub use volume_copy::{CheckState, CopyState, DataSet, FailoverCheck, SetMember, VolumeCopy};
+pub use volume_data::{Absence, BackupSeries, VolumeContents, VolumeData};
 pub use yaml::{to_yaml, value_to_yaml};

@@ -102,6 +102,10 @@ pub struct VolumeFacts {
     /// Whether a restore has yet to fill it. Until then, nothing starts on it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_incoming: bool,
+    /// For a volume of the image: whether it has a copy or a backup. It then keeps its pin when its
+    /// node is removed, so that the replica does not start empty.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_recoverable: bool,
 }
 
 impl VolumeFacts {
@@ -113,6 +117,7 @@ impl VolumeFacts {
         is_converted: false,
         is_held: false,
         is_incoming: false,
+        is_recoverable: false,
     };
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -242,6 +242,21 @@ impl Reason {
     /// Code of a kept container whose start the engine will never accept.
     pub const START_REFUSED: &str = "StartRefused";
 
+    /// Code of a replica whose volume has lost its files, and must not displace a copy or a backup.
+    pub const DATA_DOUBTED: &str = "DataDoubted";
+
+    /// Code of a replica whose volume or host directory is gone.
+    pub const VOLUME_MISSING: &str = "VolumeMissing";
+
+    /// Code of a replica whose backups are gone from their target.
+    pub const BACKUPS_MISSING: &str = "BackupsMissing";
+
+    /// Returns whether data needs attention, whatever the replica's state.
+    pub fn is_about_data(&self) -> bool {
+        [Self::DATA_DOUBTED, Self::VOLUME_MISSING, Self::BACKUPS_MISSING]
+            .contains(&self.code.as_str())
+    }
+
     /// Creates a reason.
     pub fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
         Self { code: code.into(), message: message.into() }

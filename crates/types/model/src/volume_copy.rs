@@ -1,9 +1,11 @@
 //! The record of a copy of volumes on another node.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::{CopiedVolume, GoDuration, ReplicaKey};
+use crate::{CopiedVolume, GoDuration, MaskedText, ReplicaKey, VolumeData};
 
 /// What a copy is good for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,19 +70,93 @@ pub struct VolumeCopy {
     pub failover_after: Option<GoDuration>,
     /// What it is a copy of.
     pub set: DataSet,
+    /// By source, the id of the data that it is a copy of. Older versions record none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ids: BTreeMap<String, String>,
+    /// After a rename, the replica under whose name its node keeps the journal until the next update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renamed_from: Option<ReplicaKey>,
+    /// The last request to fail over to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<FailoverCheck>,
+    /// The volumes that its node has seen deleted. The leader takes them out of the record.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub deleted: BTreeSet<String>,
+}
+
+/// A failover before its switch. The standby may have been pruned or changed, so its node verifies it first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverCheck {
+    /// When it was requested.
+    pub since: Timestamp,
+    /// The user or leader that requested it.
+    pub by: String,
+    /// How far it has got.
+    pub state: CheckState,
+}
+
+/// The state of a [`FailoverCheck`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CheckState {
+    /// The node has yet to apply the journal and verify the files.
+    Requested,
+    /// The leader may switch.
+    Passed,
+    /// Nothing was switched, for this reason.
+    Failed(MaskedText),
 }
 
 impl VolumeCopy {
-    /// Returns the record of a node that has all of a set's volumes.
-    pub fn complete(state: CopyState, set: DataSet, as_of: Timestamp) -> Self {
-        let owned = set.sources().map(str::to_owned).collect();
-        Self { state, since: as_of, as_of: Some(as_of), owned, failover_after: None, set }
+    /// Returns the record once its node has all of the set's volumes.
+    #[must_use]
+    pub fn completed(self, state: CopyState, as_of: Timestamp) -> Self {
+        let mut copy = Self::begun(state, self.set.clone(), Some(self), as_of);
+        copy.owned.extend(copy.set.sources().map(str::to_owned));
+        copy.owned.sort_unstable();
+        copy.owned.dedup();
+        Self { since: as_of, as_of: Some(as_of), ..copy }
     }
 
     /// Returns the record for copying `set` over what `before` describes, or onto a blank node.
     pub fn begun(state: CopyState, set: DataSet, before: Option<Self>, now: Timestamp) -> Self {
-        let (since, owned) = before.map_or((now, Vec::new()), |it| (it.since, it.owned));
-        Self { state, since, as_of: None, owned, failover_after: None, set }
+        let since = before.as_ref().map_or(now, |it| it.since);
+        let (owned, ids) = before.map(|it| (it.owned, it.ids)).unwrap_or_default();
+        Self {
+            state,
+            since,
+            as_of: None,
+            owned,
+            failover_after: None,
+            set,
+            ids,
+            renamed_from: None,
+            check: None,
+            deleted: BTreeSet::new(),
+        }
+    }
+
+    /// Returns whether it has other data than this under the same name. It must then not be overwritten.
+    pub fn has_other_data(&self, source: &str, data: &VolumeData) -> bool {
+        self.ids.get(source).is_some_and(|id| *id != data.id)
+    }
+
+    /// Returns whether a failover to it has begun.
+    pub fn is_taking_over(&self) -> bool {
+        self.state == CopyState::Standby && self.check.is_some() && self.failover_error().is_none()
+    }
+
+    /// Returns why the last failover to it did not happen.
+    pub fn failover_error(&self) -> Option<&MaskedText> {
+        match &self.check.as_ref()?.state {
+            CheckState::Failed(error) => Some(error),
+            CheckState::Requested | CheckState::Passed => None,
+        }
+    }
+
+    /// Returns whether its node accepts passes for it now.
+    pub fn accepts_passes(&self) -> bool {
+        self.state.receives() && !self.is_taking_over()
     }
 
     /// Returns what identifies this copy's right to a volume that its node must find empty at first.
@@ -118,6 +194,11 @@ impl DataSet {
     /// Returns the names and paths of its volumes.
     pub fn sources(&self) -> impl Iterator<Item = &str> {
         self.volumes.iter().map(|it| it.source.as_str())
+    }
+
+    /// Returns whether it has the volume with this name or path.
+    pub fn has_source(&self, source: &str) -> bool {
+        self.sources().any(|own| own == source)
     }
 
     /// Returns whether a replica belongs to it.

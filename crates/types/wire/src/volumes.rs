@@ -44,6 +44,12 @@ pub struct CopyView {
     /// The moment that it has, if it is complete.
     #[schemars(with = "Option<String>")]
     pub as_of: Option<Timestamp>,
+    /// Whether its node is verifying it for a failover.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub taking_over: bool,
+    /// Why the last failover to it did not happen.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub problem: String,
 }
 
 /// A request to use or delete a copy.
@@ -92,6 +98,9 @@ pub struct VolumeView {
     /// The backups of its replica; absent if its object has no `backup`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<crate::BackupState>,
+    /// What is wrong with its data or its backups, and the ways out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<smr_model::Reason>,
 }
 
 /// Body of `POST` [`crate::routes::VOLUMES`].
@@ -102,6 +111,9 @@ pub struct VolumePlace {
     pub volume: String,
     /// Id or name of the node that has its data.
     pub node: String,
+    /// Whether the volume is sometimes empty, like a spool, so that this raises no doubt.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_empty: bool,
 }
 
 /// Response of `POST` [`crate::routes::VOLUMES`].

@@ -49,6 +49,9 @@ pub(crate) const DATA_OPERATIONS: &[&Operation] = &[
         may_overlap: true,
     },
     &FAILOVER,
+    &super::accidents::UNMOUNT,
+    &super::accidents::PRUNE,
+    &super::accidents::WIPE,
 ];
 
 /// A container of `docker compose` stays with the files that it mounts.
@@ -99,7 +102,7 @@ fn elements(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-fn name(drill: &Drill, target: Target) -> String {
+pub(super) fn name(drill: &Drill, target: Target) -> String {
     drill.object(target).replacen("containers/", "", 1)
 }
 
@@ -135,8 +138,8 @@ fn restore(drill: &mut Drill, target: Target) -> Result<()> {
     drill.check_ready(target)
 }
 
-/// Deletes the copies that would be in the way, such as those of a name before a rename.
-fn discard_old_copies(operator: &Operator) -> Result<()> {
+/// Deletes the copies that would be in the way.
+pub(super) fn discard_old_copies(operator: &Operator) -> Result<()> {
     for copy in elements(&read(operator, "smrctl volume ls -o json")?["copies"]) {
         if copy["state"] == "old" || copy["state"] == "diverged" {
             operator.must(&format!(
@@ -163,6 +166,10 @@ fn move_data(drill: &mut Drill, target: Target) -> Result<()> {
     if drill.overlap.is_some() { drill.operator.run(&line).map(drop) } else { drill.must(&line) }
 }
 
+pub(super) fn update_standby(operator: &Operator, name: &str) -> Result<()> {
+    operator.must(&format!("for i in 1 2 3 4; do smrctl job run {name}/volume.standby --wait && exit; sleep 6; done; false"))
+}
+
 /// Updates the standbys of a node's databases, cuts its power, and fails them over.
 fn fail_over(step: &mut NodeStep) -> Result<()> {
     let (operator, host) = (step.hosts.operator, step.host);
@@ -177,7 +184,7 @@ fn fail_over(step: &mut NodeStep) -> Result<()> {
                 && it["node"] == format!("n{host}")
         };
         if elements(&read(operator, "smrctl volume ls -o json")?["items"]).any(is_here) {
-            operator.must(&format!("for i in 1 2 3 4; do smrctl job run {name}/volume.standby --wait && exit; sleep 6; done; false"))?;
+            update_standby(operator, &name)?;
             names.push(name);
         }
     }

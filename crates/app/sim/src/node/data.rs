@@ -2,7 +2,9 @@
 
 use std::task::Poll;
 
-use smr_operations::{Fence, Fences, Plan, PlanError, Records, StoredObject};
+use smr_model::{Reason, VolumeContents};
+use smr_operations::{Fence, Fences, Plan, PlanError, Records, StartVerdict, StoredObject};
+use smr_reconcile::{ActionError, ActionErrorKind, Outcome};
 use smr_scheduler::Cluster;
 use smr_state::{Command, KeyValue, RangeQuery, Txn};
 
@@ -42,7 +44,7 @@ impl Records for Node {
         Ok(StoredObject { uid, generation, definition: (*definition).clone() })
     }
 
-    fn member_without_copies(&self) -> Result<Option<String>, PlanError> {
+    fn member_without(&self, _: smr_model::Feature) -> Result<Option<String>, PlanError> {
         Ok(None)
     }
 }
@@ -98,6 +100,34 @@ impl Node {
         }
         self.process.outbox = Some(txn);
         Ok(Poll::Pending)
+    }
+
+    pub(crate) fn contents(&self, now: Ms) -> VolumeContents {
+        match self.files.volume {
+            _ if !self.engine.volumes.contains_key(database::VOLUME) => VolumeContents::Missing,
+            database::EMPTY => VolumeContents::Empty { modified: self.clock(now) },
+            _ => VolumeContents::Files,
+        }
+    }
+
+    /// Returns the failure of a start that must wait.
+    pub(crate) fn check_start(&mut self, now: Ms) -> Option<Outcome> {
+        let mut plan = self.plan(now);
+        let verdict = plan.judge_start(
+            &database::key(),
+            database::VOLUME,
+            self.contents(now),
+            self.clock(now),
+        );
+        let txn = plan.into_changes().txn;
+        if !txn.then.is_empty() {
+            self.process.outbox = Some(txn);
+        }
+        let Reason { code, message } = match verdict.expect("the simulator damages no record") {
+            StartVerdict::Allowed => return None,
+            StartVerdict::AfterCommit(reason) | StartVerdict::Refused(reason) => reason,
+        };
+        Some(Outcome::Failed(ActionError { kind: ActionErrorKind::Refused, code, message }))
     }
 
     /// Sends the queued write, and the barrier that the fences need.

@@ -115,6 +115,20 @@ impl World {
             | CopyCommand::AwaitJobs
             | CopyCommand::CheckUsers(_)
             | CopyCommand::CheckNoWriterRuns => {}
+            CopyCommand::CheckData => {
+                let contents = node.contents(self.now);
+                let time = node.clock(self.now);
+                let is_written = has_writer(node, |_| true);
+                if node
+                    .store(self.now, |plan| {
+                        plan.record_contents(database::VOLUME, contents, time, is_written)
+                    })?
+                    .is_pending()
+                {
+                    return Ok(written(node, &part, false));
+                }
+                node.plan(self.now).check_source(&key.replica, transfer.to)?;
+            }
             CopyCommand::Open | CopyCommand::SendSpool => {
                 return self.send(node.id, key, transfer, part);
             }
@@ -190,6 +204,7 @@ impl World {
                 return Err(Failure::StillWriting("a container of the receiver".to_owned()));
             }
             transfer.receiver_boot = receiver.boot;
+            self.ledger.filled_copy.take_if(|(node, _)| *node == transfer.to);
             receiver.engine.volumes.entry(database::VOLUME.to_owned()).or_default();
             receiver.files.apply_journal();
             return Ok(Progress::Done);
@@ -213,6 +228,7 @@ impl World {
     pub(super) fn execute_restore(
         &mut self,
         node: &mut Node,
+        key: &RunKey,
         part: Part<RestoreCommand>,
     ) -> Result {
         require_engine(node)?;
@@ -224,6 +240,17 @@ impl World {
                     plan.mark_incomplete(&database::key(), is_incomplete)
                 })?;
                 return Ok(written(node, &part, marked.is_ready()));
+            }
+            RestoreCommand::SettleData { is_complete } => {
+                let settled = node
+                    .store(self.now, |plan| plan.settle_restored_data(&key.replica, is_complete))?;
+                return Ok(written(node, &part, settled.is_ready()));
+            }
+            RestoreCommand::Report => {
+                let copied = Copied { node: node.id, as_of: node.clock(self.now) };
+                let reported =
+                    node.store(self.now, |plan| plan.report_copy(key, copied, &"".into()))?;
+                return Ok(written(node, &part, reported == Poll::Ready(Poll::Ready(()))));
             }
             RestoreCommand::CopyBack if part.number == 0 => {
                 node.engine.volumes.entry(database::VOLUME.to_owned()).or_default();

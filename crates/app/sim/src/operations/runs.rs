@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, task::Poll, time::Duration};
 
-use smr_keyspace::JOB_RUNS;
+use smr_keyspace::{COPIES, JOB_RUNS};
 use smr_model::{CopyState, Mask, Task};
 use smr_operations::{
     Clock, Destination, Failure, Machine, Move, Records as _, Restore, RunKey, RunResult,
@@ -26,6 +26,11 @@ pub(super) fn receiver_of(node: &Node) -> Option<u64> {
         Some((_, RunState::Copying(_, transfer))) => Some(transfer.to),
         _ => None,
     }
+}
+
+fn fills_copy(node: &Node) -> bool {
+    let rows = node.range(COPIES.key((database::key(), node.id)).query()).unwrap_or_default();
+    COPIES.readable(&rows).any(|(_, copy, _)| copy.state == CopyState::Incoming)
 }
 
 fn access(node: &Node, kind: ContainerKind) -> Access {
@@ -65,6 +70,12 @@ impl World {
     }
 
     fn look_for_work(&mut self, node: &mut Node) -> Result<(), Failure> {
+        let unchecked = node.plan(self.now).unchecked_standby(&database::key())?;
+        if let Some(stored) = unchecked.as_ref().filter(|_| node.engine.up) {
+            node.files.apply_journal();
+            let error = node.files.is_damaged.then(|| "it was changed".into());
+            let _ = node.store(self.now, |plan| plan.report_check(stored, error))?;
+        }
         let due = node.plan(self.now).due_copy(&database::key())?;
         if let Some(stored) = due.as_ref().filter(|_| node.engine.up) {
             node.files.apply_journal();
@@ -86,7 +97,7 @@ impl World {
                     Some((key.clone(), self.end_run(node, &key, Some(Failure::Interrupted))));
             }
         }
-        if due.is_none() && node.process.run.is_none() {
+        if due.is_none() && unchecked.is_none() && node.process.run.is_none() {
             node.process.idle_at = node.mirror.revision;
         }
         Ok(())
@@ -129,7 +140,9 @@ impl World {
                 })?
             }
             RunState::Restoring(execution) => {
-                self.step_machine(node, execution, ContainerKind::Restorer, Self::execute_restore)?
+                self.step_machine(node, execution, ContainerKind::Restorer, |world, node, part| {
+                    world.execute_restore(node, key, part)
+                })?
             }
             RunState::Claiming(_) | RunState::Finishing(_) => Progress::Waiting,
         };
@@ -143,6 +156,9 @@ impl World {
         task: &Task,
         is_late: bool,
     ) -> Result<Poll<Option<RunState>>, Failure> {
+        if let Task::RestoreElsewhere { .. } = task {
+            return Ok(Poll::Ready(Some(RunState::Restoring(self.execution(Restore::of_copy())))));
+        }
         let (state, kind) = if let Task::Restore { .. } = task {
             (RunState::Restoring(self.execution(Restore::of_files())), ContainerKind::Restorer)
         } else if task.is_copy() {
@@ -192,7 +208,10 @@ impl World {
         kind: ContainerKind,
         execute: impl FnOnce(&mut Self, &mut Node, Part<C>) -> Result<Progress, Failure>,
     ) -> Result<Progress, Failure> {
-        if let Access::MustStop(cause) = access(node, kind) {
+        // A restore into a copy needs no access to the replica's data.
+        if let Access::MustStop(cause) = access(node, kind)
+            && !fills_copy(node)
+        {
             return Err(Failure::Restricted(cause.reason()));
         }
         let elapsed = Duration::from_millis(self.now - execution.began);

@@ -16,6 +16,8 @@ pub(crate) enum DataRequest {
     Restore(Option<u64>),
     Discard(u64),
     Cancel,
+    /// smr has deleted the volume on the node that gets this request.
+    Deleted,
 }
 
 impl DataRequest {
@@ -35,6 +37,7 @@ impl DataRequest {
                 };
                 Some(Txn::new().then(NODE_SETTINGS.key(id).put(&settings)))
             }
+            Self::Deleted => node.decide(now, |plan| plan.volume_deleted(database::VOLUME, true)),
             Self::Failover => node.decide(now, |plan| plan.fail_over(&key)),
             Self::Restore(to) => {
                 let request = SnapshotRequest {

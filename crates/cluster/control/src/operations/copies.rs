@@ -1,6 +1,5 @@
 //! Requests about copies: listing them, failing over to one, deleting one, and returning to an old one.
 
-use smr_keyspace::LOCATIONS;
 use smr_model::Feature;
 use smr_operations::{Plan, StoredCopy};
 use smr_wire::{CopyAction, CopyRequest, CopyView, VolumePlace, VolumePlaced};
@@ -17,6 +16,8 @@ impl Control {
             node: self.data_plan().node_name(*node),
             state: copy.state.as_str().to_owned(),
             as_of: copy.as_of,
+            taking_over: copy.is_taking_over(),
+            problem: copy.failover_error().map(ToString::to_string).unwrap_or_default(),
         }
     }
 
@@ -35,7 +36,7 @@ impl Control {
             self.require_feature(Feature::VolumeCopies)?;
             let change = |plan: &mut Plan<'_>| match &request.action {
                 CopyAction::Failover(replica) => plan.fail_over(replica),
-                CopyAction::Discard(VolumePlace { volume, node }) => {
+                CopyAction::Discard(VolumePlace { volume, node, .. }) => {
                     plan.discard_copy(volume, self.find_member(node)?.id)
                 }
             };
@@ -48,24 +49,32 @@ impl Control {
         .await
     }
 
-    /// Makes an old copy the data again, if that is what `volume place` names.
-    pub(super) async fn revive_copy(
+    /// Makes an old copy the data again, or accepts doubted data, if that is what `volume place` names.
+    pub(super) async fn place_recorded(
         &self,
-        volume: &str,
-        node: &str,
+        request: &VolumePlace,
         actor: &Actor,
     ) -> Result<Option<VolumePlaced>, Error> {
+        let VolumePlace { volume, node, may_be_empty } = request;
         self.update(&format!("volume {volume}"), async |tx| {
+            if *may_be_empty {
+                self.require_feature(Feature::DataIdentity)?;
+            }
             let node = self.find_member(node)?.id;
-            let (first, changes) =
-                self.decide(tx, actor, |plan| plan.revive_copy(volume, node)).await?;
-            let Some(first) = first else { return Ok(None) };
+            let place = |plan: &mut Plan<'_>| {
+                Ok(plan.revive_copy(volume, node)?.is_some()
+                    || plan.accept_data(volume, node, *may_be_empty)?)
+            };
+            let (is_placed, changes) = self.decide(tx, actor, place).await?;
+            if !is_placed {
+                return Ok(None);
+            }
             tx.add(changes);
             let revision = tx.commit().await?;
             let names = self.node_names()?;
-            let known = self.row(&LOCATIONS.key(&first))?.unwrap_or_default();
-            let placed = known.volumes.iter().filter(|volume| volume.node == node);
-            let items = placed.map(|volume| volume_view(&first, volume, &names)).collect();
+            let holders = self.data_plan().holders(node, volume)?;
+            let items =
+                holders.iter().map(|(replica, it)| volume_view(replica, it, &names)).collect();
             Ok(Some(VolumePlaced { revision, items }))
         })
         .await

@@ -1,7 +1,7 @@
 //! Stores requests to back up, check and restore data, and lists what has become of them.
 
 use smr_keyspace::{JOB_RUNS, OBJECTS};
-use smr_model::{DataJob, GoDuration, JobKey, JobRun, MoveTask, ReplicaKey};
+use smr_model::{DataJob, GoDuration, JobKey, JobRun, MoveTask, Reason, ReplicaKey, ReplicaStatus};
 use smr_operations::{Plan, PlanError, SnapshotRequest, data_job_key, job_state_key};
 use smr_wire::{BackupState, DataAction, DataRequest, OperationList, OperationView, VolumeList};
 
@@ -35,7 +35,13 @@ impl Control {
         let replicas: std::collections::BTreeMap<_, _> = known
             .map(|replica| ((replica.group.clone(), replica.generated_name()), replica))
             .collect();
+        let plan = self.data_plan();
+        let problems = plan.data_problems()?;
         for volume in &mut list.items {
+            let problem = problems
+                .iter()
+                .find(|it| it.node_id == volume.node_id && it.source == volume.source);
+            volume.problem = problem.map(|it| it.reason.clone());
             let Some(replica) = replicas.get(&(volume.group.clone(), volume.replica.clone()))
             else {
                 continue;
@@ -48,13 +54,42 @@ impl Control {
                     .find(|(index, _)| *index == replica.index)
                     .map(|(_, time)| *time)
             };
-            let backup = |_| BackupState {
-                last: success(DataJob::Backup),
-                checked: success(DataJob::Check),
+            if state(DataJob::Backup).is_none() {
+                continue;
+            }
+            let id = plan.volume_data(volume.node_id, &volume.source)?.unwrap_or_default().id;
+            let last = match plan.series_of(replica).ok().flatten() {
+                Some(series) => {
+                    (series.ids.get(&volume.mount_point) == Some(&id)).then_some(series.last)
+                }
+                // Older versions have not recorded what a backup covers.
+                None => success(DataJob::Backup).filter(|time| *time > volume.since),
             };
-            volume.backup = state(DataJob::Backup).map(backup);
+            volume.backup = Some(BackupState { last, checked: last.and(success(DataJob::Check)) });
         }
         Ok(list)
+    }
+
+    /// Adds to each replica's reason what has happened to its data, and what is left of that.
+    pub(crate) fn explain_data(&self, statuses: &mut [ReplicaStatus]) {
+        let problems = self.data_plan().data_problems().unwrap_or_default();
+        for status in statuses {
+            if let Some(reason) = &mut status.reason {
+                *reason = self.with_ways_around_node(&status.key, reason);
+            } else if let Some(problem) =
+                problems.iter().find(|it| it.replicas.contains(&status.key))
+            {
+                status.reason = Some(problem.reason.clone());
+            }
+        }
+    }
+
+    /// Adds the copies and backups to the reason of a replica whose data is out of reach.
+    pub(crate) fn with_ways_around_node(&self, replica: &ReplicaKey, reason: &Reason) -> Reason {
+        match self.data_plan().ways_around_node(replica) {
+            Ok(Some(ways)) => Reason::new(&reason.code, format!("{}. {ways}", reason.message)),
+            _ => reason.clone(),
+        }
     }
 
     /// Names the objects that keep data on a node and have no backup, from the local copy.

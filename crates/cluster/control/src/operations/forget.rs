@@ -4,7 +4,7 @@ use smr_keyspace::LOCATIONS;
 use smr_model::{Kind, LocatedVolume, ObjectKey, ReplicaKey};
 use smr_wire::VolumeForgotten;
 
-use crate::{Actor, Control, Error, store_volumes as put_or_delete, volume_view as view};
+use crate::{Actor, Control, Error, volume_view as view};
 
 impl Control {
     /// Forgets the data location of a replica, or of all replicas of an object, so that they can
@@ -69,12 +69,10 @@ impl Control {
     ) -> Result<Vec<LocatedVolume>, Error> {
         let key = LOCATIONS.key(replica);
         self.update_optimistically(&key, async |tx| {
-            let mut known = tx.get(&key)?.unwrap_or_default();
-            let removed: Vec<_> = known.volumes.extract_if(.., |it| is_selected(it)).collect();
+            let (removed, changes) =
+                self.decide(tx, actor, |plan| plan.forget_volumes(replica, is_selected)).await?;
             if !removed.is_empty() {
-                tx.push(put_or_delete(&key, &known));
-                // The node keeps reporting the volumes while they exist, so mark them as forgotten.
-                self.set_forgotten(tx, &removed, true)?;
+                tx.add(changes);
                 let object =
                     ObjectKey::new(Kind::Containers, &replica.group, replica.generated_name());
                 tx.event(self.event("volume_forgotten", object, "forgotten", actor));

@@ -29,8 +29,8 @@ impl Records for Control {
         Ok(StoredObject { uid, generation, definition })
     }
 
-    fn member_without_copies(&self) -> Result<Option<String>, PlanError> {
-        Ok(self.older_node(Feature::VolumeCopies)?)
+    fn member_without(&self, feature: Feature) -> Result<Option<String>, PlanError> {
+        Ok(self.older_node(feature)?)
     }
 }
 
@@ -87,7 +87,7 @@ impl Control {
     }
 
     /// Makes a decision for an attempt of a transaction. The caller adds the changes, unless it is a dry run.
-    pub(super) async fn decide<T: Send>(
+    pub(crate) async fn decide<T: Send>(
         &self,
         tx: &mut Transaction,
         actor: &Actor,

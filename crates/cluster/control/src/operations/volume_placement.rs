@@ -9,7 +9,7 @@ use smr_model::{
 };
 use smr_reconcile::named_volumes;
 use smr_state::Revision;
-use smr_wire::VolumePlaced;
+use smr_wire::{VolumePlace, VolumePlaced};
 
 use crate::{
     Actor, Control, Error, Transaction, now, store_volumes as put_or_delete, volume_view as view,
@@ -30,12 +30,20 @@ impl Control {
     /// Fails if no replica is waiting for the volume, or if the node does not have it.
     pub async fn place_volume(
         &self,
-        volume: &str,
-        node: &str,
+        request: &VolumePlace,
         actor: &Actor,
     ) -> Result<VolumePlaced, Error> {
-        if let Some(revived) = self.revive_copy(volume, node, actor).await? {
-            return Ok(revived);
+        let VolumePlace { volume, node, .. } = request;
+        let is_awaited = async || {
+            Ok::<_, Error>(
+                !self.plan_placements(volume, &self.find_member(node)?).await?.is_empty(),
+            )
+        };
+        // Other replicas may wait for a volume that has its records already.
+        if let Some(placed) = self.place_recorded(request, actor).await?
+            && !is_awaited().await.unwrap_or(false)
+        {
+            return Ok(placed);
         }
         // An attempt may commit some of its transactions before it meets a conflict.
         let placed = tokio::sync::Mutex::new(BTreeMap::new());
@@ -84,7 +92,13 @@ impl Control {
             tx.push(put_or_delete(&key, known));
         }
         let (replica, _, volume) = &changes[0];
-        self.set_forgotten(tx, std::slice::from_ref(volume), false)?;
+        let mut plan = self.data_plan();
+        plan.set_forgotten(std::slice::from_ref(volume), false)?;
+        let before = self.row(&LOCATIONS.key(replica))?.unwrap_or_default();
+        if let Some(former) = before.find(volume).filter(|it| it.node != member.id) {
+            plan.carry_data(&volume.source, former.node, member.id)?;
+        }
+        tx.add(plan.into_changes());
         let object = ObjectKey::new(Kind::Containers, &replica.group, replica.generated_name());
         let mut event = self.event("volume_placed", object, "placed", actor);
         event.message = format!("`{}` is on {}; {}", volume.source, member.name, event.message);

@@ -56,6 +56,9 @@ impl Control {
             let stored = stored.filter(is_told).map(|it| it.definition);
             let facts = DeployFacts { objects: &objects, is_shared, recorded, image_volumes };
             notes.extend(deploy_notes(wanted, stored.as_ref(), &facts));
+            if stored.as_ref() != Some(wanted) {
+                notes.extend(self.standby_notes(wanted)?);
+            }
         }
         Ok(notes.into_iter().map(|message| Warning { message }).collect())
     }

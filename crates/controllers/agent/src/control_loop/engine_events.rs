@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use jiff::Timestamp;
 use smr_engine::{Container, EngineEvent, EngineEventKind, Error, Role};
 use smr_reconcile::ContainerSlot;
-use smr_replicas::{ContainerChange, ContainerEvent, ListedContainer, is_volume};
+use smr_replicas::{ContainerChange, ContainerEvent, ListedContainer};
 use tokio::time::Instant;
 
 use super::{ControlLoop, Message, RETRY_DELAY};
@@ -142,29 +142,11 @@ impl ControlLoop {
         self.deps.volume_query.send_modify(|it| it.request_refresh(revision));
     }
 
-    /// Releases the claims on a removed volume, so that it no longer pins replicas to this node.
     fn volume_removed(&self, name: &str) {
-        let replicas = self.controller.replicas_with_volume(name);
-        if replicas.is_empty() {
-            return;
-        }
-        let (control, name) = (self.deps.control.clone(), name.to_owned());
-        tokio::spawn(async move {
-            for replica in replicas {
-                let release = |known: &mut smr_model::ReplicaVolumes| {
-                    known
-                        .volumes
-                        .retain(|it| it.node != control.node_id() || !is_volume(it, &name));
-                };
-                match control.update_volumes(&replica, release, false).await {
-                    Ok(_) => {
-                        tracing::info!(%replica, volume = %name, "the replica's volume was removed")
-                    }
-                    // The claim stays, so the replica waits for the volume and reports that.
-                    Err(error) => tracing::warn!(%replica, volume = %name, %error,
-                        "failed to record the removal of the replica's volume"),
-                }
-            }
-        });
+        let control = self.deps.control.clone();
+        let name = name.to_owned();
+        tokio::spawn(
+            async move { crate::volume_checks::report_deletion(&control, &name, false).await },
+        );
     }
 }

@@ -148,7 +148,7 @@ impl<'a> Copier<'a> {
             },
             ..EngineSpec::default()
         };
-        crate::volumes::check_volumes_exist(engine, self.first, &spec)
+        crate::volumes::check_volumes_exist(engine, self.first, &spec.mounts)
             .await
             .map_err(action_failed)?;
         let id = create_helper(engine, self.first, spec, "").await?;

@@ -4,12 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use smr_copier::Command;
-use smr_engine::VolumeRequest;
-use smr_keyspace::OBJECTS;
-use smr_model::{
-    CopyState, DataSet, Definition, Kind, MaskedText, SetMember, Spec, VolumeCopy, spec::PullPolicy,
-};
-use smr_operations::{AllowedUsers, Failure, Opening, PassRequest};
+
+use smr_model::{CopyState, MaskedText, SetMember, VolumeCopy, spec::PullPolicy};
+use smr_operations::{AllowedUsers, Failure, PassRequest};
 use smr_reconcile::{Action, Role};
 
 use super::{
@@ -19,6 +16,7 @@ use super::{
 use crate::{
     data::{action_failed, engine_failed},
     jobs::Jobs,
+    volume_checks::create_declared,
 };
 
 /// How long a request waits for a quorum to confirm it.
@@ -70,9 +68,13 @@ impl CopyReceiver {
         let _guard = jobs.copies.locks.take(&first).await;
         // An outdated keyspace may record the data as local, from before an earlier move.
         jobs.raise_fence(&first, &mounts(&copy.set.volumes), false).await?;
-        jobs.prepare(&copy, &opening).await?;
+        jobs.prepare_copy(&copy, &opening.special).await?;
         // A failover may have come in between, and its receiver must not be replaced.
         admitted()?.ok_or(Failure::CopyDiscarded)?;
+        if let Some(former) = copy.renamed_from.as_ref().filter(|_| journals) {
+            // What cannot be recovered is listed as it is, and so gets repaired.
+            let _ = jobs.recover(former, &copy).await;
+        }
         Copier::receiver(&jobs, &first, &copy)?
             .start(&copy.set, false, &copy.set.read_paths)
             .await?;
@@ -91,39 +93,24 @@ impl CopyReceiver {
 
 impl Jobs {
     /// Makes sure that the set could start here, before anything is stopped for it.
-    async fn prepare(&self, copy: &VolumeCopy, opening: &Opening) -> Result<(), Failure> {
+    pub(crate) async fn prepare_copy(
+        &self,
+        copy: &VolumeCopy,
+        special: &[usize],
+    ) -> Result<(), Failure> {
         self.check_users(&copy.set, AllowedUsers::Nobody).await?;
         for member in &copy.set.members {
             let fetched = self.fetch_images(member).await;
             fetched.map_err(|cause| Failure::CouldNotStart(member.key.clone(), Box::new(cause)))?;
         }
-        self.create_declared_volumes(&copy.set).await?;
+        create_declared(&self.control, self.engine.as_ref(), |it| copy.set.has_source(&it.name))
+            .await
+            .map_err(action_failed)?;
         for (position, volume) in copy.set.volumes.iter().enumerate() {
-            if opening.special.contains(&position)
+            if special.contains(&position)
                 && !self.engine.volume_exists(&volume.source).await.map_err(engine_failed)?
             {
                 return Err(Failure::SpecialVolume(volume.source.clone()));
-            }
-        }
-        Ok(())
-    }
-
-    /// Creates the volumes that have a `volume` object, with its driver and options.
-    async fn create_declared_volumes(&self, set: &DataSet) -> Result<(), Failure> {
-        for row in self.control.scan(OBJECTS.of_kind(Kind::Volume).query())?.kvs {
-            let definition = self.control.decode(&row).map(|it| it.definition);
-            let Ok(Definition { meta, spec: Spec::Volume(spec), .. }) = definition else {
-                continue;
-            };
-            let name = spec.name_on_engine(&meta.group, &meta.name);
-            if set.sources().any(|source| source == name) {
-                let request = VolumeRequest {
-                    name,
-                    driver: spec.driver,
-                    options: spec.driver_opts,
-                    labels: meta.labels,
-                };
-                self.engine.ensure_volume(&request).await.map_err(engine_failed)?;
             }
         }
         Ok(())

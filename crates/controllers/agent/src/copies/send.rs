@@ -117,6 +117,12 @@ impl Sender<'_> {
             // `CheckUsers` names one that does not end.
             CopyCommand::AwaitJobs => drop(work.await_jobs(mounts, JOB_TIMEOUT).await),
             CopyCommand::CheckUsers(allowed) => work.jobs.check_users(self.set, allowed).await?,
+            CopyCommand::CheckData => {
+                for source in self.set.sources() {
+                    work.jobs.examine(source).await?;
+                }
+                work.jobs.control.data_plan().check_source(work.replica, self.to)?;
+            }
             CopyCommand::Open => self.open().await?,
             CopyCommand::SendLive => {
                 let since = Instant::now();

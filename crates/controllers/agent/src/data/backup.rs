@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use smr_backups::{Line, Listing, Series, Unsettled, data_path};
+use smr_backups::{Line, Listing, Series, SnapshotKind, Unsettled, data_path};
 use smr_engine::Container;
 use smr_model::{Mount, Snapshot, spec::BackupMode};
 use smr_operations::Failure;
@@ -17,25 +17,42 @@ const PRUNE_EVERY: u64 = 7;
 const JOB_TIMEOUT: Duration = Duration::from_mins(10);
 
 impl Backups<'_> {
-    pub(crate) async fn back_up(&self) -> Result<Snapshot> {
+    pub(crate) async fn back_up(mut self) -> Result<Snapshot> {
         let work = self.work;
         let (replica, mounts) = self.replica_data(ContainerKind::Reader).await?;
         let mode = self.settings.mode;
         let read = if mode == BackupMode::Dump { Vec::new() } else { helper_mounts(&mounts, true) };
+        let covered = self.examine(&mounts).await?;
+        let may_be_empty = covered.values().any(|it| it.may_be_empty);
         let helper = self.start_helper(read, Some(&replica), Vec::new()).await?;
         let before = self.open_repository(true).await?;
+        self.choose_series(&mounts, &covered, &before)?;
         let save = self.save(&mounts, &helper, before.parent(&self.series, mode));
         let ((id, bytes), downtime) =
             work.with_access(&mounts, ContainerKind::Reader, Box::pin(save)).await?;
         let after_hook = work.release().await;
-        if bytes == 0 && before.latest(&self.series).is_some_and(|latest| latest.view().bytes > 0) {
+        if !may_be_empty
+            && bytes == 0
+            && before.latest(&self.series).is_some_and(|latest| latest.view().bytes > 0)
+        {
             return Err(Failure::EmptyData);
         }
-        self.restic(&Series::tag_arguments(&id, true)).await?;
+        let afterwards = self.examine(&mounts).await?;
+        let is_doubted =
+            covered.values().chain(afterwards.values()).any(|it| it.suspect_since().is_some());
+        let kind = if is_doubted { SnapshotKind::Doubted } else { SnapshotKind::Backup };
+        self.restic(&Series::tag_arguments(&id, kind)).await?;
         let listing = self.open_repository(false).await?;
         let snapshot = listing.successor(&id).ok_or(Failure::NothingSaved)?.view();
         let after_snapshot = |cause| Failure::AfterSnapshot(snapshot.id.clone(), Box::new(cause));
+        if !is_doubted {
+            self.record_backup(&covered, snapshot.time).await?;
+        }
         after_hook.map_err(after_snapshot)?;
+        if is_doubted {
+            work.begin_step(&format!("snapshot {} is of data that has lost its files, so no backup expires; see `smrctl volume ls`", snapshot.id));
+            return Ok(snapshot);
+        }
         self.remove_old(&listing)
             .await
             .map_err(|cause| after_snapshot(Failure::Retention(Box::new(cause))))?;

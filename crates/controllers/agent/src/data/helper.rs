@@ -85,7 +85,7 @@ impl Backups<'_> {
             options,
             ..EngineSpec::default()
         };
-        crate::volumes::check_volumes_exist(engine, self.work.replica, &spec)
+        crate::volumes::check_volumes_exist(engine, self.work.replica, &spec.mounts)
             .await
             .map_err(action_failed)?;
         let id = create_helper(engine, self.work.replica, spec, "").await?;

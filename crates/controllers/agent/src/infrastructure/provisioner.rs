@@ -17,6 +17,7 @@ use crate::{
 /// The engine and host handles for creating networks and volumes.
 #[derive(Clone, Copy)]
 pub(super) struct Provisioner<'a> {
+    pub(super) control: &'a smr_control::Control,
     pub(super) engine: &'a dyn ContainerEngine,
     pub(super) host: Option<&'a dyn Host>,
 }
@@ -266,12 +267,16 @@ impl Provisioner<'_> {
     /// Ensures a volume. It is created only if a local replica uses it, because an empty copy on
     /// another node could be mistaken for the data.
     async fn ensure_volume(self, request: &VolumeRequest, is_used: bool) -> Outcome {
-        if !is_used {
-            match self.engine.volume_exists(&request.name).await {
-                Ok(true) => {}
-                Ok(false) => return Outcome::new(MadeState::Unused, ""),
-                Err(error) => return Outcome::failed(&error),
-            }
+        let held_data = || {
+            let holders = self.control.data_plan().holders(self.control.node_id(), &request.name);
+            crate::volume_checks::is_plain(request) && !holders.is_ok_and(|all| all.is_empty())
+        };
+        match self.engine.volume_exists(&request.name).await {
+            Ok(false) if !is_used => return Outcome::new(MadeState::Unused, ""),
+            // An empty one would hide the loss. The check before a start reports that, or creates it.
+            Ok(false) if held_data() => return Outcome::ready(),
+            Ok(_) => {}
+            Err(error) => return Outcome::failed(&error),
         }
         match self.engine.ensure_volume(request).await {
             Ok(found) => match found.ensured {

@@ -102,6 +102,7 @@ impl Reconciler {
         tasks: &mut JoinSet<TaskResult>,
     ) {
         let (engine, host) = (Arc::clone(&self.engine), self.host.clone());
+        let control = self.control.clone();
         match task {
             Task::Ensure(key, request) => {
                 let driver = match &request {
@@ -115,8 +116,11 @@ impl Reconciler {
                 let limit = Arc::clone(limit);
                 tasks.spawn(async move {
                     let _turn = limit.acquire().await;
-                    let provisioner =
-                        Provisioner { engine: engine.as_ref(), host: host.as_deref() };
+                    let provisioner = Provisioner {
+                        control: &control,
+                        engine: engine.as_ref(),
+                        host: host.as_deref(),
+                    };
                     let outcome = provisioner.ensure(&key, &request).await;
                     TaskResult::Ensured(key, outcome)
                 });
@@ -139,6 +143,9 @@ impl Reconciler {
                         Kind::Volume => engine.remove_volume(&name).await,
                         _ => engine.remove_network(&name).await,
                     };
+                    if kind == Kind::Volume && removed.is_ok() {
+                        crate::volume_checks::report_deletion(&control, &name, true).await;
+                    }
                     TaskResult::Removed(kind, name, removed)
                 });
             }

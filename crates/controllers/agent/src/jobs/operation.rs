@@ -66,6 +66,9 @@ async fn perform(work: &Work<'_>, task: &Task) -> Result<Vec<Snapshot>> {
         Task::Backup => backups("")?.back_up().await.map(one),
         Task::Check => backups("")?.check().await.map(one),
         Task::Restore { from, snapshot } => backups(from)?.restore(snapshot).await.map(one),
+        Task::RestoreElsewhere { from, snapshot, .. } => {
+            backups(from)?.restore_copy(snapshot).await.map(one)
+        }
         Task::RestoreInto { from, snapshot, into } => {
             backups(from)?.fill_volume(snapshot, into).await.map(one)
         }

@@ -112,6 +112,27 @@ async fn a_swarm_service_keeps_its_volume_across_images_but_not_across_a_removal
 }
 
 #[tokio::test]
+async fn a_declared_volume_that_held_data_is_created_again_only_on_request() {
+    let mut node = Node::start().await;
+    let volume = "kind: volume\nmeta: {group: shop, name: data, labels: {tier: db}}\n---\n";
+    node.apply(&(volume.to_owned() + &containers("db", "1", 1, DATA))).await;
+    node.until_running(&["shop-db-1"]).await;
+    node.stop_agent().await;
+    node.engine.remove_externally("shop-db-1");
+    node.engine.lose_volume("shop-data");
+    node.start_agent().await;
+    node.until("it waits for its data", |all| {
+        all["shop-db-1"].reason.as_ref().is_some_and(|it| it.code == "VolumeMissing")
+    })
+    .await;
+    assert!(!node.engine.volume_exists("shop-data").await.unwrap());
+
+    node.control.forget_volumes("shop", "db", None, &kim()).await.unwrap();
+    node.until_running(&["shop-db-1"]).await;
+    assert_eq!(node.engine.volume("shop-data").await.unwrap().unwrap().labels["tier"], "db");
+}
+
+#[tokio::test]
 async fn a_renamed_object_starts_when_the_old_one_has_stopped() {
     let node = Node::start().await;
     node.apply(&containers("db", "1", 1, DATA)).await;

@@ -43,7 +43,7 @@ use crate::{
 };
 
 /// Number of archive bytes that suffices to tell whether a directory is empty.
-const ARCHIVE_PROBE_BYTES: usize = 16 << 10;
+pub(super) const ARCHIVE_PROBE_BYTES: usize = 16 << 10;
 /// Maximum number of concurrent inspections while listing.
 const MAX_CONCURRENT_INSPECTS: usize = 16;
 
@@ -393,6 +393,16 @@ impl DockerEngine {
         id: &str,
         path: &str,
     ) -> Result<bool, Error> {
+        Ok(files::is_empty_directory(&self.archive_head(context, id, path).await?))
+    }
+
+    /// Returns the archive of a path in a container, or at least its first [`ARCHIVE_PROBE_BYTES`].
+    pub(super) async fn archive_head(
+        &self,
+        context: &OperationContext,
+        id: &str,
+        path: &str,
+    ) -> Result<Vec<u8>, Error> {
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         self.connection
             .call(context, self.connection.limits.write, |api| {
@@ -405,7 +415,7 @@ impl DockerEngine {
                     {
                         beginning.extend_from_slice(&bytes);
                     }
-                    Ok(files::is_empty_directory(&beginning))
+                    Ok(beginning)
                 }
             })
             .await

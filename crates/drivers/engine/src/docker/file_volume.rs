@@ -254,25 +254,6 @@ impl DockerEngine {
         Ok(())
     }
 
-    /// Returns whether a volume is empty. Uses a helper container, so that it also works with
-    /// remote and rootless engines.
-    pub(super) async fn is_volume_empty(&self, name: &str) -> Result<bool, Error> {
-        let context = OperationContext::volume("check the contents of", name);
-        // Mounting a missing volume would create it.
-        if self.find_volume(name).await?.is_none() {
-            return Err(context.not_found());
-        }
-        let images = self.list_images().await?;
-        let smallest = images.iter().min_by_key(|image| image.size);
-        let Some(image) = smallest else {
-            return Err(context.refused("no image is available for a helper container"));
-        };
-        let helper = self.create_volume_helper(&context, name, &image.id).await?;
-        let is_empty = self.is_empty(&context, &helper, MOUNT_POINT).await;
-        self.remove_helper(&helper).await;
-        is_empty
-    }
-
     /// Creates a never-started helper container with the volume at [`MOUNT_POINT`].
     pub(super) async fn create_volume_helper(
         &self,

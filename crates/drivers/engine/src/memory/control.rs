@@ -192,6 +192,12 @@ impl MemoryEngine {
         Some(String::from_utf8_lossy(bytes).into_owned())
     }
 
+    /// Deletes a volume without an event, as when its disk is gone.
+    pub fn lose_volume(&self, volume: &str) {
+        self.empty_volume(volume);
+        self.world().volumes.remove(volume);
+    }
+
     /// Makes a volume count as empty, as if its containers had written nothing.
     pub fn empty_volume(&self, volume: &str) {
         self.world().written.remove(volume);

@@ -58,6 +58,9 @@ pub struct VolumePlaceArgs {
     /// Name or id of the node that has the data
     #[arg(value_name = "NODE")]
     pub node: String,
+    /// The volume is sometimes empty, like a spool: keep updating its standby and expiring its backups then
+    #[arg(long)]
+    pub may_be_empty: bool,
     #[command(flatten)]
     pub output: OutputArg,
 }

@@ -75,6 +75,7 @@ pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
         r.state.needs_attention()
             || r.is_crash_looping()
             || r.is_unhealthy()
+            || r.reason.as_ref().is_some_and(smr_model::Reason::is_about_data)
             || matches!(r.state, ReplicaState::Pending | ReplicaState::Dead)
     });
     let with_reason = waiting.filter_map(|r| {

@@ -40,6 +40,32 @@ async fn replicas(client: &Client, text: &str) -> Result<Vec<smr_model::ReplicaS
     Ok(all)
 }
 
+/// Like [`one_replica`], but also finds one that is scaled away and has data. Returns whether it exists.
+pub(super) async fn data_owner(
+    client: &Client,
+    text: &str,
+) -> Result<(ReplicaKey, String, bool), Error> {
+    let error = match one_replica(client, text).await {
+        Ok((replica, name)) => return Ok((replica, name, true)),
+        Err(error) => error,
+    };
+    let wanted = text.trim_start_matches("containers/");
+    let mut found = std::collections::BTreeSet::new();
+    for volume in client.volumes().await?.items {
+        let rest = volume.replica.strip_prefix(&format!("{}-", volume.group));
+        let Some((object, index)) = rest.and_then(|rest| rest.rsplit_once('-')) else { continue };
+        let name = format!("{}/{}", volume.group, volume.replica);
+        if wanted == name || wanted == format!("{}/{object}", volume.group) {
+            found.extend(
+                index
+                    .parse()
+                    .map(|index| (ReplicaKey::new(&volume.group, object, index), name, false)),
+            );
+        }
+    }
+    found.pop_first().filter(|_| found.is_empty()).ok_or(error)
+}
+
 /// Returns the one replica that a text stands for, and its full name.
 pub(super) async fn one_replica(
     client: &Client,
@@ -110,7 +136,13 @@ pub(super) async fn list(settings: &Settings, args: &VolumeSnapshotsArgs) -> Out
         Output::Table | Output::Wide => {
             let mut table = Table::new(["SNAPSHOT", "REPLICA", "TIME", "MODE", "SIZE", "ORIGIN"]);
             for it in all {
-                let mode = if it.before_restore { "before restore" } else { it.mode.as_str() };
+                let mode = if it.before_restore {
+                    "before restore"
+                } else if it.doubted {
+                    "doubted"
+                } else {
+                    it.mode.as_str()
+                };
                 let size = format!("{:.1} MB", it.bytes as f64 / 1e6);
                 table.plain_row([
                     it.id,
@@ -144,6 +176,16 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
     let hint =
         format!("`smrctl volume snapshots {}/{}` lists the snapshots", replica.group, replica.name);
     let snapshot = chosen.map_err(|why| refusal(Code::NotFound, why, hint))?;
+    if args.snapshot.is_none()
+        && found
+            .iter()
+            .any(|it| it.doubted && it.replica == snapshot.replica && it.time > snapshot.time)
+    {
+        printer.note(format_args!(
+            "note: snapshot {} is the last from before the volume lost its files",
+            snapshot.id
+        ));
+    }
     (request.action, request.snapshot, request.dry_run) =
         (DataAction::Restore, snapshot.id.clone(), true);
     (request.node, request.into) =

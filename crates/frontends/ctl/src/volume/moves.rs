@@ -16,7 +16,7 @@ use smr_wire::{
     VolumePlace,
 };
 
-use super::backups::{confirm, one_replica, request, wait_until_ready};
+use super::backups::{confirm, data_owner, request, wait_until_ready};
 use crate::{
     DONE, Outcome,
     job::{POLL_INTERVAL, refusal},
@@ -25,7 +25,7 @@ use crate::{
 
 pub(super) async fn start(settings: &Settings, args: &VolumeMoveArgs) -> Outcome {
     let (client, printer) = (settings.client()?, settings.printer);
-    let (replica, name) = one_replica(&client, &args.replica).await?;
+    let (replica, name, exists) = data_owner(&client, &args.replica).await?;
     let (target, volumes) = (client.node(&args.node).await?.status, client.volumes().await?.items);
     let own = volumes
         .iter()
@@ -53,7 +53,7 @@ pub(super) async fn start(settings: &Settings, args: &VolumeMoveArgs) -> Outcome
     if args.wait || args.dry_run {
         operation::wait(settings, &client, &started.key, started.run.number, true).await?;
     }
-    if args.wait && !args.dry_run {
+    if args.wait && !args.dry_run && exists {
         wait_until_ready(&client, &name, &target.name).await?;
     }
     Ok(DONE)
@@ -68,7 +68,7 @@ fn moment(copy: &CopyView) -> String {
 
 pub(super) async fn fail_over(settings: &Settings, args: &VolumeFailoverArgs) -> Outcome {
     let (client, printer) = (settings.client()?, settings.printer);
-    let (replica, name) = one_replica(&client, &args.replica).await?;
+    let (replica, name, exists) = data_owner(&client, &args.replica).await?;
     let request = CopyRequest { action: CopyAction::Failover(replica), dry_run: true };
     let copy = client.change_copy(&request).await?;
     printer.note(format_args!(
@@ -81,15 +81,47 @@ pub(super) async fn fail_over(settings: &Settings, args: &VolumeFailoverArgs) ->
         )?;
     }
     let copy = client.change_copy(&CopyRequest { dry_run: false, ..request }).await?;
+    if copy.taking_over {
+        printer.note(format_args!("verifying the standby on {}", copy.node));
+        await_switch(&client, &copy).await?;
+    }
     printer.line(format_args!(
         "{name} fails over to {}, with its data of {}",
         copy.node,
         moment(&copy)
     ))?;
-    if args.wait {
+    if args.wait && exists {
         wait_until_ready(&client, &name, &copy.node).await?;
     }
     Ok(DONE)
+}
+
+/// Waits until a standby has become the data. The leader ends the failover if its node goes down.
+async fn await_switch(client: &Client, standby: &CopyView) -> Result<(), Error> {
+    loop {
+        // One response may have its two lists from before and after the switch.
+        let mut copies = client.volumes().await?.copies.into_iter();
+        let problem = match copies
+            .find(|it| it.node_id == standby.node_id && it.sources == standby.sources)
+        {
+            Some(copy) if copy.taking_over => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            Some(copy) if !copy.problem.is_empty() => copy.problem,
+            _ => "the failover was cancelled; see `smrctl events`".to_owned(),
+        };
+        let volumes = client.volumes().await?.items;
+        if volumes
+            .iter()
+            .any(|it| it.node_id == standby.node_id && standby.sources.contains(&it.source))
+        {
+            return Ok(());
+        }
+        let message = format!("the standby on {} has not taken over: {problem}", standby.node);
+        let hint = "nothing has changed; `smrctl ps` shows the other copies and the last backup";
+        return Err(refusal(Code::Conflict, message, hint.to_owned()));
+    }
 }
 
 pub(super) async fn discard(
@@ -97,8 +129,10 @@ pub(super) async fn discard(
     VolumeDiscardArgs { volume, node, yes, wait }: VolumeDiscardArgs,
 ) -> Outcome {
     let client = settings.client()?;
-    let request =
-        CopyRequest { action: CopyAction::Discard(VolumePlace { volume, node }), dry_run: true };
+    let request = CopyRequest {
+        action: CopyAction::Discard(VolumePlace { volume, node, may_be_empty: false }),
+        dry_run: true,
+    };
     let copy = client.change_copy(&request).await?;
     let what =
         format!("the {} copy of `{}` on {}", copy.state, copy.sources.join("`, `"), copy.node);

@@ -30,7 +30,7 @@ pub(super) async fn place(
     Json(request): Json<VolumePlace>,
 ) -> Result<Json<VolumePlaced>, Failure> {
     let actor = caller.actor();
-    let done = api.control.place_volume(&request.volume, &request.node, &actor);
+    let done = api.control.place_volume(&request, &actor);
     Ok(Json(done.await?))
 }
 

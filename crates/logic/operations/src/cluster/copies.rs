@@ -1,11 +1,12 @@
 //! What a user can do with a copy that is left over: delete it, or promote it to the live data.
 
-use smr_keyspace::COPIES;
+use smr_keyspace::{COPIES, LOCATIONS, VOLUMES};
 use smr_model::{CopyState, ReplicaKey, VolumeCopy};
 
 use crate::{
     plan::{Plan, Result, refused},
     rows::StoredCopy,
+    set::Extras,
 };
 
 impl Plan<'_> {
@@ -37,6 +38,7 @@ impl Plan<'_> {
             return refused(format!("{name} has no copy of `{volume}`"), hint);
         };
         self.refuse_if_data(&stored.copy.set, node, hint)?;
+        self.refuse_if_last(&stored)?;
         self.set_state(&stored, CopyState::Discarded)?;
         self.actor_event(
             "volume_discarded",
@@ -46,10 +48,48 @@ impl Plan<'_> {
         Ok(stored)
     }
 
+    /// Refuses to remove a node that is up and has the last copy of some data.
+    pub fn refuse_last_copies(&self, node: u64) -> Result {
+        if !self.is_up(node)? {
+            return Ok(());
+        }
+        self.copies()?
+            .iter()
+            .filter(|it| it.node == node)
+            .try_for_each(|it| self.refuse_if_last(it))
+    }
+
+    fn refuse_if_last(&self, stored: &StoredCopy) -> Result {
+        let is_usable =
+            |it: &StoredCopy| it.copy.as_of.is_some() && it.copy.failover_error().is_none();
+        let copies = self.copies()?;
+        for volume in self.read(&LOCATIONS.key(&stored.first))?.unwrap_or_default().volumes {
+            let data = self.volume_data(volume.node, &volume.source)?.unwrap_or_default();
+            let usable = copies
+                .iter()
+                .filter(|it| is_usable(it) && it.is_of(&stored.first, &volume.source, &data));
+            let is_last = stored.copy.set.has_source(&volume.source)
+                && usable.map(|it| it.node).eq([stored.node]);
+            if is_last && (data.suspect_since().is_some() || !self.is_up(volume.node)?) {
+                let node = self.node_name(stored.node);
+                return refused(
+                    format!(
+                        "{node} has the last copy of `{}`, whose data is lost, doubted or out of reach",
+                        volume.source
+                    ),
+                    "`smrctl ps` shows how to use it; `smrctl volume forget` gives that data up",
+                );
+            }
+        }
+        Ok(())
+    }
+
     /// Promotes an old or diverged copy to the live data. Returns its first replica, or `None` if the node has no copy.
     pub fn revive_copy(&mut self, volume: &str, node: u64) -> Result<Option<ReplicaKey>> {
         let Some(stored) = self.copy_with(volume, node)? else { return Ok(None) };
-        let Some(placed) = self.placed_set(&stored.first)? else { return Ok(None) };
+        let Some(placed) = self.set_with(&stored.first, &Extras::keeping(&stored.copy.set))? else {
+            return self.revive_forgotten(stored);
+        };
         let name = self.node_name(node);
         let state = stored.copy.state;
         if !matches!(state, CopyState::Old | CopyState::Diverged)
@@ -61,7 +101,10 @@ impl Plan<'_> {
             );
         }
         let is_failover_stuck = self.row_exists(&COPIES.key((placed.first(), placed.node)))?;
-        if self.is_up(placed.node)? && !is_failover_stuck {
+        if self.is_intact(&placed)?
+            && !is_failover_stuck
+            && !self.has_other_data(&stored.copy, &placed)?
+        {
             return refused(
                 format!(
                     "{} is up, and has newer data than the copy on {name}",
@@ -73,8 +116,26 @@ impl Plan<'_> {
         self.forget_copy(&stored)?;
         self.switch(&placed, node)?;
         self.leave_diverged_copy(&placed)?;
+        self.preserve_standby(&placed, node)?;
         let action = format!("the old copy of `{volume}` on {name} is its data again; placed");
         self.actor_event("volume_placed", &stored.first, &action);
+        Ok(Some(stored.first))
+    }
+
+    /// Undoes `volume forget` before new data exists. The scheduler then finds the volumes on their node.
+    fn revive_forgotten(&mut self, stored: StoredCopy) -> Result<Option<ReplicaKey>> {
+        if stored.copy.state != CopyState::Diverged
+            || self.row_exists(&LOCATIONS.key(&stored.first))?
+        {
+            return Ok(None);
+        }
+        let row = VOLUMES.key(stored.node);
+        let mut list = self.guard(&row)?.unwrap_or_default();
+        for (name, listed) in &mut list.volumes {
+            listed.is_forgotten &= !stored.copy.set.has_source(name);
+        }
+        self.put(&row, &list);
+        self.forget_copy(&stored)?;
         Ok(Some(stored.first))
     }
 }

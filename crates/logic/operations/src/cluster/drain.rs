@@ -84,13 +84,15 @@ impl Plan<'_> {
             if seen.contains(replica) || known.volumes.iter().all(|volume| volume.node != node) {
                 continue;
             }
-            let members: Members = match unless_refused(self.placed_set(replica))? {
+            let members: Members = match unless_refused(self.set_for_move(replica))? {
                 None => vec![replica.clone()],
                 Some(Some(placed)) if placed.node == node => {
                     placed.set.members.into_iter().map(|it| it.key).collect()
                 }
                 Some(_) => continue,
             };
+            // A replica that is scaled away, or only reads, leads to a set that may be listed already.
+            sets.retain(|earlier: &Members| !members.contains(&earlier[0]));
             seen.extend(members.clone());
             sets.push(members);
         }

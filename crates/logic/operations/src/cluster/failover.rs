@@ -1,32 +1,89 @@
 //! Promotes a standby, on request or after `failoverAfter`.
 
 use jiff::{SignedDuration, Timestamp};
-use smr_keyspace::LOCATIONS;
-use smr_model::{CopyState, ReplicaKey, VolumeCopy};
+use smr_keyspace::{LOCATIONS, STATUSES};
+use smr_model::{
+    CheckState, CopyState, EngineState, FailoverCheck, Reason, ReplicaKey, VolumeCopy,
+};
 
 use super::standby::RETRY_DELAY;
 use crate::{
-    plan::{Plan, Result, refused, unless_refused},
+    plan::{Plan, PlanError, Result, refused, unless_refused},
     rows::{PlacedSet, StoredCopy},
-    set::AssignedReplica,
+    set::DefinedReplica,
 };
 
+/// How long `failoverAfter` waits before it tries a standby again that has failed its check.
+const RECHECK_DELAY: SignedDuration = SignedDuration::from_mins(1);
+
 impl Plan<'_> {
-    /// Switches to a replica's standby, and returns that as it was. Its node applies its journal
-    /// before the replica starts.
+    /// Asks the node of a replica's standby to verify it, and returns the standby. The leader switches
+    /// once that has passed.
     pub fn fail_over(&mut self, replica: &ReplicaKey) -> Result<StoredCopy> {
-        let (placed, standby) = self.usable_standby(replica)?;
-        self.set_state(&standby, CopyState::Promoted)?;
-        self.switch(&placed, standby.node)?;
-        self.leave_diverged_copy(&placed)?;
-        let action = format!(
-            "{} has lost its writes after {:.0}, and was failed over to {}",
+        let (placed, mut standby) = self.usable_standby(replica)?;
+        let by = self.actor.to_owned();
+        if !self.tracks_data()? {
+            // An older node verifies its copy only after the switch.
+            self.set_state(&standby, CopyState::Promoted)?;
+            self.switch_to_standby(&placed, &standby, &by)?;
+        } else if !standby.copy.is_taking_over() {
+            self.guard_value(&standby.row_key(), &standby.copy)?;
+            // The leader, whose clock may be ahead, has recorded when the node went down.
+            let since = self.down_since(placed.node)?.map_or(self.now, |time| time.max(self.now));
+            standby.copy.check = Some(FailoverCheck { since, by, state: CheckState::Requested });
+            self.put(&standby.row_key(), &standby.copy);
+        }
+        Ok(standby)
+    }
+
+    /// Switches to a standby that has passed its check, or ends a failover that has become impossible.
+    pub(super) fn settle_failover(&mut self, stored: &StoredCopy, check: &FailoverCheck) -> Result {
+        self.guard_value(&stored.row_key(), &stored.copy)?;
+        let obstacle = match self.usable_standby(&stored.first) {
+            // The replica may have started again in between.
+            Ok((placed, _)) if self.down_since(placed.node)? > Some(check.since) => {
+                format!("{} was up again meanwhile", self.node_name(placed.node))
+            }
+            Ok(_) if check.state == CheckState::Requested => return Ok(()),
+            Ok((placed, _)) => {
+                self.delete(&stored.row_key());
+                return self.switch_to_standby(&placed, stored, &check.by);
+            }
+            Err(PlanError::Refused { message, .. }) => message,
+            Err(error) => return Err(error),
+        };
+        self.event("volume_failover_cancelled", stored.first.object(), obstacle);
+        self.put(&stored.row_key(), &VolumeCopy { check: None, ..stored.copy.clone() });
+        Ok(())
+    }
+
+    fn switch_to_standby(&mut self, placed: &PlacedSet, standby: &StoredCopy, by: &str) -> Result {
+        self.switch(placed, standby.node)?;
+        self.leave_diverged_copy(placed)?;
+        let message = format!(
+            "{} has lost its writes after {:.0}, and was failed over to {} by {by}",
             placed.first().generated_name(),
             standby.copy.as_of.unwrap_or_default(),
             self.node_name(standby.node)
         );
-        self.actor_event("volume_failover", placed.first(), &action);
-        Ok(standby)
+        self.event("volume_failover", placed.first().object(), message);
+        Ok(())
+    }
+
+    /// Returns since when a set waits for lost data, while none of its containers runs.
+    fn waiting_since(&self, placed: &PlacedSet) -> Result<Option<Timestamp>> {
+        let mut waits = false;
+        for member in &placed.set.members {
+            let Some(status) = self.read(&STATUSES.key((&member.key, placed.node)))? else {
+                continue;
+            };
+            if matches!(status.engine_state, Some(EngineState::Running | EngineState::Paused)) {
+                return Ok(None);
+            }
+            waits |= status.reason.is_some_and(|it| it.code == Reason::VOLUME_MISSING);
+        }
+        let lost = self.data_of(placed)?.into_iter().filter_map(|(_, data)| data.lost_since());
+        Ok(lost.min().filter(|_| waits))
     }
 
     /// Returns a replica's set and the standby that could take over now.
@@ -34,10 +91,10 @@ impl Plan<'_> {
         let name = replica.generated_name();
         let hint =
             "`smrctl volume ls` lists the copies; `smrctl volume restore --node` uses a backup";
-        let Some(placed) = self.placed_set(replica)? else {
+        let Some(placed) = self.set_for_standby(replica)? else {
             return refused(format!("no data pins {name}"), hint);
         };
-        if self.down_since(placed.node)?.is_none() && self.is_up(placed.node)? {
+        if self.is_intact(&placed)? {
             let message = format!(
                 "{} is up, and has newer data than any standby",
                 self.node_name(placed.node)
@@ -70,8 +127,12 @@ impl Plan<'_> {
         let Some((placed, standby)) = unless_refused(self.usable_standby(replica))? else {
             return Ok(Some(self.now + RETRY_DELAY));
         };
-        let Some(down_since) = self.down_since(placed.node)? else { return Ok(None) };
-        let mut latest = Timestamp::MIN;
+        let Some(down_since) = self.down_since(placed.node)?.or(self.waiting_since(&placed)?)
+        else {
+            return Ok(Some(self.now + RETRY_DELAY));
+        };
+        let mut latest =
+            standby.copy.check.as_ref().map_or(Timestamp::MIN, |it| it.since + RECHECK_DELAY);
         for member in &placed.set.members {
             // The node has said that it cannot stop the replica: smr is stopped, or its engine is gone.
             let record = self.guard(&LOCATIONS.key(&member.key))?.unwrap_or_default();
@@ -95,7 +156,7 @@ impl Plan<'_> {
 
 /// Returns when the standby takes over for one replica, or `None` if it must not, or would lose too much.
 fn due_time(
-    replica: &AssignedReplica,
+    replica: &DefinedReplica,
     copy: &VolumeCopy,
     down_since: Timestamp,
 ) -> Option<Timestamp> {

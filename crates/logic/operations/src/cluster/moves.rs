@@ -3,14 +3,15 @@
 use jiff::Timestamp;
 use smr_keyspace::{COPIES, HEALTH};
 use smr_model::{
-    CopyState, DataTask, GoDuration, JobKey, JobProgress, JobRun, JobRunState, Mask, MoveTask,
-    ReplicaKey, Task,
+    CopyState, DataTask, Feature, GoDuration, JobKey, JobProgress, JobRun, JobRunState, Mask,
+    MoveTask, ReplicaKey, Task,
     spec::{ContainersSpec, Reschedule},
 };
 
 use crate::{
     plan::{Plan, PlanError, Result, refused, unless_refused},
     rows::{PlacedSet, StoredCopy, StoredRun, may_still_switch},
+    set::Extras,
 };
 
 /// A move that may start.
@@ -48,11 +49,11 @@ enum Verdict {
 impl Plan<'_> {
     /// Checks that a replica's data can move to a node, or else finds the best one.
     pub fn check_move(&self, replica: &ReplicaKey, to: Option<u64>) -> Result<CheckedMove> {
-        if let Some(member) = self.records.member_without_copies()? {
+        if let Some(member) = self.records.member_without(Feature::VolumeCopies)? {
             return Err(PlanError::OlderMember(member));
         }
         let name = replica.generated_name();
-        let Some(placed) = self.placed_set(replica)? else {
+        let Some(placed) = self.set_for_move(replica)? else {
             let hint =
                 "`smrctl volume ls` lists the replicas with data; the others move with a drain";
             return refused(format!("no data pins {name}"), hint);
@@ -67,6 +68,14 @@ impl Plan<'_> {
         if !self.is_up(placed.node)? {
             let hint = "`smrctl volume failover` uses a standby, and `smrctl volume restore --node` a backup";
             return refused(format!("{from} is down, and has the data of {name}"), hint);
+        }
+        if let Some((source, _)) =
+            self.data_of(&placed)?.iter().find(|(_, data)| data.suspect_since().is_some())
+        {
+            return refused(
+                format!("`{source}` on {from} has lost its files"),
+                "`smrctl volume ls` shows the ways out",
+            );
         }
         if self.row_exists(&COPIES.key((placed.first(), placed.node)))? {
             return refused(
@@ -89,7 +98,7 @@ impl Plan<'_> {
             }
         }
         self.refuse_during(&placed, |task| {
-            matches!(task, Task::Move { .. } | Task::Estimate { .. } | Task::Restore { .. })
+            task.relocates() || matches!(task, Task::Estimate { .. } | Task::Restore { .. })
         })?;
         Ok(CheckedMove { to: self.choose_target(&placed, to)?, placed })
     }
@@ -159,7 +168,11 @@ impl Plan<'_> {
                     } else {
                         self.delete(&target.row_key());
                         self.switch(&placed, target.node)?;
-                        self.leave_copy(&placed, CopyState::Old, as_of)?;
+                        if stored.task.is_copy() {
+                            self.leave_copy(&placed, CopyState::Old, as_of)?;
+                        } else {
+                            self.leave_restored(&placed, target.node)?;
+                        }
                     }
                     progress.state = JobRunState::Completed;
                     progress.exit_code = Some(0);
@@ -175,7 +188,7 @@ impl Plan<'_> {
     fn evaluate_copy(&mut self, StoredRun { key, task, run }: &StoredRun) -> Result<Verdict> {
         let to = match (task, run.progress.copied) {
             _ if !may_still_switch(run) => return Ok(Verdict::Wait),
-            (Task::Move { to, .. }, _) => *to,
+            (Task::Move { to, .. } | Task::RestoreElsewhere { to, .. }, _) => *to,
             (Task::Standby, Some(copied)) => copied.node,
             _ => return Ok(Verdict::Wait),
         };
@@ -183,22 +196,34 @@ impl Plan<'_> {
         if !self.is_up(to)? {
             return Ok(Verdict::Fail(format!("{} went down", self.node_name(to))));
         }
-        let Some(copy) =
-            self.guard(&COPIES.key((&key.replica, to)))?.filter(|copy| copy.state.receives())
+        let Some(copy) = self
+            .guard(&COPIES.key((&key.replica, to)))?
+            .filter(smr_model::VolumeCopy::accepts_passes)
         else {
-            return Ok(Verdict::Fail("its copy was discarded".to_owned()));
+            return Ok(Verdict::Fail("its copy was discarded, or is taking over".to_owned()));
         };
         // A release may come during an update. The target of a move was checked for one generation.
         let is_unchanged = |placed: &PlacedSet| {
-            Some(placed.node) == run.progress.node_id
+            (Some(placed.node) == run.progress.node_id || !task.is_copy())
                 && (placed.set == copy.set
                     || (*task == Task::Standby && placed.set.volumes == copy.set.volumes))
         };
+        let mut extras = Extras::keeping(&copy.set);
+        if task.relocates() {
+            extras.readers.extend(copy.set.members.iter().map(|it| it.key.clone()));
+        }
         let Some(placed) =
-            unless_refused(self.placed_set(&key.replica))?.flatten().filter(is_unchanged)
+            unless_refused(self.set_with(&key.replica, &extras))?.flatten().filter(is_unchanged)
         else {
             return Ok(Verdict::Fail("its definition or its volumes have changed".to_owned()));
         };
+        if matches!(task, Task::Move { .. })
+            && let Some(source) = self.suspect_volume(&placed)?
+        {
+            return Ok(Verdict::Fail(format!(
+                "`{source}` has lost its files; see `smrctl volume ls`"
+            )));
+        }
         Ok(match run.progress.copied {
             Some(copied) => Verdict::Complete {
                 placed,

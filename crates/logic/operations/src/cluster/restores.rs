@@ -1,15 +1,15 @@
 //! Starts a restore or a listing of snapshots.
 
-use smr_keyspace::{ASSIGNMENTS, LOCATIONS};
+use smr_keyspace::{ASSIGNMENTS, COPIES, LOCATIONS};
 use smr_model::{
-    DataTask, JobKey, JobProgress, JobRun, LocatedVolume, ReplicaKey, Task, VolumeOrigin,
-    VolumeScope,
+    CopyState, DataTask, Feature, JobKey, JobProgress, JobRun, LocatedVolume, ReplicaKey, Spec,
+    Task, VolumeOrigin, VolumeScope,
 };
 
 use super::switch::Relocation;
 use crate::{
     plan::{Plan, PlanError, Result, unless_refused},
-    rows::data_job_key,
+    rows::{PlacedSet, data_job_key},
 };
 
 /// The most listings of one object at a time.
@@ -33,7 +33,7 @@ fn invalid<T>(name: &'static str, value: String, allowed: impl Into<String>) -> 
 }
 
 impl Plan<'_> {
-    /// Stores the run. A restore onto another node also records that the data is there, and incomplete.
+    /// Stores the run.
     pub fn request_restore_or_listing(
         &mut self,
         replica: &ReplicaKey,
@@ -44,7 +44,7 @@ impl Plan<'_> {
         let replaces_data = is_restore && into.is_empty();
         let volumes = self.guard(&LOCATIONS.key(replica))?.unwrap_or_default().volumes;
         let node = self.node_for_snapshots(replica, &volumes, node, replaces_data)?;
-        let task = DataTask { node, from, snapshot, into, transfer: None };
+        let mut task = DataTask { node, from, snapshot, into, ..DataTask::default() };
         let runs = self.job_runs(&data_job_key(replica, task.job()))?;
         let mut active =
             runs.iter().map(|(run, _)| run).filter(|run| run.progress.state.is_active());
@@ -59,9 +59,7 @@ impl Plan<'_> {
             return invalid("replica", replica.generated_name(), allowed);
         }
         if replaces_data {
-            let relocations = self.relocations_for_restore(replica, &volumes, node)?;
-            self.store_relocations(relocations)?;
-            self.replace_copies(replica, node)?;
+            task.fills_copy = self.prepare_restore(replica, &volumes, node)?;
         }
         if is_restore {
             self.actor_event(
@@ -154,20 +152,71 @@ impl Plan<'_> {
         Ok(relocations)
     }
 
-    /// A restore onto `node` overwrites the copy there, and leaves one on the former node.
-    fn replace_copies(&mut self, replica: &ReplicaKey, node: u64) -> Result {
+    /// Returns whether the restore fills a copy, and switches last. Otherwise the data counts as being
+    /// on `node` from now on, and as incomplete if it was elsewhere.
+    fn prepare_restore(
+        &mut self,
+        replica: &ReplicaKey,
+        volumes: &[LocatedVolume],
+        node: u64,
+    ) -> Result<bool> {
+        let relocations = self.relocations_for_restore(replica, volumes, node)?;
+        // A set that cannot be copied can still be restored.
+        if let Some(placed) = unless_refused(self.placed_set(replica))?.flatten() {
+            self.refuse_during(&placed, Task::relocates)?;
+            if placed.node != node {
+                self.check_placement(
+                    &placed.set,
+                    node,
+                    self.cluster.ok_or(PlanError::NeedsCluster)?,
+                )?;
+                if placed.first() == replica && self.can_fill_copy(&placed, node)? {
+                    return self.begin_copy(&placed, node, CopyState::Incoming).map(|()| true);
+                }
+            }
+            self.leave_restored(&placed, node)?;
+        }
+        self.store_relocations(relocations)?;
         for stored in self.copies()? {
             if stored.node == node && stored.copy.set.has(replica) {
                 self.forget_copy(&stored)?;
             }
         }
-        // A set that cannot be copied can still be restored.
-        let Some(placed) = unless_refused(self.placed_set(replica))?.flatten() else {
-            return Ok(());
+        Ok(false)
+    }
+
+    /// A dump is loaded by the running replica, and only its node knows how special mounts are made.
+    fn can_fill_copy(&self, placed: &PlacedSet, node: u64) -> Result<bool> {
+        let object = self.object(&placed.first().object())?;
+        let Some(Spec::Containers(spec, init)) = object.map(|it| it.definition.spec) else {
+            return Ok(false);
         };
-        self.refuse_during(&placed, |task| matches!(task, Task::Move { .. }))?;
-        if placed.node != node && self.records.member_without_copies()?.is_none() {
-            self.leave_diverged_copy(&placed)?;
+        let has_plain_files = spec.backup.is_some_and(|it| it.dump.is_empty())
+            && placed.set.userns_mode.is_empty()
+            && init.is_none_or(|it| it.volumes.is_empty())
+            && spec.volumes.iter().all(|it| it.subdirectory.is_empty());
+        let recorded = self.read(&LOCATIONS.key(placed.first()))?.unwrap_or_default();
+        let is_all_local = recorded.volumes.iter().all(|it| {
+            placed.set.has_source(&it.source) || placed.set.read_paths.contains(&it.source)
+        });
+        // A record keeps the mount point of its first use.
+        let has_current_paths = recorded.volumes.iter().all(|known| {
+            known.kind == VolumeOrigin::Image
+                || spec.volumes.iter().any(|it| it.mount_point == known.mount_point)
+        });
+        let is_free =
+            self.read(&COPIES.key((placed.first(), node)))?.is_none_or(|it| !it.state.is_updated())
+                && unless_refused(self.check_overwrites(placed, node, &self.copies()?))?.is_some();
+        Ok(has_plain_files && is_all_local && has_current_paths && is_free && self.tracks_data()?)
+    }
+
+    /// Keeps what may be newer than the snapshot that `node` gets: the former data, or else its standby.
+    pub(super) fn leave_restored(&mut self, placed: &PlacedSet, node: u64) -> Result {
+        if !self.is_intact(placed)? {
+            self.preserve_standby(placed, node)?;
+        }
+        if placed.node != node && self.records.member_without(Feature::VolumeCopies)?.is_none() {
+            self.leave_diverged_copy(placed)?;
         }
         Ok(())
     }

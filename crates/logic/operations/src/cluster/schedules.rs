@@ -115,8 +115,11 @@ impl Plan<'_> {
         match data_job {
             Some(DataJob::Snapshots) => self.probe_changed_target(&spec, &mut state)?,
             Some(DataJob::Standby) => {
-                state.max_age = spec.standby.map(|standby| GoDuration(standby.loss_limit()))
+                let standby = spec.standby.filter(|_| !replicas.is_empty());
+                state.max_age = standby.map(|standby| GoDuration(standby.loss_limit()));
             }
+            // The data of a replica that is scaled away can move too.
+            Some(DataJob::Move) => replicas.extend(runs.iter().map(|(run, _)| run.index)),
             // The data of a stopped replica is still worth a backup.
             Some(_) => {}
             None => {

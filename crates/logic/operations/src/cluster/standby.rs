@@ -7,7 +7,6 @@ use smr_model::{CopyState, GoDuration, ReplicaKey, VolumeCopy, spec::Standby};
 use crate::{
     plan::{Plan, Result, unless_refused},
     rows::{PlacedSet, StoredCopy},
-    set::AssignedReplica,
 };
 
 /// How soon a set that has no usable standby is looked at again.
@@ -17,21 +16,40 @@ impl Plan<'_> {
     pub(super) fn keep_standby(&mut self, replica: &ReplicaKey) -> Result<Option<Timestamp>> {
         let retry = Some(self.now + RETRY_DELAY);
         let standbys = self.standbys_of(replica)?;
-        let candidate = self.assigned_replica(replica)?;
-        let Some(wanted) = candidate.as_ref().and_then(AssignedReplica::standby) else {
+        if let Some(stored) = standbys.iter().find(|stored| stored.copy.is_taking_over())
+            && let Some(check) = &stored.copy.check
+        {
+            return self.settle_failover(stored, check).map(|()| retry);
+        }
+        let Some(candidate) = self.defined_replica(replica)? else {
+            // The data outlives its object, and a renamed one continues its standby.
+            for stored in &standbys {
+                if self.is_being_emptied(stored.node)? {
+                    self.retire([stored])?;
+                }
+            }
+            return Ok(None);
+        };
+        let Some(wanted) = candidate.standby() else {
             return self.retire(&standbys).map(|()| None);
         };
-        if self.is_copying(replica)? {
+        let is_relocating =
+            self.runs_of(replica)?.iter().any(|it| it.is_active() && it.task.relocates());
+        if is_relocating || self.is_copying(replica)? {
             return Ok(None);
         }
-        let Some(found) = unless_refused(self.placed_set(replica))? else { return Ok(retry) };
+        let Some(found) = unless_refused(self.set_for_standby(replica))? else { return Ok(retry) };
         let Some(placed) =
             found.filter(|placed| placed.first() == replica && !placed.set.volumes.is_empty())
         else {
             return self.retire(&standbys).map(|()| None);
         };
-        if !self.is_up(placed.node)? {
+        if !self.is_intact(&placed)? {
             return self.fail_over_when_due(replica);
+        }
+        // No update runs for a replica that is scaled away.
+        if self.assigned_replica(replica)?.is_none() {
+            return Ok(None);
         }
         // Prefer a seeding copy: it replaces the current standby when it is complete.
         let current = standbys.iter().min_by_key(|stored| stored.copy.state == CopyState::Standby);
@@ -111,14 +129,15 @@ impl Plan<'_> {
         Ok(self.read(&NODE_SETTINGS.key(node))?.is_some_and(|it| it.moves_volumes))
     }
 
-    /// Ends the updates of these copies. Only a complete one is worth keeping.
+    /// Ends the updates of these copies. One that was never complete is not worth keeping.
     fn retire<'c>(&mut self, standbys: impl IntoIterator<Item = &'c StoredCopy>) -> Result {
         for stored in standbys {
-            let is_complete = stored.copy.state == CopyState::Standby;
-            self.set_state(
-                stored,
-                if is_complete { CopyState::Old } else { CopyState::Discarded },
-            )?;
+            let state = match stored.copy.state {
+                CopyState::Standby => CopyState::Old,
+                _ if stored.copy.owned.is_empty() => CopyState::Discarded,
+                _ => CopyState::Incoming,
+            };
+            self.set_state(stored, state)?;
         }
         Ok(())
     }
@@ -127,7 +146,7 @@ impl Plan<'_> {
     pub(super) fn record_update(&mut self, target: &StoredCopy, as_of: Timestamp) -> Result {
         let standbys = self.standbys_of(&target.first)?;
         self.retire(standbys.iter().filter(|stored| stored.node != target.node))?;
-        let complete = VolumeCopy::complete(CopyState::Standby, target.copy.set.clone(), as_of);
+        let complete = target.copy.clone().completed(CopyState::Standby, as_of);
         let failover_after = self.failover_known_to_sender(&target.copy)?;
         self.put(&target.row_key(), &VolumeCopy { failover_after, ..complete });
         Ok(())

@@ -71,6 +71,14 @@ impl Plan<'_> {
                 after.volumes.into_iter().filter(|volume| !before.volumes.contains(volume)),
             );
         }
+        let moved: BTreeMap<_, _> = left
+            .iter()
+            .zip(&arrived)
+            .map(|(from, to)| (&from.source, (from.node, to.node)))
+            .collect();
+        for (source, (from, to)) in moved {
+            self.carry_data(source, from, to)?;
+        }
         self.set_forgotten(&left, true)?;
         self.set_forgotten(&arrived, false)
     }
@@ -118,7 +126,13 @@ impl Plan<'_> {
         as_of: Timestamp,
     ) -> Result {
         if !placed.set.volumes.is_empty() && self.row_exists(&MEMBERS.key(placed.node))? {
-            let copy = VolumeCopy::complete(state, placed.set.clone(), as_of);
+            let mut copy =
+                VolumeCopy::begun(state, placed.set.clone(), None, as_of).completed(state, as_of);
+            self.record_ids(&mut copy, placed.node)?;
+            // Its disk may return, so it stays recorded, but it must not be offered as a way back.
+            if self.suspect_volume(placed)?.is_some() {
+                copy.as_of = None;
+            }
             self.put(&COPIES.key((placed.first(), placed.node)), &copy);
         }
         Ok(())
@@ -128,6 +142,23 @@ impl Plan<'_> {
     pub(super) fn leave_diverged_copy(&mut self, placed: &PlacedSet) -> Result {
         let as_of = self.down_since(placed.node)?.unwrap_or(self.now);
         self.leave_copy(placed, CopyState::Diverged, as_of)
+    }
+
+    /// Ends the updates of a set's standby, because older data is about to become the set's.
+    pub(super) fn preserve_standby(&mut self, placed: &PlacedSet, except_on: u64) -> Result {
+        for stored in self.copies_of(placed.first())? {
+            if stored.copy.state == CopyState::Standby && stored.node != except_on {
+                self.set_state(&stored, CopyState::Diverged)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a set's node is up, and has found nothing wrong with its data.
+    pub(super) fn is_intact(&mut self, placed: &PlacedSet) -> Result<bool> {
+        Ok(self.down_since(placed.node)?.is_none()
+            && self.is_up(placed.node)?
+            && self.suspect_volume(placed)?.is_none())
     }
 
     /// Returns when a node was marked as down, and requires that its health is the same at the commit.

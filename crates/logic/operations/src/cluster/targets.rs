@@ -56,13 +56,20 @@ impl Plan<'_> {
         nodes
     }
 
-    fn check_overwrites(&self, placed: &PlacedSet, node: u64, copies: &[StoredCopy]) -> Result {
+    pub(super) fn check_overwrites(
+        &self,
+        placed: &PlacedSet,
+        node: u64,
+        copies: &[StoredCopy],
+    ) -> Result {
         self.refuse_if_data(&placed.set, node, "choose another node")?;
         for StoredCopy { first, copy, .. } in copies.iter().filter(|stored| stored.node == node) {
             let is_in_the_way = if first == placed.first() {
-                !may_be_overwritten(copy)
+                !may_be_overwritten(copy) || self.has_other_data(copy, placed)?
             } else {
-                copy.set.sources().any(|source| placed.set.overlaps(source))
+                // The two would share a journal.
+                copy.renamed_from.as_ref() == Some(placed.first())
+                    || copy.set.sources().any(|source| placed.set.overlaps(source))
             };
             if is_in_the_way {
                 let name = self.node_name(node);
@@ -72,7 +79,9 @@ impl Plan<'_> {
                         "{name} has a copy of `{source}` that is {}, and is never overwritten",
                         copy.state.as_str()
                     ),
-                    format!("`smrctl volume discard {source} {name}` deletes it"),
+                    format!(
+                        "choose another node; if nothing in that copy is needed, `smrctl volume discard {source} {name}` deletes it"
+                    ),
                 );
             }
         }
@@ -108,7 +117,7 @@ impl Plan<'_> {
     }
 
     /// Asks the scheduler whether the set could run on `node` if its data were there.
-    fn check_placement(&self, set: &DataSet, node: u64, cluster: &Cluster) -> Result {
+    pub(super) fn check_placement(&self, set: &DataSet, node: u64, cluster: &Cluster) -> Result {
         let mut cluster = cluster.clone();
         for workload in &mut cluster.workloads {
             for replica in &mut workload.replicas {
@@ -142,18 +151,19 @@ impl Plan<'_> {
     pub(super) fn begin_copy(&mut self, placed: &PlacedSet, node: u64, state: CopyState) -> Result {
         let row = COPIES.key((placed.first(), node));
         let set = placed.set.clone();
-        let copy = match self.guard(&row)? {
+        let mut copy = match self.guard(&row)? {
             Some(before) if !may_be_overwritten(&before) => return Err(PlanError::Conflict),
             Some(before) if before.state.is_updated() && before.set.volumes == set.volumes => {
                 VolumeCopy { set, ..before }
             }
             before => VolumeCopy::begun(state, set, before, self.now),
         };
+        self.record_ids(&mut copy, placed.node)?;
         self.put(&row, &copy);
         Ok(())
     }
 }
 
 fn may_be_overwritten(copy: &VolumeCopy) -> bool {
-    copy.state.receives() || copy.state == CopyState::Old
+    copy.accepts_passes() || copy.state == CopyState::Old
 }

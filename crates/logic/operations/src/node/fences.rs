@@ -151,6 +151,7 @@ impl Plan<'_> {
         };
         Ok(self.is_working_on(first)?
             || self.has_incomplete_restore(first)?
-            || self.copies_of(first)?.iter().any(matters))
+            || self.copies_of(first)?.iter().any(matters)
+            || self.has_renamed_copy(first)?)
     }
 }

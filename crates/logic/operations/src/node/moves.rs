@@ -32,8 +32,10 @@ enum Phase {
     New,
     AwaitingJobs,
     CheckingUsers,
+    CheckingData,
     Opening,
     LivePass,
+    RecheckingData,
     RecheckingUsers,
     Stopping,
     LastPass,
@@ -90,9 +92,11 @@ impl Machine for Move {
         self.phase = match self.phase {
             Phase::New => Phase::AwaitingJobs,
             Phase::AwaitingJobs => Phase::CheckingUsers,
-            Phase::CheckingUsers => Phase::Opening,
+            Phase::CheckingUsers => Phase::CheckingData,
+            Phase::CheckingData => Phase::Opening,
             Phase::Opening | Phase::LivePass if self.needs_live_pass()? => Phase::LivePass,
-            Phase::Opening | Phase::LivePass => Phase::RecheckingUsers,
+            Phase::Opening | Phase::LivePass => Phase::RecheckingData,
+            Phase::RecheckingData => Phase::RecheckingUsers,
             Phase::RecheckingUsers => Phase::Stopping,
             Phase::Stopping => Phase::LastPass,
             Phase::LastPass => Phase::Verifying,
@@ -107,6 +111,9 @@ impl Machine for Move {
                 .showing("waiting for the jobs that use the data"),
             Phase::CheckingUsers | Phase::RecheckingUsers => {
                 OperationStep::new(CopyCommand::CheckUsers(AllowedUsers::Members))
+            }
+            Phase::CheckingData | Phase::RecheckingData => {
+                OperationStep::new(CopyCommand::CheckData)
             }
             Phase::Opening => {
                 OperationStep::new(CopyCommand::Open).showing(format!("preparing {target}"))
@@ -163,6 +170,6 @@ mod tests {
         });
         let deadlines: Vec<_> =
             steps.map(|step| step.limit.map_or(0, |limit| limit.deadline.as_secs())).collect();
-        assert_eq!(deadlines, [0, 0, 0, 0, 0, 0, 66, 66, 66, 66]);
+        assert_eq!(deadlines, [0, 0, 0, 0, 0, 0, 0, 0, 68, 68, 68, 68]);
     }
 }

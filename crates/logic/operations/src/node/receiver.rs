@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use smr_keyspace::{COPIES, MEMBERS};
-use smr_model::{CopyState, ReplicaKey, Task, VolumeCopy};
+use smr_model::{CheckState, CopyState, MaskedText, ReplicaKey, Task, VolumeCopy};
 
 use crate::{
     plan::{Plan, Result},
@@ -54,12 +54,13 @@ impl Plan<'_> {
         let Some(run) = self.read(&key.row_key())? else { return Ok(None) };
         let Some(copy) = self.read(&COPIES.key((&key.replica, to)))? else { return Ok(None) };
         let is_its_copy = match run.decode_task(&key.job) {
-            Task::Move { to: target, .. } => target == to && copy.state.receives(),
+            Task::Move { to: target, .. } => target == to,
             Task::Standby => copy.state.is_updated(),
             _ => false,
         };
         let is_sending = may_still_switch(&run) && run.progress.node_id == Some(from);
-        Ok((may_ask && is_its_copy && is_sending && from != to).then_some(copy))
+        Ok((may_ask && copy.accepts_passes() && is_its_copy && is_sending && from != to)
+            .then_some(copy))
     }
 
     /// Returns the first replicas of the copied sets whose copy or live data is on this node.
@@ -90,9 +91,36 @@ impl Plan<'_> {
         }))
     }
 
+    /// Returns this node's standby of a set, if a failover waits for its check.
+    pub fn unchecked_standby(&self, first: &ReplicaKey) -> Result<Option<StoredCopy>> {
+        Ok(self.own_copy(first)?.filter(|StoredCopy { copy, .. }| {
+            copy.is_taking_over()
+                && copy.check.as_ref().is_some_and(|it| it.state == CheckState::Requested)
+        }))
+    }
+
+    /// Reports whether a standby is complete, now that its journal is applied.
+    pub fn report_check(&mut self, stored: &StoredCopy, error: Option<MaskedText>) -> Result {
+        self.guard_value(&stored.row_key(), &stored.copy)?;
+        let mut copy = stored.copy.clone();
+        if let Some(check) = &mut copy.check {
+            check.state = error.map_or(CheckState::Passed, CheckState::Failed);
+        }
+        self.put(&stored.row_key(), &copy);
+        Ok(())
+    }
+
+    /// Returns whether a standby that has another name now still relies on the journal or the fence of `first`.
+    pub fn has_renamed_copy(&self, first: &ReplicaKey) -> Result<bool> {
+        let relies = |copy: &VolumeCopy| {
+            copy.state.is_updated() && copy.renamed_from.as_ref() == Some(first)
+        };
+        Ok(self.copies()?.iter().any(|stored| relies(&stored.copy)))
+    }
+
     /// Returns whether a sender may be writing to this node's copy of a set.
     pub fn is_receiving(&self, first: &ReplicaKey) -> Result<bool> {
-        Ok(self.own_copy(first)?.is_some_and(|stored| stored.copy.state.receives())
+        Ok(self.own_copy(first)?.is_some_and(|stored| stored.copy.accepts_passes())
             && self.is_copying(first)?)
     }
 
@@ -106,14 +134,19 @@ impl Plan<'_> {
                 is_sender && copy.state.is_updated()
             }
         };
-        Ok(self.is_working_on(first)? || self.copies_of(first)?.iter().any(is_needed))
+        Ok(self.is_working_on(first)?
+            || self.copies_of(first)?.iter().any(is_needed)
+            || self.has_renamed_copy(first)?)
     }
 
     /// Returns whether any node is copying, estimating or restoring a replica's data.
     pub(crate) fn is_working_on(&self, replica: &ReplicaKey) -> Result<bool> {
         Ok(self.runs_of(replica)?.iter().any(|stored| {
             let changes_data = stored.task.is_copy()
-                || matches!(stored.task, Task::Estimate { .. } | Task::Restore { .. });
+                || matches!(
+                    stored.task,
+                    Task::Estimate { .. } | Task::Restore { .. } | Task::RestoreElsewhere { .. }
+                );
             changes_data && (stored.is_running() || stored.run.is_owed_by(self.records.node_id()))
         }))
     }

@@ -34,6 +34,13 @@ pub enum RestoreCommand {
     MarkIncomplete(bool),
     /// Makes the volumes equal to the snapshot.
     CopyBack,
+    /// Calls [`Plan::settle_restored_data`] until that is stored.
+    SettleData {
+        /// Whether the volumes have the snapshot, or are yet to be loaded.
+        is_complete: bool,
+    },
+    /// Calls [`Plan::report_copy`] until the leader has switched.
+    Report,
     /// Waits until the replica is ready.
     AwaitReplica,
     /// Makes a snapshot of a new dump.
@@ -52,22 +59,32 @@ impl Restore {
             RestoreCommand::RaiseFence,
             RestoreCommand::MarkIncomplete(true),
             RestoreCommand::CopyBack,
+            RestoreCommand::SettleData { is_complete: true },
             RestoreCommand::MarkIncomplete(false),
         ];
         Self { remaining }
     }
 
-    /// Begins a restore of a dump. On a new node the volumes are incomplete, and the replica must start
-    /// empty to load it.
-    pub fn of_dump(is_incomplete: bool) -> Self {
-        let remaining = if is_incomplete {
+    /// Begins a restore of files into a copy. The replica keeps its data until that is complete.
+    pub fn of_copy() -> Self {
+        use RestoreCommand::{CopyBack, RaiseFence, Report, SaveFiles};
+        Self { remaining: &[RaiseFence, SaveFiles, CopyBack, Report] }
+    }
+
+    /// Begins a restore of a dump. On a new node, or with lost volumes, the replica must start empty to load it.
+    pub fn of_dump(starts_empty: bool) -> Self {
+        use RestoreCommand::{AwaitReplica, LoadDump, MarkIncomplete, SaveDump, SettleData};
+        const ACCEPT: RestoreCommand = SettleData { is_complete: true };
+        let remaining: &[_] = if starts_empty {
             &[
-                RestoreCommand::MarkIncomplete(false),
-                RestoreCommand::AwaitReplica,
-                RestoreCommand::LoadDump,
+                SettleData { is_complete: false },
+                MarkIncomplete(false),
+                AwaitReplica,
+                LoadDump,
+                ACCEPT,
             ]
         } else {
-            &[RestoreCommand::AwaitReplica, RestoreCommand::SaveDump, RestoreCommand::LoadDump]
+            &[AwaitReplica, SaveDump, LoadDump, ACCEPT]
         };
         Self { remaining }
     }
@@ -83,7 +100,7 @@ impl Machine for Restore {
             RestoreCommand::StopWriters => step.showing("stopping the replica"),
             RestoreCommand::SaveFiles => step.showing("saving the current data"),
             RestoreCommand::AwaitReplica => step.showing("waiting for the replica"),
-            RestoreCommand::MarkIncomplete(_) => {
+            RestoreCommand::MarkIncomplete(_) | RestoreCommand::SettleData { .. } => {
                 let limit = TimeLimit {
                     deadline: now.elapsed + QUORUM_TIMEOUT,
                     failure: Failure::RestoreNotRecorded,
@@ -103,6 +120,24 @@ impl Plan<'_> {
             .volumes
             .iter()
             .any(|volume| volume.node == self.records.node_id() && volume.facts.is_incoming))
+    }
+
+    /// Ends the verdicts on a replica's volumes. Until they are complete, they are doubted instead, so
+    /// that a failed load displaces no backup.
+    pub fn settle_restored_data(
+        &mut self,
+        replica: &ReplicaKey,
+        is_complete: bool,
+    ) -> Result<(), Failure> {
+        let now = self.now;
+        for volume in self.written_volumes(replica)? {
+            self.update_own_data(&volume.source, |data| {
+                let doubted_since = (!is_complete).then(|| data.suspect_since().unwrap_or(now));
+                data.accept();
+                data.doubted_since = doubted_since;
+            })?;
+        }
+        Ok(())
     }
 
     /// Records whether a replica's volumes on this node are incomplete. Nothing starts on those.

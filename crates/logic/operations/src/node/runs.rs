@@ -34,12 +34,12 @@ pub struct RunResult {
 impl Plan<'_> {
     /// Returns a run while this node may claim it.
     pub fn claimable_run(&mut self, key: &RunKey) -> Result<Option<JobRun>> {
-        let Some(assignment) = self.guard(&ASSIGNMENTS.key(&key.replica))? else { return Ok(None) };
+        let assigned = self.guard(&ASSIGNMENTS.key(&key.replica))?.and_then(|it| it.node);
         let Some(run) = self.guard(&key.row_key())?.filter(JobRun::is_open) else {
             return Ok(None);
         };
         let this_node = self.records.node_id();
-        if run.node(&key.job, assignment.node) != Some(this_node) {
+        if run.node(&key.job, assigned) != Some(this_node) {
             return Ok(None);
         }
         // The leader takes a lost run for ended, but after a partition it may still be running here.

@@ -2,7 +2,7 @@
 
 use std::task::Poll;
 
-use smr_keyspace::LOCATIONS;
+use smr_keyspace::{COPIES, LOCATIONS};
 use smr_model::{Copied, CopyState, JobRunState, MaskedText, ReplicaKey, Task};
 
 use crate::{
@@ -66,6 +66,22 @@ impl Plan<'_> {
             Some(other) => Ok(Poll::Ready(Destination::CopiedWith(other.first))),
             None => Err(Failure::NoNodeForStandby(replica.clone())),
         }
+    }
+
+    /// Fails unless this node's data may overwrite a copy. The caller has just examined its volumes.
+    pub fn check_source(&self, first: &ReplicaKey, to: u64) -> Result<(), Failure> {
+        let node = self.records.node_id();
+        let copy = self.read(&COPIES.key((first, to)))?.ok_or(Failure::CopyDiscarded)?;
+        for source in copy.set.sources() {
+            let data = self.volume_data(node, source)?.unwrap_or_default();
+            if data.suspect_since().is_some() {
+                return Err(Failure::Restricted(self.describe_loss(first, node, source, &data)?));
+            }
+            if copy.has_other_data(source, &data) {
+                return Err(Failure::OtherData(source.to_owned()));
+            }
+        }
+        Ok(())
     }
 
     /// Tells the leader that a copy is complete. It is ready once the leader has acted on that.

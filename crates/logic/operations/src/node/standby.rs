@@ -30,6 +30,7 @@ enum Phase {
     New,
     AwaitingStart,
     CheckingUsers,
+    CheckingData,
     Opening,
     LivePass,
     Fencing,
@@ -39,6 +40,7 @@ enum Phase {
     Spooling,
     Verifying,
     Resuming,
+    RecheckingData,
     SendingSpool,
     Reporting,
 }
@@ -64,7 +66,8 @@ impl Machine for StandbyUpdate {
             // A pause delays the first health check. Wait before the pass: later changes lengthen the pause.
             Phase::New => Phase::AwaitingStart,
             Phase::AwaitingStart => Phase::CheckingUsers,
-            Phase::CheckingUsers => Phase::Opening,
+            Phase::CheckingUsers => Phase::CheckingData,
+            Phase::CheckingData => Phase::Opening,
             Phase::Opening => Phase::LivePass,
             // A complete standby may take over at any time, even while this node is down.
             Phase::LivePass => Phase::Fencing,
@@ -75,7 +78,9 @@ impl Machine for StandbyUpdate {
             Phase::Pausing => Phase::Spooling,
             Phase::Spooling => Phase::Verifying,
             Phase::Verifying => Phase::Resuming,
-            Phase::Resuming => Phase::SendingSpool,
+            // The spool commits the update, and the files may have gone since the first check.
+            Phase::Resuming => Phase::RecheckingData,
+            Phase::RecheckingData => Phase::SendingSpool,
             Phase::SendingSpool => Phase::Reporting,
             Phase::Reporting => return Ok(None),
         };
@@ -95,6 +100,9 @@ impl Machine for StandbyUpdate {
             Phase::CheckingUsers => {
                 OperationStep::new(CopyCommand::CheckUsers(AllowedUsers::Pausable))
                     .showing(format!("preparing {target}"))
+            }
+            Phase::CheckingData | Phase::RecheckingData => {
+                OperationStep::new(CopyCommand::CheckData)
             }
             Phase::Opening => OperationStep::new(CopyCommand::Open),
             Phase::LivePass => {

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use smr_model::{DataSet, ReplicaKey, SetMember, SourceName};
 
-use crate::set::{AssignedReplica, Refusal, data_set};
+use crate::set::{DefinedReplica, Extras, Refusal, data_set};
 
 /// Returns the set of the replica `a`. Each replica has a name, a node, and mounts like `/srv/x:ro`.
 fn set_of(replicas: &[(&str, u64, &[&str])]) -> Result<DataSet, Refusal> {
@@ -29,11 +29,15 @@ fn set_of(replicas: &[(&str, u64, &[&str])]) -> Result<DataSet, Refusal> {
         records.insert(key.clone(), serde_json::from_value(json!({"volumes": located})).unwrap());
         candidates.insert(
             key,
-            AssignedReplica { member, definition: parsed.documents.remove(0).definition },
+            DefinedReplica { member, definition: parsed.documents.remove(0).definition },
         );
     }
     let candidate = |key: &ReplicaKey| candidates.get(key).cloned();
-    Ok(data_set(&ReplicaKey::new("g", "a", 1), &records, &candidate, &|_| false)?.unwrap().1)
+    Ok(data_set(&ReplicaKey::new("g", "a", 1), &Extras::default(), &records, &candidate, &|_| {
+        false
+    })?
+    .unwrap()
+    .1)
 }
 
 #[test]

@@ -17,6 +17,8 @@ const UNHEALTHY_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(2);
 
 /// Delay before retrying the volume claim of a running container.
 const CLAIM_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(10);
+/// Delay before missing data is looked for again. It does not grow, because a disk may return at any time.
+const DATA_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(5);
 /// Number of consecutive failures after which a host port counts as permanently taken.
 const MAX_PORT_ATTEMPTS: u32 = 3;
 
@@ -44,6 +46,9 @@ impl Replica {
 /// afterwards.
 pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, outcome: Outcome) {
     let hash = replica.busy.take().map(|(_, hash)| hash).unwrap_or_default();
+    if !matches!(outcome, Outcome::Failed(_)) {
+        replica.status.reason.take_if(|reason| reason.code == Reason::VOLUME_MISSING);
+    }
     match outcome {
         Outcome::Failed(problem) => record_failure(now, replica, kind, problem, hash),
         Outcome::Created(container) => {
@@ -150,6 +155,16 @@ fn record_failure(
 ) {
     if kind == ActionKind::Update && problem.kind != ActionErrorKind::Cancelled {
         return replica.record_update(now, Some(problem));
+    }
+    if problem.code == Reason::VOLUME_MISSING && kind != ActionKind::RestartOld {
+        let reason = Reason::new(problem.code, problem.message);
+        if kind == ActionKind::Resume {
+            replica.memory.start_refused = Some(reason.clone());
+        }
+        replica.status.retry_at = Some(now + DATA_RETRY_DELAY);
+        replica.memory.problem = Some(reason);
+        replica.memory.failed_action_hash = hash;
+        return;
     }
     match kind {
         ActionKind::RemoveVolumes => replica.memory.checked_volumes.clear(),

@@ -82,6 +82,10 @@ impl<'a> Planner<'a> {
 
     /// Advances through the startup states up to `target`, recording each transition.
     pub(super) fn advance_to(&mut self, target: ReplicaState) {
+        // The attempts to find missing data are frequent, and each would otherwise add its events.
+        if self.replica.status.reason.as_ref().is_some_and(|it| it.code == Reason::VOLUME_MISSING) {
+            return;
+        }
         let index_of = |state| STARTUP_STATES.iter().position(|&s| s == state);
         let last = index_of(target).expect("the target is a startup state");
         let next = match index_of(self.replica.status.state) {

@@ -60,6 +60,8 @@ pub enum Task {
     Check,
     /// Replaces the replica's data by a snapshot.
     Restore { from: String, snapshot: String },
+    /// Fills a copy on another node with a snapshot, which then becomes the replica's data.
+    RestoreElsewhere { from: String, snapshot: String, to: u64 },
     /// Fills a new volume with a snapshot.
     RestoreInto { from: String, snapshot: String, into: String },
     /// Lists the snapshots.
@@ -79,7 +81,8 @@ pub enum Task {
 impl Task {
     pub(super) fn decode(job: &str, stored: Option<&DataTask>) -> Self {
         let Some(job) = DataJob::named(job) else { return Self::Command };
-        let DataTask { from, snapshot, into, transfer, .. } = stored.cloned().unwrap_or_default();
+        let DataTask { from, snapshot, into, transfer, fills_copy, node } =
+            stored.cloned().unwrap_or_default();
         match job {
             DataJob::Backup => Self::Backup,
             DataJob::Check => Self::Check,
@@ -87,6 +90,7 @@ impl Task {
             DataJob::Snapshots if stored.is_none() => Self::ProbeTarget,
             DataJob::Snapshots => Self::List { from },
             DataJob::Restore if snapshot.is_empty() => Self::Invalid,
+            DataJob::Restore if fills_copy => Self::RestoreElsewhere { from, snapshot, to: node },
             DataJob::Restore if into.is_empty() => Self::Restore { from, snapshot },
             DataJob::Restore => Self::RestoreInto { from, snapshot, into },
             DataJob::Move => match transfer {
@@ -97,6 +101,11 @@ impl Task {
                 None => Self::Invalid,
             },
         }
+    }
+
+    /// Returns whether its success brings the data to another node.
+    pub fn relocates(&self) -> bool {
+        matches!(self, Self::Move { .. } | Self::RestoreElsewhere { .. })
     }
 
     /// Returns whether it sends data to another node.
@@ -120,6 +129,9 @@ pub struct DataTask {
     /// A new volume to fill instead of the replica's own.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub into: String,
+    /// Whether a restore fills a copy first, while the data stays on its node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub fills_copy: bool,
     /// Set for a move.
     #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
     pub transfer: Option<super::MoveTask>,
@@ -154,6 +166,9 @@ pub struct Snapshot {
     /// Whether it has what a restore replaced. It is neither chosen nor removed automatically.
     #[serde(skip_serializing_if = "is_default")]
     pub before_restore: bool,
+    /// Whether it was made after the volume had lost its files. It is not chosen automatically.
+    #[serde(skip_serializing_if = "is_default")]
+    pub doubted: bool,
     /// The size of its files.
     pub bytes: u64,
 }

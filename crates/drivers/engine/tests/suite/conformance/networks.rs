@@ -96,6 +96,12 @@ pub(crate) async fn volumes(f: &Fixture) {
     assert!(f.engine.list_volumes().await.unwrap().iter().any(|v| v.name == name));
     assert!(f.other.named_volumes().await.unwrap().iter().any(|v| v.name == name), "whoever asks");
     assert!(f.engine.volume_is_empty(&name).await.unwrap());
+    let contents = f.engine.volume_contents(&name).await.unwrap();
+    assert!(matches!(contents, smr_model::VolumeContents::Empty { .. }), "{contents:?}");
+    assert_eq!(
+        f.engine.volume_contents(&f.name("none")).await.unwrap(),
+        smr_model::VolumeContents::Missing
+    );
     assert_eq!(class(f.engine.volume_is_empty(&f.name("none")).await), ErrorClass::NotFound);
     let mut spec = f.spec("mounts");
     spec.mounts = vec![Mount {

@@ -1,0 +1,111 @@
+//! Finds out whether a volume or host path has files. It reads the archive of a helper container that
+//! never starts, so it also works with remote and rootless engines.
+
+use bollard::models::{Mount as ApiMount, MountType};
+use jiff::Timestamp;
+use smr_model::VolumeContents;
+
+use super::{
+    DockerEngine,
+    containers::ARCHIVE_PROBE_BYTES,
+    failure::OperationContext,
+    file_volume::{MOUNT_POINT, new_name, volume_mount},
+    files,
+};
+use crate::error::Error;
+
+impl DockerEngine {
+    /// Returns whether a volume has no entry at all, so that deleting it loses nothing.
+    pub(super) async fn is_volume_empty(&self, name: &str) -> Result<bool, Error> {
+        let context = OperationContext::volume("check the contents of", name);
+        let head = self.read_head(&context, name).await?.ok_or_else(|| context.not_found())?;
+        Ok(files::is_empty_directory(&head))
+    }
+
+    pub(super) async fn examine(&self, source: &str) -> Result<VolumeContents, Error> {
+        let context = OperationContext::volume("check the contents of", source);
+        Ok(match self.read_head(&context, source).await?.as_deref().map(last_change_if_empty) {
+            None => VolumeContents::Missing,
+            Some(None) => VolumeContents::Files,
+            Some(Some(modified)) => VolumeContents::Empty { modified },
+        })
+    }
+
+    /// Returns the start of the archive of a volume or host path, or `None` if that does not exist.
+    async fn read_head(
+        &self,
+        context: &OperationContext,
+        source: &str,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let images = self.list_images().await?;
+        let mut mount = volume_mount(source);
+        if source.starts_with('/') {
+            mount = ApiMount { typ: Some(MountType::BIND), volume_options: None, ..mount };
+        } else if self.find_volume(source).await?.is_none() {
+            // Mounting it would create it.
+            return Ok(None);
+        }
+        let Some(image) = images.iter().min_by_key(|image| image.size) else {
+            return Err(Error::ImageMissing { image: "any image".to_owned(), source: None });
+        };
+        let helper =
+            match self.create_mount_helper(context, &new_name(), &image.id, vec![mount]).await {
+                Err(Error::NoDirectory { .. }) => return Ok(None),
+                created => created?,
+            };
+        let head = self.archive_head(context, &helper, MOUNT_POINT).await;
+        self.remove_helper(&helper).await;
+        head.map(Some)
+    }
+}
+
+/// Returns the latest modification time in an archive of a directory that has only directories and
+/// empty files. `lost+found` and the mount points of nested mounts are such entries.
+fn last_change_if_empty(head: &[u8]) -> Option<Timestamp> {
+    if head.len() >= ARCHIVE_PROBE_BYTES {
+        return None;
+    }
+    let mut latest = None;
+    for entry in tar::Archive::new(head).entries().ok()? {
+        let entry = entry.ok()?;
+        let kind = entry.header().entry_type();
+        let is_root = latest.is_none();
+        if !kind.is_dir() && (is_root || !kind.is_file() || entry.size() > 0) {
+            return None;
+        }
+        latest = latest.max(Some(entry.header().mtime().ok()?));
+    }
+    Timestamp::from_second(latest?.try_into().ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each entry is a path, its content and its modification time.
+    fn last_change(entries: &[(&str, &str, u64)]) -> Option<i64> {
+        let mut archive = tar::Builder::new(Vec::new());
+        for (path, content, time) in entries {
+            let mut header = tar::Header::new_gnu();
+            if path.ends_with('/') {
+                header.set_entry_type(tar::EntryType::Directory);
+            }
+            header.set_size(content.len() as u64);
+            header.set_mtime(*time);
+            archive.append_data(&mut header, path, content.as_bytes()).unwrap();
+        }
+        last_change_if_empty(&archive.into_inner().unwrap()).map(Timestamp::as_second)
+    }
+
+    #[test]
+    fn mount_points_are_no_data_and_any_deletion_counts_as_a_change() {
+        assert_eq!(
+            last_change(&[("d/", "", 1), ("d/queue/", "", 7), ("d/app.conf", "", 2)]),
+            Some(7)
+        );
+        assert_eq!(last_change(&[("d/", "", 1), ("d/a/", "", 1), ("d/a/row", "x", 1)]), None);
+        assert_eq!(last_change(&[("single-file", "", 1)]), None);
+        assert_eq!(last_change(&[]), None, "a socket has no entry");
+        assert_eq!(last_change(&[("d/", "", 1); 40]), None, "the rest may have files");
+    }
+}

@@ -1,0 +1,285 @@
+//! Gives data an id, keeps each copy with the data that it is a copy of, and lets users give data up.
+
+use std::collections::BTreeMap;
+
+use smr_keyspace::{COPIES, LOCATIONS, OBJECTS, VOLUME_DATA};
+use smr_model::{
+    CopyState, DataJob, LocatedVolume, MASK, ReplicaKey, ReplicaVolumes, VolumeCopy, VolumeData,
+    VolumeOrigin, VolumeScope,
+};
+
+use crate::{
+    plan::{Plan, Result, refused, unless_refused},
+    rows::{PlacedSet, StoredCopy, data_job_key, job_state_key},
+};
+
+/// A longer path would not fit into a key.
+const MAX_SOURCE_BYTES: usize = 4000;
+
+impl StoredCopy {
+    /// Returns whether it has this data of `replica`. Without an id, only their names can tell.
+    pub(crate) fn is_of(&self, replica: &ReplicaKey, source: &str, data: &VolumeData) -> bool {
+        let VolumeCopy { state, set, ids, .. } = &self.copy;
+        let is_same = ids.get(source).map_or_else(|| set.has(replica), |id| *id == data.id);
+        is_same && set.has_source(source) && *state != CopyState::Discarded
+    }
+}
+
+impl Plan<'_> {
+    /// Keeps a record of the data in each volume that a replica writes to. Nodes only update those
+    /// records, so they make none while an older member would ignore them.
+    pub(super) fn track_volumes(&mut self, replica: &ReplicaKey) -> Result {
+        let row = LOCATIONS.key(replica);
+        let before = self.guard(&row)?.unwrap_or_default();
+        let written = self.written_volumes(replica)?;
+        let copies = self.copies()?;
+        let backups = self.read(&job_state_key(&data_job_key(replica, DataJob::Backup)))?;
+        let last_backup = backups.and_then(|it| it.last_success);
+        let mut after = before.clone();
+        let mut changed = BTreeMap::new();
+        for volume in after.volumes.iter_mut().filter(|it| written.contains(it)) {
+            let source = &volume.source;
+            let scope = volume.facts.scope;
+            if scope == Some(VolumeScope::Shared)
+                || source.contains(MASK)
+                || source.len() > MAX_SOURCE_BYTES
+            {
+                continue;
+            }
+            let stored = self.guard(&VOLUME_DATA.key((volume.node, source)))?;
+            // The revision repeats after a restore of the cluster, and the time if the clock is set back.
+            let id = format!("{:x}-{:x}", self.start, self.now.as_millisecond());
+            let mut data = stored.clone().unwrap_or(VolumeData { id, ..VolumeData::default() });
+            data.may_be_mount_point |=
+                volume.kind == VolumeOrigin::Bind || scope == Some(VolumeScope::Delegated);
+            data.has_copy = copies.iter().any(|stored| stored.is_of(replica, source, &data));
+            data.has_backup |= last_backup > Some(volume.since);
+            volume.facts.is_recoverable = volume.kind == VolumeOrigin::Image && data.is_protected();
+            if stored.as_ref() != Some(&data) && self.tracks_data()? {
+                changed.insert((volume.node, source.clone()), data);
+            }
+        }
+        for (key, data) in changed {
+            self.put(&VOLUME_DATA.key(key), &data);
+        }
+        if after != before {
+            self.put(&row, &after);
+        }
+        Ok(())
+    }
+
+    /// Brings the record of a copy up to date with deleted volumes, renames, and new data.
+    pub(super) fn track_copy(&mut self, first: &ReplicaKey, node: u64) -> Result {
+        let row = COPIES.key((first, node));
+        let Some(before) = self.guard(&row)? else { return Ok(()) };
+        if matches!(before.state, CopyState::Promoted | CopyState::Discarded)
+            || before.is_taking_over()
+            || self.is_working_on(first)?
+        {
+            return Ok(());
+        }
+        let mut copy = without_deleted_volumes(before.clone());
+        if copy.set.volumes.is_empty() && !before.deleted.is_empty() {
+            self.delete(&row);
+            return Ok(());
+        }
+        if let Some(placed) = self.owner_of(first, &copy)?.filter(|placed| placed.node != node) {
+            if self.has_other_data(&copy, &placed)? {
+                copy.state = CopyState::Diverged;
+            } else if copy.state != CopyState::Diverged {
+                self.record_ids(&mut copy, placed.node)?;
+            }
+            let new_row = COPIES.key((placed.first(), node));
+            if placed.first() != first && self.tracks_data()? && self.guard_raw(&new_row)?.is_none()
+            {
+                copy.renamed_from.get_or_insert_with(|| first.clone());
+                self.delete(&row);
+                self.put(&new_row, &copy);
+                return Ok(());
+            }
+        }
+        if copy != before {
+            self.put(&row, &copy);
+        }
+        Ok(())
+    }
+
+    /// Returns the set that a copy belongs to now. If its object is gone, another may have its volumes.
+    fn owner_of(&self, first: &ReplicaKey, copy: &VolumeCopy) -> Result<Option<PlacedSet>> {
+        if self.row_exists(&OBJECTS.key(first.object()))? {
+            return Ok(unless_refused(self.placed_set(first))?.flatten());
+        }
+        let former = self.read(&LOCATIONS.key(first))?.unwrap_or_default();
+        for (key, known) in self.locations()?.iter() {
+            for volume in known.volumes.iter().filter(|it| copy.set.has_source(&it.source)) {
+                let id = self.volume_data(volume.node, &volume.source)?.map(|it| it.id);
+                let is_same_data = (id.is_some() && id.as_ref() == copy.ids.get(&volume.source))
+                    || former.find(volume).is_some_and(|it| it.node == volume.node);
+                if is_same_data && self.written_volumes(key)?.contains(volume) {
+                    return Ok(unless_refused(self.placed_set(key))?.flatten());
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Notes which data on `node` a copy has.
+    pub(super) fn record_ids(&self, copy: &mut VolumeCopy, node: u64) -> Result {
+        for source in copy.set.sources() {
+            if let Some(data) = self.volume_data(node, source)? {
+                copy.ids.entry(source.to_owned()).or_insert(data.id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a copy has earlier data under the name of one of the set's volumes.
+    pub(super) fn has_other_data(&self, copy: &VolumeCopy, placed: &PlacedSet) -> Result<bool> {
+        Ok(self.data_of(placed)?.iter().any(|(source, data)| copy.has_other_data(source, data)))
+    }
+
+    /// Returns the records of a set's data.
+    pub(super) fn data_of<'s>(&self, placed: &'s PlacedSet) -> Result<Vec<(&'s str, VolumeData)>> {
+        let mut all = Vec::new();
+        for source in placed.set.sources() {
+            all.extend(self.volume_data(placed.node, source)?.map(|data| (source, data)));
+        }
+        Ok(all)
+    }
+
+    /// Returns a volume of the set that is lost or doubted. The answer must still hold at the commit.
+    pub(super) fn suspect_volume<'s>(&mut self, placed: &'s PlacedSet) -> Result<Option<&'s str>> {
+        for source in placed.set.sources() {
+            if self
+                .guard(&VOLUME_DATA.key((placed.node, source)))?
+                .is_some_and(|it| it.suspect_since().is_some())
+            {
+                return Ok(Some(source));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Records that data is on another node, where nothing has been found wrong with it.
+    pub fn carry_data(&mut self, source: &str, from: u64, to: u64) -> Result {
+        let row = VOLUME_DATA.key((from, source));
+        if let Some(data) = self.guard(&row)? {
+            self.delete(&row);
+            self.put(
+                &VOLUME_DATA.key((to, source)),
+                &VolumeData { absence: None, doubted_since: None, ..data },
+            );
+        }
+        Ok(())
+    }
+
+    /// Takes what a volume has now for its data. Returns whether the node has a record of such data.
+    pub fn accept_data(&mut self, source: &str, node: u64, may_be_empty: bool) -> Result<bool> {
+        let row = VOLUME_DATA.key((node, source));
+        let Some(mut data) = self.guard(&row)? else { return Ok(false) };
+        let holders = self.holders(node, source)?;
+        if let Some((replica, _)) = holders.first() {
+            if matches!(data.absence, Some((smr_model::Absence::Missing, _))) {
+                let message = format!("`{source}` is missing on {}", self.node_name(node));
+                return refused(
+                    message,
+                    "`smrctl volume ls` shows its copies, and how to start without it",
+                );
+            }
+            self.actor_event(
+                "volume_placed",
+                replica,
+                &format!("what `{source}` has now was accepted as its data"),
+            );
+        }
+        if data.suspect_since().is_some() {
+            data.accept();
+        }
+        data.may_be_empty |= may_be_empty;
+        for series in data.series.values_mut() {
+            series.vanished = None;
+        }
+        // The record of a removed container would otherwise keep its successor off a missing directory.
+        if holders.is_empty() {
+            self.delete(&row)
+        } else {
+            self.put(&row, &data)
+        }
+        Ok(true)
+    }
+
+    /// Lets a replica start without some of its volumes, and returns those. No file is deleted, and their
+    /// copies are never overwritten by what it writes next.
+    pub fn forget_volumes(
+        &mut self,
+        replica: &ReplicaKey,
+        is_selected: &dyn Fn(&LocatedVolume) -> bool,
+    ) -> Result<Vec<LocatedVolume>> {
+        let mut known = self.guard(&LOCATIONS.key(replica))?.unwrap_or_default();
+        let forgotten: Vec<_> = known.volumes.extract_if(.., |it| is_selected(it)).collect();
+        let is_defined = self.row_exists(&OBJECTS.key(replica.object()))?;
+        let written = self.written_volumes(replica)?;
+        let mut records = BTreeMap::from([(replica.clone(), known)]);
+        let mut copies = self.copies()?;
+        // Nodes keep listing these volumes, and a new replica must not take one for its data.
+        let mut unusable = forgotten.clone();
+        for volume in &forgotten {
+            let Some(data) = self.give_up(replica, volume, &mut records)? else { continue };
+            // A volume of an earlier release just leaves its standby.
+            let is_left = |it: &mut StoredCopy| {
+                (written.contains(volume) || !is_defined)
+                    && it.is_of(replica, &volume.source, &data)
+            };
+            for stored in copies.extract_if(.., is_left) {
+                self.set_state(&stored, CopyState::Diverged)?;
+                unusable.extend(
+                    forgotten.iter().map(|it| LocatedVolume { node: stored.node, ..it.clone() }),
+                );
+            }
+        }
+        for (key, known) in records.iter().filter(|_| !forgotten.is_empty()) {
+            self.store_locations(key, known);
+        }
+        self.set_forgotten(&unusable, true)?;
+        Ok(forgotten)
+    }
+
+    /// Deletes and returns the record of a volume's data, unless another replica still has that data.
+    fn give_up(
+        &mut self,
+        replica: &ReplicaKey,
+        volume: &LocatedVolume,
+        records: &mut BTreeMap<ReplicaKey, ReplicaVolumes>,
+    ) -> Result<Option<VolumeData>> {
+        let row = VOLUME_DATA.key((volume.node, &volume.source));
+        let data = self.guard(&row)?.unwrap_or_default();
+        for (other, record) in self.holders(volume.node, &volume.source)? {
+            if data.suspect_since().is_some() {
+                let stored = self.guard(&LOCATIONS.key(&other))?.unwrap_or_default();
+                records.entry(other).or_insert(stored).volumes.retain(|it| *it != record);
+            } else if other != *replica && self.written_volumes(&other)?.contains(&record) {
+                return Ok(None);
+            }
+        }
+        self.delete(&row);
+        Ok(Some(data))
+    }
+
+    pub(crate) fn store_locations(&mut self, replica: &ReplicaKey, known: &ReplicaVolumes) {
+        let row = LOCATIONS.key(replica);
+        if known.is_empty() { self.delete(&row) } else { self.put(&row, known) }
+    }
+}
+
+/// What remains of a standby is no complete moment, but still the base of its next update.
+fn without_deleted_volumes(mut copy: VolumeCopy) -> VolumeCopy {
+    for source in std::mem::take(&mut copy.deleted) {
+        copy.set.volumes.retain(|it| it.source != source);
+        copy.owned.retain(|it| *it != source);
+        copy.ids.remove(&source);
+        if copy.state == CopyState::Standby {
+            copy.state = CopyState::Old;
+        }
+    }
+    copy
+}

@@ -1,0 +1,157 @@
+//! What a node concludes from the contents of its volumes.
+
+use jiff::Timestamp;
+use smr_keyspace::{COPIES, LOCATIONS, OBJECTS, VOLUME_DATA};
+use smr_model::{
+    CopyState, Reason, ReplicaKey, VolumeContents, VolumeData, VolumeOrigin,
+    docker_names::is_container_key,
+};
+use smr_reconcile::{Cause, is_mounted_by, pinning_volumes};
+
+use crate::plan::{Plan, Result};
+
+/// Whether a container may start on a volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StartVerdict {
+    /// It may. The plan's writes are only a report.
+    Allowed,
+    /// It may once the plan's writes are stored, and until then waits for this reason.
+    AfterCommit(Reason),
+    /// It would start without its data. The plan's writes are only a report.
+    Refused(Reason),
+}
+
+impl Plan<'_> {
+    pub(crate) fn update_own_data(
+        &mut self,
+        source: &str,
+        update: impl FnOnce(&mut VolumeData),
+    ) -> Result {
+        let row = VOLUME_DATA.key((self.records.node_id(), source));
+        let Some(before) = self.guard(&row)? else { return Ok(()) };
+        let mut data = before.clone();
+        update(&mut data);
+        if data != before {
+            self.put(&row, &data);
+        }
+        Ok(())
+    }
+
+    /// Records what was in a volume at `time`; see [`VolumeData::observe`].
+    pub fn record_contents(
+        &mut self,
+        source: &str,
+        contents: VolumeContents,
+        time: Timestamp,
+        is_written: bool,
+    ) -> Result {
+        self.update_own_data(source, |data| data.observe(contents, time, is_written))
+    }
+
+    /// Decides whether a container of `replica` may start on a volume that had these contents at `time`.
+    pub fn judge_start(
+        &mut self,
+        replica: &ReplicaKey,
+        source: &str,
+        contents: VolumeContents,
+        time: Timestamp,
+    ) -> Result<StartVerdict> {
+        let node = self.records.node_id();
+        // A failover may have come while the volume was examined.
+        if self.read(&COPIES.key((replica, node)))?.is_some_and(|it| it.set.has_source(source)) {
+            return Ok(StartVerdict::Refused(Reason::new(
+                Reason::VOLUME_MISSING,
+                Cause::MayHaveMoved.reason().message,
+            )));
+        }
+        let stored = self.volume_data(node, source)?;
+        let before = stored.clone().unwrap_or_default();
+        let mut data = before.clone();
+        data.observe(contents, time, true);
+        if data.lost_since().is_some() && !self.expects_data(replica, source, stored.as_ref())? {
+            self.update_own_data(source, VolumeData::accept)?;
+            return Ok(StartVerdict::Allowed);
+        }
+        self.record_contents(source, contents, time, true)?;
+        if data.lost_since().is_some() {
+            return Ok(StartVerdict::Refused(self.describe_loss(replica, node, source, &data)?));
+        }
+        // After a crash, new files would pass for the data. And the leader fails over from lost data.
+        let what = if data.doubted_since != before.doubted_since {
+            "is empty, although it had files"
+        } else if before.has_copy && before.lost_since().is_some() {
+            "is back"
+        } else {
+            return Ok(StartVerdict::Allowed);
+        };
+        let message =
+            format!("`{source}` {what}; the replica starts once a quorum has recorded that");
+        Ok(StartVerdict::AfterCommit(Reason::new(Reason::VOLUME_MISSING, message)))
+    }
+
+    /// Returns whether a replica would miss what a volume had. A path may be reused for something new,
+    /// as by `rm -r out; docker run -v $PWD/out:/out`.
+    fn expects_data(
+        &self,
+        replica: &ReplicaKey,
+        source: &str,
+        data: Option<&VolumeData>,
+    ) -> Result<bool> {
+        let node = self.records.node_id();
+        let known = self.read(&LOCATIONS.key(replica))?.unwrap_or_default();
+        if let Some(own) = known.volumes.iter().find(|it| it.node == node && it.source == source) {
+            let is_disposable = self.object(&replica.object())?.is_some_and(|object| {
+                is_mounted_by(own, &object.definition)
+                    && pinning_volumes(&known, &object.definition)
+                        .iter()
+                        .all(|(pin, _)| *pin != own)
+            });
+            return Ok(!is_disposable);
+        }
+        let Some(data) = data else { return Ok(false) };
+        for (holder, _) in self.holders(node, source)? {
+            let object = holder.object();
+            if !is_container_key(&object)
+                && (holder.group == replica.group || self.row_exists(&OBJECTS.key(&object))?)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(data.is_protected())
+    }
+
+    /// Follows the deletion of one of this node's volumes. Unless smr has deleted it on request, a volume
+    /// with copies or backups counts as lost, because a prune takes those of stopped services too.
+    pub fn volume_deleted(&mut self, name: &str, was_requested: bool) -> Result {
+        let node = self.records.node_id();
+        for mut stored in self.copies()? {
+            let is_affected = stored.node == node
+                && stored.copy.set.has_source(name)
+                && stored.copy.state != CopyState::Discarded;
+            if is_affected && !stored.copy.deleted.contains(name) && self.tracks_data()? {
+                self.guard_value(&stored.row_key(), &stored.copy)?;
+                stored.copy.deleted.insert(name.to_owned());
+                self.put(&stored.row_key(), &stored.copy);
+            }
+        }
+        let row = VOLUME_DATA.key((node, name));
+        let holders = self.holders(node, name)?;
+        match self.guard(&row)? {
+            Some(data) if data.is_protected() && !was_requested && !holders.is_empty() => {
+                return self.record_contents(name, VolumeContents::Missing, self.now, false);
+            }
+            Some(_) => self.delete(&row),
+            None => {}
+        }
+        let replicas: std::collections::BTreeSet<_> =
+            holders.into_iter().map(|(key, _)| key).collect();
+        for replica in replicas {
+            let mut known = self.guard(&LOCATIONS.key(&replica))?.unwrap_or_default();
+            known
+                .volumes
+                .retain(|it| it.node != node || it.kind == VolumeOrigin::Bind || it.source != name);
+            self.store_locations(&replica, &known);
+        }
+        Ok(())
+    }
+}

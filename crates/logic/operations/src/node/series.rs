@@ -1,0 +1,63 @@
+//! The series of a replica's backups. It is recorded with the data, so it outlives the object.
+
+use std::collections::BTreeMap;
+
+use smr_model::{BackupSeries, ReplicaKey, Spec, docker_names::is_container_key};
+
+use crate::plan::{Plan, Result};
+
+/// The most series that are remembered for one volume. `docker run` may use a new name each time.
+const MAX_SERIES: usize = 16;
+
+impl Plan<'_> {
+    /// A container of `docker run` gets a new key when it is recreated, but keeps its name.
+    pub(crate) fn series_owner(&self, replica: &ReplicaKey) -> Result<String> {
+        let object = replica.object();
+        if is_container_key(&object)
+            && let Some(Spec::Containers(spec, _)) =
+                self.object(&object)?.map(|it| it.definition.spec)
+        {
+            return Ok(smr_reconcile::container_name(replica, &spec));
+        }
+        Ok(replica.generated_name())
+    }
+
+    /// Returns the latest series that covers one of the volumes that a replica mounts.
+    pub fn series_of(&self, replica: &ReplicaKey) -> Result<Option<BackupSeries>> {
+        let owner = self.series_owner(replica)?;
+        let mut all = Vec::new();
+        for volume in self.written_volumes(replica)? {
+            all.extend(
+                self.volume_data(volume.node, &volume.source)?
+                    .and_then(|mut it| it.series.remove(&owner)),
+            );
+        }
+        Ok(all.into_iter().max_by_key(|it| it.last))
+    }
+
+    /// Records a backup with the data that it covers. `ids` has the id of that data by source.
+    pub fn record_backup(
+        &mut self,
+        replica: &ReplicaKey,
+        series: &BackupSeries,
+        ids: &BTreeMap<String, String>,
+    ) -> Result {
+        let owner = self.series_owner(replica)?;
+        for (source, id) in ids {
+            self.update_own_data(source, |data| {
+                // The data may have been forgotten during the backup.
+                if data.id != *id {
+                    return;
+                }
+                data.series.remove(&owner);
+                if data.series.len() >= MAX_SERIES {
+                    let oldest = data.series.values().map(|it| it.last).min();
+                    data.series.retain(|_, it| Some(it.last) != oldest);
+                }
+                data.series.insert(owner.clone(), series.clone());
+                data.has_backup = true;
+            })?;
+        }
+        Ok(())
+    }
+}

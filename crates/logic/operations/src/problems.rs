@@ -1,0 +1,178 @@
+//! Tells users what has happened to their data, what is left of it, and the command for each way out.
+
+use jiff::Timestamp;
+use smr_keyspace::{LOCATIONS, VOLUME_DATA};
+use smr_model::{Absence, CopyState, Reason, ReplicaKey, VolumeData};
+
+use crate::plan::{Plan, Result};
+
+/// Data that needs a person.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DataProblem {
+    /// The replicas that write to it; at least one.
+    pub replicas: Vec<ReplicaKey>,
+    /// Id of its node.
+    pub node_id: u64,
+    /// Name of that node.
+    pub node: String,
+    /// The name or path of its volume.
+    pub source: String,
+    /// A word for what is wrong.
+    pub state: &'static str,
+    /// When it was noticed.
+    pub since: Timestamp,
+    /// What was found, and what to do.
+    pub reason: Reason,
+}
+
+impl Plan<'_> {
+    /// Lists the problems of the data that objects use.
+    pub fn data_problems(&self) -> Result<Vec<DataProblem>> {
+        let mut problems = Vec::new();
+        for ((node_id, source), data, _) in
+            VOLUME_DATA.readable(&self.records.range(VOLUME_DATA.query())?)
+        {
+            let vanished =
+                data.series.values().find_map(|series| Some((series.vanished?, series.last)));
+            let Some(since) = data.suspect_since().or(vanished.map(|(_, noticed)| noticed)) else {
+                continue;
+            };
+            let mut replicas = Vec::new();
+            for (replica, volume) in self.holders(node_id, &source)? {
+                if !volume.facts.is_incoming && self.written_volumes(&replica)?.contains(&volume) {
+                    replicas.push(replica);
+                }
+            }
+            let Some(replica) = replicas.first() else { continue };
+            let node = self.node_name(node_id);
+            let (state, reason) = match vanished.filter(|_| data.suspect_since().is_none()) {
+                Some((time, _)) => {
+                    let message = format!(
+                        "the backups of `{source}` up to {time:.0} are gone from their target, as when its share is not \
+                         mounted; bring them back and back up again, or accept that with `smrctl volume place {} {node}`",
+                        quoted(&source)
+                    );
+                    ("backups missing", Reason::new(Reason::BACKUPS_MISSING, message))
+                }
+                None if data.lost_since().is_some() => {
+                    ("lost", self.describe_loss(replica, node_id, &source, &data)?)
+                }
+                None => ("doubted", self.describe_loss(replica, node_id, &source, &data)?),
+            };
+            problems.push(DataProblem { replicas, node_id, node, source, state, since, reason });
+        }
+        Ok(problems)
+    }
+
+    /// Describes lost or doubted data.
+    pub fn describe_loss(
+        &self,
+        replica: &ReplicaKey,
+        node: u64,
+        source: &str,
+        data: &VolumeData,
+    ) -> Result<Reason> {
+        let name = self.node_name(node);
+        let place = format!("`smrctl volume place {} {name}`", quoted(source));
+        let holders = self.holders(node, source)?;
+        // A replica that only reads the volume has no record for these commands to act on.
+        let holder = holders.iter().map(|(key, _)| key).min_by_key(|key| *key != replica);
+        let start_empty = holder.map_or_else(
+            || place.clone(),
+            |key| {
+                format!(
+                    "`smrctl volume forget {}/{} --volume {}`",
+                    key.group,
+                    key.generated_name(),
+                    quoted(source)
+                )
+            },
+        );
+        let ways_back = self.ways_back(holder.unwrap_or(replica), source, data)?;
+        let ways_back = ways_back.unwrap_or_else(|| "No copy or backup of it is known.".to_owned());
+        let found = match data.absence {
+            Some((Absence::Missing, _)) => "is missing, but it held data",
+            Some((Absence::Unmounted, _)) => "had files, and now looks like an empty mount point",
+            _ => {
+                let message = format!(
+                    "`{source}` on {name} had files, and was found without them at {:.0}, so its copies are not updated and \
+                     its backups do not expire. {ways_back} To start over and keep those: {start_empty}. If nothing is \
+                     lost, {place} lets it replace them; add `--may-be-empty` for a spool",
+                    data.suspect_since().unwrap_or(self.now)
+                );
+                return Ok(Reason::new(Reason::DATA_DOUBTED, message));
+            }
+        };
+        let message = format!(
+            "`{source}` on {name} {found}; nothing starts on it until the files are back (check for an unmounted disk). \
+             {ways_back} To start empty, which deletes nothing: {start_empty}"
+        );
+        Ok(Reason::new(Reason::VOLUME_MISSING, message))
+    }
+
+    /// Returns the ways to get a replica's data back while its node is down or removed.
+    pub fn ways_around_node(&self, replica: &ReplicaKey) -> Result<Option<String>> {
+        for volume in self.read(&LOCATIONS.key(replica))?.unwrap_or_default().volumes.iter().rev() {
+            if !self.is_up(volume.node)?
+                && let Some(data) =
+                    self.volume_data(volume.node, &volume.source)?.filter(VolumeData::is_protected)
+            {
+                return self.ways_back(replica, &volume.source, &data);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a sentence for each copy and for the last backup.
+    fn ways_back(
+        &self,
+        replica: &ReplicaKey,
+        source: &str,
+        data: &VolumeData,
+    ) -> Result<Option<String>> {
+        let name = format!("{}/{}", replica.group, replica.generated_name());
+        let mut ways = Vec::new();
+        for stored in self.copies()?.iter().filter(|it| it.is_of(replica, source, data)) {
+            let Some(as_of) = stored.copy.as_of else { continue };
+            let node = self.node_name(stored.node);
+            ways.push(match (stored.copy.state, stored.copy.failover_error()) {
+                (_, Some(error)) => format!("The standby on {node} cannot take over: {error}."),
+                (CopyState::Standby, _) => format!(
+                    "A standby from {as_of:.0} is on {node}: `smrctl volume failover {name}`."
+                ),
+                _ => format!(
+                    "A copy from {as_of:.0} is on {node}: `smrctl volume place {} {node}`.",
+                    quoted(source)
+                ),
+            });
+        }
+        let own = data.series.get(&self.series_owner(replica)?);
+        let known = self.read(&LOCATIONS.key(replica))?.unwrap_or_default();
+        let mut options = String::new();
+        if let Some(volume) = known.volumes.iter().find(|it| it.source == source)
+            && !self.is_up(volume.node)?
+        {
+            options += " --node NODE";
+        }
+        if let Some(series) = own.or_else(|| data.series.values().max_by_key(|it| it.last)) {
+            let from =
+                if own.is_some() { String::new() } else { format!(" --from {}", series.path) };
+            ways.push(format!(
+                "The last backup is from {:.0}: `smrctl volume restore {name}{from}{options}`.",
+                series.last
+            ));
+        } else if data.has_backup {
+            ways.push(format!("It has backups: `smrctl volume restore {name}{options}`."));
+        }
+        Ok((!ways.is_empty()).then(|| ways.join(" ")))
+    }
+}
+
+/// Returns a name or path as one word of a shell, because users paste these commands.
+fn quoted(source: &str) -> String {
+    if source.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte)) {
+        source.to_owned()
+    } else {
+        format!("'{}'", source.replace('\'', r"'\''"))
+    }
+}

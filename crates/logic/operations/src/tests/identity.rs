@@ -1,0 +1,192 @@
+//! Copies stay with their data, and nothing replaces the last one.
+
+use smr_keyspace::{HISTORY, VOLUME_DATA};
+use smr_model::{MoveTask, Reason, VolumeContents};
+
+use super::*;
+use crate::{SnapshotRequest, StartVerdict};
+
+const DATA: &str = "data-1";
+
+impl Keyspace {
+    fn with_standby(fields: &str) -> Self {
+        let mut keyspace = Self::new(1, &format!("standby: {{{fields}}}"));
+        keyspace.lead();
+        keyspace.complete_run();
+        keyspace.start(VolumeContents::Files);
+        keyspace
+    }
+
+    fn start(&mut self, contents: VolumeContents) -> StartVerdict {
+        self.plan(|plan| plan.judge_start(&db(1), DATA, contents, plan.now).unwrap())
+    }
+
+    fn copies(&mut self) -> Vec<String> {
+        let describe = |it: crate::StoredCopy| {
+            let sources: Vec<_> = it.copy.set.sources().collect();
+            format!(
+                "{} n{} {} {}",
+                it.first.name,
+                it.node,
+                it.copy.state.as_str(),
+                sources.join(",")
+            )
+        };
+        self.plan(|plan| plan.copies().unwrap().into_iter().map(describe).collect())
+    }
+
+    fn copy_row<V>(&mut self, from: &RowKey<V>, to: &RowKey<V>) {
+        let value = self.range(from.query()).unwrap().remove(0).value;
+        self.commit(Txn::new().then(Op::put(to.as_str(), value)));
+    }
+
+    fn delete<V>(&mut self, row: &RowKey<V>) {
+        self.commit(Txn::new().then(row.delete()));
+    }
+}
+
+#[test]
+fn a_pruned_volume_waits_names_its_standby_and_keeps_that_from_being_deleted() {
+    let mut keyspace = Keyspace::with_standby("");
+    keyspace.plan(|plan| plan.volume_deleted(DATA, false).unwrap());
+    let StartVerdict::Refused(reason) = keyspace.start(VolumeContents::Missing) else { panic!() };
+    assert!(reason.message.contains("is on n2: `smrctl volume failover g/g-db-1`"), "{reason:?}");
+    assert_eq!(keyspace.plan(|plan| plan.data_problems().unwrap())[0].reason, reason);
+    keyspace.plan(|plan| plan.discard_copy(DATA, 2).unwrap_err());
+    keyspace.plan(|plan| plan.refuse_last_copies(2).unwrap_err());
+
+    keyspace.plan(|plan| plan.forget_volumes(&db(1), &|_| true).unwrap());
+    assert_eq!(keyspace.start(VolumeContents::Missing), StartVerdict::Allowed);
+    assert_eq!(keyspace.copies(), ["db n2 diverged data-1"]);
+}
+
+#[test]
+fn failover_after_acts_on_lost_data_but_never_on_doubted_data() {
+    let emptied = VolumeContents::Empty { modified: Timestamp::UNIX_EPOCH };
+    for (contents, expected) in [(VolumeContents::Missing, 2), (emptied, 1)] {
+        let mut keyspace = Keyspace::with_standby("failoverAfter: 1m");
+        keyspace.start(contents);
+        let mut status = ReplicaStatus::new(db(1), "", 1, keyspace.now());
+        status.reason = Some(Reason::new(Reason::VOLUME_MISSING, ""));
+        keyspace.put(&STATUSES.key((db(1), 1)), &json!(status));
+        keyspace.second = 61;
+        keyspace.lead();
+        keyspace.check_standby(None);
+        assert_eq!(keyspace.data_node(1), expected);
+    }
+}
+
+#[test]
+fn a_failed_check_switches_nothing() {
+    let mut keyspace = Keyspace::with_standby("");
+    keyspace.start(VolumeContents::Missing);
+    keyspace.plan(|plan| plan.fail_over(&db(1)).unwrap());
+    keyspace.check_standby(Some("pruned"));
+    assert_eq!(keyspace.data_node(1), 1);
+    let problems = keyspace.plan(|plan| plan.data_problems().unwrap());
+    assert!(problems[0].reason.message.contains("cannot take over: pruned"));
+}
+
+#[test]
+fn a_standby_outlasts_zero_replicas_a_dropped_mount_and_a_rename() {
+    let mut keyspace = Keyspace::with_standby("");
+    keyspace.define("db", "standby: {}, tmpfs: {/data: ''}");
+    keyspace.lead();
+    assert_eq!(keyspace.copies(), ["db n2 standby data-1"]);
+
+    let renamed = ReplicaKey::new("g", "renamed", 1);
+    keyspace.copy_row(&ASSIGNMENTS.key(db(1)), &ASSIGNMENTS.key(&renamed));
+    keyspace.delete(&ASSIGNMENTS.key(db(1)));
+    keyspace.lead();
+    keyspace.delete(&OBJECTS.key(db(1).object()));
+    keyspace.lead();
+    keyspace.define("renamed", "standby: {}");
+    keyspace.copy_row(&LOCATIONS.key(db(1)), &LOCATIONS.key(&renamed));
+    keyspace.lead();
+    assert_eq!(keyspace.copies(), ["renamed n2 standby data-1"]);
+    assert!(keyspace.plan(|plan| plan.needs_copier_state(&db(1)).unwrap()));
+}
+
+#[test]
+fn a_move_at_zero_replicas_takes_the_volumes_of_kept_releases() {
+    let mut keyspace = Keyspace::new(1, "");
+    keyspace.copy_row(&OBJECTS.key(db(1).object()), &HISTORY.key((db(1).object(), 1)));
+    keyspace.define("db", "tmpfs: {/data: ''}");
+    keyspace.plan(|plan| {
+        let mut known = plan.read(&LOCATIONS.key(db(1))).unwrap().unwrap();
+        let added = smr_model::LocatedVolume {
+            source: "new".into(),
+            mount_point: "/new".into(),
+            ..known.volumes[0].clone()
+        };
+        known.volumes.push(added);
+        plan.store_locations(&db(1), &known);
+    });
+    keyspace.delete(&ASSIGNMENTS.key(db(1)));
+    keyspace.plan(|plan| {
+        plan.start_move(&plan.check_move(&db(1), Some(2)).unwrap(), MoveTask::MAX_STOP, 0).unwrap()
+    });
+    keyspace.lead();
+    keyspace.complete_run();
+    assert_eq!(keyspace.copies(), ["db n1 old data-1,new"]);
+}
+
+#[test]
+fn a_deleted_copy_loses_its_record() {
+    let mut keyspace = Keyspace::with_standby("");
+    keyspace.delete(&OBJECTS.key(db(1).object()));
+    keyspace.is_second_node = true;
+    keyspace.plan(|plan| plan.volume_deleted(DATA, true).unwrap());
+    keyspace.lead();
+    assert_eq!(keyspace.copies(), [""; 0]);
+}
+
+#[test]
+fn an_upgrade_adopts_a_standby_as_it_is() {
+    let mut keyspace = Keyspace::new(1, "standby: {}");
+    keyspace.has_older_member = true;
+    keyspace.lead();
+    keyspace.complete_run();
+    assert_eq!(keyspace.range(VOLUME_DATA.query()).unwrap(), []);
+    let known = keyspace.plan(|plan| plan.read(&LOCATIONS.key(db(1))).unwrap().unwrap());
+    assert_eq!(
+        *smr_reconcile::without_abandoned_volumes(&known, |_| true),
+        known,
+        "`node rm` keeps the pin"
+    );
+
+    let before = keyspace.plan(|plan| plan.copies().unwrap()).remove(0).copy;
+    keyspace.has_older_member = false;
+    keyspace.lead();
+    let data = keyspace.plan(|plan| plan.volume_data(1, DATA).unwrap().unwrap());
+    let adopted = smr_model::VolumeCopy { ids: [(DATA.to_owned(), data.id)].into(), ..before };
+    assert_eq!(keyspace.plan(|plan| plan.copies().unwrap())[0].copy, adopted);
+    assert_eq!((data.has_copy, keyspace.runs().len()), (true, 1));
+}
+
+#[test]
+fn a_restore_elsewhere_leaves_the_data_until_it_is_complete() {
+    let mut keyspace = Keyspace::new(1, "backup: {to: g/target}");
+    let request = SnapshotRequest {
+        node: Some(2),
+        snapshot: "5eed".to_owned(),
+        ..SnapshotRequest::default()
+    };
+    keyspace.plan(|plan| plan.request_restore_or_listing(&db(1), request).unwrap());
+    assert_eq!(keyspace.data_node(1), 1);
+    keyspace.is_second_node = true;
+    keyspace.complete_run();
+    assert_eq!(
+        (keyspace.data_node(1), keyspace.copies()),
+        (2, vec!["db n1 diverged data-1".to_owned()])
+    );
+}
+
+#[test]
+fn a_restore_of_lost_data_does_not_overwrite_the_newer_standby() {
+    let mut keyspace = Keyspace::with_standby("");
+    keyspace.start(VolumeContents::Missing);
+    let request = SnapshotRequest { snapshot: "5eed".to_owned(), ..SnapshotRequest::default() };
+    keyspace.plan(|plan| plan.request_restore_or_listing(&db(1), request).unwrap());
+    assert_eq!(keyspace.copies(), ["db n2 diverged data-1"]);
+}

@@ -1,0 +1,84 @@
+//! What a worker may report about the data and the copies that it has.
+
+use smr_keyspace::RowKey;
+use smr_model::{CheckState, CopyState, VolumeCopy, VolumeData};
+use smr_state::Txn;
+
+use super::{MAX_VALUE_BYTES, Worker, parse, refused_key};
+use crate::Error;
+
+impl Worker<'_> {
+    /// A worker may finish with a copy, answer a check, and report deleted volumes. It must not start a
+    /// failover, which would bring it the replica.
+    pub(super) fn admit_copy(
+        self,
+        key: &RowKey<VolumeCopy>,
+        value: Option<&str>,
+        txn: &mut Txn,
+    ) -> Result<(), Error> {
+        let stored = self.guarded(key, txn)?;
+        let is_due =
+            |copy: &VolumeCopy| matches!(copy.state, CopyState::Promoted | CopyState::Discarded);
+        let op = match (stored, value) {
+            (stored, None) if stored.as_ref().is_none_or(is_due) => key.delete(),
+            (Some(mut copy), Some(value)) => {
+                let VolumeCopy { check: answer, deleted, .. } = parse(key, value)?;
+                copy.deleted
+                    .extend(deleted.into_iter().filter(|source| copy.set.has_source(source)));
+                if let (Some(check), Some(answer)) = (&mut copy.check, answer)
+                    && check.state == CheckState::Requested
+                {
+                    check.state = match answer.state {
+                        CheckState::Failed(error) => CheckState::Failed(error.truncated(1000)),
+                        state => state,
+                    };
+                }
+                key.put(&copy)
+            }
+            _ => return Err(refused_key(key)),
+        };
+        txn.then.push(op);
+        Ok(())
+    }
+
+    /// A worker may report what it has found and backed up, or give the data up. Only the leader gives ids.
+    pub(super) fn admit_data(
+        self,
+        key: &RowKey<VolumeData>,
+        value: Option<&str>,
+        txn: &mut Txn,
+    ) -> Result<(), Error> {
+        let op = match (self.guarded(key, txn)?, value) {
+            (_, None) => key.delete(),
+            (Some(stored), Some(value)) if value.len() <= MAX_VALUE_BYTES => {
+                let VolumeData { has_backup, filled_at, absence, doubted_since, series, .. } =
+                    parse(key, value)?;
+                // These become arguments of restic, also on the managers.
+                let is_name = |text: &str| {
+                    (1..=300).contains(&text.len())
+                        && !text.starts_with(['.', '-'])
+                        && text
+                            .bytes()
+                            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+                };
+                if !series
+                    .values()
+                    .all(|it| it.path.split('/').chain([&*it.host, &*it.origin]).all(is_name))
+                {
+                    return Err(refused_key(key));
+                }
+                key.put(&VolumeData {
+                    has_backup,
+                    filled_at,
+                    absence,
+                    doubted_since,
+                    series,
+                    ..stored
+                })
+            }
+            _ => return Err(refused_key(key)),
+        };
+        txn.then.push(op);
+        Ok(())
+    }
+}

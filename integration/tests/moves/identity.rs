@@ -1,0 +1,71 @@
+//! A standby belongs to the data, whatever happens to the volume or to the name of its service.
+
+use anyhow::Result;
+use smr_integration::{Client, Cluster, Rig, wait};
+
+use super::{
+    LIMIT, copies, directory, docker, files, hosts_of, operate, refusal, sh, wait_copies,
+    wait_output,
+};
+
+const STANDBY: &str = "standby: {every: 1h}";
+
+fn update(client: &Client, name: &str) -> Result<()> {
+    let job = format!("shop/{name}/volume.standby");
+    // An update that a release has requested may be running.
+    wait("an update", LIMIT, || {
+        client.ok(&["job", "run", &job, "--wait"]).map(drop).map_err(|it| it.to_string())
+    })
+}
+
+#[test]
+fn a_standby_outlasts_a_dropped_mount_a_prune_and_a_rename() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    crate::workers::join(&mut cluster, 1)?;
+    let client = &cluster[1];
+    client.apply(&files("old", "data", STANDBY))?;
+    sh(client, "shop/shop-old-1", "echo row > /data/file")?;
+    update(client, "old")?;
+    client
+        .apply(&files("old", "data", STANDBY).replace("type: volume, name: data", "type: tmpfs"))?;
+    update(client, "old")?;
+    assert_eq!(copies(client)?, ["n2 standby"]);
+
+    client.ok(&["remove", "containers/shop/old", "--wait"])?;
+    docker(&rig[1], &["volume", "rm", "data"])?;
+    client.ok(&["apply", &client.file("new.yaml", &files("new", "data", STANDBY))?])?;
+    wait_output(client, &["ps", "-o", "json"], "`smrctl volume failover shop/shop-new-1`", true)?;
+    assert!(refusal(client, "volume discard data n2 --yes")?.contains("the last copy"));
+    operate(client, "failover", "shop/shop-new-1", &["--yes"])?;
+    assert_eq!(sh(client, "shop/shop-new-1", "cat /data/file")?, "row\n");
+
+    // Now the worker has the data. It is wiped, and its standby is damaged.
+    client.ok(&["volume", "discard", "data", "n1", "--yes", "--wait"])?;
+    wait_copies(client, &["n1 standby"])?;
+    sh(client, "shop/shop-new-1", "rm /data/file")?;
+    refusal(client, "job run shop/new/volume.standby --wait")?;
+    wait_output(client, &["ps", "-o", "json"], "DataDoubted", true)?;
+    std::fs::remove_file(directory(&rig[1], "data")?.join("file"))?;
+    assert!(refusal(client, "volume failover shop/new --yes")?.contains("nothing has changed"));
+    assert_eq!(hosts_of(&rig, "shop-new-1"), [2]);
+    client.ok(&["volume", "place", "data", "n2", "--may-be-empty"])?;
+    update(client, "new")
+}
+
+#[test]
+fn a_reader_moves_with_its_volume() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let cluster = Cluster::form(&rig, "")?;
+    let client = &cluster[1];
+    let reader =
+        files("web", "data, readOnly: true", "placement: {affinity: [containers/shop/files]}");
+    client.apply(&(files("files", "data", "") + &reader))?;
+    operate(client, "move", "shop/files", &["n2"])?;
+    sh(client, "shop/shop-files-1", "echo moved > /data/file")?;
+    wait("the reader", LIMIT, || {
+        sh(client, "shop/shop-web-1", "grep moved /data/file")
+            .map(drop)
+            .map_err(|it| it.to_string())
+    })
+}
