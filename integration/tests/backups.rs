@@ -51,7 +51,7 @@ pub(crate) fn operate(client: &Client, verb: &str, object: &str, more: &[&str]) 
     })
 }
 
-fn snapshots(client: &Client, object: &str) -> Result<Vec<Value>> {
+pub(crate) fn snapshots(client: &Client, object: &str) -> Result<Vec<Value>> {
     Ok(serde_json::from_str(&client.ok(&["volume", "snapshots", object, "-o", "json"])?)?)
 }
 

@@ -1,5 +1,6 @@
 //! Volumes that move between real hosts, and standbys that take over.
 
+mod adoption;
 mod faults;
 mod identity;
 mod standby;

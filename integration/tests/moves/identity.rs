@@ -10,7 +10,7 @@ use super::{
 
 const STANDBY: &str = "standby: {every: 1h}";
 
-fn update(client: &Client, name: &str) -> Result<()> {
+pub(super) fn update_standby(client: &Client, name: &str) -> Result<()> {
     let job = format!("shop/{name}/volume.standby");
     // An update that a release has requested may be running.
     wait("an update", LIMIT, || {
@@ -26,10 +26,10 @@ fn a_standby_outlasts_a_dropped_mount_a_prune_and_a_rename() -> Result<()> {
     let client = &cluster[1];
     client.apply(&files("old", "data", STANDBY))?;
     sh(client, "shop/shop-old-1", "echo row > /data/file")?;
-    update(client, "old")?;
+    update_standby(client, "old")?;
     client
         .apply(&files("old", "data", STANDBY).replace("type: volume, name: data", "type: tmpfs"))?;
-    update(client, "old")?;
+    update_standby(client, "old")?;
     assert_eq!(copies(client)?, ["n2 standby"]);
 
     client.ok(&["remove", "containers/shop/old", "--wait"])?;
@@ -50,7 +50,7 @@ fn a_standby_outlasts_a_dropped_mount_a_prune_and_a_rename() -> Result<()> {
     assert!(refusal(client, "volume failover shop/new --yes")?.contains("nothing has changed"));
     assert_eq!(hosts_of(&rig, "shop-new-1"), [2]);
     client.ok(&["volume", "place", "data", "n2", "--may-be-empty"])?;
-    update(client, "new")
+    update_standby(client, "new")
 }
 
 #[test]

@@ -58,7 +58,10 @@ impl InvariantChecker {
             if !own_range().contains(&put.key) {
                 continue;
             }
-            let is_its_own = put.key.ends_with(&format!("/{node}"));
+            let is_its_own = match smr_keyspace::VOLUME_DATA.parse(&put.key) {
+                Some((owner, _)) => owner == node,
+                None => put.key.ends_with(&format!("/{node}")),
+            };
             let may_write =
                 |it: &Writer| roles.contains(it) && (*it != Writer::NodeInKey || is_its_own);
             let table = TABLES.iter().find(|table| table.owns(&put.key));

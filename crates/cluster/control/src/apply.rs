@@ -1,7 +1,7 @@
 //! The apply and patch operations.
 
 use serde_json::Value;
-use smr_model::{Definition, Feature, ObjectKey, Owner};
+use smr_model::{Definition, DirectoryMount, Feature, ObjectKey, Owner};
 use smr_wire::{ApplyResponse, Warning};
 
 use crate::{
@@ -39,6 +39,8 @@ impl Control {
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
         let Documents { definitions, warnings } = Documents::read(body, source)?;
+        let directories = &DirectoryMount::from_comments(body);
+        let options = ApplyOptions { directories, ..options };
         self.apply_parsed(definitions, warnings, options, dry_run, actor).await
     }
 
@@ -46,18 +48,26 @@ impl Control {
     /// [`read_definitions`](crate::read_definitions).
     pub async fn apply_parsed(
         &self,
-        definitions: Vec<Definition>,
+        mut definitions: Vec<Definition>,
         mut warnings: Vec<Warning>,
         options: ApplyOptions<'_>,
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
+        let home = HomePolicy::Applied(options);
+        let is_service = |key: &ObjectKey| home.is_compose_service(key);
+        let mut data = self
+            .fit_to_data(&mut definitions, options.directories, &is_service, options.here)
+            .await?;
+        warnings.append(&mut data.warnings);
         self.claim_projects(options.projects, &definitions.iter().collect::<Vec<_>>(), dry_run)
             .await?;
         let (digests, image_warnings) =
             self.resolve_digests(&definitions, None, ResolvePolicy::OnApply).await?;
-        let home = HomePolicy::Applied(options);
         let done = self.propose(definitions, None, dry_run, home, actor, digests).await?;
+        if !dry_run {
+            self.record_directories(&data).await?;
+        }
         warnings.extend(in_place_warnings(&done.results));
         let mut response = done.response(warnings, image_warnings);
         if options.is_project {
@@ -170,14 +180,15 @@ impl Control {
             let hint = "omit `kind` from the patch";
             return Err(Error::invalid(key, "kind", "a patch cannot change the kind", hint));
         }
-        let Documents { mut definitions, warnings } = Documents::from_value(&value, "patch")?;
+        let Documents { mut definitions, mut warnings } = Documents::from_value(&value, "patch")?;
         let definition = definitions.remove(0);
         if definition.key() != *key {
             let message = format!("a patch cannot rename the object to `{}`", definition.key());
             let hint = "apply the new object and remove the old one";
             return Err(Error::invalid(key, "meta", message, hint));
         }
-        let definitions = vec![definition];
+        let mut definitions = vec![definition];
+        warnings.extend(self.fit_added_replicas(&mut definitions, &stored.definition).await?);
         let (digests, image_warnings) =
             self.resolve_digests(&definitions, None, ResolvePolicy::IfChanged).await?;
         let done =

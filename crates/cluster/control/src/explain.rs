@@ -274,7 +274,10 @@ impl Control {
         source: &str,
         actor: &Actor,
     ) -> Result<PlacementPlan, Error> {
-        let Documents { definitions, warnings } = Documents::read(body, source)?;
+        let Documents { mut definitions, warnings } = Documents::read(body, source)?;
+        let mounts = smr_model::DirectoryMount::from_comments(body);
+        let is_service = |key: &ObjectKey| mounts.iter().any(|it| it.group == key.group);
+        self.fit_to_data(&mut definitions, &mounts, &is_service, false).await?;
         let results = self
             .propose(
                 definitions.clone(),

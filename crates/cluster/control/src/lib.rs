@@ -73,6 +73,7 @@ mod record;
 mod reflector;
 mod registries;
 mod release;
+mod replaced_mounts;
 mod replicas;
 mod report;
 mod rollback;
@@ -111,6 +112,7 @@ pub use network::{
 pub use origin::ApplyOptions;
 pub use placement::{Assignments, Written};
 pub use platforms::declared_platforms;
+pub use projects::ProjectData;
 pub use pushed_images::PushedImage;
 pub use record::{DecryptedObject, Disclosure};
 pub use reflector::{Change, Reflector, read};

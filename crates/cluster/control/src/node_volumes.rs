@@ -36,18 +36,6 @@ impl Control {
         .await
     }
 
-    /// Records that one of this node's volumes was deleted; see [`Plan::volume_deleted`](smr_operations::Plan::volume_deleted).
-    pub async fn volume_deleted(&self, name: &str, was_requested: bool) -> Result<(), Error> {
-        let actor = crate::Actor::node(self.node_name());
-        self.update_optimistically(&format!("volume {name}"), async |tx| {
-            let ((), changes) =
-                self.decide(tx, &actor, |plan| plan.volume_deleted(name, was_requested)).await?;
-            tx.add(changes);
-            Ok(())
-        })
-        .await
-    }
-
     /// Deletes every mention of a volume that has been removed from its nodes. They do so too, but
     /// later, and a removed node never does.
     pub async fn forget_removed_volume(&self, name: &str) -> Result<(), Error> {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use smr_model::{
-    Definition, ObjectKey, Spec,
+    Definition, DirectoryMount, ObjectKey, Spec,
     spec::{ContainersSpec, VolumeType},
 };
 use smr_wire::{ApplyQuery, Warning};
@@ -26,6 +26,8 @@ pub struct ApplyOptions<'a> {
     pub compose_services: &'a str,
     /// See [`ApplyQuery::projects`].
     pub projects: &'a str,
+    /// The relative directories that the services of Compose projects mount.
+    pub directories: &'a [DirectoryMount],
 }
 
 impl<'a> From<&'a ApplyQuery> for ApplyOptions<'a> {
@@ -36,6 +38,7 @@ impl<'a> From<&'a ApplyQuery> for ApplyOptions<'a> {
             is_project: query.project,
             compose_services: &query.compose_services,
             projects: &query.projects,
+            directories: &[],
         }
     }
 }

@@ -4,6 +4,7 @@
 //! keep running unnoticed. Each apply of a project therefore stores its list of objects for the
 //! next one to compare against.
 
+mod data;
 mod names;
 
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ use std::collections::BTreeSet;
 use smr_keyspace::{OBJECTS, PROJECTS};
 use smr_model::{Kind, ObjectKey};
 
+pub use self::data::ProjectData;
 use crate::{Control, Error};
 
 impl Control {

@@ -57,7 +57,7 @@ pub(crate) enum HomePolicy<'a> {
 }
 
 impl HomePolicy<'_> {
-    fn is_compose_service(self, key: &ObjectKey) -> bool {
+    pub(crate) fn is_compose_service(self, key: &ObjectKey) -> bool {
         let is_match = |name: &str| name.split_once('/') == Some((&key.group, &key.name));
         match self {
             Self::Applied(it) => it.is_project || it.compose_services.split(',').any(is_match),
@@ -162,7 +162,8 @@ impl Control {
                 self.strict_barrier().await?
             }
             self.check_new_fields(&definitions)?;
-            let volume_warnings = self.admit_volumes(&definitions, dry_run, actor).await?;
+            let mut volume_warnings = self.admit_volumes(&definitions, dry_run, actor).await?;
+            volume_warnings.extend(self.replaced_mount_warnings(&definitions).await?);
             let names = self.engine_names(&definitions)?;
             let conflicts = self.conflict_check(&definitions)?;
             let mut comparisons = Vec::new();

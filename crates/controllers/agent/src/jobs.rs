@@ -7,6 +7,7 @@ mod command;
 mod keyspace;
 mod operation;
 mod run;
+mod volume_watch;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

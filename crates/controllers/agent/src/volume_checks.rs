@@ -1,7 +1,6 @@
-//! Examines volumes before a container starts on them, and in the background. `smr-operations` judges
-//! what is found.
+//! Examines volumes before a container starts on them. `smr-operations` judges what is found.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use smr_control::Control;
@@ -11,22 +10,16 @@ use smr_model::{
     Definition, Kind, LocatedVolume, Mount, MountKind, Reason, ReplicaKey, Spec, VolumeClaim,
     VolumeContents, VolumeData, VolumeOrigin,
 };
-use smr_operations::{Failure, StartVerdict};
-use smr_reconcile::{ActionError, ActionErrorKind, written_sources};
-use tokio::time::{Instant, sleep_until, timeout};
+use smr_operations::{Plan, StartVerdict};
+use smr_reconcile::{ActionError, ActionErrorKind};
+use tokio::time::timeout;
 
-use crate::{
-    convert::{action_error, error_chain},
-    data::engine_failed,
-    jobs::Jobs,
-};
+use crate::convert::{action_error, error_chain};
 
 /// After this, a start continues without knowing what is in a volume.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a start waits for a write to the keyspace. It fails or continues without a quorum.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The first interval between two examinations of a volume without files. It doubles each time.
-const FIRST_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Fails if a container of `key` would start without its data. Creates the declared volumes that
 /// are missing and held none.
@@ -78,10 +71,10 @@ async fn find_contents(
     if !data.needs_reading() {
         return Ok(VolumeContents::Unread);
     }
-    read(engine, &mount.source, data).await.map_err(failed)
+    read_contents(engine, &mount.source, data).await.map_err(failed)
 }
 
-async fn read(
+pub(crate) async fn read_contents(
     engine: &dyn ContainerEngine,
     source: &str,
     data: &VolumeData,
@@ -104,21 +97,13 @@ async fn judge(
     contents: VolumeContents,
     time: Timestamp,
 ) -> Result<Option<Reason>, ActionError> {
-    let (verdict, txn) = {
-        let mut plan = control.data_plan();
-        (
-            plan.judge_start(key, source, contents, time).map_err(unreadable)?,
-            plan.into_changes().txn,
-        )
-    };
-    let is_stored = txn.then.is_empty()
-        || timeout(COMMIT_TIMEOUT, control.store().txn(txn))
-            .await
-            .is_ok_and(|result| result.is_ok_and(|it| it.succeeded));
-    Ok(match verdict {
-        StartVerdict::Allowed => None,
-        StartVerdict::AfterCommit(reason) => (!is_stored).then_some(reason),
-        StartVerdict::Refused(reason) => Some(reason),
+    let decide = |plan: &mut Plan<'_>| plan.judge_start(key, source, contents, time);
+    let unstored = decide(&mut control.data_plan()).map_err(unreadable)?;
+    let stored = timeout(COMMIT_TIMEOUT, control.store_decision(source, decide)).await;
+    Ok(match (stored, unstored) {
+        (Ok(Ok(StartVerdict::Refused(reason))), _) => Some(reason),
+        (Ok(Ok(_)), _) | (_, StartVerdict::Allowed) => None,
+        (_, StartVerdict::AfterCommit(reason) | StartVerdict::Refused(reason)) => Some(reason),
     })
 }
 
@@ -181,71 +166,8 @@ pub(crate) async fn create_declared(
 
 /// Records that a volume of this node was deleted. If that fails, its replicas wait for it and say so.
 pub(crate) async fn report_deletion(control: &Control, name: &str, was_requested: bool) {
-    if let Err(error) = control.volume_deleted(name, was_requested).await {
+    let stored = control.store_decision(name, |plan| plan.volume_deleted(name, was_requested));
+    if let Err(error) = stored.await {
         tracing::warn!(volume = name, %error, "failed to record the removal of a volume");
-    }
-}
-
-impl Jobs {
-    /// Examines a volume, and returns the record of its data once that has what was found.
-    pub(crate) async fn examine(&self, source: &str) -> Result<Option<VolumeData>, Failure> {
-        let row = VOLUME_DATA.key((self.control.node_id(), source));
-        let Some(data) = self.control.row(&row)? else { return Ok(None) };
-        let time = Timestamp::now();
-        let contents = read(self.engine.as_ref(), source, &data).await.map_err(engine_failed)?;
-        let is_written = matches!(contents, VolumeContents::Empty { .. })
-            && self.engine.list().await.map_err(engine_failed)?.iter().any(|container| {
-                container.is_running()
-                    && !crate::helpers::is_helper(container)
-                    && written_sources(&container.mounts).contains(source)
-            });
-        self.store(|plan| plan.record_contents(source, contents, time, is_written)).await?;
-        Ok(self.control.row(&row)?)
-    }
-
-    /// Notices when a volume gets its first files, and when lost files return.
-    pub(crate) async fn watch_volumes(&self) {
-        let own = VOLUME_DATA.under(self.control.node_id());
-        let mut changes = self.control.reflector([own.range()]);
-        // By source, the time of the last examination and the interval until the next.
-        let mut timers = BTreeMap::<String, (Instant, Duration)>::new();
-        loop {
-            let rows = self.control.scan(own.query()).map(|found| found.kvs).unwrap_or_default();
-            let mut earlier = std::mem::take(&mut timers);
-            for ((_, source), data, _) in VOLUME_DATA.readable(&rows) {
-                let (last, interval) =
-                    earlier.remove(&source).unwrap_or((Instant::now(), FIRST_INTERVAL));
-                timers.extend(
-                    next_interval(&data, interval).map(|interval| (source, (last, interval))),
-                );
-            }
-            let Some((source, (last, interval))) =
-                timers.iter_mut().min_by_key(|(_, (last, interval))| *last + *interval)
-            else {
-                changes.changed().await;
-                continue;
-            };
-            tokio::select! {
-                () = changes.changed() => continue,
-                () = sleep_until(*last + *interval) => {}
-            }
-            if let Err(failure) = self.examine(source).await {
-                tracing::debug!(volume = source, ?failure, "cannot examine a volume");
-            }
-            *last = Instant::now();
-            *interval *= 2;
-        }
-    }
-}
-
-/// Each examination creates a container, so a volume with files gets one a day.
-fn next_interval(data: &VolumeData, interval: Duration) -> Option<Duration> {
-    const DAY: Duration = Duration::from_hours(24);
-    let interval = if interval >= DAY { FIRST_INTERVAL } else { interval };
-    match data.filled_at {
-        _ if data.absence.is_some() => Some(interval.min(Duration::from_mins(5))),
-        _ if !data.needs_reading() => None,
-        None => Some(interval.min(Duration::from_mins(15))),
-        Some(_) => Some(DAY),
     }
 }

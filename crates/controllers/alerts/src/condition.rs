@@ -311,7 +311,7 @@ fn is_down(node: &NodeView) -> bool {
 fn data_condition(problem: &DataProblem) -> (String, Condition) {
     let DataProblem { replicas, node, source, state, since, reason, .. } = problem.clone();
     let ReplicaKey { group, name, .. } = &replicas[0];
-let name = format!("data/{group}/{name}/{node}/{}", source.trim_start_matches('/'));
+    let name = format!("data/{group}/{name}/{node}/{}", source.trim_start_matches('/'));
     let help = "smrctl volume ls".to_owned();
     (
         name,

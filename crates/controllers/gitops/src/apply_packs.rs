@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use smr_control::{Actor, ApplyOptions, read_definitions};
 use smr_git::Tree;
-use smr_model::Definition;
+use smr_model::{Definition, DirectoryMount};
 use smr_registry::Bundle;
 use smr_wire::{ApiError, ApplyQuery, ApplyResponse, Code, PackApply};
 
@@ -43,6 +43,7 @@ impl Gitops {
             project: String::new(),
         };
         let mut wanted: Vec<SourcedDefinition> = definitions.into_iter().map(of_source).collect();
+        let mut directories = DirectoryMount::from_comments(&request.documents);
         for pack in request.packs {
             let bundle: Bundle = serde_json::from_value(pack).map_err(|error| {
                 ApiError::new(Code::BadRequest, format!("invalid pack: {error}"))
@@ -57,6 +58,7 @@ impl Gitops {
             let read =
                 self.read_definitions(inputs, work).await.map_err(Failure::into_api_error)?;
             wanted.extend(read.wanted);
+            directories.extend(read.directories);
             warnings.extend(read.warnings);
         }
         let errors = duplicate_errors(&wanted);
@@ -76,8 +78,12 @@ impl Gitops {
         let projects = format!("{},{}", projects.join(","), query.projects);
         let definitions = wanted.into_iter().map(|it| Arc::unwrap_or_clone(it.definition));
         let definitions = definitions.collect();
-        let options =
-            ApplyOptions { compose_services: &services, projects: &projects, ..query.into() };
+        let options = ApplyOptions {
+            compose_services: &services,
+            projects: &projects,
+            directories: &directories,
+            ..query.into()
+        };
         Ok(control.apply_parsed(definitions, warnings, options, query.dry_run, actor).await?)
     }
 }

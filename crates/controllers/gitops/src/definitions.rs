@@ -5,9 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use smr_control::Error as ControlError;
+use smr_control::{Error as ControlError, ProjectData};
 use smr_git::{Repository, Tree};
-use smr_model::{Definition, FileName, ObjectKey};
+use smr_model::{Definition, DirectoryMount, FileName, ObjectKey};
 use smr_pack::{ComposeOptions, Error as PackError, MemoryDir, SourceText};
 use smr_wire::{ErrorDetail, Warning};
 use tokio_util::sync::CancellationToken;
@@ -16,6 +16,7 @@ use crate::{
     encrypted::Decryptor,
     failure::{Failure, describe},
     parse_cache::{Parsed, ParsedFiles},
+    project_data::{SubmoduleMount, submodule_mounts},
 };
 
 /// Maximum number of warnings and notes kept per directory. `MAX_REMARK_CHARS` limits the length of each, in
@@ -48,6 +49,14 @@ pub(crate) struct LoadedDefinitions {
     pub(crate) warnings: Vec<Warning>,
     /// Informational messages.
     pub(crate) notes: Vec<String>,
+    /// Whether they are a Compose project that is named after its directory.
+    pub(crate) is_name_derived: bool,
+    /// The relative directories that a Compose project mounts.
+    pub(crate) directories: Vec<DirectoryMount>,
+    /// Those that overlap with a submodule.
+    pub(crate) submodules: Vec<SubmoduleMount>,
+    /// What the directories are in the cluster, after [`Self::fit_to_data`].
+    pub(crate) data: ProjectData,
 }
 
 impl LoadedDefinitions {
@@ -158,6 +167,10 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
         wanted: Vec::new(),
         warnings: found.warnings.into_iter().map(|it| Warning { message: redact(it) }).collect(),
         notes: found.notes.into_iter().map(redact).collect(),
+        is_name_derived: found.is_name_derived,
+        directories: found.sources.iter().flat_map(|it| it.directories.clone()).collect(),
+        submodules: found.sources.iter().flat_map(|it| submodule_mounts(tree, it)).collect(),
+        data: ProjectData::default(),
     };
     let (mut errors, mut size) = (Vec::new(), 0);
     let is_from_compose = !found.objects.is_empty();
@@ -246,7 +259,8 @@ mod tests {
     fn the_number_of_remarks_is_bounded() {
         let warnings = vec![Warning { message: "\u{e4}".repeat(1000) }];
         let notes: Vec<String> = (0..30).map(|number| number.to_string()).collect();
-        let remarks = LoadedDefinitions { wanted: Vec::new(), warnings, notes }.remarks();
+        let remarks =
+            LoadedDefinitions { warnings, notes, ..LoadedDefinitions::default() }.remarks();
         assert_eq!(remarks.len(), MAX_REMARKS + 1);
         assert_eq!(remarks[0], format!("{}...", "\u{e4}".repeat(MAX_REMARK_CHARS)));
         assert_eq!(remarks[1], "0");

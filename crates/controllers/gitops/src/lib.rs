@@ -37,6 +37,7 @@ mod manifests;
 mod pack_source;
 mod parse_cache;
 mod plan;
+mod project_data;
 mod reconcile;
 mod schedule;
 mod signature_policy;

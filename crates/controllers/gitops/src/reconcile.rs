@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use jiff::Timestamp;
-use smr_control::{Actor, Control, PendingRequest};
+use smr_control::{Actor, Control, PendingRequest, ProjectData};
 use smr_model::{Event, Kind, ObjectKey, Owner, Spec, spec::GitopsSpec};
 use smr_wire::{
     ApplyAction, GitCommit, GitopsAction, GitopsObjectState, GitopsState, GitopsStatus, GitopsSync,
@@ -170,8 +170,8 @@ impl Round<'_> {
         let requester = requester.map(|(_, request, _)| request.by.clone());
         let read = self.read(&commit).await;
         self.status.notes = read.as_ref().map(LoadedDefinitions::remarks).unwrap_or_default();
-        let wanted = match read {
-            Ok(read) => read.wanted,
+        let LoadedDefinitions { wanted, data, .. } = match read {
+            Ok(read) => read,
             Err(failure) => {
                 if let Some(synced) = self.synced_commit().filter(|synced| *synced != commit) {
                     self.heal(&synced).await?;
@@ -188,9 +188,9 @@ impl Round<'_> {
             if !std::mem::take(&mut self.held.rolled_back).is_empty() {
                 self.gitops.comparisons.set_in_sync(&self.key, InSyncDefinitions::default());
             }
-            self.sync(&commit, &wanted, requester.unwrap_or_default()).await?;
+            self.sync(&commit, &wanted, &data, requester.unwrap_or_default()).await?;
         } else if is_wanted && self.has_drift() {
-            self.sync(&commit, &wanted, String::new()).await?;
+            self.sync(&commit, &wanted, &data, String::new()).await?;
         }
         // Record the state as of the comparison. If an object changed between the comparison and
         // the apply, the watch triggers another round, which must not be skipped.
@@ -220,10 +220,12 @@ impl Round<'_> {
             return Ok(());
         }
         // A new leader may not have the commit while the server is unavailable.
-        let Ok(LoadedDefinitions { wanted, .. }) = self.read(synced).await else { return Ok(()) };
+        let Ok(LoadedDefinitions { wanted, data, .. }) = self.read(synced).await else {
+            return Ok(());
+        };
         self.compare(&wanted, false, false).await?;
         if self.has_drift() && self.may_start()? {
-            self.sync(synced, &wanted, String::new()).await?;
+            self.sync(synced, &wanted, &data, String::new()).await?;
         }
         Ok(())
     }
@@ -282,7 +284,7 @@ impl Round<'_> {
         {
             cache.set_costly(&self.key, &commit.id, self.generation, failure.clone());
         }
-        read
+        read?.fit_to_data(self.control(), &self.me).await
     }
 
     /// Compares the definitions with the stored objects. Fails if one has another owner.
@@ -363,6 +365,7 @@ impl Round<'_> {
         &mut self,
         commit: &GitCommit,
         wanted: &[SourcedDefinition],
+        data: &ProjectData,
         requester: String,
     ) -> Result<(), Failure> {
         let control = self.control().clone();
@@ -385,12 +388,21 @@ impl Round<'_> {
         let in_sync = self.gitops.comparisons.in_sync_definitions(&key);
         let out_of_sync =
             wanted.iter().filter(|it| !in_sync.has(it) && !self.held.has(&it.definition.key()));
-        let definitions = out_of_sync.map(|it| (*it.definition).clone()).collect();
+        let definitions: Vec<_> = out_of_sync.map(|it| (*it.definition).clone()).collect();
+        let replaced = control.replaced_mount_warnings(&definitions).await?;
         let applied = if wanted.iter().any(|it| it.is_from_compose) {
             control.apply_project(definitions, &me, &actor(&me)).await?
         } else {
             control.apply_definitions(definitions, Some(&me), false, &actor(&me)).await?
         };
+        control.record_directories(data).await?;
+        if !replaced.is_empty() {
+            // The notes of the status would be gone with the next comparison.
+            let events =
+                replaced.into_iter().map(|it| event(&control, &key, "warning", it.message));
+            let status = control.gitops_status(&key.group, &key.name)?.unwrap_or_default();
+            control.report_gitops(self.term, &key, Some(&status), events.collect()).await?;
+        }
         let needed =
             still_needed(&control, &me, &self.status.objects, &Inventory::read(&control).await?)?;
         let is_extra = |it: &&smr_wire::GitopsObject| {

@@ -40,6 +40,8 @@ pub struct Tree {
     pub directory: String,
     /// Its files, in byte order of their paths.
     pub files: Vec<File>,
+    /// The paths of its submodules, whose files are not read.
+    pub submodules: Vec<String>,
 }
 
 impl Repository {
@@ -70,6 +72,7 @@ impl Repository {
             entries: 0,
             bytes: 0,
             files: Vec::new(),
+            submodules: Vec::new(),
         };
         let top = match reader.find(&path)? {
             Some(Entry { id, kind: Some(ObjectType::Tree), .. }) => id,
@@ -79,7 +82,7 @@ impl Repository {
         reader.walk(top, "", depth, wanted)?;
         let mut files = reader.files;
         files.sort_by(|one, other| one.path.cmp(&other.path));
-        Ok(Tree { directory: path, files })
+        Ok(Tree { directory: path, files, submodules: reader.submodules })
     }
 }
 
@@ -92,6 +95,7 @@ struct Reader<'r> {
     entries: usize,
     bytes: usize,
     files: Vec<File>,
+    submodules: Vec<String>,
 }
 
 /// A tree entry.
@@ -140,7 +144,7 @@ impl Reader<'_> {
                         self.add_file(path, entry.id(), entry.filemode())?;
                     }
                 }
-                // Skip unwanted files and submodules.
+                Some(ObjectType::Commit) => self.submodules.push(path),
                 _ => {}
             }
         }

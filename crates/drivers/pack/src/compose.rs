@@ -99,14 +99,16 @@ fn project(
         return Err(Error::Compose { issues: issues.map(ToString::to_string).collect() });
     }
     let file = paths.first().map(|path| files.name(path)).unwrap_or_default();
-    let sources = definitions
-        .into_iter()
-        .map(|it| (it.kind, it.name, SourceText::from_lines(&project.name, &file, it.lines)));
+    let sources = definitions.into_iter().map(|it| {
+        let source = SourceText::from_lines(&project.name, &file, it.lines);
+        (it.kind, it.name, SourceText { directories: it.directories, ..source })
+    });
     Ok(LoadedSources {
         objects: sources.clone().map(|(kind, name, _)| (kind.to_owned(), name)).collect(),
         sources: sources.map(|(_, _, source)| source).collect(),
         warnings: report.issues.iter().map(ToString::to_string).collect(),
         notes: report.notes.iter().map(ToString::to_string).collect(),
         inactive: project.inactive,
+        is_name_derived: project.is_name_derived,
     })
 }

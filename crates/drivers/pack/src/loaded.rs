@@ -18,4 +18,6 @@ pub struct LoadedSources {
     pub objects: Vec<(String, String)>,
     /// Names of `containers` objects of the Compose project whose profile is not active.
     pub inactive: Vec<String>,
+    /// Whether the Compose project is named after its directory.
+    pub is_name_derived: bool,
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use smr_compose::Line;
-use smr_model::{Parsed, SourceName, parse};
+use smr_model::{DirectoryMount, Parsed, SourceName, parse};
 
 /// A text with definitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub struct SourceText {
     pub line_files: BTreeMap<usize, String>,
     /// The name of the Compose project that the text was converted from; otherwise empty.
     pub project: String,
+    /// The directories that a converted service mounts by a relative path.
+    pub directories: Vec<DirectoryMount>,
 }
 
 impl SourceText {

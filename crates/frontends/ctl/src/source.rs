@@ -231,6 +231,7 @@ fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Sou
     loaded.warnings.iter_mut().chain(&mut loaded.notes).for_each(relabel);
     for piece in &mut loaded.sources {
         relabel(&mut piece.file);
+        piece.directories.iter_mut().for_each(|it| relabel(&mut it.position));
         piece.line_files.values_mut().for_each(relabel);
     }
     Ok(into_source(loaded))

@@ -177,9 +177,11 @@ declare namespace Api {
     group: string;
     node: string;
     nodeId: number;
+    problem?: string;
     replica: string;
     sources: Array<string>;
     state: string;
+    takingOver?: boolean;
   }
   interface DashboardLink {
     code: Secret;
@@ -213,6 +215,7 @@ declare namespace Api {
     snapshot?: string;
   }
   interface DataTask {
+    fillsCopy?: boolean;
     from?: string;
     into?: string;
     move?: MoveTask | null;
@@ -1150,6 +1153,7 @@ declare namespace Api {
   interface Snapshot {
     beforeRestore?: boolean;
     bytes?: number;
+    doubted?: boolean;
     id?: string;
     mode?: BackupMode;
     origin?: string;
@@ -1283,6 +1287,7 @@ declare namespace Api {
     stale?: boolean;
   }
   interface VolumePlace {
+    mayBeEmpty?: boolean;
     node: string;
     volume: string;
   }
@@ -1296,6 +1301,7 @@ declare namespace Api {
     mountPoint: string;
     node: string;
     nodeId: number;
+    problem?: Reason | null;
     replica: string;
     since: string;
     source: string;

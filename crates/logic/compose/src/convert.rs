@@ -4,6 +4,7 @@
 mod addresses;
 mod checks;
 mod content;
+mod directories;
 mod mounts;
 mod network_mode;
 mod networks;
@@ -17,8 +18,14 @@ mod schedules;
 mod templates;
 mod unsupported;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
 
+use smr_model::DirectoryMount;
+
+pub(crate) use self::directories::directory_volume_name;
 use self::{
     content::{Contents, Directories},
     networks::Names,
@@ -55,6 +62,8 @@ pub struct Definition {
     pub name: String,
     /// The lines of its YAML document.
     pub lines: Vec<Line>,
+    /// The directories that a service mounts by a relative path.
+    pub directories: Vec<DirectoryMount>,
 }
 
 /// Converts a project to definitions. Reports unsupported features and differences from Compose.
@@ -88,6 +97,8 @@ pub fn convert(
         directories,
         contents: Contents::default(),
         directory_volumes: BTreeMap::new(),
+        directory_owners: directories::owners(project),
+        directory_mounts: BTreeMap::new(),
         http_publisher: project
             .services
             .entries
@@ -133,8 +144,12 @@ struct Converter<'a> {
     report: &'a mut Report,
     /// Project files embedded in the definitions.
     contents: Contents,
-    /// Names of the volumes created for directories, by path.
-    directory_volumes: BTreeMap<String, String>,
+    /// By path, the name of the volume created for a directory, and the path as written.
+    directory_volumes: BTreeMap<PathBuf, (String, String)>,
+    /// The user and group of those volumes, by path.
+    directory_owners: BTreeMap<&'a Path, (u32, u32)>,
+    /// The mounts of relative directories, by the object name of their service.
+    directory_mounts: BTreeMap<String, Vec<DirectoryMount>>,
     /// A service that publishes port 80 or 443, which rules out routes.
     http_publisher: Option<&'a str>,
 }
@@ -199,7 +214,10 @@ impl Converter<'_> {
                 document = document.with("spec", object.spec);
             }
             let lines = writer.document(&document, &object.location);
-            Definition { kind: object.kind, name: object.name, lines }
+            let mounts =
+                self.directory_mounts.get(&object.name).filter(|_| object.kind == "containers");
+            let directories = mounts.cloned().unwrap_or_default();
+            Definition { kind: object.kind, name: object.name, lines, directories }
         };
         objects.into_iter().map(write).collect()
     }

@@ -2,7 +2,7 @@
 //!
 //! Start reading at [`load`], which builds a [`Project`] from files, variables and profiles. A
 //! project serializes to the output of `docker compose config --format json`. [`convert`] turns it
-//! into definitions.
+//! into definitions, and [`DeployedProject`] fits those to the data that the project already has.
 //!
 //! Not here: file and environment access, which the caller provides ([`Files`], [`Options`]); YAML
 //! parsing and the semantics of definitions (`smr-model`).
@@ -16,6 +16,7 @@ mod collection;
 mod command;
 mod convert;
 pub mod deploy;
+mod deployed;
 mod document;
 mod dotenv;
 mod extend;
@@ -38,6 +39,7 @@ pub use budget::{Budget, MAX_DEPTH, MAX_SERVICES};
 pub use collection::{Labels, List, Pairs, RawValue, Table};
 pub use command::Command;
 pub use convert::{ConvertOptions, Definition, convert, escape_template};
+pub use deployed::{DeployedProject, ReusedDirectories};
 pub use document::Line;
 pub use files::{Entry, Files, MemoryFiles, PrivatePermissions, resolve};
 pub use load::{DEFAULT_FILE_NAMES, Options, load, load_env, project_files};

@@ -72,7 +72,9 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
 
     let tree = |path: &PathBuf| loader.parse_yaml(path, &directory, None);
     let trees: Vec<_> = paths.iter().filter_map(tree).collect();
-    let name = loader.project_name(&trees, options, &variables);
+    let name = loader.explicit_name(&trees, options, &variables);
+    let is_name_derived = name.is_none();
+    let name = name.unwrap_or_else(|| loader.derived_name(&trees, options));
     variables = variables.with([("COMPOSE_PROJECT_NAME".to_owned(), name.clone())].into());
     let mut model = Model::default();
     for (path, (source, documents)) in paths.iter().zip(trees) {
@@ -92,7 +94,7 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
         profiles = from_env.split(',').map(|name| name.trim().to_owned()).collect();
     }
     let project = normalize::project(name, model, &profiles, &variables, &mut loader);
-    (project, loader.report)
+    (Project { is_name_derived, directory, ..project }, loader.report)
 }
 
 /// Loads the variables of a `.env` file. A missing file yields no variables.
@@ -207,14 +209,13 @@ impl<'a> Loader<'a> {
         self.report.charge(&top, size).then_some((source, documents))
     }
 
-    /// Returns the project name from the options, the environment, a file or the directory, in that
-    /// order.
-    fn project_name(
+    /// Returns the project name from the options, the environment or a file, in that order.
+    fn explicit_name(
         &mut self,
         trees: &[(Arc<SourceFile>, Vec<Node>)],
         options: &Options,
         variables: &Variables,
-    ) -> String {
+    ) -> Option<String> {
         let explicit = options.project_name.as_deref().or(variables.get("COMPOSE_PROJECT_NAME"));
         let is_name =
             |name: &str| (1..=MAX_NAME_LEN).contains(&name.len()) && normalized_name(name) == name;
@@ -228,7 +229,7 @@ impl<'a> Loader<'a> {
                 let issue = tree::issue(Severity::Error, &source, at, "", &message(name), hint);
                 self.report.extend(vec![issue]);
             }
-            return name.to_owned();
+            return Some(name.to_owned());
         }
         let written = trees.iter().rev().find_map(|(source, documents)| {
             let entries = documents.iter().rev().filter_map(|node| match &node.content {
@@ -256,9 +257,18 @@ impl<'a> Loader<'a> {
                         format!("the project name is normalized to `{name}`, as in Compose");
                     self.report.note(&location, "name", &message, "");
                 }
-                return name;
+                return Some(name);
             }
         }
+        None
+    }
+
+    /// Returns the project name that follows from the directory.
+    fn derived_name(
+        &mut self,
+        trees: &[(Arc<SourceFile>, Vec<Node>)],
+        options: &Options,
+    ) -> String {
         let name = normalized_name(&options.directory_name);
         if name.is_empty() {
             let source = trees.first().map_or("", |(source, _)| &source.name);

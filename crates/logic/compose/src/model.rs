@@ -230,6 +230,10 @@ impl Serialize for Includes {
 pub struct Project {
     /// The project name.
     pub name: String,
+    /// Whether nothing names the project, so that it is named after its directory.
+    pub is_name_derived: bool,
+    /// The directory of its first file.
+    pub(crate) directory: std::path::PathBuf,
     /// The services that have no profile or an active one.
     pub services: Table<Service>,
     /// Object names of the services whose profiles are all inactive.

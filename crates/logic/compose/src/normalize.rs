@@ -35,7 +35,7 @@ pub(crate) fn project(
         volumes: model.volumes.map(|it| it.value).unwrap_or_default(),
         configs: model.configs.map(|it| it.value).unwrap_or_default(),
         secrets: model.secrets.map(|it| it.value).unwrap_or_default(),
-        variables: Default::default(),
+        ..Project::default()
     };
     let objects = project.configs.entries.iter().chain(&project.secrets.entries);
     for variable in objects.filter_map(|(_, object)| object.environment.as_ref()) {

@@ -116,6 +116,12 @@ tables! {
         writers: &[User], worker: Nothing, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
+    /// By group, what the relative directories of a Compose project have become. Older nodes ignore
+    /// it, and the next apply at a newer one catches up with what they stored.
+    DIRECTORIES[Text]: smr_model::ProjectDirectories = "/smr/project-directories/" {
+        writers: &[User, Leader], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Base,
+    }
     /// By group, the Compose project that has it.
     PROJECT_NAMES[Text]: ProjectName = "/smr/project-name/" {
         writers: &[User], worker: Nothing, encrypted: &[],

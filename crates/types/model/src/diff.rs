@@ -63,8 +63,8 @@ pub fn diff(old: &Definition, new: &Definition) -> Vec<Change> {
 }
 
 /// Returns whether only the replica count changed, or how clients reach the replicas: the endpoint
-/// mode, routes and the publishing of ingress ports. Annotations and what is movable may change
-/// too. The remaining replicas then need no update.
+/// mode, routes and the publishing of ingress ports. Annotations and what is movable or shared may
+/// change too. The remaining replicas then need no update.
 pub fn is_scale_only(old: &Definition, new: &Definition) -> bool {
     let scale = |definition: &Definition| {
         let mut definition = definition.clone();
@@ -80,8 +80,11 @@ pub fn is_scale_only(old: &Definition, new: &Definition) -> bool {
                     let host = if port.is_ingress() { String::new() } else { port.host.clone() };
                     *port = Port { container: port.container.clone(), host, ..Port::default() };
                 }
-                let marks: Vec<bool> =
-                    spec.volumes.iter_mut().map(|it| std::mem::take(&mut it.movable)).collect();
+                let marks = spec
+                    .volumes
+                    .iter_mut()
+                    .map(|it| (std::mem::take(&mut it.movable), std::mem::take(&mut it.shared)));
+                let marks: Vec<_> = marks.collect();
                 let label = spec.labels.remove(crate::MOVABLE_LABEL);
                 let movable = (std::mem::take(&mut spec.movable), label, marks);
                 Some(((outside, annotations, movable), definition))

@@ -30,6 +30,7 @@ mod node_volumes;
 mod parser;
 mod past_container;
 mod ports;
+mod project_directories;
 mod redact;
 mod route_label;
 mod routes;
@@ -88,6 +89,7 @@ pub use ports::{
     IngressPort, MAX_INGRESS_PORTS, MAX_PORTS, PortError, PortRange, ingress_ports, port_mappings,
     port_ranges, ports, published_ports,
 };
+pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectories};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use redact::{MASK, confidential, hide_login, redact};
 pub use route_label::{ROUTES_LABEL, routes_in_label};

@@ -337,6 +337,9 @@ pub struct FileDirectory {
     /// container has modified.
     #[serde(skip)]
     pub is_synced: bool,
+    /// For a seed: the user and group of the volume's directories, unless they are root's.
+    #[serde(skip)]
+    pub owner: Option<(u32, u32)>,
 }
 
 impl fmt::Debug for ContainerFile {

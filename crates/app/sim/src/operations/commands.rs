@@ -160,9 +160,6 @@ impl World {
                 let reported =
                     node.store(self.now, |plan| plan.report_copy(key, copied, &"".into()))?;
                 let is_accepted = reported == Poll::Ready(Poll::Ready(()));
-                if let Some(write) = transfer.must_have.filter(|_| is_accepted) {
-                    self.ledger.updated(write);
-                }
                 return Ok(written(node, &part, is_accepted));
             }
         }

@@ -3,7 +3,7 @@
 use std::{fmt::Debug, task::Poll, time::Duration};
 
 use smr_keyspace::{COPIES, JOB_RUNS};
-use smr_model::{CopyState, Mask, Task};
+use smr_model::{CopyState, JobRunState, Mask, Task};
 use smr_operations::{
     Clock, Destination, Failure, Machine, Move, Records as _, Restore, RunKey, RunResult,
     StandbyUpdate,
@@ -31,6 +31,11 @@ pub(super) fn receiver_of(node: &Node) -> Option<u64> {
 fn fills_copy(node: &Node) -> bool {
     let rows = node.range(COPIES.key((database::key(), node.id)).query()).unwrap_or_default();
     COPIES.readable(&rows).any(|(_, copy, _)| copy.state == CopyState::Incoming)
+}
+
+fn is_completed(node: &Node, key: &RunKey) -> bool {
+    let rows = node.range(key.row_key().query()).unwrap_or_default();
+    JOB_RUNS.readable(&rows).any(|(_, run, _)| run.progress.state == JobRunState::Completed)
 }
 
 fn access(node: &Node, kind: ContainerKind) -> Access {
@@ -146,6 +151,11 @@ impl World {
             }
             RunState::Claiming(_) | RunState::Finishing(_) => Progress::Waiting,
         };
+        if let RunState::Copying(_, transfer) = state
+            && let Some(write) = transfer.must_have.take_if(|_| is_completed(node, key))
+        {
+            self.ledger.updated(write);
+        }
         node.plan(self.now).reason_to_stop(key)?.map_or(Ok(progress), Err)
     }
 

@@ -107,17 +107,26 @@ impl Control {
         )
     }
 
+    /// Makes a decision of this node and stores it. After a conflict, it decides again.
+    pub async fn store_decision<T: Send>(
+        &self,
+        subject: &str,
+        decide: impl Fn(&mut Plan<'_>) -> Result<T, PlanError> + Send + Sync,
+    ) -> Result<T, Error> {
+        let actor = Actor::node(self.node_name());
+        self.update_optimistically(subject, async |tx| {
+            let (value, changes) = self.decide(tx, &actor, &decide).await?;
+            tx.add(changes);
+            Ok(value)
+        })
+        .await
+    }
+
     /// Performs duties of the leader in their order. Returns when the first of them is due again.
     pub async fn perform(&self, duties: Vec<Duty>) -> Result<Option<Timestamp>, Error> {
-        let actor = Actor::node(self.node_name());
         let mut times = Vec::new();
         for duty in &duties {
-            let performed = self.update_optimistically("job", async |tx| {
-                let (wake_at, changes) = self.decide(tx, &actor, |plan| plan.perform(duty)).await?;
-                tx.add(changes);
-                Ok::<_, Error>(wake_at)
-            });
-            times.extend(performed.await?);
+            times.extend(self.store_decision("job", |plan| plan.perform(duty)).await?);
         }
         Ok(times.into_iter().min())
     }

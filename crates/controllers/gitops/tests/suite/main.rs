@@ -7,6 +7,7 @@ mod histories;
 mod isolation;
 mod manifests;
 mod packs;
+mod project_data;
 mod registry;
 mod removal;
 mod retries;

@@ -18,7 +18,7 @@ use bollard::{
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
-use smr_model::{ContainerFile, EngineSpec, EngineState, Mount};
+use smr_model::{EngineSpec, EngineState, Mount};
 
 use super::{
     DockerEngine,
@@ -361,7 +361,6 @@ impl DockerEngine {
                 Err(error) => return Err(self.classify(context, error)),
             }
         }
-        let mut wanted = spec.files.clone();
         for seed in &spec.seeds {
             let is_new = |mount: &&Mount| is_seeded(spec, mount) && mount.target == seed.target;
             let Some(mount) = spec.mounts.iter().find(is_new) else { continue };
@@ -370,19 +369,17 @@ impl DockerEngine {
             }
             if mount.read_only {
                 // The mount is read-only in this container, so write through a helper container.
-                self.write_volume_files(&mount.source, &spec.image, &seed.files).await?;
+                self.seed_volume(&mount.source, &spec.image, seed).await?;
             } else {
-                let target = seed.target.trim_end_matches('/');
-                wanted.extend(seed.files.iter().map(|file| ContainerFile {
-                    path: format!("{target}/{}", file.path),
-                    ..file.clone()
-                }));
+                let archive = files::seed_archive(&seed.target, seed);
+                let archive = archive.map_err(|e| context.refused(e.to_string()))?;
+                self.upload(context, id, "/", archive).await?;
             }
         }
-        if wanted.is_empty() {
+        if spec.files.is_empty() {
             return Ok(());
         }
-        let archive = files::archive(&wanted).map_err(|e| context.refused(e.to_string()))?;
+        let archive = files::archive(&spec.files).map_err(|e| context.refused(e.to_string()))?;
         self.upload(context, id, "/", archive).await
     }
 

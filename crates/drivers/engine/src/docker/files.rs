@@ -1,17 +1,49 @@
 //! Tar archives for uploading files into containers.
 
 use std::{
+    collections::BTreeSet,
     io, iter,
+    path::Path,
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use smr_model::ContainerFile;
+use smr_model::{ContainerFile, FileDirectory};
 
 /// Builds an archive of the files, relative to the root. It has no directory entries, which would
 /// overwrite the owner and mode of existing directories. The engine creates missing ones (root,
 /// 0755).
 pub(super) fn archive(files: &[ContainerFile]) -> io::Result<Vec<u8>> {
     append(tar::Builder::new(Vec::new()), files)
+}
+
+/// Builds an archive of a seed under `root`. A seed with an owner has entries for its directories,
+/// because that user could not create files in those of root.
+pub(super) fn seed_archive(root: &str, seed: &FileDirectory) -> io::Result<Vec<u8>> {
+    let root = root.trim_matches('/');
+    let mut builder = tar::Builder::new(Vec::new());
+    if let Some(owner) = seed.owner {
+        let parents = seed.files.iter().flat_map(|it| Path::new(&it.path).ancestors().skip(1));
+        for path in parents.chain([Path::new("")]).collect::<BTreeSet<_>>() {
+            let mut header = directory_header(0o755, owner);
+            builder.append_data(&mut header, Path::new(root).join(path), io::empty())?;
+        }
+    }
+    let relocate = |file: &ContainerFile| ContainerFile {
+        path: format!("/{root}/{}", file.path),
+        ..file.clone()
+    };
+    append(builder, &seed.files.iter().map(relocate).collect::<Vec<_>>())
+}
+
+fn directory_header(mode: u32, (user, group): (u32, u32)) -> tar::Header {
+    let mut header = tar::Header::new_gnu();
+    header.set_entry_type(tar::EntryType::Directory);
+    header.set_size(0);
+    header.set_mode(mode);
+    header.set_uid(user.into());
+    header.set_gid(group.into());
+    header.set_mtime(now());
+    header
 }
 
 /// A root-only directory inside a file volume. The volume's name determines its path on the host,
@@ -26,14 +58,7 @@ pub(super) fn private_archive(
     let mut builder = tar::Builder::new(Vec::new());
     let inner = directories.iter().map(|name| (format!("{PRIVATE_DIR}/{name}"), 0o755));
     for (name, mode) in iter::once((PRIVATE_DIR.to_owned(), 0o700)).chain(inner) {
-        let mut header = tar::Header::new_gnu();
-        header.set_entry_type(tar::EntryType::Directory);
-        header.set_size(0);
-        header.set_mode(mode);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(now());
-        builder.append_data(&mut header, name, io::empty())?;
+        builder.append_data(&mut directory_header(mode, (0, 0)), name, io::empty())?;
     }
     let relocate = |file: &ContainerFile| ContainerFile {
         path: format!("{PRIVATE_DIR}/{}", file.path),
@@ -101,6 +126,22 @@ mod tests {
     use std::io::Read;
 
     use super::*;
+
+    #[test]
+    fn the_owner_of_a_seed_gets_its_directories() {
+        let entries = |owner| {
+            let file = ContainerFile { path: "a/b".to_owned(), uid: 7, ..ContainerFile::default() };
+            let seed = FileDirectory { files: vec![file], owner, ..FileDirectory::default() };
+            let bytes = seed_archive("/srv/data", &seed).unwrap();
+            let mut archive = tar::Archive::new(bytes.as_slice());
+            let all = archive.entries().unwrap().map(Result::unwrap);
+            all.map(|it| (it.path().unwrap().into_owned(), it.header().uid().unwrap()))
+                .collect::<Vec<_>>()
+        };
+        let owned = ["srv/data", "srv/data/a", "srv/data/a/b"].map(|path| (path.into(), 7));
+        assert_eq!(entries(Some((7, 8))), owned);
+        assert_eq!(entries(None), owned[2..]);
+    }
 
     #[test]
     fn owner_mode_and_long_paths_survive_and_no_directories_are_written() {

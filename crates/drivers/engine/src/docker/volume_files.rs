@@ -88,13 +88,31 @@ impl DockerEngine {
         image: &str,
         files: &[ContainerFile],
     ) -> Result<(), Error> {
-        let context = OperationContext::volume("write files to", volume);
-        self.require_volume(&context, volume).await?;
         let files: Vec<_> = files
             .iter()
             .map(|it| ContainerFile { path: helper_path(&it.path), ..it.clone() })
             .collect();
-        let archive = files::archive(&files).map_err(|error| context.refused(error.to_string()))?;
+        self.upload_to_volume(volume, image, files::archive(&files)).await
+    }
+
+    pub(super) async fn seed_volume(
+        &self,
+        volume: &str,
+        image: &str,
+        seed: &smr_model::FileDirectory,
+    ) -> Result<(), Error> {
+        self.upload_to_volume(volume, image, files::seed_archive(&helper_path(""), seed)).await
+    }
+
+    async fn upload_to_volume(
+        &self,
+        volume: &str,
+        image: &str,
+        archive: std::io::Result<Vec<u8>>,
+    ) -> Result<(), Error> {
+        let context = OperationContext::volume("write files to", volume);
+        self.require_volume(&context, volume).await?;
+        let archive = archive.map_err(|error| context.refused(error.to_string()))?;
         let helper = self.create_volume_helper(&context, volume, image).await?;
         let written = self.upload(&context, &helper, "/", archive).await;
         self.remove_helper(&helper).await;

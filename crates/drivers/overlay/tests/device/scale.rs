@@ -29,27 +29,27 @@ fn a_change_among_many_peers_is_in_effect_at_once_and_leaves_the_others_alone() 
     let b = Node::start(&lab.b, 2);
     let mut peers: Vec<_> = (0..PEERS - 1).map(stranger).collect();
     peers.push(b.peer());
-    // Only one side initiates, after the other is configured: a second handshake would look like a
-    // lost session.
+    // Only the initiator of a handshake learns the round-trip time.
     b.device.apply(&[PeerConfig { endpoint: None, keepalive: None, ..a.peer() }]);
     a.device.apply(&peers);
     lab.a.until_ping("10.88.2.1", Duration::from_secs(3));
-    let handshake = a.device.status().peers.iter().find(|peer| peer.key == b.key()).cloned();
-    let handshake = handshake.unwrap().latest_handshake;
+    let status_of_b = || a.device.status().peers.into_iter().find(|peer| peer.key == b.key());
+    let received = status_of_b().unwrap().rx_packets;
     let mut times: Vec<Duration> = (0..20)
         .map(|round| {
             peers[round] = stranger(round);
             let start = Instant::now();
             a.device.apply(&peers);
-            start.elapsed()
+            let time = start.elapsed();
+            // The time of the handshake proves nothing: `b` probes half a second after its last reply.
+            let peer = status_of_b().unwrap();
+            assert!(peer.round_trip.is_some() && peer.rx_packets >= received, "a session was lost");
+            time
         })
         .collect();
     times.sort_unstable();
     // Use the fastest runs, to exclude other load on the machine.
     assert!(times[2] < Duration::from_millis(10), "{times:?}");
-    let status = a.device.status();
-    assert_eq!(status.peers.len(), PEERS);
-    let peer = status.peers.iter().find(|peer| peer.key == b.key()).unwrap();
-    assert_eq!(peer.latest_handshake, handshake, "a session was lost");
+    assert_eq!(a.device.status().peers.len(), PEERS);
     assert!(lab.a.ping("10.88.2.1"));
 }

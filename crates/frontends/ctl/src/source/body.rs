@@ -65,6 +65,9 @@ impl Body {
             body.segments.push(Segment { line, size: text.len(), piece });
             line += text.lines().count() as u32;
         }
+        for mount in body.segments.iter().flat_map(|it| &it.piece.directories) {
+            body.text.push_str(&mount.to_comment());
+        }
         body
     }
 

@@ -97,7 +97,11 @@ pub(super) async fn remove(
 ) -> Result<Json<DeleteResponse>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
     api.control.check_project_removal(&query.projects, &body, source).await?;
-    let done = api.control.remove(&body, source, &caller.actor()).await?;
+    let done = if query.volumes {
+        api.control.remove_with_volumes(&body, source, &caller.actor()).await?
+    } else {
+        api.control.remove(&body, source, &caller.actor()).await?
+    };
     Ok(Json(api.control.settle_image_volumes(done, query.volumes).await?))
 }
 

@@ -21,15 +21,6 @@ pub(super) fn explicit_replicas(service: &Located<Service>) -> Option<&Located<C
     replicas.or(service.scale.as_ref())
 }
 
-/// Returns whether a service has several replicas and nothing requires them to run on different
-/// nodes. They can then share a volume, as they do on a single machine.
-pub(super) fn may_be_on_one_node(service: &Located<Service>) -> bool {
-    let deploy = service.deploy.as_ref();
-    let is_placed = deploy.is_some_and(|it| it.placement.is_some() || it.mode.is_some());
-    let publishes = service.ports.as_ref().is_some_and(|it| !it.0.is_empty());
-    explicit_replicas(service).is_some_and(|it| it.0 > 1) && !is_placed && !publishes
-}
-
 /// Returns whether nothing marks a service as a server: it has no port, route or health check.
 fn may_be_one_off(service: &Service) -> bool {
     service.ports.as_ref().is_none_or(|it| it.0.is_empty())

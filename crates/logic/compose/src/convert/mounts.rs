@@ -8,8 +8,8 @@ use std::{
 use smr_model::{VolumeScope, is_system_path};
 
 use super::{
-    Converter, Object, checks, content, content::Directories, escape_template, fit_object_name,
-    object_name, objects::volume_scope, placement::is_absolute, sanitized_name,
+    Converter, content, content::Directories, escape_template, fit_object_name, object_name,
+    objects::volume_scope, placement::is_absolute, sanitized_name,
 };
 use crate::{
     collection::Item as _,
@@ -245,8 +245,19 @@ impl Converter<'_> {
             }
             "bind" => {
                 let Some(path) = mount.path().cloned() else { return };
-                match destination(mount, self.convert_options.local, self.files, &self.directories)
-                {
+                let local = self.convert_options.local;
+                let destination = destination(mount, local, self.files, &self.directories);
+                let is_directory = match destination {
+                    Destination::Files { .. } | Destination::Volume { .. } => true,
+                    Destination::Host { .. } if path.relative => {
+                        matches!(self.files.entry(&path.path), Entry::Directory(_) | Entry::Missing)
+                    }
+                    _ => false,
+                };
+                if is_directory {
+                    self.track_directory(name, mount, &path);
+                }
+                match destination {
                     Destination::Host { is_data } => {
                         let host = self.host_path(name, &path.path, &mount.location);
                         map = map
@@ -303,24 +314,7 @@ impl Converter<'_> {
                         }
                     }
                     Destination::Volume { is_empty, executable } => {
-                        let volume =
-                            self.directory_volume(name, &path.path, &path.written, &mount.location);
-                        map = map.with("type", "volume").with("name", volume.as_str());
-                        map = map.with("mountPoint", target);
-                        if mount.is_read_only() {
-                            map = map.with("readOnly", true);
-                        }
-                        if !is_empty {
-                            let seed = self.directory(&path.path, &path.written, &mount.location);
-                            map = map.with("seed", seed).with("syncSeed", true);
-                            map = with_executable_mode(map, executable);
-                            let message = format!(
-                                "`{}` is copied into the volume `{volume}`; later local changes are applied only to \
-                                 files that the service has not modified",
-                                path.written
-                            );
-                            self.note(name, "volumes", &mount.location, &message, "");
-                        }
+                        map = self.directory_mount(name, mount, &path, is_empty, executable);
                     }
                     Destination::Refused(why, hint) => {
                         return self.error(name, "volumes", &mount.location, &why, hint);
@@ -442,7 +436,6 @@ impl Converter<'_> {
                 if external.is_some() {
                     map = map.with("exactName", true);
                 }
-                let service = self.project.services.get(name);
                 let scope = volume.map_or(VolumeScope::Local, volume_scope);
                 if scope == VolumeScope::Shared {
                     // The rule implies it, but older nodes need the mark.
@@ -451,7 +444,7 @@ impl Converter<'_> {
                     if external.is_some() {
                         map = map.with("external", true);
                     }
-                    if !is_per_replica && service.is_some_and(checks::may_be_on_one_node) {
+                    if !is_per_replica && self.shares_volumes(name) {
                         map = map.with("shared", true);
                     }
                 }
@@ -459,34 +452,6 @@ impl Converter<'_> {
         }
         map = map.with("mountPoint", target);
         if mount.is_read_only() { map.with("readOnly", true) } else { map }
-    }
-
-    /// Returns the name of the volume for a directory, adding the object on first use.
-    fn directory_volume(
-        &mut self,
-        name: &str,
-        path: &Path,
-        written: &str,
-        location: &SourceLocation,
-    ) -> String {
-        let path = path.display().to_string();
-        if let Some(volume) = self.directory_volumes.get(&path) {
-            return volume.clone();
-        }
-        let volume = fit_object_name(sanitized_name(&format!(
-            "{}-{}",
-            object_name(name),
-            sanitized_name(written)
-        )));
-        let object = Object {
-            kind: "volume",
-            name: volume.clone(),
-            location: location.clone(),
-            spec: Map::default(),
-        };
-        self.contents.objects.push(object);
-        self.directory_volumes.insert(path, volume.clone());
-        volume
     }
 
     fn resource(&self, name: &str, key: &str, target: &str, raw: bool) -> Map {

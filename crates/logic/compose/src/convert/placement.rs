@@ -6,6 +6,7 @@ use smr_model::{MOVABLE_LABEL, VolumeScope, is_same_path, paths_in_label};
 
 use super::{
     Converter,
+    checks::explicit_replicas,
     content::Directories,
     mounts::{Destination, destination},
     network_mode::network_owner,
@@ -151,6 +152,22 @@ fn is_movable(service: &Service, mount: &Mount) -> bool {
 }
 
 impl Converter<'_> {
+    /// Returns whether the file alone shows that several replicas can use one volume. The mode of a
+    /// port may depend on the cluster, so [`crate::DeployedProject::share_volumes`] has the last word.
+    pub(super) fn shares_volumes(&self, name: &str) -> bool {
+        let Some(service) = self.project.services.get(name) else { return false };
+        let deploy = service.deploy.as_ref();
+        let is_global =
+            deploy.and_then(|it| it.mode.as_ref()).is_some_and(|it| it.starts_with("global"));
+        let rules = deploy.and_then(|it| it.placement.as_ref());
+        let is_spread =
+            rules.is_some_and(|it| it.preferences.is_some() || it.max_replicas_per_node.is_some());
+        let mut ports = service.ports.iter().flat_map(|it| &it.0);
+        let publishes = ports.any(|it| !it.host().is_empty()) || service.x_ports.is_some();
+        explicit_replicas(service).is_some_and(|it| it.0 > 1)
+            && !(is_global || is_spread || publishes)
+    }
+
     pub(super) fn placement(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let deploy = service.deploy.as_ref();
         let rules = deploy.and_then(|it| it.placement.as_ref());
@@ -174,6 +191,12 @@ impl Converter<'_> {
             let message = "runs on the node where the definitions are applied, because its directories are there";
             self.note(name, "volumes", &service.location, message, "");
             return;
+        }
+        if let Some(rules) =
+            rules.filter(|_| self.convert_options.local && self.colocation.is_pinned(name))
+        {
+            let message = "a replica that these rules send to another node mounts that node's directories, which may be empty";
+            self.note(name, "deploy.placement", &rules.location, message, "");
         }
         match mode.filter(|_| is_global) {
             Some(mode) => map.put("strategy", "global", &mode.location),

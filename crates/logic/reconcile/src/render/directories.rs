@@ -76,5 +76,11 @@ fn directory(
         })
     };
     let files = texts.chain(binaries).map(file).collect::<Result<_, _>>()?;
-    Ok(FileDirectory { target: volume.mount_point.clone(), files, is_synced: volume.sync_seed })
+    let owner = info.owner.map(|user| (user, info.group.unwrap_or(0)));
+    Ok(FileDirectory {
+        target: volume.mount_point.clone(),
+        files,
+        is_synced: volume.sync_seed,
+        owner,
+    })
 }

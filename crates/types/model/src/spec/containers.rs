@@ -512,8 +512,8 @@ pub struct Volume {
     /// that the container has modified or deleted are left alone.
     #[serde(skip_serializing_if = "is_default")]
     pub sync_seed: bool,
-    /// With `files` or `seed`: owner and mode of the files; root and 0644 when absent. Ignored for
-    /// other mounts.
+    /// With `files` or `seed`: owner and mode of the files; root and 0644 when absent. The owner
+    /// of a seed also gets the directories of the new volume. Ignored for other mounts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file_info: Option<FileInfo>,
 }

@@ -1,0 +1,194 @@
+//! Keeps the services of Compose projects with their data. [`DeployedProject`] decides; this module
+//! reads what it needs, and records what each directory has become.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use smr_compose::DeployedProject;
+use smr_keyspace::{DIRECTORIES, PROJECT_NAMES, PROJECTS};
+use smr_model::{
+    Definition, DirectoryMount, ObjectKey, ProjectDirectories, ReplicaKey, ReplicaVolumes, Spec,
+    VolumeScope,
+};
+use smr_wire::{DeleteResponse, ErrorDetail, Warning};
+
+use crate::{Actor, Control, Error, ObjectSnapshot, documents::Documents};
+
+/// The result of [`Control::fit_to_data`].
+#[derive(Debug, Default)]
+pub struct ProjectData {
+    /// The mounted directories by group.
+    directories: BTreeMap<String, ProjectDirectories>,
+    /// Where a service does not get what its file suggests.
+    pub warnings: Vec<Warning>,
+}
+
+/// Returns the names of a project's volumes whose driver may provide them on several nodes.
+fn remote_volumes(project: &DeployedProject<'_>, definitions: &[Definition]) -> Vec<String> {
+    let mut volumes = project.volumes.clone();
+    for it in definitions.iter().filter(|it| it.meta.group == project.group) {
+        if let Spec::Volume(spec) = &it.spec {
+            volumes.insert(&it.meta.name, spec);
+        }
+    }
+    volumes.retain(|_, it| !smr_model::is_on_one_node(&it.driver, &it.driver_opts));
+    volumes.into_keys().map(str::to_owned).collect()
+}
+
+impl Control {
+    /// Changes the Compose services among `definitions` so that they mount the data that their
+    /// projects have. `is_moving_here` is [`ApplyOptions::here`](crate::ApplyOptions::here).
+    pub async fn fit_to_data(
+        &self,
+        definitions: &mut Vec<Definition>,
+        mounts: &[DirectoryMount],
+        is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
+        is_moving_here: bool,
+    ) -> Result<ProjectData, Error> {
+        let has_mounts = |it: &Definition| matches!(&it.spec, Spec::Containers(spec, _) if !spec.volumes.is_empty());
+        let with_directories: BTreeSet<_> = mounts.iter().map(|it| &it.group).collect();
+        let services = definitions.iter().filter(|it| {
+            has_mounts(it) && (with_directories.contains(&it.meta.group) || is_service(&it.key()))
+        });
+        let groups: BTreeSet<String> = services.map(|it| it.meta.group.clone()).collect();
+        let mut data = ProjectData::default();
+        if groups.is_empty() {
+            return Ok(data);
+        }
+        self.barrier().await?;
+        let (objects, locations) = (self.objects().await?, self.replica_volumes()?);
+        for group in groups {
+            let project = self.deployed_project(&group, &objects, &locations)?;
+            let mounts: Vec<_> = mounts.iter().filter(|it| it.group == group).collect();
+            let mut reused = project.reuse_directories(definitions, &mounts, is_moving_here);
+            if !reused.refusals.is_empty() {
+                let detail = |(message, hint)| ErrorDetail {
+                    message,
+                    hint: Some(hint),
+                    ..ErrorDetail::default()
+                };
+                let details = reused.refusals.into_iter().map(detail).collect();
+                return Err(Error::Invalid { details });
+            }
+            let remote = remote_volumes(&project, definitions);
+            let own = definitions.iter_mut().filter(|it| it.meta.group == group && has_mounts(it));
+            for Definition { meta, spec, .. } in own.filter(|it| is_service(&it.key())) {
+                let Spec::Containers(spec, _) = spec else { continue };
+                let stored = project.services.get(&*meta.name).map(|(it, _)| *it);
+                let mut resolved = spec.clone();
+                self.resolve_port_modes(&mut resolved, stored)?;
+                let has_host_ports =
+                    resolved.ports.iter().any(|it| !it.host.is_empty() && !it.is_ingress());
+                reused.warnings.extend(project.share_volumes(
+                    &meta.name,
+                    spec,
+                    has_host_ports,
+                    &remote,
+                ));
+            }
+            data.warnings.extend(reused.warnings.into_iter().map(|message| Warning { message }));
+            data.directories.insert(group.clone(), reused.directories);
+        }
+        Ok(data)
+    }
+
+    /// Like [`fit_to_data`](Self::fit_to_data), for a patch of `stored` that adds replicas.
+    pub(crate) async fn fit_added_replicas(
+        &self,
+        patched: &mut Vec<Definition>,
+        stored: &Definition,
+    ) -> Result<Vec<Warning>, Error> {
+        let count = |it: &Definition| match &it.spec {
+            Spec::Containers(spec, _) => spec.replica_count(),
+            _ => 0,
+        };
+        if patched.iter().all(|it| count(it) <= count(stored)) {
+            return Ok(Vec::new());
+        }
+        let group = &stored.meta.group;
+        let mut objects = self.row(&PROJECTS.key(group))?.unwrap_or_default();
+        objects.extend(self.row(&PROJECT_NAMES.key(group))?.unwrap_or_default().objects);
+        Ok(self.fit_to_data(patched, &[], &|key| objects.contains(key), false).await?.warnings)
+    }
+
+    /// Records the directories of definitions that have been stored. If the node fails before that,
+    /// the next apply recognizes them by their mounts, like those of earlier releases.
+    pub async fn record_directories(&self, data: &ProjectData) -> Result<(), Error> {
+        for (group, mounted) in &data.directories {
+            let key = DIRECTORIES.key(group);
+            self.update_optimistically(&key, async |tx| {
+                let before = tx.get(&key)?.unwrap_or_default();
+                let mut all = before.clone();
+                // The name of a deleted volume may have gone to another directory.
+                all.retain(|_, source| mounted.values().all(|it| it != source));
+                all.extend(mounted.clone());
+                if all != before {
+                    tx.put(&key, &all);
+                }
+                Ok::<_, Error>(())
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`remove`](Self::remove), but also deletes the volumes that the directories of Compose
+    /// projects have become, and forgets their host directories.
+    pub async fn remove_with_volumes(
+        &self,
+        body: &str,
+        source: &str,
+        actor: &Actor,
+    ) -> Result<DeleteResponse, Error> {
+        let mut definitions = Documents::read_encrypted(body, source)?.definitions;
+        let mounts = DirectoryMount::from_comments(body);
+        self.barrier().await?;
+        let (objects, locations) = (self.objects().await?, self.replica_volumes()?);
+        let mut forget = Vec::new();
+        for group in mounts.iter().map(|it| &it.group).collect::<BTreeSet<_>>() {
+            let project = self.deployed_project(group, &objects, &locations)?;
+            let mounts: Vec<_> = mounts.iter().filter(|it| it.group == *group).collect();
+            let removed = project.reuse_directories(&mut definitions, &mounts, false).directories;
+            let mut kept = project.directories.unwrap_or_default();
+            kept.retain(|path, _| !removed.contains_key(path));
+            forget.extend((!removed.is_empty()).then(|| DIRECTORIES.key(group).put(&kept)));
+        }
+        let keys = definitions.iter().map(Definition::key).collect();
+        let done = self.delete_all(keys, None, actor).await?;
+        if !forget.is_empty() {
+            self.write(forget).await?;
+        }
+        Ok(done)
+    }
+
+    fn deployed_project<'a>(
+        &self,
+        group: &'a str,
+        objects: &'a ObjectSnapshot,
+        locations: &'a BTreeMap<ReplicaKey, ReplicaVolumes>,
+    ) -> Result<DeployedProject<'a>, Error> {
+        let mut project = DeployedProject {
+            group,
+            directories: self.row(&DIRECTORIES.key(group))?,
+            nodes: self.node_names()?,
+            this_node: self.node_id(),
+            ..DeployedProject::default()
+        };
+        project.nodes.entry(self.node_id()).or_insert_with(|| self.node_name().to_owned());
+        let first = project.nodes.keys().next().copied().unwrap_or_default();
+        for object in objects.objects.iter().filter(|it| it.definition.meta.group == group) {
+            let name = object.definition.meta.name.as_str();
+            let home = if object.home == 0 { first } else { object.home };
+            match &object.definition.spec {
+                Spec::Containers(spec, _) => drop(project.services.insert(name, (spec, home))),
+                Spec::Volume(spec) => drop(project.volumes.insert(name, spec)),
+                _ => {}
+            }
+        }
+        for (replica, known) in locations.iter().filter(|(it, _)| it.group == group) {
+            let local =
+                known.volumes.iter().filter(|it| it.facts.scope != Some(VolumeScope::Shared));
+            project.locations.extend(local.map(|it| (replica.name.as_str(), it)));
+        }
+        Ok(project)
+    }
+}

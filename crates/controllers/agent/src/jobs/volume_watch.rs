@@ -1,0 +1,81 @@
+//! Examines volumes for operations, and in the background.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use jiff::Timestamp;
+use smr_keyspace::VOLUME_DATA;
+use smr_model::{VolumeContents, VolumeData};
+use smr_operations::Failure;
+use smr_reconcile::written_sources;
+use tokio::time::{Instant, sleep_until};
+
+use super::Jobs;
+use crate::{data::engine_failed, volume_checks::read_contents};
+
+/// The first interval between two examinations of a volume without files. It doubles each time.
+const FIRST_INTERVAL: Duration = Duration::from_secs(2);
+
+impl Jobs {
+    /// Examines a volume, and returns the record of its data once that has what was found.
+    pub(crate) async fn examine(&self, source: &str) -> Result<Option<VolumeData>, Failure> {
+        let row = VOLUME_DATA.key((self.control.node_id(), source));
+        let Some(data) = self.control.row(&row)? else { return Ok(None) };
+        let time = Timestamp::now();
+        let contents =
+            read_contents(self.engine.as_ref(), source, &data).await.map_err(engine_failed)?;
+        let is_written = matches!(contents, VolumeContents::Empty { .. })
+            && self.engine.list().await.map_err(engine_failed)?.iter().any(|container| {
+                container.is_running()
+                    && !crate::helpers::is_helper(container)
+                    && written_sources(&container.mounts).contains(source)
+            });
+        self.store(|plan| plan.record_contents(source, contents, time, is_written)).await?;
+        Ok(self.control.row(&row)?)
+    }
+
+    /// Notices when a volume gets its first files, and when lost files return.
+    pub(crate) async fn watch_volumes(&self) {
+        let own = VOLUME_DATA.under(self.control.node_id());
+        let mut changes = self.control.reflector([own.range()]);
+        // By source, the time of the last examination and the interval until the next.
+        let mut timers = BTreeMap::<String, (Instant, Duration)>::new();
+        loop {
+            let rows = self.control.scan(own.query()).map(|found| found.kvs).unwrap_or_default();
+            let mut earlier = std::mem::take(&mut timers);
+            for ((_, source), data, _) in VOLUME_DATA.readable(&rows) {
+                let (last, interval) =
+                    earlier.remove(&source).unwrap_or((Instant::now(), FIRST_INTERVAL));
+                timers.extend(
+                    next_interval(&data, interval).map(|interval| (source, (last, interval))),
+                );
+            }
+            let Some((source, (last, interval))) =
+                timers.iter_mut().min_by_key(|(_, (last, interval))| *last + *interval)
+            else {
+                changes.changed().await;
+                continue;
+            };
+            tokio::select! {
+                () = changes.changed() => continue,
+                () = sleep_until(*last + *interval) => {}
+            }
+            if let Err(failure) = self.examine(source).await {
+                tracing::debug!(volume = source, ?failure, "cannot examine a volume");
+            }
+            *last = Instant::now();
+            *interval *= 2;
+        }
+    }
+}
+
+/// Each examination creates a container, so a volume with files gets one a day.
+fn next_interval(data: &VolumeData, interval: Duration) -> Option<Duration> {
+    const DAY: Duration = Duration::from_hours(24);
+    let interval = if interval >= DAY { FIRST_INTERVAL } else { interval };
+    match data.filled_at {
+        _ if data.absence.is_some() => Some(interval.min(Duration::from_mins(5))),
+        _ if !data.needs_reading() => None,
+        None => Some(interval.min(Duration::from_mins(15))),
+        Some(_) => Some(DAY),
+    }
+}

@@ -1,0 +1,147 @@
+//! Directories that are mounted by a relative path, and the volumes that stand in for them.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use smr_model::DirectoryMount;
+
+use super::{Converter, Object, fit_object_name, object_name, sanitized_name, service_object_name};
+use crate::{
+    document::{Map, Yaml},
+    files::resolve,
+    location::Located,
+    model::Project,
+    mount::Mount,
+    scalar::FilePath,
+};
+
+/// Returns the name of the volume for a directory that `service` is the first to mount. Volumes of
+/// earlier releases are recognized by it, so it must never change.
+pub(crate) fn directory_volume_name(service: &str, written: &str) -> String {
+    let name = format!("{}-{}", object_name(service), sanitized_name(written));
+    fit_object_name(sanitized_name(&name))
+}
+
+/// Returns a path in the form that is the same wherever the project is checked out.
+fn normalized(path: &FilePath, project: &Path) -> String {
+    if path.written.starts_with('~') {
+        return resolve(Path::new(""), &path.written).display().to_string();
+    }
+    let project = resolve(project, ".");
+    let common = project.iter().zip(&path.path).take_while(|(one, other)| one == other).count();
+    let up = project.iter().skip(common).map(|_| "..".as_ref());
+    let relative: PathBuf = up.chain(path.path.iter().skip(common)).collect();
+    if relative.as_os_str().is_empty() { ".".to_owned() } else { relative.display().to_string() }
+}
+
+/// Parses a `user` other than root. Only the image knows the ids of names.
+fn numeric_user(user: &str) -> Option<(u32, u32)> {
+    let (user, group) = user.split_once(':').unwrap_or((user, ""));
+    Some((user.parse().ok().filter(|it| *it != 0)?, group.parse().unwrap_or(0)))
+}
+
+impl Converter<'_> {
+    /// Notes which directory a mount stands for.
+    pub(super) fn track_directory(&mut self, name: &str, mount: &Located<Mount>, path: &FilePath) {
+        let (at, service) = (&mount.location, service_object_name(&self.group, name));
+        self.directory_mounts.entry(service.clone()).or_default().push(DirectoryMount {
+            group: self.group.clone(),
+            service,
+            mount_point: mount.target().to_owned(),
+            path: normalized(path, &self.project.directory),
+            written: path.written.clone(),
+            position: format!("{}:{}:{}", at.source.name, at.line, at.column),
+        });
+    }
+
+    /// Mounts the volume for a directory, seeded with its files.
+    pub(super) fn directory_mount(
+        &mut self,
+        name: &str,
+        mount: &Located<Mount>,
+        path: &FilePath,
+        is_empty: bool,
+        executable: bool,
+    ) -> Map {
+        let (volume, written) = (self.directory_volume(name, mount, path), &path.written);
+        let map = Map::default().with("type", "volume").with("name", volume.as_str());
+        let mut map = map.with("mountPoint", mount.target());
+        if mount.is_read_only() {
+            map = map.with("readOnly", true);
+        }
+        if self.shares_volumes(name) {
+            map = map.with("shared", true);
+        }
+        let owner = self.directory_owners.get(path.path.as_path()).copied();
+        // Even an empty seed gives the volume its owner.
+        if is_empty && owner.is_none() {
+            return map;
+        }
+        let seed = self.directory(&path.path, written, &mount.location);
+        map = map.with("seed", seed).with("syncSeed", true);
+        let mut info = Map::default();
+        let user = self.project.services.get(name).and_then(|it| it.user.as_ref());
+        if let Some((user, group)) = owner {
+            info = info.with("owner", user).with("group", group);
+        } else if let Some(user) = user.filter(|_| !mount.is_read_only())
+            && !matches!(user.split(':').next(), Some("" | "0" | "root"))
+        {
+            let message = format!(
+                "the copy of `{written}` is owned by root, so `{}` cannot write to it",
+                user.value
+            );
+            let hint = "use numeric IDs, such as `user: 1000:1000`";
+            self.warning(name, "user", &user.location, &message, hint);
+        }
+        if executable {
+            info = info.with("permissions", Yaml::Literal("0755".to_owned()));
+        }
+        if !is_empty {
+            let message = format!(
+                "`{written}` is copied into a volume; later local changes are applied only to files that the service \
+                 has not modified"
+            );
+            self.note(name, "volumes", &mount.location, &message, "");
+        }
+        if info.is_empty() { map } else { map.with("fileInfo", info) }
+    }
+
+    /// Returns the name of the volume for a directory, adding the object on first use.
+    fn directory_volume(&mut self, name: &str, mount: &Located<Mount>, path: &FilePath) -> String {
+        if let Some((volume, _)) = self.directory_volumes.get(&path.path) {
+            return volume.clone();
+        }
+        // Mounting a part of a volume needs Docker 26.
+        let outer = path.path.ancestors().find_map(|it| self.directory_volumes.get(it));
+        let next = self.directory_volumes.range(path.path.clone()..).next();
+        let inner = next.filter(|(it, _)| it.starts_with(&path.path)).map(|(_, it)| it);
+        if let Some((_, other)) = outer.or(inner) {
+            let message = format!(
+                "`{}` and `{other}` become separate volumes, so files written to one do not appear in the other",
+                path.written
+            );
+            let hint = "to share them, mount the outer directory in both places";
+            self.warning(name, "volumes", &mount.location, &message, hint);
+        }
+        let volume = directory_volume_name(name, &path.written);
+        let (location, spec) = (mount.location.clone(), Map::default());
+        self.contents.objects.push(Object { kind: "volume", name: volume.clone(), location, spec });
+        self.directory_volumes.insert(path.path.clone(), (volume.clone(), path.written.clone()));
+        volume
+    }
+}
+
+/// Returns, by directory, the numeric `user` of the first service that has one and writes to it.
+pub(super) fn owners(project: &Project) -> BTreeMap<&Path, (u32, u32)> {
+    let mut owners = BTreeMap::new();
+    for service in project.services.entries.values() {
+        let Some(user) = service.user.as_ref().and_then(|it| numeric_user(it)) else { continue };
+        let written = service.volumes.iter().flat_map(|it| &it.0).filter(|it| !it.is_read_only());
+        for path in written.filter_map(|it| it.path()) {
+            owners.entry(path.path.as_path()).or_insert(user);
+        }
+    }
+    owners
+}

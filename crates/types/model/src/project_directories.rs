@@ -1,0 +1,58 @@
+//! The directories that a Compose project mounts by a relative path, such as `./data`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// What the directories of a project have become, by [`DirectoryMount::path`].
+pub type ProjectDirectories = BTreeMap<String, DirectorySource>;
+
+/// Where the data of a directory is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DirectorySource {
+    /// In the `volume` object of this name.
+    Volume(String),
+    /// In a directory of a node.
+    Host {
+        /// The node's id.
+        node: u64,
+        /// The `hostPath` of its mounts.
+        path: String,
+    },
+}
+
+/// The directory behind one mount of a converted service, which its definition does not tell.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DirectoryMount {
+    /// The group of the service.
+    pub group: String,
+    /// The name of its `containers` object.
+    pub service: String,
+    /// The path in the container.
+    pub mount_point: String,
+    /// The normalized path from the project's directory: `data`, `../data`, `~/data` or `.`.
+    pub path: String,
+    /// The path as the file has it.
+    pub written: String,
+    /// `FILE:LINE:COLUMN` of the mount, for messages.
+    pub position: String,
+}
+
+/// Older nodes refuse unknown fields in a definition, and a URL is too short for a large project.
+/// The mounts therefore travel as comments in the body of a request.
+const COMMENT: &str = "# smr-directory: ";
+
+impl DirectoryMount {
+    /// Returns the line that carries it in a request.
+    pub fn to_comment(&self) -> String {
+        format!("{COMMENT}{}\n", serde_json::json!(self))
+    }
+
+    /// Returns the mounts in the comments of a request.
+    pub fn from_comments(body: &str) -> Vec<Self> {
+        let comments = body.lines().filter_map(|line| line.strip_prefix(COMMENT));
+        comments.filter_map(|text| serde_json::from_str(text).ok()).collect()
+    }
+}
