@@ -233,7 +233,7 @@ fn replicas_that_share_a_volume_move_with_an_exact_copy_and_back() -> Result<()>
     assert!(refusal(client, "volume discard data n2 --yes")?.contains("has no copy"));
 
     // Nothing starts on the old copy, and it is the base of the way back.
-    let reader = files("reader", "data, readOnly: true", "");
+    let reader = files("reader", "data, readOnly: true", "placement: {strategy: global}");
     client.ok(&["apply", &client.file("reader.yaml", &reader)?])?;
     wait_output(client, &["ps", "-o", "json"], "is only a copy", true)?;
     client.ok(&["remove", "containers/shop/reader", "--wait"])?;

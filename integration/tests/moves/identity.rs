@@ -58,9 +58,9 @@ fn a_reader_moves_with_its_volume() -> Result<()> {
     let Some(rig) = Rig::require(2) else { return Ok(()) };
     let cluster = Cluster::form(&rig, "")?;
     let client = &cluster[1];
-    let reader =
-        files("web", "data, readOnly: true", "placement: {affinity: [containers/shop/files]}");
-    client.apply(&(files("files", "data", "") + &reader))?;
+    // Compose ties the services of a volume to the first of them, which here is the reader.
+    let writer = files("files", "data", "placement: {affinity: [containers/shop/web]}");
+    client.apply(&(files("web", "data, readOnly: true", "") + &writer))?;
     operate(client, "move", "shop/files", &["n2"])?;
     sh(client, "shop/shop-files-1", "echo moved > /data/file")?;
     wait("the reader", LIMIT, || {

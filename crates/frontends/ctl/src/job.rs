@@ -18,6 +18,25 @@ use super::{DONE, Outcome, logs};
 /// Poll interval for a run, which cannot be watched.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How long a wait outlasts a cluster that does not answer.
+const OUTAGE_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Repeats a request of a wait, because what it waits for continues during a change of the leader.
+pub(super) async fn outlast_outage<T, F>(request: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, smr_client::Error>>,
+{
+    let since = Instant::now();
+    loop {
+        match request().await {
+            Err(error) if error.is_transient() && since.elapsed() < OUTAGE_TIMEOUT => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            result => return Ok(result?),
+        }
+    }
+}
+
 /// Runs a `job` subcommand.
 pub(crate) async fn run(settings: &Settings, command: JobCommand) -> Outcome {
     let (client, printer) = (settings.client()?, settings.printer);

@@ -21,7 +21,7 @@ pub trait Records {
     fn revision(&self) -> Revision;
     /// Reads rows.
     fn range(&self, query: RangeQuery) -> Result<Vec<KeyValue>>;
-    /// Decrypts the row of an object.
+    /// Decrypts the row of an object, or of one of its generations.
     fn decode_object(&self, row: &KeyValue) -> Result<StoredObject>;
     /// Returns the name of a member whose version lacks a feature.
     fn member_without(&self, feature: Feature) -> Result<Option<String>>;

@@ -46,8 +46,8 @@ pub struct Controller {
     pub(crate) scheduler: Scheduler,
     /// Replicas with a restart token.
     pub(crate) restarts: BTreeSet<ReplicaKey>,
-    /// The copies of volumes, by first replica and node.
-    pub(crate) copies: BTreeSet<(ReplicaKey, u64)>,
+    /// The volumes in each copy, by its first replica and its node.
+    pub(crate) copies: BTreeMap<(ReplicaKey, u64), BTreeSet<String>>,
     /// Objects that need a new decision.
     pub(crate) dirty: BTreeMap<GroupName, Scope>,
     /// Objects that may need more previous generations loaded.
@@ -90,7 +90,7 @@ impl Controller {
             objects: BTreeMap::new(),
             scheduler: Scheduler::new(),
             restarts: BTreeSet::new(),
-            copies: BTreeSet::new(),
+            copies: BTreeMap::new(),
             dirty: BTreeMap::new(),
             needs_history: BTreeSet::new(),
             nodes_changed: true,
@@ -166,13 +166,8 @@ impl Controller {
                 list => self.volumes.set_list(node, list.readable()),
             }
             self.mark_searches_dirty();
-        } else if let Some(copy) = COPIES.parse(key) {
-            let name = (copy.0.group.clone(), copy.0.name.clone());
-            let has_changed =
-                if kv.is_some() { self.copies.insert(copy) } else { self.copies.remove(&copy) };
-            if has_changed {
-                self.mark(name, Scope::Placement);
-            }
+        } else if let Some((copy, row)) = COPIES.row(key, kv) {
+            self.apply_copy(copy, row);
         } else if let Some(replica) = RESTARTS.parse(key) {
             match kv {
                 Some(_) => drop(self.restarts.insert(replica)),
@@ -256,15 +251,6 @@ impl Controller {
         std::mem::take(&mut self.has_garbage)
     }
 
-    /// Returns the nodes with a copy for a replica of this object that has no data.
-    pub(crate) fn copies_of_forgotten_data(&self, name: &GroupName) -> impl Iterator<Item = u64> {
-        let bound = |index| (ReplicaKey::new(&name.0, &name.1, index), 0);
-        let object = self.objects.get(name);
-        let has_data = move |index| object.is_some_and(|it| it.locations.contains_key(&index));
-        let copies = self.copies.range(bound(0)..bound(u32::MAX));
-        copies.filter(move |(first, _)| !has_data(first.index)).map(|(_, node)| *node)
-    }
-
     /// Marks all objects with a volume search as dirty, after a change that may affect the result.
     fn mark_searches_dirty(&mut self) {
         for object in self.searching.keys().cloned().collect::<Vec<_>>() {
@@ -272,7 +258,7 @@ impl Controller {
         }
     }
 
-    fn mark(&mut self, object: GroupName, scope: Scope) {
+    pub(crate) fn mark(&mut self, object: GroupName, scope: Scope) {
         let known = self.dirty.entry(object).or_insert(scope);
         *known = scope.max(*known);
     }

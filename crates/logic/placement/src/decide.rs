@@ -10,7 +10,7 @@ use smr_model::{
     Assignment, Availability, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaVolumes,
     RolloutState, VolumeSearch,
 };
-use smr_reconcile::{has_named_volumes, without_abandoned_volumes};
+use smr_reconcile::{has_named_volumes, has_read_volumes, without_abandoned_volumes};
 use smr_scheduler::{Replica, Request};
 
 use crate::{
@@ -269,7 +269,11 @@ impl Controller {
         let mut other_indexes: BTreeSet<u32> = object.locations.keys().copied().collect();
         // During a canary, new replicas get the previous generation, whose volumes may differ from
         // the current one's.
-        let has_volumes = |generation| object.definition(generation).is_some_and(has_named_volumes);
+        let has_volumes = |generation| {
+            object.definition(generation).is_some_and(|definition| {
+                has_named_volumes(definition) || has_read_volumes(definition)
+            })
+        };
         if has_volumes(new) || has_volumes(current.generation) {
             other_indexes.extend(current.indexes(&self.nodes));
         }
@@ -392,13 +396,16 @@ impl Controller {
     ) -> VolumePlacement {
         let found = self.objects.get(name).and_then(|it| Some((it, it.current()?)));
         let Some((object, current)) = found else { return VolumePlacement::default() };
-        let data_on = object.data_on(&self.nodes, index, generation);
-        let known = VolumePlacement { data_on, ..VolumePlacement::default() };
-        let definition = object.definition(generation).filter(|it| has_named_volumes(it));
-        let Some(definition) = definition else { return known };
         let key = ReplicaKey::new(&name.0, &name.1, index);
         let assignment = object.assignments.get(&index).map(|(it, _)| it);
         let assignment = assignment.filter(|it| it.uid == current.uid);
+        let definition = object.definition(generation);
+        let data_on = object
+            .data_on(&self.nodes, index, generation)
+            .or_else(|| self.read_data_on(&key, definition?, assignment.and_then(|it| it.node)));
+        let Some(definition) = definition.filter(|it| has_named_volumes(it)) else {
+            return VolumePlacement { data_on, ..VolumePlacement::default() };
+        };
         let can_stay = |node| self.nodes.node(node).is_some_and(|it| it.keeps_replicas());
         let node =
             assignment.and_then(|it| it.node).filter(|node| !gains_volumes && can_stay(*node));

@@ -18,6 +18,7 @@
 mod batch;
 mod claim;
 mod controller;
+mod copies;
 mod decide;
 mod drain;
 mod first_start;

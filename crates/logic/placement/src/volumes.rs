@@ -25,7 +25,7 @@ use smr_model::{
     Definition, ListedVolume, NodeVolumes, ObjectKey, Reason, ReplicaKey, ReplicaVolumes, Spec,
     VolumeOrigin, VolumeScope, VolumeSearch, spec::ContainersSpec,
 };
-use smr_reconcile::{NamedVolume, Objects, named_volumes};
+use smr_reconcile::{NamedVolume, Objects, has_per_node_volumes, named_volumes};
 use smr_state::Revision;
 
 use crate::GroupName;
@@ -233,6 +233,12 @@ impl VolumeDirectory {
             VolumeLocation::On(node) => Some(node),
             _ => None,
         })
+    }
+
+    /// Returns the node on which a replica has written to a volume.
+    pub(crate) fn written_on(&self, writer: &ReplicaKey, volume: &str) -> Option<u64> {
+        let replicas = self.recorded.get(volume)?.get(&(writer.group.clone(), writer.name.clone()));
+        replicas?.get(&writer.index).copied()
     }
 
     /// Returns a node's list entry for a volume.
@@ -469,11 +475,6 @@ impl VolumeDirectory {
             found => found,
         }
     }
-}
-
-/// Returns whether each replica has its own volumes, regardless of what other nodes have.
-fn has_per_node_volumes(spec: &ContainersSpec) -> bool {
-    spec.is_global() || (spec.spread.is_some() && spec.replica_count() > 1)
 }
 
 /// Returns whether replicas that a strategy places on different nodes each get their own volume of

@@ -68,7 +68,10 @@ pub use sole_writer::{
     QUORUM_TIMEOUT, failover_delay, failover_volumes, stop_time, written_shares,
 };
 pub use spread::local_indexes;
-pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};
+pub use volume_names::{
+    NamedVolume, has_named_volumes, has_per_node_volumes, has_read_volumes, named_volumes,
+    read_volumes,
+};
 pub use volumes::{
     MovableMounts, SHARE_MISSING, VolumeLocations, VolumeSettings, data_on, image_volume,
     is_mounted_by, is_same_service, pinning_volume, pinning_volumes, service_image_volume,

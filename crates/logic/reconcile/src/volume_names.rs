@@ -43,8 +43,26 @@ pub fn named_volumes(
     objects: &dyn Objects,
 ) -> Vec<NamedVolume> {
     let Spec::Containers(spec, init) = &definition.spec else { return Vec::new() };
+    resolve(key, spec, volumes(spec, init.as_deref()).collect(), objects)
+}
+
+/// Like [`named_volumes`], for those that a replica only reads. It has no record of them.
+pub fn read_volumes(
+    key: &ReplicaKey,
+    definition: &Definition,
+    objects: &dyn Objects,
+) -> Vec<NamedVolume> {
+    let Spec::Containers(spec, init) = &definition.spec else { return Vec::new() };
+    resolve(key, spec, read_mounts(spec, init.as_deref()).collect(), objects)
+}
+
+fn resolve(
+    key: &ReplicaKey,
+    spec: &ContainersSpec,
+    volumes: Vec<&Volume>,
+    objects: &dyn Objects,
+) -> Vec<NamedVolume> {
     let mut scope = Scope::new(objects, Timestamp::UNIX_EPOCH, replica_variables(key));
-    let volumes: Vec<&Volume> = volumes(spec, init.as_deref()).collect();
     if volumes.iter().any(|volume| volume.name.contains("((")) {
         // Ignore errors: the variables that do render are still defined.
         let _ = scope.define("spec.configuration", &spec.configuration);
@@ -90,16 +108,43 @@ pub fn has_named_volumes(definition: &Definition) -> bool {
     }
 }
 
+/// Returns whether a definition has [`read_volumes`], and so follows them to another node.
+pub fn has_read_volumes(definition: &Definition) -> bool {
+    match &definition.spec {
+        Spec::Containers(spec, init) => read_mounts(spec, init.as_deref()).next().is_some(),
+        _ => false,
+    }
+}
+
+/// Returns whether each replica has its own volumes, regardless of what other nodes have.
+pub fn has_per_node_volumes(spec: &ContainersSpec) -> bool {
+    spec.is_global() || (spec.spread.is_some() && spec.replica_count() > 1)
+}
+
 fn volumes<'a>(
     spec: &'a ContainersSpec,
     init: Option<&'a ContainersSpec>,
 ) -> impl Iterator<Item = &'a Volume> {
     // `docker run -v data:/data:ro` is a way to look at the data, so it must run where that is.
+    unmovable_mounts(spec, init)
+        .filter(|volume| volume.external || !volume.read_only || spec.keep_container)
+}
+
+fn read_mounts<'a>(
+    spec: &'a ContainersSpec,
+    init: Option<&'a ContainersSpec>,
+) -> impl Iterator<Item = &'a Volume> {
+    unmovable_mounts(spec, init).filter(|volume| volume.read_only && !has_per_node_volumes(spec))
+}
+
+fn unmovable_mounts<'a>(
+    spec: &'a ContainersSpec,
+    init: Option<&'a ContainersSpec>,
+) -> impl Iterator<Item = &'a Volume> {
     crate::volumes::declared(spec, init).filter(|volume| {
         volume.kind == VolumeType::Volume
             && !volume.movable
             && !spec.is_movable_path(&volume.mount_point)
-            && (volume.external || !volume.read_only || spec.keep_container)
     })
 }
 

@@ -25,7 +25,7 @@ impl Records for Control {
     }
 
     fn decode_object(&self, row: &KeyValue) -> Result<StoredObject, PlanError> {
-        let DecryptedObject { uid, generation, definition, .. } = self.decode(row)?;
+        let DecryptedObject { uid, generation, definition, .. } = self.decode_history(row)?;
         Ok(StoredObject { uid, generation, definition })
     }
 

@@ -211,7 +211,7 @@ async fn whatever_is_still_mounted_after_an_edit_has_its_data() {
                 for (index, (mount, source)) in
                     service.mounts.keys().zip(project.start(service.name).await)
                 {
-                    if !mount.read_only {
+                    if !mount.read_only && mount.kind != VolumeType::Files {
                         written.entry(*index).or_insert_with(|| source.clone());
                     }
                     for (other, data) in &written {

@@ -11,12 +11,14 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{DataJob, JobKey, ReplicaKey, ReplicaState, Snapshot, spec::BackupMode};
+use smr_model::{
+    DataJob, JobKey, ReplicaKey, ReplicaState, ReplicaStatus, Snapshot, spec::BackupMode,
+};
 use smr_wire::{Code, DataAction, DataRequest, JobAction};
 
 use crate::{
     DONE, Outcome,
-    job::{POLL_INTERVAL, refusal},
+    job::{POLL_INTERVAL, outlast_outage, refusal},
     operation,
 };
 
@@ -24,12 +26,15 @@ use crate::{
 const READY_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Returns the replicas that `GROUP/NAME` stands for, where `NAME` is that of an object or a replica.
-async fn replicas(client: &Client, text: &str) -> Result<Vec<smr_model::ReplicaStatus>, Error> {
+async fn replicas(client: &Client, text: &str) -> Result<Vec<ReplicaStatus>, Error> {
+    named(client.replicas(&smr_wire::ReplicaQuery::default()).await?.items, text)
+}
+
+fn named(mut all: Vec<ReplicaStatus>, text: &str) -> Result<Vec<ReplicaStatus>, Error> {
     let usage = || {
         Error::usage(format!("`{text}` is not an object"), "write `GROUP/NAME`, as in `smrctl ps`")
     };
     let (group, name) = text.trim_start_matches("containers/").split_once('/').ok_or_else(usage)?;
-    let mut all = client.replicas(&smr_wire::ReplicaQuery::default()).await?.items;
     let is_named =
         |key: &ReplicaKey| key.group == group && (key.name == name || key.generated_name() == name);
     all.retain(|it| is_named(&it.key));
@@ -220,8 +225,10 @@ pub(super) async fn wait_until_ready(
     node: &str,
 ) -> Result<(), Error> {
     let since = Instant::now();
+    let query = smr_wire::ReplicaQuery::default();
     loop {
-        let status = replicas(client, replica).await?.swap_remove(0);
+        let all = outlast_outage(|| client.replicas(&query)).await?.items;
+        let status = named(all, replica)?.swap_remove(0);
         if (status.state.is_done() || status.is_at_rest()) && status.node == node {
             return Ok(());
         }

@@ -19,7 +19,7 @@ use smr_wire::{
 use super::backups::{confirm, data_owner, request, wait_until_ready};
 use crate::{
     DONE, Outcome,
-    job::{POLL_INTERVAL, refusal},
+    job::{POLL_INTERVAL, outlast_outage, refusal},
     operation,
 };
 
@@ -100,7 +100,7 @@ pub(super) async fn fail_over(settings: &Settings, args: &VolumeFailoverArgs) ->
 async fn await_switch(client: &Client, standby: &CopyView) -> Result<(), Error> {
     loop {
         // One response may have its two lists from before and after the switch.
-        let mut copies = client.volumes().await?.copies.into_iter();
+        let mut copies = outlast_outage(|| client.volumes()).await?.copies.into_iter();
         let problem = match copies
             .find(|it| it.node_id == standby.node_id && it.sources == standby.sources)
         {
@@ -111,7 +111,7 @@ async fn await_switch(client: &Client, standby: &CopyView) -> Result<(), Error> 
             Some(copy) if !copy.problem.is_empty() => copy.problem,
             _ => "the failover was cancelled; see `smrctl events`".to_owned(),
         };
-        let volumes = client.volumes().await?.items;
+        let volumes = outlast_outage(|| client.volumes()).await?.items;
         if volumes
             .iter()
             .any(|it| it.node_id == standby.node_id && standby.sources.contains(&it.source))

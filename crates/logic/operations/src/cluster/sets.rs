@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use smr_keyspace::{ASSIGNMENTS, HISTORY, LOCATIONS, STATUSES};
 use smr_model::{ReplicaKey, VolumeOrigin};
-use smr_reconcile::pinning_volumes;
+use smr_reconcile::{has_read_volumes, pinning_volumes};
 
 use crate::{
     plan::{Plan, Result, refused},
@@ -114,9 +114,7 @@ impl Plan<'_> {
             if !mounts.iter().flatten().any(|mount| set.has_source(&mount.volume)) {
                 continue;
             }
-            let reader = self.defined_replica(&key)?;
-            let rules = reader.as_ref().and_then(|it| it.spec()?.placement.as_ref());
-            if rules.is_some_and(|it| !it.affinity.is_empty())
+            if self.defined_replica(&key)?.is_some_and(|it| has_read_volumes(&it.definition))
                 || assignment.unused_volumes.iter().any(|source| set.has_source(source))
                 || !self.written_volumes(&key)?.is_empty()
             {

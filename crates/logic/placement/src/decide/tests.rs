@@ -14,6 +14,7 @@ use smr_model::{
 use smr_state::{KeyRange, KeyValue, Op};
 
 mod failover;
+mod readers;
 
 use super::*;
 use crate::{AppliedObject, GenerationCause, GenerationImages};
