@@ -1,5 +1,6 @@
 //! Backups and restores of volumes, with the real restic on real hosts.
 
+mod coverage;
 mod databases;
 mod faults;
 mod identity;

@@ -73,6 +73,7 @@ impl Control {
         if options.is_project {
             let applied: Vec<&ObjectKey> = response.results.iter().map(|it| &it.key).collect();
             response.left = self.record_project(&applied, dry_run).await?;
+            response.warnings.extend(self.left_data_warnings(&response.left, &response)?);
         }
         Ok(response)
     }

@@ -1,13 +1,13 @@
-//! Warns when a change mounts something else where a replica has its data. The container would
-//! start without it, and look healthy.
+//! Warns when a change mounts something else where a replica has its data, or renames a service whose
+//! volumes are named after it. The container would start without that data, and look healthy.
 
 use std::collections::BTreeSet;
 
 use smr_model::{
-    Definition, LocatedVolume, Spec, VolumeOrigin, is_same_path,
+    Definition, LocatedVolume, ObjectKey, Spec, VolumeOrigin, is_same_path,
     spec::{ContainersSpec, Volume, VolumeType},
 };
-use smr_wire::Warning;
+use smr_wire::{ApplyAction, ApplyResponse, Warning};
 
 use crate::{Control, Error};
 
@@ -38,10 +38,10 @@ impl Control {
             for data in own.flat_map(|(_, it)| &it.volumes) {
                 let Some(new) = replacement(data, &stored, wanted) else { continue };
                 messages.insert(format!(
-                    "`{}` now mounts `{}` at `{}`; the data that it had there stays in `{}` on {}, and is not copied; \
-                     to use it again, restore the previous mount",
+                    "`{}` now mounts `{}` at `{}`; smr copies nothing there from `{}` on {}, which it used before; \
+                     to use that again, restore the previous mount",
                     key.short(),
-                    source(new),
+                    source(new).replace("(( .index ))", "N"),
                     data.mount_point,
                     data.source,
                     nodes.get(&data.node).map_or("its node", String::as_str),
@@ -49,6 +49,46 @@ impl Control {
             }
         }
         Ok(messages.into_iter().map(|message| Warning { message }).collect())
+    }
+
+    /// Returns a warning for each volume of the `left` services that those which an apply has created
+    /// cannot find, in case one of them is its successor.
+    pub fn left_data_warnings(
+        &self,
+        left: &[ObjectKey],
+        applied: &ApplyResponse,
+    ) -> Result<Vec<Warning>, Error> {
+        let created = applied.results.iter().filter(|result| {
+            result.action == ApplyAction::Created && result.key.kind == smr_model::Kind::Containers
+        });
+        let groups: BTreeSet<_> = created.map(|result| &result.key.group).collect();
+        let mut warnings = Vec::new();
+        if left.is_empty() || groups.is_empty() {
+            return Ok(warnings);
+        }
+        let nodes = self.node_names()?;
+        for (replica, known) in self.replica_volumes()? {
+            let is_out_of_reach = |data: &&LocatedVolume| match data.kind {
+                VolumeOrigin::Image => true,
+                VolumeOrigin::Volume => {
+                    data.name.contains("((") || !groups.contains(&replica.group)
+                }
+                VolumeOrigin::Bind => false,
+            };
+            let volumes = known.volumes.iter().filter(|_| left.contains(&replica.object()));
+            for data in volumes.filter(is_out_of_reach) {
+                let message = format!(
+                    "what `{}` had at `{}` stays in `{}` on {}; under another name it starts without that data, \
+                     so if this is a rename, restore the previous name",
+                    replica.object().short(),
+                    data.mount_point,
+                    data.source,
+                    nodes.get(&data.node).map_or("its node", String::as_str),
+                );
+                warnings.push(Warning { message });
+            }
+        }
+        Ok(warnings)
     }
 }
 

@@ -13,6 +13,7 @@ mod hooks;
 mod restic;
 mod restore;
 mod series;
+mod snapshot;
 mod work;
 mod writers;
 
@@ -21,7 +22,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
-use smr_backups::{Repository, Series};
+use smr_backups::{Coverage, Repository, Series};
 use smr_keyspace::OBJECTS;
 use smr_model::{
     BackupSeries, Mount, MountKind, ReplicaKey, Snapshot, Spec,
@@ -132,6 +133,12 @@ impl<'a> Backups<'a> {
             snapshot.replica = self.work.replica.generated_name();
         }
         Ok(snapshots)
+    }
+
+    /// Returns what a snapshot of these mounts covers.
+    fn coverage(&self, mounts: &[Mount], exclude: &[String]) -> Coverage {
+        let target = self.repository.directory.as_ref().map(|(host_path, _)| host_path.as_str());
+        Coverage::new(mounts, exclude, target)
     }
 
     /// Returns the replica as it is rendered here, with the mounts that hold its data.

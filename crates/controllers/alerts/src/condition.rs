@@ -68,6 +68,8 @@ pub(crate) struct Evaluation {
     pub(crate) unsettled: BTreeMap<String, Option<Timestamp>>,
     /// Objects that have an alert and no longer exist.
     pub(crate) removed: BTreeSet<String>,
+    /// Objects whose alerts resolve as soon as they are healthy, because outdated advice could harm data.
+    pub(crate) resolved_at_once: BTreeSet<String>,
 }
 
 impl Evaluation {
@@ -79,7 +81,12 @@ impl Evaluation {
 impl ClusterView {
     /// Evaluates all conditions. `active` holds the objects that have an alert.
     pub(crate) fn evaluate(&self, active: &BTreeSet<String>, now: Timestamp) -> Evaluation {
-        let mut evaluation = Evaluation { removed: self.removed(active), ..Evaluation::default() };
+        let (of_data, others) = active.iter().cloned().partition(|it| it.starts_with("data/"));
+        let mut evaluation = Evaluation {
+            removed: self.removed(&others),
+            resolved_at_once: of_data,
+            ..Evaluation::default()
+        };
         evaluation.conditions.extend(self.nodes.iter().filter_map(|node| self.node(node, now)));
         evaluation
             .conditions
@@ -185,8 +192,6 @@ impl ClusterView {
             .chain(self.jobs.iter().map(job_name))
             .chain([CA_ALERT.to_owned()]);
         let mut removed = objects.clone();
-        // The alert of a volume also ends when its data is back on another node.
-        removed.retain(|object| !object.starts_with("data/"));
         while !removed.is_empty()
             && let Some(object) = existing.next()
         {
@@ -337,9 +342,11 @@ fn job_condition(job: &smr_wire::JobView, now: Timestamp) -> Option<(String, Con
     const RESTORE_NEWS: SignedDuration = SignedDuration::from_hours(1);
     let task = |run: &JobRun| run.decode_task(&job.key.job);
     let is_overdue = |run: &&JobRun| {
-        task(run) != Task::Command
-            && run.progress.state.is_active()
-            && run.due + OVERDUE_AFTER < now
+        run.progress.state.is_active()
+            && match task(run) {
+                Task::Command => is_hanging(run, job.state.last_number, now),
+                _ => run.due + OVERDUE_AFTER < now,
+            }
     };
     let oldest = job.state.successes.iter().map(|it| it.1).min();
     let limit = job.state.max_age.and_then(|it| SignedDuration::try_from(it.0).ok());
@@ -381,6 +388,10 @@ fn job_condition(job: &smr_wire::JobView, now: Timestamp) -> Option<(String, Con
     );
     let details = if run.is_problem() { &run.progress.message } else { &run.progress.step };
     let (reason, help) = match task(run) {
+        Task::Command if !run.is_problem() => {
+            let reason = format!("run {} was due at {:.0}, and has not ended", run.number, run.due);
+            (reason, format!("smrctl job history {}", job.key))
+        }
         Task::Command => (run.outcome(), format!("smrctl job history {}", job.key)),
         Task::List { .. } | Task::ProbeTarget => (
             format!("the backup target does not work: {details}"),
@@ -390,6 +401,19 @@ fn job_condition(job: &smr_wire::JobView, now: Timestamp) -> Option<(String, Con
     };
     let (node, state) = (run.progress.node.clone(), state.to_owned());
     Some((job_name(job), Condition { is_waiting: false, node, state, reason, help, since }))
+}
+
+/// Returns whether an active run has outlasted its `timeout`, which cannot stop a command in a replica.
+/// Without one, it may cause two later runs to be skipped.
+fn is_hanging(run: &JobRun, last_number: u64, now: Timestamp) -> bool {
+    /// The time that a run has to stop after its `timeout`.
+    const GRACE: std::time::Duration = std::time::Duration::from_mins(1);
+    match run.progress.started.zip(run.timeout) {
+        Some((started, timeout)) => started
+            .checked_add(timeout.0.saturating_add(GRACE))
+            .is_ok_and(|deadline| deadline < now),
+        None => last_number.saturating_sub(run.number) > 2,
+    }
 }
 
 fn rollout_name(group: &str, name: &str) -> String {

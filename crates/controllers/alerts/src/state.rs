@@ -111,7 +111,7 @@ impl AlertState {
             let since = first_seen(&mut self.healthy_since, object, now);
             let due = saturating_add(since, resolve_delay(alert, timing));
             alert.removed = evaluation.removed.contains(object);
-            if due > now && !alert.removed {
+            if due > now && !alert.removed && !evaluation.resolved_at_once.contains(object) {
                 wake.push(due);
                 continue;
             }

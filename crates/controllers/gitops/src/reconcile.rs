@@ -389,20 +389,13 @@ impl Round<'_> {
         let out_of_sync =
             wanted.iter().filter(|it| !in_sync.has(it) && !self.held.has(&it.definition.key()));
         let definitions: Vec<_> = out_of_sync.map(|it| (*it.definition).clone()).collect();
-        let replaced = control.replaced_mount_warnings(&definitions).await?;
+        let mut warnings = control.replaced_mount_warnings(&definitions).await?;
         let applied = if wanted.iter().any(|it| it.is_from_compose) {
             control.apply_project(definitions, &me, &actor(&me)).await?
         } else {
             control.apply_definitions(definitions, Some(&me), false, &actor(&me)).await?
         };
         control.record_directories(data).await?;
-        if !replaced.is_empty() {
-            // The notes of the status would be gone with the next comparison.
-            let events =
-                replaced.into_iter().map(|it| event(&control, &key, "warning", it.message));
-            let status = control.gitops_status(&key.group, &key.name)?.unwrap_or_default();
-            control.report_gitops(self.term, &key, Some(&status), events.collect()).await?;
-        }
         let needed =
             still_needed(&control, &me, &self.status.objects, &Inventory::read(&control).await?)?;
         let is_extra = |it: &&smr_wire::GitopsObject| {
@@ -410,6 +403,14 @@ impl Round<'_> {
         };
         let extra: Vec<ObjectKey> =
             self.status.objects.iter().filter(is_extra).map(|it| it.key.clone()).collect();
+        warnings.extend(control.left_data_warnings(&extra, &applied)?);
+        if !warnings.is_empty() {
+            // The notes of the status would be gone with the next comparison.
+            let events =
+                warnings.into_iter().map(|it| event(&control, &key, "warning", it.message));
+            let status = control.gitops_status(&key.group, &key.name)?.unwrap_or_default();
+            control.report_gitops(self.term, &key, Some(&status), events.collect()).await?;
+        }
         let removed = if extra.is_empty() {
             0
         } else {

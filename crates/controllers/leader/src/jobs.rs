@@ -132,7 +132,8 @@ fn concerned(kv: &KeyValue, known: &BTreeMap<Service, Timestamp>) -> Option<Serv
     if let Some(object) = OBJECTS.key_of(kv) {
         let service =
             service_of(&object).map(|(group, name)| (group.to_owned(), name.to_owned()))?;
-        return (known.contains_key(&service) || has_jobs(kv)).then_some(service);
+        return (known.contains_key(&service) || (!kv.value.is_empty() && has_jobs(kv)))
+            .then_some(service);
     }
     let own =
         SCHEDULES.key_of(kv).map(|it| it.0).or_else(|| Some(of_replica(JOB_RUNS.key_of(kv)?.0)));
@@ -148,11 +149,11 @@ fn concerned(kv: &KeyValue, known: &BTreeMap<Service, Timestamp>) -> Option<Serv
     own.or_else(|| other().filter(|service| known.contains_key(service)))
 }
 
-/// Returns whether a row reports a loss that may lead to a failover.
+/// Returns whether a row reports a loss that may lead to a failover, or change what a standby has.
 fn is_lost_data(row: &KeyValue) -> bool {
     VOLUME_DATA.contains(&row.key)
         && !row.value.is_empty()
-        && VOLUME_DATA.decode(row).is_ok_and(|data| data.has_copy && data.lost_since().is_some())
+        && VOLUME_DATA.decode(row).is_ok_and(|data| data.has_copy && data.suspect_since().is_some())
 }
 
 /// Returns whether a stored object may have jobs. Most have none, and need not be decrypted.

@@ -124,16 +124,18 @@ fn print(settings: &Settings, found: &ReplicaList, output: Output) -> Result<(),
             for line in unavailable_node_notes(list) {
                 printer.note(line);
             }
-            // Reasons are shown only on a terminal; scripts get just the table.
-            if !wide && printer.is_terminal() && stderr_is_terminal() {
-                let reasons = reason_lines(list);
-                for line in reasons.iter().take(MAX_REASONS) {
-                    printer.note(line);
-                }
-                if reasons.len() > MAX_REASONS {
-                    let more = reasons.len() - MAX_REASONS;
-                    printer.note(format_args!("and {more} more: `smrctl ps --output wide`"));
-                }
+            // Reasons are shown only on a terminal, unless data is at stake.
+            let shows_all = !wide && printer.is_terminal() && stderr_is_terminal();
+            let is_shown = |replica: &&ReplicaStatus| {
+                shows_all || replica.reason.as_ref().is_some_and(smr_model::Reason::is_about_data)
+            };
+            let reasons = reason_lines(&list.iter().filter(is_shown).cloned().collect::<Vec<_>>());
+            for line in reasons.iter().take(MAX_REASONS) {
+                printer.note(line);
+            }
+            if reasons.len() > MAX_REASONS {
+                let more = reasons.len() - MAX_REASONS;
+                printer.note(format_args!("and {more} more: `smrctl ps --output wide`"));
             }
             Ok(())
         }

@@ -211,6 +211,7 @@ declare namespace Api {
     into?: string;
     maxStop?: number;
     name?: string;
+    noSave?: boolean;
     node?: string;
     snapshot?: string;
   }
@@ -220,6 +221,7 @@ declare namespace Api {
     into?: string;
     move?: MoveTask | null;
     node?: number;
+    skipsSave?: boolean;
     snapshot?: string;
   }
   interface DeleteResponse {

@@ -1,18 +1,26 @@
-//! What to ask of restic, and what its answers mean. Start at [`Repository`] and [`Listing`].
+//! What to ask of restic, and what its answers mean. Start at [`Coverage`], [`Repository`] and [`Listing`].
 //!
 //! Out of scope: when a backup runs (`smr-jobs`), and running restic (`smr-agent`).
 //!
 //! Invariants: only a snapshot with the tag `complete` counts as a backup, and it gets that tag last.
-//! Retention touches only the snapshots of one replica of one object of one cluster.
+//! Retention touches only the snapshots of one replica of one object of one cluster. A restore
+//! changes nothing that its snapshot has left out, except single excluded files.
 
+mod cleanup;
+mod coverage;
 mod listing;
 mod output;
+mod patterns;
 mod repository;
 #[cfg(test)]
 mod tests;
 mod unsettled;
 
+pub use cleanup::Cleanup;
+pub use coverage::Coverage;
 pub use listing::{ListedSnapshot, Listing, choose};
 pub use output::{Line, Status};
-pub use repository::{CACHE, DUMP, Exit, Repository, SETUP, Series, SnapshotKind, data_path};
+pub use repository::{
+    CACHE, DUMP, Exit, Repository, SETUP, Series, SnapshotKind, VERIFY, data_path,
+};
 pub use unsettled::Unsettled;

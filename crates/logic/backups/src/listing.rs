@@ -23,6 +23,8 @@ pub struct ListedSnapshot {
     pub original: String,
     /// What it has: data paths, or the dump.
     pub paths: Vec<String>,
+    /// The patterns of what it has left out.
+    pub excludes: Vec<String>,
     time: Timestamp,
     hostname: String,
     tags: Vec<String>,

@@ -13,6 +13,9 @@ pub const DUMP: &str = "/dump";
 /// A shell command that writes the target's files from the variables into the helper's memory.
 pub const SETUP: &str = r#"umask 077 && cd /tmp && printf '%s\n' "$SMR_CA" >ca &&
     printf '%s\n' "$SMR_SSH_KEY" >key && printf '%s\n' "$SMR_KNOWN_HOSTS" >hosts"#;
+/// A shell command that runs its arguments, discards their output, and prints a line for every 8 MiB of it.
+pub const VERIFY: &str = r#"set -o pipefail; "$@" |
+    while [ "$(head -c 8388608 | wc -c)" -gt 0 ]; do echo read; done"#;
 /// Where the helper mounts a target that is a directory.
 const DIRECTORY: &str = "/repository";
 const SSH_OPTIONS: &str = "sftp.args=-i /tmp/key -oUserKnownHostsFile=/tmp/hosts \
@@ -127,18 +130,13 @@ impl Series {
         ))
     }
 
-    /// Returns the arguments for the volumes at these mount points, without the excluded files.
-    pub fn path_arguments(mount_points: &[&str], exclude: &[String]) -> Vec<String> {
-        let translate = |pattern: &String| {
-            let inner = mount_points.iter().filter_map(|at| {
-                let rest = pattern.strip_prefix(at.trim_end_matches('/'))?;
-                (rest.is_empty() || rest.starts_with('/')).then_some((at, rest))
-            });
-            let inner = inner.min_by_key(|(_, rest)| rest.len());
-            inner.map_or_else(|| pattern.clone(), |(at, rest)| format!("{}{rest}", data_path(at)))
-        };
-        let excluded = exclude.iter().map(|pattern| format!("--exclude={}", translate(pattern)));
-        excluded.chain(mount_points.iter().map(|path| data_path(path))).collect()
+    /// Returns the arguments for a snapshot of the files that a restore replaces. It gets its tag at once,
+    /// because a change of tags waits for the locks of all other hosts.
+    pub fn before_restore_arguments(&self) -> Vec<String> {
+        let Self { replica, origin } = self;
+        words(&format!(
+            "backup --json --host {replica} --tag {BEFORE_RESTORE},origin={origin},mode=stop --force"
+        ))
     }
 
     /// Returns the arguments that give a `partial` snapshot its final tags.

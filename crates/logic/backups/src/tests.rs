@@ -2,9 +2,9 @@
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
-use smr_model::spec::BackupMode;
+use smr_model::{Mount, MountKind, spec::BackupMode};
 
-use crate::{Listing, Series, Unsettled, choose, data_path};
+use crate::{Cleanup, Coverage, Listing, Series, Unsettled, choose, data_path};
 
 /// Returns a listing with one snapshot per hour. Each id repeats its position.
 fn listing(tags: &[&str]) -> Listing {
@@ -47,10 +47,54 @@ fn mount_points_get_distinct_plain_names_and_exclusions_follow_them() {
         ["/a/b/", "/a-b", "/a *"].map(data_path),
         ["/data/a-b", "/data/a%2Db", "/data/a%20%2A"]
     );
-    let exclude = ["*.tmp", "/a/x", "/a/b/y", "/ab"].map(str::to_owned);
-    let expected =
-        "--exclude=*.tmp --exclude=/data/a/x --exclude=/data/a-b/y --exclude=/ab /data/a /data/a-b";
-    assert_eq!(Series::path_arguments(&["/a", "/a/b"], &exclude).join(" "), expected);
+    let bind = |source: &str, target: &str| Mount {
+        kind: MountKind::Bind,
+        source: source.to_owned(),
+        target: target.to_owned(),
+        ..Mount::default()
+    };
+    let mounts = [bind("/srv/a", "/a"), bind("/srv/b/", "/c/b")];
+    for (exclude, target, expected) in [
+        ("data", None, "/data/a/**/data /data/c-b/**/data | /data/a /data/c-b"),
+        ("/a/x /c/*/y /ab /data", None, "/data/a/x /data/c-b/y | /data/a /data/c-b"),
+        ("/data/a/x !/a/x/y", None, "/data/a/x !/data/a/x/y | /data/a /data/c-b"),
+        ("/**/x", None, "/data/a/**/x /data/c-b/**/x | /data/a /data/c-b"),
+        ("/a/", None, "| /data/c-b"),
+        ("/c /a/**", None, "|"),
+        ("", Some("/srv/b/[x]/"), r"/data/c-b/\[x] | /data/a /data/c-b"),
+        ("", Some("/srv/ab"), "| /data/a /data/c-b"),
+        ("", Some("/srv/a"), "| /data/c-b"),
+    ] {
+        let exclude: Vec<_> = exclude.split_whitespace().map(str::to_owned).collect();
+        let expected = expected.split_once('|').unwrap();
+        let patterns = expected.0.split_whitespace().map(|it| format!("--exclude={it}"));
+        let paths = expected.1.split_whitespace().map(str::to_owned);
+        assert_eq!(
+            Coverage::new(&mounts, &exclude, target).backup_arguments(),
+            patterns.chain(paths).collect::<Vec<_>>()
+        );
+    }
+}
+
+#[test]
+fn a_restore_deletes_new_and_excluded_files_but_no_excluded_directory_or_target() {
+    // The last pattern is as an earlier release has stored it.
+    let excludes = ["/data/v/**/*-wal", "/data/v/**/cache", "t[^a]p"].map(str::to_owned);
+    let mut cleanup = Cleanup::new(&excludes, &["/data/v/disk/backups".to_owned()]);
+    for (path, is_directory) in [("/data/v", true), ("/data/v/db", false), ("/data/v/was", false)] {
+        cleanup.add_saved(path, is_directory);
+    }
+    let directories =
+        " /cache /disk /disk/backups /disk/backups/shop /new /new/cache /old /old/a /tmp /was";
+    let files =
+        "/db /db-wal /cache/x /disk/x /disk/backups/config /new/x /new/cache/x /old/a/x /tmp/x";
+    for (paths, is_directory) in [(directories, true), (files, false)] {
+        for path in paths.split(' ') {
+            cleanup.add_present(format!("/data/v{path}").as_bytes(), is_directory);
+        }
+    }
+    let deleted = String::from_utf8(cleanup.into_deletions()).unwrap().replace("/data/v/", "");
+    assert_eq!(deleted, "db-wal\0disk/x\0new/x\0old\0was\0");
 }
 
 #[test]

@@ -86,6 +86,8 @@ pub enum Failure {
     CopyDiscarded,
     /// The copy has earlier data under the name of this volume.
     OtherData(String),
+    /// This volume of an earlier release has lost its files.
+    DroppedVolumeGone(String),
     /// The leader has found no node for the standby of this replica.
     NoNodeForStandby(ReplicaKey),
     /// No run matches the request of a sender.
@@ -146,8 +148,14 @@ pub enum Failure {
     PathNotMounted(String),
     /// A dump cannot be loaded.
     NoLoadCommand,
-    /// restic has succeeded without writing a file.
-    NothingRestored,
+    /// The snapshot has no volume.
+    EmptySnapshot,
+    /// `exclude` or the target covers every volume.
+    AllExcluded,
+    /// A restore cannot read its snapshot.
+    NotVerified(Box<Self>),
+    /// A restore cannot save the data that it would replace.
+    NotSaved(Box<Self>),
     /// The state of a restore cannot be stored.
     RestoreNotRecorded,
     /// The volume of `--into` exists.
@@ -215,7 +223,10 @@ impl Failure {
             }
             Self::CopyDiscarded => "its copy was discarded or promoted".to_owned(),
             Self::OtherData(source) => format!("the copy has other data than `{source}` has now, and is not overwritten"),
-Self::NoNodeForStandby(replica) => {
+            Self::DroppedVolumeGone(source) => {
+                format!("`{source}`, which only an earlier release has mounted, has lost its files; the next attempt leaves it out")
+            }
+            Self::NoNodeForStandby(replica) => {
                 format!("no node can have its standby; `smrctl volume move {}/{} NODE --dry-run` says why not", replica.group, replica.generated_name())
             }
             Self::NotAdmitted => "no operation lets this node send that copy".to_owned(),
@@ -267,7 +278,16 @@ Self::NoNodeForStandby(replica) => {
             Self::NoLoadCommand => {
                 "the snapshot is a dump, which needs `mode: dump` and `load`".to_owned()
             }
-            Self::NothingRestored => "restic has restored no file of the snapshot".to_owned(),
+            Self::EmptySnapshot => {
+                "the snapshot has no files, because its `exclude` matched them all".to_owned()
+            }
+            Self::AllExcluded => "`exclude` leaves no volume to back up".to_owned(),
+            Self::NotVerified(cause) => {
+                format!("nothing was changed, because the snapshot cannot be read: {}; `--snapshot` chooses another", cause.describe(mask))
+            }
+            Self::NotSaved(cause) => {
+                format!("nothing was changed, because the present data cannot be saved: {}; `--no-save` replaces it without that", cause.describe(mask))
+            }
             Self::RestoreNotRecorded => {
                 "the cluster has no quorum to record the restore".to_owned()
             }

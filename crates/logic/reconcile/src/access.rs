@@ -86,7 +86,7 @@ pub enum Cause {
 /// The volumes and host paths that a restriction is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sources {
-    /// These, however they are mounted.
+    /// These, however they are mounted, and the writable host paths above and below them.
     Mounted(BTreeSet<String>),
     /// The listed volumes and host paths. Read-only mounts of host paths, such as a monitoring agent's, are exempt.
     Data(BTreeSet<String>),
@@ -167,11 +167,25 @@ impl Sources {
         let is_data =
             mount.kind == MountKind::Volume || (mount.kind == MountKind::Bind && !mount.read_only);
         match self {
-            Self::Mounted(sources) => sources.contains(source),
+            Self::Mounted(sources) => {
+                sources.contains(source)
+                    || (is_data && sources.iter().any(|it| is_nested(source, it)))
+            }
             Self::Data(sources) => is_data && sources.contains(source),
             Self::AllData => is_data,
         }
     }
+}
+
+/// Returns whether a mounted host path is below or above another. One that mounts a part of the
+/// operating system, such as `/`, is not there for that data.
+fn is_nested(mounted: &str, other: &str) -> bool {
+    let is_below = |inner: &str, outer: &str| {
+        outer.starts_with('/')
+            && inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'))
+    };
+    (is_below(mounted, other) || is_below(other, mounted))
+        && !smr_model::is_system_path(mounted, true)
 }
 
 impl Cause {
@@ -313,5 +327,18 @@ mod tests {
         );
         assert_eq!(covered(Sources::Data(["/srv".to_owned()].into())), [false, true, false, false]);
         assert_eq!(covered(Sources::AllData), [false, true, true, false]);
+    }
+
+    #[test]
+    fn an_operation_covers_the_writers_above_and_below_a_host_path() {
+        let sources = Sources::Mounted(["/srv/app".to_owned()].into());
+        let covers = |source: &str, read_only| {
+            let source = source.to_owned();
+            sources.covers(&Mount { kind: MountKind::Bind, source, read_only, ..Mount::default() })
+        };
+        assert!(covers("/srv/app/mysql", false) && covers("/srv/", false));
+        assert!(
+            !covers("/srv/app/mysql", true) && !covers("/srv/apple", false) && !covers("/", false)
+        );
     }
 }

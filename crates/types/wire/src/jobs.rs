@@ -122,6 +122,9 @@ pub struct DataRequest {
     pub from: String,
     /// A new volume to fill instead of the replica's own.
     pub into: String,
+    /// For a restore: replace the present data without making a snapshot of it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_save: bool,
     /// For a move: the longest stop that it may expect, in seconds; 30 when 0.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_stop: u32,

@@ -260,7 +260,9 @@ impl World {
                 self.ledger.restored(node.id, node.files.volume[0]);
             }
             // These change no volume, or belong to dumps.
-            RestoreCommand::SaveFiles
+            RestoreCommand::CheckWritable
+            | RestoreCommand::Verify
+            | RestoreCommand::SaveFiles
             | RestoreCommand::AwaitReplica
             | RestoreCommand::SaveDump
             | RestoreCommand::LoadDump => {}

@@ -167,7 +167,7 @@ impl Control {
         request: &DataRequest,
     ) -> Result<(JobKey, JobRun), PlanError> {
         check_names(request)?;
-        let DataRequest { action, node, from, snapshot, into, .. } = request.clone();
+        let DataRequest { action, node, from, snapshot, into, no_save, .. } = request.clone();
         let (job, snapshot) = match action {
             DataAction::Restore => (DataJob::Restore, snapshot),
             _ => (DataJob::Snapshots, String::new()),
@@ -175,7 +175,10 @@ impl Control {
         // Only an object with `backup` has these jobs.
         self.job_state(&data_job_key(replica, job))?;
         let node = if node.is_empty() { None } else { Some(self.find_member(&node)?.id) };
-        plan.request_restore_or_listing(replica, SnapshotRequest { node, from, snapshot, into })
+        plan.request_restore_or_listing(
+            replica,
+            SnapshotRequest { node, from, snapshot, into, skips_save: no_save },
+        )
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use smr_backups::{Line, Listing, Series, SnapshotKind, Unsettled, data_path};
+use smr_backups::{Coverage, Line, Listing, Series, SnapshotKind, Unsettled, data_path};
 use smr_engine::Container;
 use smr_model::{Mount, Snapshot, spec::BackupMode};
 use smr_operations::Failure;
@@ -21,13 +21,18 @@ impl Backups<'_> {
         let work = self.work;
         let (replica, mounts) = self.replica_data(ContainerKind::Reader).await?;
         let mode = self.settings.mode;
-        let read = if mode == BackupMode::Dump { Vec::new() } else { helper_mounts(&mounts, true) };
+        let coverage = self.coverage(&mounts, &self.settings.exclude);
+        let (mounts, read) = match coverage.mounts() {
+            _ if mode == BackupMode::Dump => (mounts, Vec::new()),
+            [] => return Err(Failure::AllExcluded),
+            covered => (covered.to_vec(), helper_mounts(covered, true)),
+        };
         let covered = self.examine(&mounts).await?;
         let may_be_empty = covered.values().any(|it| it.may_be_empty);
         let helper = self.start_helper(read, Some(&replica), Vec::new()).await?;
         let before = self.open_repository(true).await?;
         self.choose_series(&mounts, &covered, &before)?;
-        let save = self.save(&mounts, &helper, before.parent(&self.series, mode));
+        let save = self.save(&coverage, &helper, before.parent(&self.series, mode));
         let ((id, bytes), downtime) =
             work.with_access(&mounts, ContainerKind::Reader, Box::pin(save)).await?;
         let after_hook = work.release().await;
@@ -70,11 +75,12 @@ impl Backups<'_> {
     /// service was paused or stopped. The caller resumes the service.
     async fn save(
         &self,
-        mounts: &[Mount],
+        coverage: &Coverage,
         helper: &Container,
         parent: Option<&str>,
     ) -> Result<((String, u64), Option<Duration>)> {
         let work = self.work;
+        let mounts = coverage.mounts();
         match self.settings.mode {
             BackupMode::Dump => {
                 let container = work.ready_container().await?;
@@ -84,11 +90,11 @@ impl Backups<'_> {
             BackupMode::Live => {
                 work.run_before(&self.settings).await?;
                 work.begin_step("copying");
-                Ok((self.save_files(mounts, parent).await?, None))
+                Ok((self.save_files(coverage, parent).await?, None))
             }
             mode @ (BackupMode::Pause | BackupMode::Stop) => {
                 let unsettled = Unsettled::new(helper.started_at.ok_or(Failure::HelperGone)?);
-                let first_snapshot = self.first_pass(mounts, parent, unsettled).await?;
+                let first_snapshot = self.first_pass(coverage, parent, unsettled).await?;
                 let first_snapshot =
                     self.has_exact_timestamps(mounts).await?.then_some(first_snapshot.as_str());
                 if mode == BackupMode::Stop {
@@ -100,7 +106,7 @@ impl Backups<'_> {
                 }
                 work.run_before(&self.settings).await?;
                 let since = Instant::now();
-                Ok((self.last_pass(mounts, first_snapshot).await?, Some(since.elapsed())))
+                Ok((self.last_pass(coverage, first_snapshot).await?, Some(since.elapsed())))
             }
         }
     }
@@ -108,6 +114,8 @@ impl Backups<'_> {
     /// Returns the id and the size of a snapshot of the dump.
     pub(super) async fn save_dump(&self, container: &str) -> Result<(String, u64)> {
         self.work.begin_step("dumping");
+        // A dump cannot be repeated after restic has met the lock of a dead process.
+        self.try_restic(&words("unlock"), "").await?;
         let restic = self
             .start_restic(
                 &[words("--retry-lock 10m"), self.series.backup_arguments(BackupMode::Dump, None)]
@@ -124,17 +132,13 @@ impl Backups<'_> {
         saved.ok_or(Failure::EmptyDump)
     }
 
-    async fn save_files(&self, mounts: &[Mount], parent: Option<&str>) -> Result<(String, u64)> {
-        self.restic(&self.arguments(mounts, parent)).await?.saved.ok_or(Failure::NothingSaved)
+    async fn save_files(&self, coverage: &Coverage, parent: Option<&str>) -> Result<(String, u64)> {
+        self.restic(&self.arguments(coverage, parent)).await?.saved.ok_or(Failure::NothingSaved)
     }
 
-    fn arguments(&self, mounts: &[Mount], parent: Option<&str>) -> Vec<String> {
-        let mount_points: Vec<&str> = mounts.iter().map(|it| it.target.as_str()).collect();
-        [
-            self.series.backup_arguments(self.settings.mode, parent),
-            Series::path_arguments(&mount_points, &self.settings.exclude),
-        ]
-        .concat()
+    fn arguments(&self, coverage: &Coverage, parent: Option<&str>) -> Vec<String> {
+        [self.series.backup_arguments(self.settings.mode, parent), coverage.backup_arguments()]
+            .concat()
     }
 
     async fn sync(&self, mounts: &[Mount]) -> Result {
@@ -160,13 +164,13 @@ impl Backups<'_> {
     /// Copies the files while the service runs. Returns a snapshot with those that can be trusted.
     async fn first_pass(
         &self,
-        mounts: &[Mount],
+        coverage: &Coverage,
         parent: Option<&str>,
         mut unsettled: Unsettled,
     ) -> Result<String> {
         self.work.begin_step("copying");
-        self.sync(mounts).await?;
-        let mut ended = self.try_restic(&self.arguments(mounts, parent), "").await?;
+        self.sync(coverage.mounts()).await?;
+        let mut ended = self.try_restic(&self.arguments(coverage, parent), "").await?;
         // The running service may delete files during this pass, so an incomplete snapshot is accepted.
         if ended.code != smr_backups::Exit::INCOMPLETE {
             ended = ended.restic_success()?;
@@ -186,7 +190,8 @@ impl Backups<'_> {
         if patterns.is_empty() {
             return Ok(id);
         }
-        let rewrite = words(&format!("rewrite --quiet --exclude-file /dev/stdin --forget {id}"));
+        // An append-only target refuses `--forget`. Retention removes both snapshots.
+        let rewrite = words(&format!("rewrite --quiet --exclude-file /dev/stdin {id}"));
         self.try_restic(&rewrite, &patterns).await?.restic_success()?;
         Ok(self
             .open_repository(false)
@@ -200,10 +205,11 @@ impl Backups<'_> {
     /// Copies what has changed while nothing writes.
     async fn last_pass(
         &self,
-        mounts: &[Mount],
+        coverage: &Coverage,
         first_snapshot: Option<&str>,
     ) -> Result<(String, u64)> {
         let work = self.work;
+        let mounts = coverage.mounts();
         let pauses = self.settings.mode == BackupMode::Pause;
         work.begin_step(&format!("copying the rest during a {}", self.settings.mode.as_str()));
         if pauses {
@@ -217,7 +223,7 @@ impl Backups<'_> {
             }
             // A page that stayed dirty could change again without a new timestamp, and the next
             // backup would take its file from this one.
-            tokio::try_join!(self.save_files(mounts, first_snapshot), self.sync(mounts))
+            tokio::try_join!(self.save_files(coverage, first_snapshot), self.sync(mounts))
         };
         let limit = self.settings.pause_limit();
         let (saved, ()) =

@@ -6,15 +6,15 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use smr_backups::{CACHE, data_path};
 use smr_engine::{Container, Health, LogRequest};
-use smr_model::{
-    EngineSpec, Mount, MountKind, Snapshot,
-    spec::{BackupMode, EngineOptions},
-};
+use smr_model::{EngineSpec, Mount, MountKind, Snapshot, spec::EngineOptions};
 use smr_operations::Failure;
 use smr_reconcile::{ContainerKind, OneOff, ProbeCheck};
 use tokio::time::{Instant, sleep};
 
-use super::{Backups, Result, action_failed, engine_failed, hooks::START_TIMEOUT, words};
+use super::{
+    Backups, Result, action_failed, engine_failed, hooks::START_TIMEOUT, snapshot::OpenSnapshot,
+    words,
+};
 use crate::{helpers::LABEL, one_offs::PROCESS_TOKEN};
 
 /// The time between two probes of the container.
@@ -29,17 +29,18 @@ const RESERVE: u64 = 256 << 20;
 impl Backups<'_> {
     pub(crate) async fn check(&self) -> Result<Snapshot> {
         let (replica, mounts) = self.replica_data(ContainerKind::Reader).await?;
-        let scratch = mounts.iter().map(|mount| data_path(&mount.target)).collect();
-        let helper = self.start_helper(Vec::new(), Some(&replica), scratch).await?;
-        let listing = self.open_repository(false).await?;
-        let snapshot = listing.latest(&self.series).ok_or(Failure::NoBackupYet)?;
-        let view = snapshot.view();
-        let is_dump = view.mode == BackupMode::Dump;
+        let snapshot = &self.open_snapshot(None).await?;
+        let view = snapshot.listed.view();
+        // Single files go into the volume at `/data`, and so do the volumes that a release has dropped.
+        let directories = mounts.iter().filter(|mount| !snapshot.is_file(mount));
+        let scratch = directories.map(|mount| data_path(&mount.target)).chain(["/data".to_owned()]);
+        let helper = self.start_helper(Vec::new(), Some(&replica), scratch.collect()).await?;
         self.work.begin_step("verifying the repository");
-        self.restic(&words("check")).await?;
+        self.restic(&words("check --no-lock")).await?;
         self.check_space(view.bytes).await?;
+        let is_dump = snapshot.is_dump();
         if !is_dump {
-            self.copy_back(snapshot).await?;
+            self.copy_back(snapshot, Vec::new()).await?;
         }
         let done = format!("snapshot {} was restored", view.id);
         // The image of a scheduled job would do its work and exit, so it is not started.
@@ -48,7 +49,7 @@ impl Backups<'_> {
             return Ok(view);
         }
         self.work.begin_step("starting the image on the restored data");
-        let spec = trial_spec(&replica, &helper, self.work.container_name("trial"), is_dump);
+        let spec = trial_spec(&replica, &helper, self.work.container_name("trial"), snapshot);
         let trial = self
             .work
             .jobs
@@ -138,13 +139,22 @@ impl Backups<'_> {
 }
 
 /// Returns the replica's container with scratch volumes, and no way to reach anything that is in use.
-fn trial_spec(replica: &OneOff, helper: &Container, name: String, is_empty: bool) -> EngineSpec {
+fn trial_spec(
+    replica: &OneOff,
+    helper: &Container,
+    name: String,
+    snapshot: &OpenSnapshot,
+) -> EngineSpec {
     let scratch = |mount: &Mount| {
         let path = data_path(&mount.target);
+        let (root, subdirectory) = match path.rsplit_once('/') {
+            Some(parts) if snapshot.is_file(mount) => parts,
+            _ => (path.as_str(), ""),
+        };
         let volume = helper
             .mounts
             .iter()
-            .find(|scratch| scratch.target == path && scratch.kind == MountKind::Volume);
+            .find(|scratch| scratch.target == root && scratch.kind == MountKind::Volume);
         let source = volume.map(|it| it.source.clone());
         let target = mount.target.clone();
         // A read-only file may be its configuration. A socket would reach what is in use.
@@ -154,7 +164,8 @@ fn trial_spec(replica: &OneOff, helper: &Container, name: String, is_empty: bool
             kind: MountKind::Volume,
             source,
             target,
-            no_copy: !is_empty,
+            subdirectory: subdirectory.to_owned(),
+            no_copy: snapshot.volumes.contains(&path),
             ..Mount::default()
         });
         copy.or_else(|| is_harmless.then(|| mount.clone()))

@@ -16,6 +16,8 @@ use super::{Result, Work, engine_failed};
 
 /// A command that makes no progress for this long has failed.
 const STALL_TIMEOUT: Duration = Duration::from_mins(15);
+/// `restic restore --verify` prints nothing after its summary, while it reads all files again.
+const VERIFY_TIMEOUT: Duration = Duration::from_hours(24);
 /// The longest line that is read, which is the list of snapshots.
 const MAX_LINE: usize = 64 << 20;
 
@@ -148,6 +150,10 @@ impl Work<'_> {
                     (_, Some(Line::Status(new))) => {
                         status = new;
                         self.advance(new.bytes_done);
+                    }
+                    (_, Some(Line::Summary { snapshot_id, .. })) if snapshot_id.is_empty() => {
+                        deadline = Instant::now() + VERIFY_TIMEOUT;
+                        continue;
                     }
                     (_, Some(Line::Summary { snapshot_id, total_bytes_processed })) => {
                         ended.saved = Some((snapshot_id, total_bytes_processed));

@@ -52,6 +52,14 @@ impl Backups<'_> {
         Ok(last)
     }
 
+    /// Gives a command its input, and waits for its end.
+    pub(super) async fn feed(&self, mut session: ExecSession, input: Bytes) -> Result<ExecOutcome> {
+        let sender = std::mem::replace(&mut session.input, mpsc::channel(1).0);
+        let _ = sender.send(input).await;
+        drop(sender);
+        self.work.finish(session, Output::Log).await
+    }
+
     /// Runs restic. If the repository is locked, removes the locks of dead processes and waits for others.
     pub(super) async fn try_restic(
         &self,
@@ -59,11 +67,8 @@ impl Backups<'_> {
         input: &str,
     ) -> Result<ExecOutcome> {
         let run = async |arguments: &[String], input: &str| {
-            let mut session = self.start_restic(arguments, !input.is_empty()).await?;
-            let sender = std::mem::replace(&mut session.input, mpsc::channel(1).0);
-            let _ = sender.send(Bytes::copy_from_slice(input.as_bytes())).await;
-            drop(sender);
-            self.work.finish(session, Output::Log).await
+            let session = self.start_restic(arguments, !input.is_empty()).await?;
+            self.feed(session, Bytes::copy_from_slice(input.as_bytes())).await
         };
         let ended = run(arguments, input).await?;
         if ended.code != Exit::LOCKED {

@@ -2,49 +2,81 @@
 
 use std::collections::BTreeMap;
 
-use smr_backups::{DUMP, Exit, ListedSnapshot, Series, SnapshotKind, data_path};
-use smr_model::{Copied, Mount, MountKind, Snapshot, VolumeOrigin, alias_of, spec::BackupMode};
+use smr_backups::{Coverage, Exit, Series, SnapshotKind};
+use smr_model::{Copied, Mount, MountKind, Snapshot, VolumeOrigin, alias_of};
 use smr_operations::{Failure, Restore, RestoreCommand};
-use smr_reconcile::ContainerKind;
+use smr_reconcile::{ContainerKind, OneOff};
 
-use super::{Backups, Result, action_failed, engine_failed, helper_mounts, words};
+use super::{
+    Backups, Result, action_failed, engine_failed, helper_mounts, snapshot::OpenSnapshot, words,
+};
 use crate::volume_checks::create_declared;
 
 impl Backups<'_> {
-    pub(crate) async fn restore(&self, id: &str) -> Result<Snapshot> {
+    pub(crate) async fn restore(&self, id: &str, skips_save: bool) -> Result<Snapshot> {
         let work = self.work;
         let (replica, mounts) = self.replica_data(ContainerKind::Restorer).await?;
         work.jobs.end_orphaned_receivers().await?;
+        let snapshot = self.open_snapshot(Some(id)).await?;
+        let restored = snapshot.select(&mounts)?;
         // The helper creates what is missing. If the restore fails, that must still count as lost.
-        let is_lost = matches!(self.examine(&mounts).await, Err(Failure::Restricted(_)));
+        let is_lost = matches!(self.examine(&restored).await, Err(Failure::Restricted(_)))
+            || work.jobs.control.data_plan().has_incomplete_restore(work.replica)?;
+        let machine = if !snapshot.is_dump() {
+            Restore::of_files(is_lost)
+        } else if self.settings.load.is_empty() {
+            return Err(Failure::NoLoadCommand);
+        } else {
+            Restore::of_dump(is_lost)
+        };
         create_declared(&work.jobs.control, work.jobs.engine.as_ref(), |it| {
             mounts.iter().any(|mount| mount.source == it.name)
         })
         .await
         .map_err(action_failed)?;
-        self.start_helper(helper_mounts(&mounts, false), Some(&replica), Vec::new()).await?;
-        let snapshot = self.find(id).await?;
-        let machine = if snapshot.view().mode == BackupMode::Dump {
-            if self.settings.load.is_empty() {
-                return Err(Failure::NoLoadCommand);
-            }
-            Restore::of_dump(
-                is_lost || work.jobs.control.data_plan().has_incomplete_restore(work.replica)?,
-            )
-        } else {
-            check_paths(&snapshot, &mounts)?;
-            Restore::of_files()
-        };
-        let restore = work.drive(machine, |command| {
+        self.start_restorer(&mounts, Some(&replica), &snapshot).await?;
+        let restore = work.drive(machine.skipping_save(skips_save), |command| {
             self.execute(command, &replica.locations.aliases, &mounts, &snapshot)
         });
-        work.with_access(&mounts, ContainerKind::Restorer, restore).await?;
-        work.begin_step(&format!("snapshot {} is restored", snapshot.view().id));
-        Ok(snapshot.view())
+        work.with_access(&restored, ContainerKind::Restorer, restore).await?;
+        let view = snapshot.listed.view();
+        work.begin_step(&format!("snapshot {} is restored", view.id));
+        Ok(view)
+    }
+
+    /// Creates those of a replica's mounts that are missing, and starts the helper on those that the
+    /// snapshot has.
+    async fn start_restorer(
+        &self,
+        mounts: &[Mount],
+        replica: Option<&OneOff>,
+        snapshot: &OpenSnapshot,
+    ) -> Result {
+        // The engine would create a directory in place of a missing file.
+        const CREATE_FILE: &str = r#"[ -f "$1" ] || { rmdir "$1" 2>/dev/null; : >"$1"; }"#;
+        for file in mounts.iter().filter(|it| it.kind == MountKind::Bind && snapshot.is_file(it)) {
+            let Some((parent, name)) = file.source.rsplit_once('/') else { continue };
+            let parent = Mount {
+                source: format!("{parent}/"),
+                target: "/data".to_owned(),
+                must_exist: false,
+                ..file.clone()
+            };
+            self.start_helper(vec![parent], replica, Vec::new()).await?;
+            let create = ["sh", "-c", CREATE_FILE, "sh", &format!("/data/{name}")];
+            self.in_helper(&create.map(str::to_owned)).await?;
+            self.work.remove_containers(&["helper"]).await;
+        }
+        let restored = snapshot.select(mounts)?;
+        if restored.len() < mounts.len() {
+            self.start_helper(helper_mounts(mounts, false), replica, Vec::new()).await?;
+            self.work.remove_containers(&["helper"]).await;
+        }
+        self.start_helper(helper_mounts(&restored, false), replica, Vec::new()).await.map(drop)
     }
 
     /// Fills this node's copy with a snapshot, and has the leader switch to it.
-    pub(crate) async fn restore_copy(&self, id: &str) -> Result<Snapshot> {
+    pub(crate) async fn restore_copy(&self, id: &str, skips_save: bool) -> Result<Snapshot> {
         let work = self.work;
         let control = &work.jobs.control;
         let copy = control.row(&smr_keyspace::COPIES.key((work.replica, control.node_id())))?;
@@ -63,15 +95,14 @@ impl Backups<'_> {
                 ..Mount::default()
             })
             .collect();
-        self.start_helper(helper_mounts(&mounts, false), None, Vec::new()).await?;
-        let snapshot = self.find(id).await?;
-        check_paths(&snapshot, &mounts)?;
+        let snapshot = self.open_snapshot(Some(id)).await?;
+        self.start_restorer(&mounts, None, &snapshot).await?;
         let no_aliases = BTreeMap::new();
-        work.drive(Restore::of_copy(), |command| {
+        work.drive(Restore::of_copy().skipping_save(skips_save), |command| {
             self.execute(command, &no_aliases, &mounts, &snapshot)
         })
         .await?;
-        Ok(snapshot.view())
+        Ok(snapshot.listed.view())
     }
 
     async fn execute(
@@ -79,12 +110,23 @@ impl Backups<'_> {
         command: RestoreCommand,
         aliases: &BTreeMap<String, String>,
         mounts: &[Mount],
-        snapshot: &ListedSnapshot,
+        snapshot: &OpenSnapshot,
     ) -> Result {
         let work = self.work;
+        let coverage = self.coverage(&snapshot.select(mounts)?, &[]);
+        let not_saved = |cause| Failure::NotSaved(Box::new(cause));
         match command {
-            RestoreCommand::StopWriters => work.stop_writers(mounts).await,
-            RestoreCommand::SaveFiles => self.save_current_files(mounts).await,
+            // Any command that takes a lock shows it.
+            RestoreCommand::CheckWritable => {
+                self.restic(&words("list keys")).await.map(drop).map_err(not_saved)
+            }
+            RestoreCommand::Verify => {
+                self.verify(snapshot).await.map_err(|cause| Failure::NotVerified(Box::new(cause)))
+            }
+            RestoreCommand::StopWriters => work.stop_writers(coverage.mounts()).await,
+            RestoreCommand::SaveFiles => {
+                self.save_current_files(&coverage).await.map_err(not_saved)
+            }
             RestoreCommand::RaiseFence => {
                 // The file is not encrypted, so it names no host path that was made from a secret.
                 let mut public = mounts.to_vec();
@@ -98,7 +140,7 @@ impl Backups<'_> {
                 work.jobs.store(|plan| plan.settle_restored_data(work.replica, is_complete)).await
             }
             RestoreCommand::Report => {
-                let Snapshot { id, time, .. } = snapshot.view();
+                let Snapshot { id, time, .. } = snapshot.listed.view();
                 work.begin_step(&format!("snapshot {id} is restored"));
                 let copied = Copied { node: work.jobs.control.node_id(), as_of: time };
                 work.jobs
@@ -107,107 +149,52 @@ impl Backups<'_> {
                     })
                     .await
             }
-            RestoreCommand::CopyBack => self.copy_back(snapshot).await,
+            RestoreCommand::CopyBack => self.replace_files(snapshot, &coverage).await,
             RestoreCommand::AwaitReplica => work.ready_container().await.map(drop),
-            RestoreCommand::SaveDump => {
-                let (id, _) = self.save_dump(&work.ready_container().await?).await?;
-                self.restic(&Series::tag_arguments(&id, SnapshotKind::BeforeRestore))
-                    .await
-                    .map(drop)
-            }
+            RestoreCommand::SaveDump => self.save_current_dump().await.map_err(not_saved),
             RestoreCommand::LoadDump => self.load(&work.ready_container().await?, snapshot).await,
         }
     }
 
-    async fn find(&self, id: &str) -> Result<ListedSnapshot> {
-        let found = self.open_repository(false).await?.find(id).cloned();
-        found.ok_or_else(|| Failure::NoSnapshot(id.to_owned()))
-    }
-
-    async fn save_current_files(&self, mounts: &[Mount]) -> Result {
-        let paths =
-            mounts.iter().map(|mount| data_path(&mount.target)).collect::<Vec<_>>().join(" ");
-        let first_file =
-            ["sh", "-c", &format!("find {paths} -mindepth 1 | head -n 1")].map(str::to_owned);
-        if self.in_helper(&first_file).await?.is_empty() {
-            return Ok(());
-        }
-        let arguments =
-            [self.series.backup_arguments(BackupMode::Stop, None), words(&paths)].concat();
-        let ended = self.try_restic(&arguments, "").await?;
-        // Damaged files may be the reason for the restore.
-        let ended = if ended.code == Exit::INCOMPLETE { ended } else { ended.restic_success()? };
-        let (id, _) = ended.saved.ok_or(Failure::NothingSaved)?;
+    async fn save_current_dump(&self) -> Result {
+        let (id, _) = self.save_dump(&self.work.ready_container().await?).await?;
         self.restic(&Series::tag_arguments(&id, SnapshotKind::BeforeRestore)).await.map(drop)
     }
 
-    /// Makes the volumes under the helper's `/data` equal to a snapshot, and syncs them.
-    pub(super) async fn copy_back(&self, snapshot: &ListedSnapshot) -> Result {
-        self.work.begin_step("restoring");
-        // Restoring each volume by its own path would lose the owner and mode of its root.
-        let mut arguments = words(&format!(
-            "restore {}:/data --target /data --json --delete --sparse --verify",
-            snapshot.id
-        ));
-        arguments.extend(
-            snapshot
-                .paths
-                .iter()
-                .map(|path| format!("--include={}", path.replacen("/data", "", 1))),
-        );
-        self.restic(&arguments).await?;
-        // restic also succeeds if its patterns match nothing.
-        let find = ["sh", "-c", "find /data -type f | head -n 1"].map(str::to_owned);
-        if snapshot.view().bytes > 0 && self.in_helper(&find).await?.is_empty() {
-            return Err(Failure::NothingRestored);
+    async fn save_current_files(&self, coverage: &Coverage) -> Result {
+        let paths = coverage.paths().join(" ");
+        let first_file = format!("find {paths} ! -type d ! -size 0 | head -n 1");
+        if self.in_helper(&["sh", "-c", &first_file].map(str::to_owned)).await?.is_empty() {
+            return Ok(());
         }
-        self.in_helper(&[words("sync -f"), snapshot.paths.clone()].concat()).await.map(drop)
-    }
-
-    pub(super) async fn load(&self, container: &str, snapshot: &ListedSnapshot) -> Result {
-        self.work.begin_step("loading the dump");
-        let dump = self
-            .start_restic(&words(&format!("dump --no-lock {} {DUMP}", snapshot.id)), false)
-            .await?;
-        let (dump, load) = self
-            .work
-            .pipe(dump, self.work.start_in(container, &self.settings.load, true).await?)
-            .await?;
-        load.success("`load`")?;
-        dump.restic_success().map(drop)
+        let arguments = [self.series.before_restore_arguments(), coverage.backup_arguments()];
+        let ended = self.try_restic(&arguments.concat(), "").await?;
+        // Damaged files may be the reason for the restore.
+        let ended = if ended.code == Exit::INCOMPLETE { ended } else { ended.restic_success()? };
+        ended.saved.map(drop).ok_or(Failure::NothingSaved)
     }
 
     pub(crate) async fn fill_volume(&self, id: &str, name: &str) -> Result<Snapshot> {
         if self.work.jobs.engine.volume_exists(name).await.map_err(engine_failed)? {
             return Err(Failure::VolumeExists(name.to_owned()));
         }
-        // The snapshot's paths determine the mount point. A failed lookup must not leave an empty volume.
-        self.start_helper(Vec::new(), None, Vec::new()).await?;
-        let snapshot = self.find(id).await?;
-        self.work.remove_containers(&["helper"]).await;
-        let target = match &snapshot.paths[..] {
-            [only] if only != DUMP => only.clone(),
+        let snapshot = self.open_snapshot(Some(id)).await?;
+        let target = match snapshot.volumes.first() {
+            Some(only) if snapshot.volumes.len() == 1 && snapshot.files.is_empty() => only.clone(),
             _ => "/data".to_owned(),
         };
         let volume =
             Mount { kind: MountKind::Volume, source: name.to_owned(), target, ..Mount::default() };
         self.start_helper(vec![volume], None, Vec::new()).await?;
-        let filled = if snapshot.paths == [DUMP] {
-            self.restic(&words(&format!("restore {} --target /data --json", snapshot.id)))
-                .await
-                .map(drop)
+        let filled = if snapshot.is_dump() {
+            let restore = format!("restore {} --target /data --json --no-lock", snapshot.listed.id);
+            self.restic(&words(&restore)).await.map(drop)
         } else {
-            self.copy_back(&snapshot).await
+            self.copy_back(&snapshot, Vec::new()).await
         };
         filled.map_err(|cause| Failure::VolumeIncomplete(name.to_owned(), Box::new(cause)))?;
-        self.work.begin_step(&format!("snapshot {} is in the volume `{name}`", snapshot.view().id));
-        Ok(snapshot.view())
+        let view = snapshot.listed.view();
+        self.work.begin_step(&format!("snapshot {} is in the volume `{name}`", view.id));
+        Ok(view)
     }
-}
-
-/// Fails if the snapshot has a volume that none of the mounts would receive.
-fn check_paths(snapshot: &ListedSnapshot, mounts: &[Mount]) -> Result {
-    let is_mounted = |path: &str| mounts.iter().any(|mount| data_path(&mount.target) == path);
-    let unmounted = snapshot.paths.iter().find(|path| !is_mounted(path));
-    unmounted.map_or(Ok(()), |path| Err(Failure::PathNotMounted(path.clone())))
 }

@@ -23,12 +23,12 @@ fn sources(mounts: &[Mount]) -> Sources {
 impl Work<'_> {
     /// Returns the running containers that can write to one of these mounts.
     async fn writers(&self, mounts: &[Mount]) -> Result<Vec<Container>> {
-        let sources = written_sources(mounts);
+        let sources = sources(mounts);
         let mut all = self.jobs.engine.list().await.map_err(engine_failed)?;
         all.retain(|container| {
             container.is_running()
                 && !is_helper(container)
-                && !written_sources(&container.mounts).is_disjoint(&sources)
+                && container.mounts.iter().any(|mount| !mount.read_only && sources.covers(mount))
         });
         Ok(all)
     }

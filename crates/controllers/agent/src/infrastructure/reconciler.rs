@@ -165,7 +165,7 @@ impl Reconciler {
                         MadeState::Ready => {
                             tracing::info!(object = %key, "{key} is ready on the engine")
                         }
-                        MadeState::Waiting => {
+                        MadeState::Waiting | MadeState::Unused => {
                             tracing::debug!(object = %key, "{key}: {}", outcome.message)
                         }
                         _ => tracing::warn!(object = %key, state = outcome.state.as_str(),

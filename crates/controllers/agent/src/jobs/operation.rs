@@ -65,9 +65,11 @@ async fn perform(work: &Work<'_>, task: &Task) -> Result<Vec<Snapshot>> {
     match task {
         Task::Backup => backups("")?.back_up().await.map(one),
         Task::Check => backups("")?.check().await.map(one),
-        Task::Restore { from, snapshot } => backups(from)?.restore(snapshot).await.map(one),
-        Task::RestoreElsewhere { from, snapshot, .. } => {
-            backups(from)?.restore_copy(snapshot).await.map(one)
+        Task::Restore { from, snapshot, skips_save } => {
+            backups(from)?.restore(snapshot, *skips_save).await.map(one)
+        }
+        Task::RestoreElsewhere { from, snapshot, skips_save, .. } => {
+            backups(from)?.restore_copy(snapshot, *skips_save).await.map(one)
         }
         Task::RestoreInto { from, snapshot, into } => {
             backups(from)?.fill_volume(snapshot, into).await.map(one)

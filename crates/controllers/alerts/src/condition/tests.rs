@@ -330,3 +330,15 @@ fn a_running_replica_that_turns_unhealthy_is_detected() {
     let view = ClusterView { replicas: replicas.into(), ..ClusterView::default() };
     assert_eq!(objects(&view), ["containers/shop/shop-web-2 unhealthy"]);
 }
+
+#[test]
+fn a_run_hangs_beyond_its_timeout_or_else_after_three_skipped_runs() {
+    let is_alerted = |timeout: Option<&str>, last_number: u64| {
+        let started = now() - SignedDuration::from_mins(10);
+        let run = json!({"number": 1, "due": started, "started": started, "state": "running", "timeout": timeout});
+        let job = json!({"group": "shop", "name": "db", "job": "report", "lastNumber": last_number, "last": run});
+        job_condition(&serde_json::from_value(job).unwrap(), now()).is_some()
+    };
+    assert!(!is_alerted(None, 3) && is_alerted(None, 4));
+    assert!(!is_alerted(Some("1h"), 10) && is_alerted(Some("5m"), 1));
+}

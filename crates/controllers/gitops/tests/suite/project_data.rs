@@ -263,6 +263,24 @@ async fn replacing_the_source_of_a_mount_with_data_is_reported_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn renaming_a_service_with_an_anonymous_volume_is_reported() {
+    let Some(it) = Fixture::new().await else { return };
+    let (project, text) = (Project::new(&it, "shop"), DB.replace("./data:", ""));
+    project.apply(Way::Laptop, &text).await.unwrap();
+    let Some(Spec::Containers(spec, _)) = project.spec(Kind::Containers, "db").await else {
+        panic!()
+    };
+    let located = json!({"volumes": [{
+        "type": "volume", "source": "shop-db-data-1", "name": spec.volumes[0].name,
+        "mountPoint": "/data", "node": 1, "since": smr_control::now(),
+    }]});
+    let row = LOCATIONS.key(ReplicaKey::new("shop", "db", 1));
+    it.control.write(vec![row.put(&serde_json::from_value(located).unwrap())]).await.unwrap();
+    let said = project.apply(Way::Laptop, &text.replace("db:", "web:")).await.unwrap();
+    assert!(said.contains("stays in `shop-db-data-1`"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn replicas_that_a_patch_adds_share_the_volume() {
     let Some(it) = Fixture::new().await else { return };
     let project = Project::new(&it, "shop");

@@ -59,7 +59,7 @@ impl DockerEngine {
     }
 }
 
-/// Returns the latest modification time in an archive of a directory that has only directories and
+/// Returns the latest modification time in an archive that has only directories and
 /// empty files. `lost+found` and the mount points of nested mounts are such entries.
 fn last_change_if_empty(head: &[u8]) -> Option<Timestamp> {
     if head.len() >= ARCHIVE_PROBE_BYTES {
@@ -69,8 +69,7 @@ fn last_change_if_empty(head: &[u8]) -> Option<Timestamp> {
     for entry in tar::Archive::new(head).entries().ok()? {
         let entry = entry.ok()?;
         let kind = entry.header().entry_type();
-        let is_root = latest.is_none();
-        if !kind.is_dir() && (is_root || !kind.is_file() || entry.size() > 0) {
+        if !kind.is_dir() && (!kind.is_file() || entry.size() > 0) {
             return None;
         }
         latest = latest.max(Some(entry.header().mtime().ok()?));
@@ -104,7 +103,8 @@ mod tests {
             Some(7)
         );
         assert_eq!(last_change(&[("d/", "", 1), ("d/a/", "", 1), ("d/a/row", "x", 1)]), None);
-        assert_eq!(last_change(&[("single-file", "", 1)]), None);
+        assert_eq!(last_change(&[("single-file", "", 1)]), Some(1));
+        assert_eq!(last_change(&[("single-file", "x", 1)]), None);
         assert_eq!(last_change(&[]), None, "a socket has no entry");
         assert_eq!(last_change(&[("d/", "", 1); 40]), None, "the rest may have files");
     }

@@ -71,6 +71,9 @@ pub struct VolumeRestoreArgs {
     /// Fill this new Docker volume, and leave the replica alone
     #[arg(long, value_name = "VOLUME")]
     pub into: Option<String>,
+    /// Do not save the present data first, as when the target is read-only or the database cannot be dumped
+    #[arg(long, conflicts_with = "into")]
+    pub no_save: bool,
     /// Do not ask
     #[arg(long, short)]
     pub yes: bool,

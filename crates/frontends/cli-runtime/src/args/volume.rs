@@ -27,7 +27,7 @@ pub enum VolumeCommand {
         a volume move together. The old node keeps its copy.\n\nExample:\n  smrctl volume move shop/db node-2 --wait"
     )]
     Move(super::VolumeMoveArgs),
-    /// Start a replica whose node is down on its standby, and lose its later writes
+    /// Start a replica on its standby if its node is down or its data is gone, and lose its later writes
     Failover(super::VolumeFailoverArgs),
     /// Delete a copy of a volume, such as the old one after a move
     Discard(super::VolumeDiscardArgs),

@@ -178,8 +178,10 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
         &source.as_ref().unwrap_or(replica).generated_name(),
         args.snapshot.as_deref(),
     );
-    let hint =
-        format!("`smrctl volume snapshots {}/{}` lists the snapshots", replica.group, replica.name);
+    let hint = format!(
+        "`smrctl volume snapshots {}/{}` lists the snapshots; after a rename, add `--from GROUP/OLD-NAME`",
+        replica.group, replica.name
+    );
     let snapshot = chosen.map_err(|why| refusal(Code::NotFound, why, hint))?;
     if args.snapshot.is_none()
         && found
@@ -195,6 +197,7 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
         (DataAction::Restore, snapshot.id.clone(), true);
     (request.node, request.into) =
         (args.node.clone().unwrap_or_default(), args.into.clone().unwrap_or_default());
+    request.no_save = args.no_save;
     let node = client.start_operation(&request).await?.run.progress.node;
     if args.into.is_none() && !args.yes {
         let Snapshot { id, time, .. } = snapshot;
@@ -204,8 +207,9 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
             "Stop, and replace the data of"
         };
         let ago = age(*time, Timestamp::now());
+        let loss = if args.no_save { ", and lose the present data" } else { "" };
         let question =
-            format!("{how} {name} on {node}, with snapshot {id} from {time:.0} ({ago} ago)?");
+            format!("{how} {name} on {node}, with snapshot {id} from {time:.0} ({ago} ago){loss}?");
         confirm(settings, &question)?;
     }
     let started = client.start_operation(&DataRequest { dry_run: false, ..request }).await?;

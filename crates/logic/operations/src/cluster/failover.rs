@@ -107,7 +107,7 @@ impl Plan<'_> {
         else {
             return refused(format!("{name} has no complete standby"), hint);
         };
-        if standby.copy.set.volumes != placed.set.volumes {
+        if !placed.set.volumes.iter().all(|volume| standby.copy.set.volumes.contains(volume)) {
             return refused(format!("the standby of {name} lacks its latest volumes"), hint);
         }
         if !self.is_up(standby.node)? {

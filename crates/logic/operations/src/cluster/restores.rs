@@ -26,6 +26,8 @@ pub struct SnapshotRequest {
     pub snapshot: String,
     /// A new volume to fill.
     pub into: String,
+    /// Whether the present data is replaced without a snapshot of it.
+    pub skips_save: bool,
 }
 
 fn invalid<T>(name: &'static str, value: String, allowed: impl Into<String>) -> Result<T> {
@@ -39,12 +41,12 @@ impl Plan<'_> {
         replica: &ReplicaKey,
         request: SnapshotRequest,
     ) -> Result<(JobKey, JobRun)> {
-        let SnapshotRequest { node, from, snapshot, into } = request;
+        let SnapshotRequest { node, from, snapshot, into, skips_save } = request;
         let is_restore = !snapshot.is_empty();
         let replaces_data = is_restore && into.is_empty();
         let volumes = self.guard(&LOCATIONS.key(replica))?.unwrap_or_default().volumes;
         let node = self.node_for_snapshots(replica, &volumes, node, replaces_data)?;
-        let mut task = DataTask { node, from, snapshot, into, ..DataTask::default() };
+        let mut task = DataTask { node, from, snapshot, into, skips_save, ..DataTask::default() };
         let runs = self.job_runs(&data_job_key(replica, task.job()))?;
         let mut active =
             runs.iter().map(|(run, _)| run).filter(|run| run.progress.state.is_active());

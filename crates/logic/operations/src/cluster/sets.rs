@@ -64,13 +64,27 @@ impl Plan<'_> {
         Ok(ranked.into_iter().min().map_or_else(|| replica.clone(), |(.., key)| key))
     }
 
-    /// A standby keeps a volume that a release has dropped, because that release may be rolled back.
+    /// A standby keeps a volume that a release has dropped, because that release may be rolled back. If
+    /// only that volume has lost its files, a user has cleaned up, and the others still need their updates.
     pub(super) fn set_for_standby(&self, replica: &ReplicaKey) -> Result<Option<PlacedSet>> {
         let current = self.placed_set(replica)?;
         let first = current.as_ref().map_or(replica, PlacedSet::first);
         let mut extras = Extras::default();
         for stored in self.copies_of(first)?.iter().filter(|it| it.copy.state.is_updated()) {
             extras.sources.extend(stored.copy.set.sources().map(str::to_owned));
+        }
+        let whole = self.set_with(first, &extras)?;
+        let Some((current, placed)) = current.as_ref().zip(whole.as_ref()) else {
+            return Ok(whole);
+        };
+        let mut suspects = self.data_of(placed)?;
+        suspects.retain(|(_, data)| data.suspect_since().is_some());
+        if suspects.is_empty() || suspects.iter().any(|(source, _)| current.set.has_source(source))
+        {
+            return Ok(whole);
+        }
+        for (source, _) in suspects {
+            extras.sources.remove(source);
         }
         self.set_with(first, &extras)
     }
@@ -92,7 +106,7 @@ impl Plan<'_> {
                         volume.kind != VolumeOrigin::Bind || release.has_host_path(source);
                     let is_lost = self
                         .volume_data(volume.node, source)?
-                        .is_some_and(|it| it.lost_since().is_some());
+                        .is_some_and(|it| it.suspect_since().is_some());
                     if is_written && is_literal && !is_lost && !placed.set.overlaps(source) {
                         extras.sources.insert(source.clone());
                     }

@@ -1,6 +1,6 @@
 //! Replaces a replica's data by a snapshot.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
 use smr_keyspace::LOCATIONS;
 use smr_model::ReplicaKey;
@@ -14,16 +14,20 @@ use crate::{
 /// A change of the leader must not fail a restore, so it waits this long to record its state.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Saves the current data, and then restores files into the stopped replica, or loads a dump into the
-/// running one. Each phase is one command.
+/// Verifies the snapshot, saves the current data, and then restores files into the stopped replica, or
+/// loads a dump into the running one. Each phase is one command.
 #[derive(Debug)]
 pub struct Restore {
-    remaining: &'static [RestoreCommand],
+    remaining: VecDeque<RestoreCommand>,
 }
 
 /// A command for the node of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreCommand {
+    /// Fails unless the target accepts a snapshot of the current data.
+    CheckWritable,
+    /// Reads the whole snapshot, so that a damaged one replaces nothing.
+    Verify,
     /// Stops the writers, and lets none start.
     StopWriters,
     /// Makes a snapshot of the volumes, unless they are empty.
@@ -50,9 +54,11 @@ pub enum RestoreCommand {
 }
 
 impl Restore {
-    /// Begins a restore of files.
-    pub fn of_files() -> Self {
-        let remaining = &[
+    /// Begins a restore of files. Lost data has nothing that a damaged snapshot could make worse.
+    pub fn of_files(is_lost: bool) -> Self {
+        let restore = Self::of(&[
+            RestoreCommand::CheckWritable,
+            RestoreCommand::Verify,
             RestoreCommand::StopWriters,
             RestoreCommand::SaveFiles,
             // After a power cut, this node's keyspace may lack the mark.
@@ -61,32 +67,48 @@ impl Restore {
             RestoreCommand::CopyBack,
             RestoreCommand::SettleData { is_complete: true },
             RestoreCommand::MarkIncomplete(false),
-        ];
-        Self { remaining }
+        ]);
+        if is_lost {
+            restore.without(&[RestoreCommand::CheckWritable, RestoreCommand::Verify])
+        } else {
+            restore
+        }
     }
 
     /// Begins a restore of files into a copy. The replica keeps its data until that is complete.
     pub fn of_copy() -> Self {
         use RestoreCommand::{CopyBack, RaiseFence, Report, SaveFiles};
-        Self { remaining: &[RaiseFence, SaveFiles, CopyBack, Report] }
+        Self::of(&[RaiseFence, SaveFiles, CopyBack, Report])
     }
 
     /// Begins a restore of a dump. On a new node, or with lost volumes, the replica must start empty to load it.
     pub fn of_dump(starts_empty: bool) -> Self {
-        use RestoreCommand::{AwaitReplica, LoadDump, MarkIncomplete, SaveDump, SettleData};
-        const ACCEPT: RestoreCommand = SettleData { is_complete: true };
-        let remaining: &[_] = if starts_empty {
-            &[
-                SettleData { is_complete: false },
-                MarkIncomplete(false),
-                AwaitReplica,
-                LoadDump,
-                ACCEPT,
-            ]
-        } else {
-            &[AwaitReplica, SaveDump, LoadDump, ACCEPT]
+        use RestoreCommand::{
+            AwaitReplica, LoadDump, MarkIncomplete, SaveDump, SettleData, Verify,
         };
-        Self { remaining }
+        const ACCEPT: RestoreCommand = SettleData { is_complete: true };
+        if starts_empty {
+            let doubt = SettleData { is_complete: false };
+            Self::of(&[Verify, doubt, MarkIncomplete(false), AwaitReplica, LoadDump, ACCEPT])
+        } else {
+            Self::of(&[Verify, AwaitReplica, SaveDump, LoadDump, ACCEPT])
+        }
+    }
+
+    /// With `skips_save`, it writes nothing to the target.
+    #[must_use]
+    pub fn skipping_save(self, skips_save: bool) -> Self {
+        use RestoreCommand::{CheckWritable, SaveDump, SaveFiles};
+        if skips_save { self.without(&[CheckWritable, SaveFiles, SaveDump]) } else { self }
+    }
+
+    fn of(commands: &[RestoreCommand]) -> Self {
+        Self { remaining: commands.iter().copied().collect() }
+    }
+
+    fn without(mut self, commands: &[RestoreCommand]) -> Self {
+        self.remaining.retain(|command| !commands.contains(command));
+        self
     }
 }
 
@@ -94,9 +116,11 @@ impl Machine for Restore {
     type Command = RestoreCommand;
 
     fn step(&mut self, now: Clock) -> Result<Option<OperationStep<RestoreCommand>>, Failure> {
-        let Some(&command) = self.remaining.split_off_first() else { return Ok(None) };
+        let Some(command) = self.remaining.pop_front() else { return Ok(None) };
         let step = OperationStep::new(command);
         Ok(Some(match command {
+            RestoreCommand::CheckWritable => step.showing("waiting for a lock on the repository"),
+            RestoreCommand::Verify => step.showing("verifying the snapshot"),
             RestoreCommand::StopWriters => step.showing("stopping the replica"),
             RestoreCommand::SaveFiles => step.showing("saving the current data"),
             RestoreCommand::AwaitReplica => step.showing("waiting for the replica"),

@@ -3,7 +3,7 @@
 use std::task::Poll;
 
 use smr_keyspace::{COPIES, LOCATIONS};
-use smr_model::{Copied, CopyState, JobRunState, MaskedText, ReplicaKey, Task};
+use smr_model::{Copied, CopyState, DataSet, JobRunState, MaskedText, ReplicaKey, Task};
 
 use crate::{
     failure::Failure,
@@ -75,6 +75,9 @@ impl Plan<'_> {
         for source in copy.set.sources() {
             let data = self.volume_data(node, source)?.unwrap_or_default();
             if data.suspect_since().is_some() {
+                if !self.is_mounted_by_member(&copy.set, source)? {
+                    return Err(Failure::DroppedVolumeGone(source.to_owned()));
+                }
                 return Err(Failure::Restricted(self.describe_loss(first, node, source, &data)?));
             }
             if copy.has_other_data(source, &data) {
@@ -82,6 +85,15 @@ impl Plan<'_> {
             }
         }
         Ok(())
+    }
+
+    fn is_mounted_by_member(&self, set: &DataSet, source: &str) -> Result<bool, PlanError> {
+        for member in &set.members {
+            if self.written_volumes(&member.key)?.iter().any(|volume| volume.source == source) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Tells the leader that a copy is complete. It is ready once the leader has acted on that.

@@ -108,6 +108,31 @@ fn a_standby_outlasts_zero_replicas_a_dropped_mount_and_a_rename() {
 }
 
 #[test]
+fn a_standby_goes_on_without_a_dropped_volume_that_was_deleted() {
+    let mut keyspace = Keyspace::with_standby("");
+    keyspace.define("db", "standby: {}, tmpfs: {/data: ''}");
+    keyspace.plan(|plan| {
+        let mut known = plan.read(&LOCATIONS.key(db(1))).unwrap().unwrap();
+        let (source, mount_point) = ("new".into(), "/new".into());
+        known.volumes.push(smr_model::LocatedVolume {
+            source,
+            mount_point,
+            ..known.volumes[0].clone()
+        });
+        plan.store_locations(&db(1), &known);
+    });
+    keyspace.lead();
+    keyspace.complete_run();
+    assert_eq!(keyspace.copies(), ["db n2 standby data-1,new"]);
+
+    keyspace.plan(|plan| plan.volume_deleted(DATA, false).unwrap());
+    keyspace.plan(|plan| plan.fail_over(&db(1)).unwrap_err());
+    keyspace.lead();
+    keyspace.complete_run();
+    assert_eq!(keyspace.copies(), ["db n2 standby new"]);
+}
+
+#[test]
 fn a_move_at_zero_replicas_takes_the_volumes_of_kept_releases() {
     let mut keyspace = Keyspace::new(1, "");
     keyspace.copy_row(&OBJECTS.key(db(1).object()), &HISTORY.key((db(1).object(), 1)));

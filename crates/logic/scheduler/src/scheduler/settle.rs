@@ -68,6 +68,8 @@ impl Scheduler {
                 checks.push((at, found));
             }
         }
+        // A replica can follow its affinity only once the other has moved.
+        checks.sort_by_key(|(at, _)| self.has_required_affinity(*at));
         for (at, found) in checks {
             self.check(at, &found, &mut pass);
         }
@@ -475,16 +477,20 @@ impl Scheduler {
         words(&self.nodes, entry, Some(item)).summarize(&refusals)
     }
 
+    fn has_required_affinity(&self, at: u32) -> bool {
+        let entry = self.workloads.get(at);
+        entry.is_some_and(|entry| {
+            entry.workload.rules.affinity.iter().any(|it| !it.anti && !it.soft)
+        })
+    }
+
     /// Retries queued replicas with affinities, which newly placed replicas may satisfy.
     fn retry(&mut self, order: &[u32], pass: &mut Pass) {
         loop {
             let mut placed = false;
             for &at in order {
                 let is_queued = pass.queue.range((at, 0)..=(at, u32::MAX)).next().is_some();
-                let has_affinity = self.workloads.get(at).is_some_and(|entry| {
-                    entry.workload.rules.affinity.iter().any(|it| !it.anti && !it.soft)
-                });
-                placed |= is_queued && has_affinity && self.place(at, pass);
+                placed |= is_queued && self.has_required_affinity(at) && self.place(at, pass);
             }
             if !placed {
                 return;

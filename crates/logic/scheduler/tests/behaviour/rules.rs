@@ -178,6 +178,14 @@ fn affinities_hold_both_ways() {
 }
 
 #[test]
+fn replicas_with_an_affinity_follow_their_data_together_whatever_their_names() {
+    let moved = || vec![smr_scheduler::Replica { data_on: Some(2), ..on(1, 1) }];
+    let follower = beside("a", 1, "containers/shop/z").with_replicas(moved());
+    let followed = object("z", &placed(1, |_| {})).with_replicas(moved());
+    assert_eq!(shown(&cluster(vec![node(1), node(2)], vec![follower, followed])), "a-1 2, z-1 2");
+}
+
+#[test]
 fn ports_collide_by_address_and_protocol() {
     let check = |one: (&str, &str), other: (&str, &str), expected: bool| {
         let web = |name: &str, (container, host)| {

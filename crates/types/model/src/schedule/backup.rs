@@ -230,12 +230,16 @@ impl Backup {
                 (
                     "dump",
                     "is required with `mode: dump`",
-                    "for example `[pg_dumpall, -U, postgres]`",
+                    "name a command that prints the database; `mode: pause` needs none",
                 ),
             ),
             (
                 is_dump && self.load.is_empty(),
-                ("load", "is required with `mode: dump`", "for example `[psql, -U, postgres]`"),
+                (
+                    "load",
+                    "is required with `mode: dump`",
+                    "name a command that replaces the database by its input, and fails on any error",
+                ),
             ),
             (!is_dump && !self.dump.is_empty(), ("dump", "has no effect in this mode", needs_dump)),
             (!is_dump && !self.load.is_empty(), ("load", "has no effect in this mode", needs_dump)),

@@ -59,9 +59,9 @@ pub enum Task {
     /// Tries a restore of the latest snapshot.
     Check,
     /// Replaces the replica's data by a snapshot.
-    Restore { from: String, snapshot: String },
+    Restore { from: String, snapshot: String, skips_save: bool },
     /// Fills a copy on another node with a snapshot, which then becomes the replica's data.
-    RestoreElsewhere { from: String, snapshot: String, to: u64 },
+    RestoreElsewhere { from: String, snapshot: String, to: u64, skips_save: bool },
     /// Fills a new volume with a snapshot.
     RestoreInto { from: String, snapshot: String, into: String },
     /// Lists the snapshots.
@@ -81,7 +81,7 @@ pub enum Task {
 impl Task {
     pub(super) fn decode(job: &str, stored: Option<&DataTask>) -> Self {
         let Some(job) = DataJob::named(job) else { return Self::Command };
-        let DataTask { from, snapshot, into, transfer, fills_copy, node } =
+        let DataTask { from, snapshot, into, transfer, fills_copy, skips_save, node } =
             stored.cloned().unwrap_or_default();
         match job {
             DataJob::Backup => Self::Backup,
@@ -90,8 +90,10 @@ impl Task {
             DataJob::Snapshots if stored.is_none() => Self::ProbeTarget,
             DataJob::Snapshots => Self::List { from },
             DataJob::Restore if snapshot.is_empty() => Self::Invalid,
-            DataJob::Restore if fills_copy => Self::RestoreElsewhere { from, snapshot, to: node },
-            DataJob::Restore if into.is_empty() => Self::Restore { from, snapshot },
+            DataJob::Restore if fills_copy => {
+                Self::RestoreElsewhere { from, snapshot, to: node, skips_save }
+            }
+            DataJob::Restore if into.is_empty() => Self::Restore { from, snapshot, skips_save },
             DataJob::Restore => Self::RestoreInto { from, snapshot, into },
             DataJob::Move => match transfer {
                 Some(task) if task.estimates.is_empty() => {
@@ -132,6 +134,9 @@ pub struct DataTask {
     /// Whether a restore fills a copy first, while the data stays on its node.
     #[serde(skip_serializing_if = "is_default")]
     pub fills_copy: bool,
+    /// Whether a restore replaces the present data without making a snapshot of it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub skips_save: bool,
     /// Set for a move.
     #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
     pub transfer: Option<super::MoveTask>,

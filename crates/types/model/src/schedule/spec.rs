@@ -6,7 +6,7 @@ use croner::{
 };
 use jiff::{
     Timestamp,
-    tz::{TimeZone, TimeZoneDatabase},
+    tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -106,7 +106,10 @@ pub struct Calendar(DueTimes);
 
 #[derive(Debug, Clone)]
 enum DueTimes {
+    /// An interval, such as every hour. It follows real time through a clock change.
     Cron(Box<Cron>, TimeZone),
+    /// Times of the day. A clock change neither drops nor repeats one.
+    Fixed(Box<Cron>, TimeZone),
     /// The multiples of this many seconds.
     Every(i64),
 }
@@ -133,7 +136,10 @@ impl Schedule {
             "" => TimeZone::UTC,
             name => TimeZoneDatabase::bundled().get(name).map_err(|_| CalendarError::TimeZone)?,
         };
-        Ok(Calendar(DueTimes::Cron(Box::new(cron), zone)))
+        // The library counts only a single time as fixed, and cron also lists and ranges.
+        let is_fixed = !self.cron.split_whitespace().take(2).any(|it| it.contains(['*', '@', '?']));
+        let times = if is_fixed { DueTimes::Fixed } else { DueTimes::Cron };
+        Ok(Calendar(times(Box::new(cron), zone)))
     }
 
     /// Returns the number of finished runs to keep.
@@ -147,6 +153,7 @@ impl Calendar {
     pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
         let (cron, zone) = match &self.0 {
             DueTimes::Cron(cron, zone) => (cron, zone),
+            DueTimes::Fixed(cron, zone) => return next_fixed_time(cron, zone, time),
             DueTimes::Every(seconds) => {
                 return Timestamp::from_second((time.as_second() / seconds + 1) * seconds).ok();
             }
@@ -154,5 +161,23 @@ impl Calendar {
         let whole = Timestamp::from_second(time.as_second()).ok()?.to_zoned(zone.clone());
         let next = cron.find_next_occurrence(&whole, false).ok()?.timestamp();
         Some(next).filter(|next| *next > time)
+    }
+}
+
+/// A time that the clock skips is due when the clock jumps, and one that it repeats only the first time.
+fn next_fixed_time(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
+    let whole = Timestamp::from_second(after.as_second()).ok()?;
+    // UTC has no clock changes, so it stands for the wall clock.
+    let mut wall_clock = zone.to_datetime(whole).to_zoned(TimeZone::UTC).ok()?;
+    loop {
+        wall_clock = cron.find_next_occurrence(&wall_clock, false).ok()?;
+        let candidates = zone.to_ambiguous_timestamp(wall_clock.datetime());
+        let mut due = candidates.earlier().ok()?;
+        if matches!(candidates.offset(), AmbiguousOffset::Gap { .. }) {
+            due = zone.following(due).next()?.timestamp();
+        }
+        if due > after {
+            return Some(due);
+        }
     }
 }

@@ -23,6 +23,12 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         for (field, message, hint) in backup.mistakes() {
             problems.error(format!("{path}.{field}"), message, hint);
         }
+        let has_word = |word| backup.load.iter().any(|text| text.contains(word));
+        if has_word("psql") && !has_word("ON_ERROR_STOP") {
+            let message = "ignores errors, so a restore can double some rows and lose others";
+            let hint = "add `-v ON_ERROR_STOP=1` to it, and `--clean --if-exists` to `pg_dump`";
+            problems.warning(format!("{path}.load"), message, hint);
+        }
         schedule(&backup.schedule_of(DataJob::Backup, ""), &path, "schedule", problems);
         let check = Schedule { time_zone: String::new(), ..backup.schedule_of(DataJob::Check, "") };
         if !check.cron.is_empty() {
