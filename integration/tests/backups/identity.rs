@@ -104,3 +104,23 @@ fn ordinary_maintenance_needs_no_command() -> Result<()> {
     assert!(!node.ok(&["volume", "ls", "-o", "json"])?.contains("problem"));
     Ok(())
 }
+
+#[test]
+fn a_restore_neither_hides_the_loss_of_an_excluded_volume_nor_is_advised_for_it() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (node, _server) = start(&lab)?;
+    let disk = lab.dir().join("disk");
+    let mounts =
+        format!("/data}}, {{type: bind, hostPath: {}, mountPoint: /disk}}", disk.display());
+    node.apply(&files("mode: live, exclude: [/disk]").replace("/data}", &mounts))?;
+    sh(&node, REPLICA, "echo row | tee /data/file /disk/file")?;
+    operate(&node, "backup", "shop/files", &[])?;
+    while_stopped(&node, || Ok(fs::remove_dir_all(&disk)?))?;
+    wait_output(&node, &["ps", "-o", "json"], "No copy or backup of it is known", true)?;
+    assert!(node.smrctl(&["ps"])?.stderr.contains("is missing"), "also without a terminal");
+
+    let operation = node.ok(&["volume", "restore", "shop/files", "--yes"])?;
+    node.ok(&["operation", "wait", operation.trim()])?;
+    assert!(!disk.exists() && node.ok(&["volume", "ls", "-o", "json"])?.contains("VolumeMissing"));
+    Ok(())
+}

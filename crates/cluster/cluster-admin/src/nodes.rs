@@ -147,10 +147,10 @@ impl ClusterAdmin<'_> {
                 // Without a health record, a node counts as ready if it has ever started.
                 let is_ready =
                     health.map_or(member.epoch > 0, |health| health.state == Health::Ready);
+                self.control.data_plan().refuse_last_copies(member.id)?;
                 if is_ready && !force {
                     return Err(ClusterError::NodeReady { name: member.name }.into());
                 }
-                self.control.data_plan().refuse_last_copies(member.id)?;
                 tx.require(MEMBERS.unchanged_since(seen));
                 tx.require(MEMBERS.key(member.id).exists());
                 tx.require(CERTIFICATES.unchanged_since(seen));

@@ -86,6 +86,8 @@ pub enum Failure {
     CopyDiscarded,
     /// The copy has earlier data under the name of this volume.
     OtherData(String),
+    /// This volume is lost or doubted. The message outlasts that state, so it must not advise a way out.
+    FilesGone(String),
     /// This volume of an earlier release has lost its files.
     DroppedVolumeGone(String),
     /// The leader has found no node for the standby of this replica.
@@ -223,6 +225,9 @@ impl Failure {
             }
             Self::CopyDiscarded => "its copy was discarded or promoted".to_owned(),
             Self::OtherData(source) => format!("the copy has other data than `{source}` has now, and is not overwritten"),
+            Self::FilesGone(source) => {
+                format!("`{source}` was found without its files; `smrctl volume ls` shows its state and the ways out")
+            }
             Self::DroppedVolumeGone(source) => {
                 format!("`{source}`, which only an earlier release has mounted, has lost its files; the next attempt leaves it out")
             }

@@ -77,7 +77,8 @@ impl Plan<'_> {
         let holders = self.holders(node, source)?;
         // A replica that only reads the volume has no record for these commands to act on.
         let holder = holders.iter().map(|(key, _)| key).min_by_key(|key| *key != replica);
-        let start_empty = holder.map_or_else(
+        let is_removed = self.are_removed_containers(&holders)?;
+        let start_empty = holder.filter(|_| !is_removed).map_or_else(
             || place.clone(),
             |key| {
                 format!(
@@ -88,7 +89,14 @@ impl Plan<'_> {
                 )
             },
         );
-        let ways_back = self.ways_back(holder.unwrap_or(replica), source, data)?;
+        let ways_back = match data.series.values().max_by_key(|series| series.last) {
+            Some(series) if is_removed => Some(format!(
+                "The last backup is from {:.0}: start empty, and then run `smrctl volume restore REPLICA --from {}` \
+                 with the name that `smrctl ps` shows.",
+                series.last, series.path
+            )),
+            _ => self.ways_back(holder.unwrap_or(replica), source, data)?,
+        };
         let ways_back = ways_back.unwrap_or_else(|| "No copy or backup of it is known.".to_owned());
         let found = match data.absence {
             Some((Absence::Missing, _)) => "is missing, but it held data",
@@ -164,7 +172,30 @@ impl Plan<'_> {
         } else if data.has_backup {
             ways.push(format!("It has backups: `smrctl volume restore {name}{options}`."));
         }
-        Ok((!ways.is_empty()).then(|| ways.join(" ")))
+        if ways.is_empty() {
+            return Ok(None);
+        }
+        let intact = self.intact_volumes(replica, source)?;
+        if !intact.is_empty() {
+            ways.push(format!(
+                "Going back also replaces `{}`, which is intact; a restore `--into` a new volume does not.",
+                intact.join("` and `")
+            ));
+        }
+        Ok(Some(ways.join(" ")))
+    }
+
+    /// Returns the other volumes of a replica that have their data, on a node that is up.
+    fn intact_volumes(&self, replica: &ReplicaKey, except: &str) -> Result<Vec<String>> {
+        let mut intact = Vec::new();
+        for volume in self.written_volumes(replica)? {
+            let data = self.volume_data(volume.node, &volume.source)?.unwrap_or_default();
+            let is_intact = data.suspect_since().is_none() && self.is_up(volume.node)?;
+            if volume.source != except && data.is_protected() && is_intact {
+                intact.push(volume.source);
+            }
+        }
+        Ok(intact)
     }
 }
 

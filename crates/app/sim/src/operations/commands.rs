@@ -239,8 +239,9 @@ impl World {
                 return Ok(written(node, &part, marked.is_ready()));
             }
             RestoreCommand::SettleData { is_complete } => {
-                let settled = node
-                    .store(self.now, |plan| plan.settle_restored_data(&key.replica, is_complete))?;
+                let settled = node.store(self.now, |plan| {
+                    plan.settle_restored_data(&[database::VOLUME], is_complete)
+                })?;
                 return Ok(written(node, &part, settled.is_ready()));
             }
             RestoreCommand::Report => {

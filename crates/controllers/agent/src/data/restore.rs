@@ -8,7 +8,8 @@ use smr_operations::{Failure, Restore, RestoreCommand};
 use smr_reconcile::{ContainerKind, OneOff};
 
 use super::{
-    Backups, Result, action_failed, engine_failed, helper_mounts, snapshot::OpenSnapshot, words,
+    Backups, Result, action_failed, engine_failed, helper_mounts, series::source_of,
+    snapshot::OpenSnapshot, words,
 };
 use crate::volume_checks::create_declared;
 
@@ -20,8 +21,11 @@ impl Backups<'_> {
         let snapshot = self.open_snapshot(Some(id)).await?;
         let restored = snapshot.select(&mounts)?;
         // The helper creates what is missing. If the restore fails, that must still count as lost.
-        let is_lost = matches!(self.examine(&restored).await, Err(Failure::Restricted(_)))
-            || work.jobs.control.data_plan().has_incomplete_restore(work.replica)?;
+        let is_incomplete = work.jobs.control.data_plan().has_incomplete_restore(work.replica)?;
+        let is_lost =
+            matches!(self.examine(&restored).await, Err(Failure::FilesGone(_))) || is_incomplete;
+        // On a new node, the volumes without a backup start empty. Otherwise a lost one stays lost.
+        let mounts = if is_incomplete { mounts } else { restored.clone() };
         let machine = if !snapshot.is_dump() {
             Restore::of_files(is_lost)
         } else if self.settings.load.is_empty() {
@@ -137,7 +141,8 @@ impl Backups<'_> {
                 work.jobs.store(|plan| plan.mark_incomplete(work.replica, is_incomplete)).await
             }
             RestoreCommand::SettleData { is_complete } => {
-                work.jobs.store(|plan| plan.settle_restored_data(work.replica, is_complete)).await
+                let sources: Vec<_> = coverage.mounts().iter().map(source_of).collect();
+                work.jobs.store(|plan| plan.settle_restored_data(&sources, is_complete)).await
             }
             RestoreCommand::Report => {
                 let Snapshot { id, time, .. } = snapshot.listed.view();

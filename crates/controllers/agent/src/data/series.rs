@@ -12,7 +12,7 @@ use super::{Backups, Result};
 /// The records of the data in a replica's mounts, by source.
 pub(super) type CoveredData = BTreeMap<String, VolumeData>;
 
-fn source_of(mount: &Mount) -> &str {
+pub(super) fn source_of(mount: &Mount) -> &str {
     mount.source.trim_end_matches('/')
 }
 
@@ -24,13 +24,7 @@ impl Backups<'_> {
         for source in mounts.iter().map(source_of) {
             let Some(data) = jobs.examine(source).await? else { continue };
             if data.lost_since().is_some() {
-                let reason = jobs.control.data_plan().describe_loss(
-                    self.work.replica,
-                    jobs.control.node_id(),
-                    source,
-                    &data,
-                )?;
-                return Err(Failure::Restricted(reason));
+                return Err(Failure::FilesGone(source.to_owned()));
             }
             covered.insert(source.to_owned(), data);
         }

@@ -199,6 +199,9 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
         (args.node.clone().unwrap_or_default(), args.into.clone().unwrap_or_default());
     request.no_save = args.no_save;
     let node = client.start_operation(&request).await?.run.progress.node;
+    if args.node.is_some() && args.into.is_none() {
+        printer.note("note: files that the backup excludes are not copied from another node");
+    }
     if args.into.is_none() && !args.yes {
         let Snapshot { id, time, .. } = snapshot;
         let how = if snapshot.mode == BackupMode::Dump {

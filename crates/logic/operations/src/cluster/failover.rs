@@ -1,9 +1,9 @@
 //! Promotes a standby, on request or after `failoverAfter`.
 
 use jiff::{SignedDuration, Timestamp};
-use smr_keyspace::{LOCATIONS, STATUSES};
+use smr_keyspace::{LOCATIONS, NODE_SETTINGS, STATUSES};
 use smr_model::{
-    CheckState, CopyState, EngineState, FailoverCheck, Reason, ReplicaKey, VolumeCopy,
+    Availability, CheckState, CopyState, EngineState, FailoverCheck, Reason, ReplicaKey, VolumeCopy,
 };
 
 use super::standby::RETRY_DELAY;
@@ -117,6 +117,14 @@ impl Plan<'_> {
                     self.node_name(standby.node)
                 ),
                 hint,
+            );
+        }
+        let settings = self.read(&NODE_SETTINGS.key(standby.node))?.unwrap_or_default();
+        if settings.availability != Availability::Active {
+            let node = self.node_name(standby.node);
+            return refused(
+                format!("{node} has the standby of {name}, and accepts no replicas"),
+                format!("run `smrctl node uncordon {node}` first"),
             );
         }
         Ok((placed, standby))

@@ -1,11 +1,11 @@
 //! Gives data an id, keeps each copy with the data that it is a copy of, and lets users give data up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::{COPIES, LOCATIONS, OBJECTS, VOLUME_DATA};
 use smr_model::{
     CopyState, DataJob, LocatedVolume, MASK, ReplicaKey, ReplicaVolumes, VolumeCopy, VolumeData,
-    VolumeOrigin, VolumeScope,
+    VolumeOrigin, VolumeScope, docker_names::is_container_key,
 };
 
 use crate::{
@@ -34,7 +34,9 @@ impl Plan<'_> {
         let written = self.written_volumes(replica)?;
         let copies = self.copies()?;
         let backups = self.read(&job_state_key(&data_job_key(replica, DataJob::Backup)))?;
-        let last_backup = backups.and_then(|it| it.last_success);
+        // Older versions have not recorded which volumes a backup covers.
+        let is_recorded = self.series_of(replica)?.is_some();
+        let last_backup = backups.and_then(|it| it.last_success).filter(|_| !is_recorded);
         let mut after = before.clone();
         let mut changed = BTreeMap::new();
         for volume in after.volumes.iter_mut().filter(|it| written.contains(it)) {
@@ -180,6 +182,10 @@ impl Plan<'_> {
         let holders = self.holders(node, source)?;
         if let Some((replica, _)) = holders.first() {
             if matches!(data.absence, Some((smr_model::Absence::Missing, _))) {
+                // Each `docker run` is a new replica that fails at once, so it cannot be named.
+                if self.are_removed_containers(&holders)? {
+                    return self.release_volume(node, source).map(|()| true);
+                }
                 let message = format!("`{source}` is missing on {}", self.node_name(node));
                 return refused(
                     message,
@@ -206,6 +212,35 @@ impl Plan<'_> {
             self.put(&row, &data)
         }
         Ok(true)
+    }
+
+    /// Returns whether only containers of Docker's API have had a volume, and none of them exists.
+    pub(crate) fn are_removed_containers(
+        &self,
+        holders: &[(ReplicaKey, LocatedVolume)],
+    ) -> Result<bool> {
+        for (holder, _) in holders {
+            let object = holder.object();
+            if !is_container_key(&object) || self.row_exists(&OBJECTS.key(object))? {
+                return Ok(false);
+            }
+        }
+        Ok(!holders.is_empty())
+    }
+
+    /// Deletes the record of a volume's data, and the claims of all replicas on it.
+    pub(crate) fn release_volume(&mut self, node: u64, source: &str) -> Result {
+        let row = VOLUME_DATA.key((node, source));
+        if self.guard_raw(&row)?.is_some() {
+            self.delete(&row);
+        }
+        let holders = self.holders(node, source)?.into_iter().map(|(replica, _)| replica);
+        for replica in holders.collect::<BTreeSet<_>>() {
+            let mut known = self.guard(&LOCATIONS.key(&replica))?.unwrap_or_default();
+            known.volumes.retain(|volume| volume.node != node || volume.source != source);
+            self.store_locations(&replica, &known);
+        }
+        Ok(())
     }
 
     /// Lets a replica start without some of its volumes, and returns those. No file is deleted, and their

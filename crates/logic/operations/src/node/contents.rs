@@ -3,8 +3,7 @@
 use jiff::Timestamp;
 use smr_keyspace::{COPIES, LOCATIONS, OBJECTS, VOLUME_DATA};
 use smr_model::{
-    CopyState, Reason, ReplicaKey, VolumeContents, VolumeData, VolumeOrigin,
-    docker_names::is_container_key,
+    CopyState, Reason, ReplicaKey, VolumeContents, VolumeData, docker_names::is_container_key,
 };
 use smr_reconcile::{Cause, is_mounted_by, pinning_volumes};
 
@@ -134,24 +133,11 @@ impl Plan<'_> {
                 self.put(&stored.row_key(), &stored.copy);
             }
         }
-        let row = VOLUME_DATA.key((node, name));
-        let holders = self.holders(node, name)?;
-        match self.guard(&row)? {
-            Some(data) if data.is_protected() && !was_requested && !holders.is_empty() => {
-                return self.record_contents(name, VolumeContents::Missing, self.now, false);
-            }
-            Some(_) => self.delete(&row),
-            None => {}
+        let is_protected = self.volume_data(node, name)?.is_some_and(|data| data.is_protected());
+        if is_protected && !was_requested && !self.holders(node, name)?.is_empty() {
+            self.record_contents(name, VolumeContents::Missing, self.now, false)
+        } else {
+            self.release_volume(node, name)
         }
-        let replicas: std::collections::BTreeSet<_> =
-            holders.into_iter().map(|(key, _)| key).collect();
-        for replica in replicas {
-            let mut known = self.guard(&LOCATIONS.key(&replica))?.unwrap_or_default();
-            known
-                .volumes
-                .retain(|it| it.node != node || it.kind == VolumeOrigin::Bind || it.source != name);
-            self.store_locations(&replica, &known);
-        }
-        Ok(())
     }
 }

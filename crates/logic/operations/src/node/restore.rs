@@ -146,16 +146,16 @@ impl Plan<'_> {
             .any(|volume| volume.node == self.records.node_id() && volume.facts.is_incoming))
     }
 
-    /// Ends the verdicts on a replica's volumes. Until they are complete, they are doubted instead, so
+    /// Ends the verdicts on the volumes that a snapshot has. Until they are complete, they are doubted instead, so
     /// that a failed load displaces no backup.
     pub fn settle_restored_data(
         &mut self,
-        replica: &ReplicaKey,
+        sources: &[&str],
         is_complete: bool,
     ) -> Result<(), Failure> {
         let now = self.now;
-        for volume in self.written_volumes(replica)? {
-            self.update_own_data(&volume.source, |data| {
+        for source in sources {
+            self.update_own_data(source, |data| {
                 let doubted_since = (!is_complete).then(|| data.suspect_since().unwrap_or(now));
                 data.accept();
                 data.doubted_since = doubted_since;

@@ -78,7 +78,7 @@ impl Plan<'_> {
                 if !self.is_mounted_by_member(&copy.set, source)? {
                     return Err(Failure::DroppedVolumeGone(source.to_owned()));
                 }
-                return Err(Failure::Restricted(self.describe_loss(first, node, source, &data)?));
+                return Err(Failure::FilesGone(source.to_owned()));
             }
             if copy.has_other_data(source, &data) {
                 return Err(Failure::OtherData(source.to_owned()));

@@ -77,6 +77,32 @@ fn failover_after_acts_on_lost_data_but_never_on_doubted_data() {
 }
 
 #[test]
+fn a_standby_on_a_drained_node_does_not_take_over() {
+    let mut keyspace = Keyspace::with_standby("");
+    keyspace.start(VolumeContents::Missing);
+    keyspace.put(&smr_keyspace::NODE_SETTINGS.key(2), &json!({"availability": "drain"}));
+    let refusal = keyspace.plan(|plan| plan.fail_over(&db(1)).unwrap_err());
+    assert!(refusal.to_string().contains("`smrctl node uncordon n2`"), "{refusal}");
+}
+
+#[test]
+fn the_lost_volume_of_a_removed_container_is_given_up_by_its_name() {
+    let mut keyspace = Keyspace::with_standby("");
+    let [removed, new] =
+        ["c0123456789ab", "cba9876543210"].map(|id| ReplicaKey::new("docker", id, 1));
+    keyspace.copy_row(&LOCATIONS.key(db(1)), &LOCATIONS.key(&removed));
+    keyspace.delete(&LOCATIONS.key(db(1)));
+    let start = |keyspace: &mut Keyspace| {
+        keyspace
+            .plan(|plan| plan.judge_start(&new, DATA, VolumeContents::Missing, plan.now).unwrap())
+    };
+    let StartVerdict::Refused(reason) = start(&mut keyspace) else { panic!() };
+    assert!(reason.message.ends_with("`smrctl volume place data-1 n1`"), "{reason:?}");
+    keyspace.plan(|plan| plan.accept_data(DATA, 1, false).unwrap());
+    assert_eq!(start(&mut keyspace), StartVerdict::Allowed);
+}
+
+#[test]
 fn a_failed_check_switches_nothing() {
     let mut keyspace = Keyspace::with_standby("");
     keyspace.start(VolumeContents::Missing);
