@@ -24,11 +24,27 @@ impl DockerEngine {
 
     pub(super) async fn examine(&self, source: &str) -> Result<VolumeContents, Error> {
         let context = OperationContext::volume("check the contents of", source);
-        Ok(match self.read_head(&context, source).await?.as_deref().map(last_change_if_empty) {
+        let head = match self.read_head(&context, source).await {
+            Err(_) if self.lacks_directory(&context, source).await => None,
+            head => head?,
+        };
+        Ok(match head.as_deref().map(last_change_if_empty) {
             None => VolumeContents::Missing,
             Some(None) => VolumeContents::Files,
             Some(Some(modified)) => VolumeContents::Empty { modified },
         })
+    }
+
+    /// Returns whether the directory of a local volume is gone, as when its disk was unmounted. The engine
+    /// still lists such a volume, and fails to mount it.
+    async fn lacks_directory(&self, context: &OperationContext, name: &str) -> bool {
+        let Ok(Some(volume)) = self.find_volume(name).await else { return false };
+        let is_bind = volume.options.get("o").is_some_and(|flags| flags.contains("bind"));
+        let directory = volume.options.get("device").filter(|_| is_bind);
+        let directory = directory.unwrap_or(&volume.mount_point);
+        volume.driver == "local"
+            && directory.starts_with('/')
+            && matches!(self.read_head(context, directory).await, Ok(None))
     }
 
     /// Returns the start of the archive of a volume or host path, or `None` if that does not exist.
