@@ -229,6 +229,8 @@ fn a_restore_onto_a_full_disk_starts_nothing_until_it_is_repeated() -> Result<()
     wait_output(&node, &["ps", "-o", "json"], "is not complete", true)?;
     assert!(lab.container_pid("shop-files-1").is_err());
 
+    // A tmpfs loses its files when nothing mounts it, as between the restore and the replica's start.
+    docker("run -d --name holder -v data:/data busybox sleep 3600")?;
     docker("rm -f filler")?;
     operate(&node, "restore", "shop/files", &["--yes"])?;
     assert_eq!(sh(&node, REPLICA, "md5sum /data/file")?, sum);

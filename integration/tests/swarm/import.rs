@@ -72,6 +72,14 @@ fn an_imported_stack_runs_with_the_data_that_swarm_left() {
     assert!(service.contains("external: true"), "{service}");
 
     swarm("swarm leave --force");
+    // The engine removes Swarm's networks in the background.
+    wait("Swarm's network to go", LIMIT, || {
+        match lab.docker().call("GET", "/networks/app_default", None) {
+            Ok(network) => Err(network.to_string()),
+            Err(_) => Ok(()),
+        }
+    })
+    .unwrap();
     node.ok(&["apply", "--wait", "all"]).unwrap();
     let script = "cat /data/starts /etc/settings /run/secrets/key; echo $GREETING";
     wait("the replica to have everything", LIMIT, || {
