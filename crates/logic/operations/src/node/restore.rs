@@ -56,7 +56,7 @@ pub enum RestoreCommand {
 impl Restore {
     /// Begins a restore of files. Lost data has nothing that a damaged snapshot could make worse.
     pub fn of_files(is_lost: bool) -> Self {
-        let restore = Self::of(&[
+        let restore = Self::from_commands(&[
             RestoreCommand::CheckWritable,
             RestoreCommand::Verify,
             RestoreCommand::StopWriters,
@@ -78,7 +78,7 @@ impl Restore {
     /// Begins a restore of files into a copy. The replica keeps its data until that is complete.
     pub fn of_copy() -> Self {
         use RestoreCommand::{CopyBack, RaiseFence, Report, SaveFiles};
-        Self::of(&[RaiseFence, SaveFiles, CopyBack, Report])
+        Self::from_commands(&[RaiseFence, SaveFiles, CopyBack, Report])
     }
 
     /// Begins a restore of a dump. On a new node, or with lost volumes, the replica must start empty to load it.
@@ -89,9 +89,16 @@ impl Restore {
         const ACCEPT: RestoreCommand = SettleData { is_complete: true };
         if starts_empty {
             let doubt = SettleData { is_complete: false };
-            Self::of(&[Verify, doubt, MarkIncomplete(false), AwaitReplica, LoadDump, ACCEPT])
+            Self::from_commands(&[
+                Verify,
+                doubt,
+                MarkIncomplete(false),
+                AwaitReplica,
+                LoadDump,
+                ACCEPT,
+            ])
         } else {
-            Self::of(&[Verify, AwaitReplica, SaveDump, LoadDump, ACCEPT])
+            Self::from_commands(&[Verify, AwaitReplica, SaveDump, LoadDump, ACCEPT])
         }
     }
 
@@ -102,7 +109,7 @@ impl Restore {
         if skips_save { self.without(&[CheckWritable, SaveFiles, SaveDump]) } else { self }
     }
 
-    fn of(commands: &[RestoreCommand]) -> Self {
+    fn from_commands(commands: &[RestoreCommand]) -> Self {
         Self { remaining: commands.iter().copied().collect() }
     }
 
