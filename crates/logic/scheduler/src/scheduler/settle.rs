@@ -32,6 +32,8 @@ struct Pass {
     current_nodes: BTreeMap<ReplicaRef, u32>,
     /// The drained nodes on which queued replicas are ready. They wait there for their turn to move.
     drained_nodes: BTreeMap<ReplicaRef, u32>,
+    /// The workloads and former nodes of the replicas that have followed their data.
+    departures: Vec<(u32, u32)>,
 }
 
 impl Scheduler {
@@ -50,6 +52,7 @@ impl Scheduler {
             queue: BTreeSet::new(),
             current_nodes: BTreeMap::new(),
             drained_nodes: BTreeMap::new(),
+            departures: Vec::new(),
         };
         for key in std::mem::take(&mut self.removed) {
             pass.changes.push(Change { key, decision: None });
@@ -73,6 +76,7 @@ impl Scheduler {
         for (at, found) in checks {
             self.check(at, &found, &mut pass);
         }
+        self.move_sidecars(&mut pass);
         for &at in &order {
             self.place(at, &mut pass);
         }
@@ -235,6 +239,9 @@ impl Scheduler {
                 }),
                 _ => None,
             };
+            if outcome.as_ref().is_some_and(|(to, _)| *to != node) && item.data_on.is_some() {
+                pass.departures.push((at, node));
+            }
             match outcome {
                 Some((node, decision)) => {
                     self.count(replica, node);
@@ -244,6 +251,30 @@ impl Scheduler {
                 None => {
                     pass.queue.insert(replica);
                     pass.current_nodes.insert(replica, node);
+                }
+            }
+        }
+    }
+
+    /// Moves the replicas that must run beside one which has followed its data. Affinities are otherwise
+    /// checked only at a placement, and a sidecar would stay behind without its service.
+    fn move_sidecars(&mut self, pass: &mut Pass) {
+        while let Some((departed, node)) = pass.departures.pop() {
+            for (at, position) in self.nodes.entries[node as usize].replicas.clone() {
+                let Some(entry) = self.workloads.get(at) else { continue };
+                let rules = &entry.workload.rules;
+                let item = &entry.items[position as usize];
+                let mut required = rules.affinity.iter().filter(|it| !it.anti && !it.soft);
+                let is_fixed = item.done
+                    || item.data_on.is_some()
+                    || item.held.is_some()
+                    || item.kept.is_some()
+                    || rules.is_global()
+                    || rules.reschedule == Reschedule::Never;
+                if !is_fixed && required.any(|it| self.workloads.matching(it).contains(&departed)) {
+                    self.check(at, &[(position, true)], pass);
+                    // It is tried again if it does not fit there yet.
+                    self.unsettled.insert(at);
                 }
             }
         }

@@ -186,6 +186,16 @@ fn replicas_with_an_affinity_follow_their_data_together_whatever_their_names() {
 }
 
 #[test]
+fn a_sidecar_follows_the_replica_whose_data_has_moved() {
+    let moved = smr_scheduler::Replica { data_on: Some(2), ..on(1, 1) };
+    let sidecar = beside("a", 1, "containers/shop/z").with_replicas(vec![on(1, 1)]);
+    let unrelated = object("b", &placed(1, |_| {})).with_replicas(vec![on(1, 1)]);
+    let database = object("z", &placed(1, |_| {})).with_replicas(vec![moved]);
+    let all = cluster(vec![node(1), node(2)], vec![sidecar, unrelated, database]);
+    assert_eq!(shown(&all), "a-1 2, b-1 1, z-1 2");
+}
+
+#[test]
 fn ports_collide_by_address_and_protocol() {
     let check = |one: (&str, &str), other: (&str, &str), expected: bool| {
         let web = |name: &str, (container, host)| {
