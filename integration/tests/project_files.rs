@@ -84,3 +84,23 @@ fn a_project_has_its_own_files_on_its_node_and_copies_elsewhere() {
     apply();
     assert_eq!(run("files-proxy-1", "cat /acme.json"), written);
 }
+
+#[test]
+fn a_project_under_a_new_name_waits_for_the_writer_of_its_directory() -> anyhow::Result<()> {
+    let Some(lab) = smr_integration::Lab::require() else { return Ok(()) };
+    let node = smr_integration::Node::start(&lab, "")?;
+    let apply = |name: &str| {
+        let service = "{image: 'busybox:latest', command: sleep 3600, stop_signal: SIGKILL, volumes: ['./rows:/data']}";
+        node.smrctl(&[
+            "apply",
+            &node.file("compose.yaml", &format!("name: {name}\nservices: {{db: {service}}}\n"))?,
+        ])
+    };
+    apply("old")?;
+    node.wait_running("old-", 1, LIMIT)?;
+    let renamed = apply("new")?;
+    assert!(renamed.stderr.contains("smrctl remove containers/old/db"), "{renamed:?}");
+    crate::backups::wait_output(&node, &["ps", "-o", "json"], "VolumeInUse", true)?;
+    node.ok(&["remove", "containers/old/db"])?;
+    node.wait_running("new-", 1, LIMIT).map(drop)
+}

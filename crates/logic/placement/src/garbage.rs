@@ -122,7 +122,8 @@ pub fn garbage<E>(
     for (held, hold, revision) in HOLDS.readable(&read(&HOLDS.query())?.kvs) {
         let mut is_needed = false;
         for name in hold.into_keys() {
-            is_needed |= is_stored(&service_object((held.0.clone(), name)))?;
+            let (group, name) = name.split_once('/').unwrap_or((&held.0, &name));
+            is_needed |= is_stored(&service_object((group.to_owned(), name.to_owned())))?;
         }
         if !is_needed {
             removals.push(Removal::unchanged(&HOLDS.key(held), revision));

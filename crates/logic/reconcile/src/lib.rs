@@ -77,4 +77,4 @@ pub use volumes::{
     is_mounted_by, is_same_service, pinning_volume, pinning_volumes, service_image_volume,
     service_of, shares_volumes, without_abandoned_volumes,
 };
-pub use writers::{Hold, Writer, written_sources};
+pub use writers::{Hold, Writer, hold_name, written_sources};

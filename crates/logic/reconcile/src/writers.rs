@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{
-    Definition, Mount, MountKind, ReplicaKey, Spec,
+    Definition, Mount, MountKind, ObjectKey, ReplicaKey, Spec,
     annotations::{DOCKER_ID, SWARM_ID, SWARM_NAME},
     spec::{ContainersSpec, Volume, VolumeType},
 };
@@ -21,8 +21,17 @@ use crate::{
     volumes::{name, trimmed_source},
 };
 
-/// The objects that must be removed before an object of their group starts: uids by name.
+/// The objects that must be removed before another one starts: uids by [`hold_name`].
 pub type Hold = BTreeMap<String, String>;
+
+/// Returns how the hold of an object in `group` names another object.
+pub fn hold_name(group: &str, other: &ObjectKey) -> String {
+    if other.group == group {
+        other.name.clone()
+    } else {
+        format!("{}/{}", other.group, other.name)
+    }
+}
 
 /// The container label that stands for `shared: true` in a stack file.
 const SHARED_LABEL: &str = "io.smr.shared-volumes";
@@ -106,6 +115,10 @@ impl<'a> Writer<'a> {
                 format!("`docker service rm {service}`, or deploy with `--prune`"),
                 format!("add `labels: {{{SHARED_LABEL}: \"true\"}}` to the new service"),
             ),
+            _ if self.definition.meta.group != other.definition.meta.group => (
+                format!("`smrctl remove {old}`"),
+                format!("add `labels: {{{SHARED_LABEL}: \"true\"}}` to the new service"),
+            ),
             _ => (
                 format!("`smrctl remove {old}`"),
                 "apply them together, or add `shared: true` to the mount".to_owned(),
@@ -126,7 +139,7 @@ pub fn written_sources<'a>(mounts: impl IntoIterator<Item = &'a Mount>) -> BTree
 
 #[cfg(test)]
 mod tests {
-    use smr_model::{ObjectKey, SourceName, parse};
+    use smr_model::{SourceName, parse};
 
     use super::*;
 

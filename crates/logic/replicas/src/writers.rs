@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use smr_model::{Reason, ReplicaKey, ReplicaState};
-use smr_reconcile::{ContainerSlot, VOLUME_IN_USE, VOLUME_RELEASING, written_sources};
+use smr_reconcile::{ContainerSlot, VOLUME_IN_USE, VOLUME_RELEASING, hold_name, written_sources};
 
 use crate::{Records, node_state::NodeState, replica_entry::ReplicaEntry};
 
@@ -62,8 +62,9 @@ impl<R: Records> NodeState<R> {
         entry: &ReplicaEntry,
         sources: &BTreeSet<&str>,
     ) -> Option<Reason> {
-        let uid = self.holds.get(&key.object())?.get(&other.name)?;
+        let hold = self.holds.get(&key.object())?;
         let object = other.object();
+        let uid = hold.get(&hold_name(&key.group, &object))?;
         if self.object(&object)?.uid != uid || entry.replica.status.state.is_inactive() {
             return None;
         }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use smr_keyspace::{HOLDS, LOCATIONS, OBJECTS, service_of};
-use smr_model::{Definition, Kind, ObjectKey, ReplicaKey, Spec};
+use smr_keyspace::{DIRECTORIES, HOLDS, LOCATIONS, OBJECTS, service_of};
+use smr_model::{Definition, DirectorySource, Kind, ObjectKey, ReplicaKey, Spec};
 use smr_pki::Role;
-use smr_reconcile::{DeployFacts, Hold, Writer, deploy_notes, is_in_stack};
+use smr_reconcile::{DeployFacts, Hold, Writer, deploy_notes, hold_name, is_in_stack};
 use smr_wire::Warning;
 
 use crate::{Actor, Control, Error, steps::Step};
@@ -106,7 +106,7 @@ impl Control {
         Ok(Some(Warning { message }))
     }
 
-    /// Makes each definition wait that starts to write to the volume of a running object of its group
+    /// Makes each definition wait that starts to write to the volume of a running object
     /// which `definitions` omit, and ends the waits that no longer apply. Call it before they are
     /// stored, so that no node sees an object without its hold.
     pub async fn hold_new_writers(
@@ -134,12 +134,22 @@ impl Control {
             };
             let known = self.row(&path)?.unwrap_or_default();
             let mut hold = Hold::new();
-            for (key, (uid, other)) in
-                omitted.iter().filter(|it| it.0.group == definition.meta.group)
-            {
-                let is_held = known.get(&key.name) == Some(uid);
+            for (key, (uid, other)) in omitted.iter().filter(|(key, _)| {
+                key.group == definition.meta.group || key.name == definition.meta.name
+            }) {
+                let name = hold_name(&definition.meta.group, key);
+                let is_held = known.get(&name) == Some(uid);
                 let is_new = |source: &str| !before.iter().any(|(_, it)| it.writes_to(source));
-                let Some(source) = writer.conflicts(other).find(|it| is_held || is_new(it)) else {
+                // A project under a new name has the same services and directories. Otherwise, groups share
+                // data on purpose.
+                let directories = self.row(&DIRECTORIES.key(&key.group))?.unwrap_or_default();
+                let may_be_renamed = |source: &&str| {
+                    key.group == definition.meta.group
+                        || directories.values().any(|it| matches!(it, DirectorySource::Host { path, .. } if path.trim_end_matches('/') == *source))
+                };
+                let Some(source) =
+                    writer.conflicts(other).filter(may_be_renamed).find(|it| is_held || is_new(it))
+                else {
                     continue;
                 };
                 let (_, replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
@@ -152,7 +162,7 @@ impl Control {
                     }
                 });
                 if is_held || is_running {
-                    hold.insert(key.name.clone(), (*uid).clone());
+                    hold.insert(name, (*uid).clone());
                     warnings.push(Warning { message: writer.hold_warning(other, source) });
                 }
             }

@@ -110,9 +110,14 @@ impl Plan<'_> {
         let Some(data) = data else { return Ok(false) };
         for (holder, _) in self.holders(node, source)? {
             let object = holder.object();
-            if !is_container_key(&object)
-                && (holder.group == replica.group || self.row_exists(&OBJECTS.key(&object))?)
-            {
+            let exists = self.row_exists(&OBJECTS.key(&object))?;
+            let is_missed = if is_container_key(&object) {
+                // The loss is known, and another container would hide it from this one.
+                exists && data.lost_since().is_some()
+            } else {
+                exists || holder.group == replica.group
+            };
+            if is_missed {
                 return Ok(true);
             }
         }
