@@ -49,25 +49,35 @@ impl BackupServer {
         )
     }
 
-    /// Gives a host the image that targets use by default.
+    /// Gives a host the images that targets use by default, in this version and in earlier ones.
     pub fn install_restic(host: &Lab) -> Result<()> {
-        images::install_as(host.docker(), "restic", "restic/restic:0.18.0", &|line| {
-            eprintln!("{line}")
-        })
-        .map(drop)
+        for name in ["restic/restic:0.18.1", "restic/restic:0.18.0"] {
+            images::install_as(host.docker(), "restic", name, &|line| eprintln!("{line}"))?;
+        }
+        Ok(())
     }
 
     /// Starts a server in the network of the process `holder`, where it has `address`.
     pub fn start(holder: u32, address: &str, dir: &Path) -> Result<Self> {
+        Self::start_with(holder, address, dir, false)
+    }
+
+    /// Like [`start`](Self::start). An append-only server speaks REST, and lets clients delete only locks.
+    pub fn start_with(
+        holder: u32,
+        address: &str,
+        dir: &Path,
+        is_append_only: bool,
+    ) -> Result<Self> {
         let (dir, listen) = (dir.join("backups"), format!("{address}:{PORT}"));
         fs::create_dir_all(dir.join("bucket"))?;
         let s3 = Self::s3_program(&|line| eprintln!("{line}"));
         let mut command = in_namespace(holder, s3.as_deref().unwrap_or(Path::new("rclone")));
-        let url = if s3.is_some() {
+        let url = if s3.is_some() && !is_append_only {
             command.args(["serve", "s3", "--auth-key", &format!("key,{}", Self::SECRET)]);
             format!("s3:http://{listen}/bucket")
         } else {
-            command.args(["serve", "restic"]);
+            command.args(["serve", "restic"]).args(is_append_only.then_some("--append-only"));
             format!("rest:http://{listen}/bucket")
         };
         eprintln!("backups go to {url}");

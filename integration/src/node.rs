@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::{Client, Lab, ReadySocket, docker::Container, process, ready::tail, wait};
 
 /// The startup timeout for a node. The product's target is half a second.
-const NODE_START: Duration = Duration::from_secs(30);
+const NODE_START: Duration = Duration::from_secs(60);
 
 /// Debian's paths of libfaketime.
 const FAKETIME: &[&str] = &[

@@ -4,7 +4,9 @@ mod coverage;
 mod databases;
 mod faults;
 mod identity;
+mod recipes;
 mod reports;
+mod restores;
 mod ways;
 
 use std::{path::Path, time::Duration};
@@ -17,14 +19,23 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// Starts a node with the target `ops/offsite`, whose server is on the same host.
 pub(crate) fn start(lab: &Lab) -> Result<(Node<'_>, BackupServer)> {
-    start_binary(lab, &smr_binary()?)
+    start_binary(lab, &smr_binary()?, false)
 }
 
-fn start_binary<'lab>(lab: &'lab Lab, binary: &Path) -> Result<(Node<'lab>, BackupServer)> {
+fn start_binary<'lab>(
+    lab: &'lab Lab,
+    binary: &Path,
+    is_append_only: bool,
+) -> Result<(Node<'lab>, BackupServer)> {
     BackupServer::install_restic(lab)?;
     let bridge = lab.docker().call("GET", "/networks/bridge", None)?;
     let subnet = bridge["IPAM"]["Config"][0]["Subnet"].as_str().context("the bridge's subnet")?;
-    let server = BackupServer::start(lab.namespace(), &subnet.replace("0/16", "1"), lab.dir())?;
+    let server = BackupServer::start_with(
+        lab.namespace(),
+        &subnet.replace("0/16", "1"),
+        lab.dir(),
+        is_append_only,
+    )?;
     let node = Node::start_binary(lab, binary, "[alerts]\nafter = \"1s\"\n")?;
     node.apply(&server.target(""))?;
     Ok((node, server))
@@ -158,11 +169,11 @@ mod from_6f08f85 {
     #[test]
     fn a_backup_of_the_release_is_restored_after_an_upgrade() -> Result<()> {
         let Some(lab) = Lab::require() else { return Ok(()) };
-        let (mut node, _server) =
-            start_binary(&lab, &smr_integration::released_binary("6f08f85")?)?;
-        node.apply(&files(""))?;
+        let (mut node, server) =
+            start_binary(&lab, &smr_integration::released_binary("6f08f85")?, false)?;
+        node.apply(&files("exclude: [cache]"))?;
         let replica = "shop/shop-files-1";
-        sh(&node, replica, "echo released > /data/file")?;
+        sh(&node, replica, "cd /data; mkdir cache; echo kept > cache/file; echo released > file")?;
         operate(&node, "backup", "shop/files", &[])?;
         node.stop()?;
         node.install_private_binary(&smr_binary()?)?;
@@ -172,8 +183,17 @@ mod from_6f08f85 {
         let all = snapshots(&node, "shop/files")?;
         assert_eq!(all[0]["origin"], all[1]["origin"], "the series continues");
         sh(&node, replica, "rm /data/file")?;
-        operate(&node, "restore", "shop/files", &["--yes"])?;
-        assert_eq!(sh(&node, replica, "cat /data/file")?, "released\n");
+        let released = all[0]["id"].as_str().unwrap();
+        operate(&node, "restore", "shop/files", &["--yes", "--snapshot", released])?;
+        assert_eq!(sh(&node, replica, "cat /data/file /data/cache/file")?, "released\nkept\n");
+        let plain = format!(
+            "run --rm -e RESTIC_PASSWORD={} -e AWS_ACCESS_KEY_ID=key -e AWS_SECRET_ACCESS_KEY={} restic/restic:0.18.1 \
+             -r {}/shop/files dump {released} /data/data/file",
+            BackupServer::PASSWORD,
+            BackupServer::SECRET,
+            server.url
+        );
+        assert_eq!(crate::moves::docker(&lab, &plain.split(' ').collect::<Vec<_>>())?, "released");
         Ok(())
     }
 }

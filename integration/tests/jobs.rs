@@ -307,3 +307,16 @@ fn a_job_on_a_shared_host_path_runs_on_another_node_once_its_own_is_lost() -> Re
     assert_eq!(fs::read_to_string(share.join("runs"))?, "run\nrun\n");
     Ok(())
 }
+
+#[test]
+fn a_job_with_its_own_entrypoint_starts_no_second_server() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    node.apply(
+        "kind: containers\nmeta: {group: ops, name: db}\nspec:\n  image: busybox\n  tag: latest\n  stopSignal: SIGKILL\n  \
+         entrypoint: [sh, -c, 'exec sleep 3600']\n  \
+         jobs: [{name: clean, cron: '@yearly', timeout: 30s, entrypoint: [], command: 'exit 7'}]\n",
+    )?;
+    assert_eq!(node.smrctl(&["job", "run", "ops/db/clean", "--wait"])?.code, 7);
+    Ok(())
+}

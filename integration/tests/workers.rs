@@ -3,6 +3,7 @@
 mod conversion;
 mod failures;
 mod isolation;
+mod recovery;
 mod running;
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};

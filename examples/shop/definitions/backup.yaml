@@ -6,5 +6,6 @@ meta:
   name: backups
 spec:
   url: /var/tmp
-  password: (( lookup "secret/shop/db:password" ))
+  # Not the database's: changing that would make the backups unreadable.
+  password: keep-a-copy-of-this-elsewhere
   image: smr-examples/restic:1

@@ -127,6 +127,7 @@ pub const RECIPES: &[Recipe] = &[
             "usr/bin/mariadb",
             "usr/bin/mariadb-dump",
             "usr/share/mysql/english",
+            "usr/share/mysql/mysql_system_tables*.sql",
         ],
         links: &[],
         own: &[
@@ -134,7 +135,16 @@ pub const RECIPES: &[Recipe] = &[
             ("var/lib/mysql/", false, ""),
             ("start", true, include_str!("mariadb-start.sh")),
         ],
-        changes: &[r#"CMD ["/start"]"#, "VOLUME /var/lib/mysql"],
+        changes: &[r#"CMD ["/start"]"#, "VOLUME /var/lib/mysql", "EXPOSE 3306"],
+    },
+    Recipe {
+        name: "sqlite",
+        suite: None,
+        packages: &["busybox", "sqlite3"],
+        files: &["usr/bin/sqlite3"],
+        links: &[],
+        own: &[],
+        changes: &[r#"CMD ["sqlite3"]"#],
     },
     Recipe {
         name: "restic",

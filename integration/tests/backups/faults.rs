@@ -106,7 +106,8 @@ fn a_restore_that_is_killed_halfway_starts_nothing_until_it_is_repeated() -> Res
     node.apply(&files(""))?;
     sh(&node, REPLICA, "echo saved > /data/file")?;
     operate(&node, "backup", "shop/files", &[])?;
-    sh(&node, REPLICA, "echo later > /data/file")?;
+    // Lost files come straight from the target, so the test can hold the switch.
+    sh(&node, REPLICA, "rm /data/file")?;
     node.ok(&["volume", "restore", "shop/files", "--yes"])?;
     let fence = node.data_dir().join("fences/shop.files.1");
     wait("the fence", LIMIT, || fence.metadata().map_err(|error| error.to_string()))?;
@@ -123,6 +124,23 @@ fn a_restore_that_is_killed_halfway_starts_nothing_until_it_is_repeated() -> Res
     assert!(lab.container_pid("shop-files-1").is_err());
     operate(&node, "restore", "shop/files", &["--yes"])?;
     assert_eq!(sh(&node, REPLICA, "cat /data/file")?, "saved\n");
+    Ok(())
+}
+
+#[test]
+fn the_switch_of_a_restore_does_not_need_the_target() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (node, server) = start(&lab)?;
+    node.apply(&files("mode: live"))?;
+    sh(&node, REPLICA, "echo saved > /data/file")?;
+    operate(&node, "backup", "shop/files", &[])?;
+    let file = volume(&lab)?.join("file");
+    fs::write(&file, "later")?;
+    let id = node.ok(&["volume", "restore", "shop/files", "--yes", "--no-save"])?;
+    wait_state(&lab, "exited")?;
+    drop(server);
+    node.ok(&["operation", "wait", id.trim()])?;
+    assert_eq!(fs::read_to_string(file)?, "saved\n");
     Ok(())
 }
 
@@ -220,7 +238,11 @@ fn a_restore_onto_a_full_disk_starts_nothing_until_it_is_repeated() -> Result<()
             .ok_or_else(String::new)
     })?;
 
-    let failed = node.smrctl(&["volume", "restore", "shop/files", "--yes", "--wait"])?;
+    sh(&node, REPLICA, "echo later > /data/other")?;
+    let refused = node.smrctl(&["volume", "restore", "shop/files", "--yes", "--wait"])?;
+    assert!(refused.code != 0 && refused.stderr.contains("nothing was changed"), "{refused:?}");
+    assert_eq!(sh(&node, REPLICA, "cat /data/other")?, "later\n");
+    let failed = node.smrctl(&["volume", "restore", "shop/files", "--yes", "--wait", "--fresh"])?;
     assert!(failed.code != 0 && failed.stderr.contains("no space"), "{failed:?}");
     node.kill()?;
     node.restart()?;

@@ -44,6 +44,7 @@ const REPLICAS: &[(&str, &str, &str, &str)] = &[
         "",
         r#"args: [sleep, "1000"], envs: [A=MARK-dump-env], secrets: [{group: m, name: db, key: password}],
   jobs: [{name: new, cron: "@yearly", command: ["tool -pMARK-job"]},
+    {name: wrapped, cron: "@yearly", entrypoint: ["tool -pMARK-wrapper"], command: [x]},
     {name: inside, cron: "@yearly", in: replica, command: ["tool -pMARK-inside"]}],
   backup: {to: ops/offsite, mode: dump, load: [cat],
     dump: [sh, -c, 'echo denied $A $(cat /run/secrets/password) MARK-dump >&2; exit 1']}"#,

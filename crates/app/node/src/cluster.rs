@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use smr_agent::EngineStatus;
 use smr_cluster_admin::{ControlExt as _, MemberFacts, Registration};
 use smr_config::Config;
-use smr_control::{Actor, Control, Reflector};
+use smr_control::{Control, Reflector};
 use smr_data_dir::{DATA_KEY, FIRST_NODE, NodeRecord, repair_advice, store_dir};
 use smr_keyspace::AUTHORITIES;
 use smr_network::AppliedRevisions;
@@ -22,7 +22,7 @@ use smr_peer::{
 use smr_pki::{DataKey, ExpectedPeer, ExpiredPeers, TlsMaterial};
 use smr_runtime::OwnImages;
 use smr_store::Store;
-use smr_workers::Dispatcher;
+use smr_workers::{Dispatcher, FeedEnd};
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +35,7 @@ use crate::{
     removal::StopReason,
     removal_claims::RemovalClaims,
     transport::DeferredTransport,
-    worker::{self, RoleChanges, Worker},
+    worker::{self, Restarts, Worker},
 };
 
 /// Delay before a retry.
@@ -119,7 +119,7 @@ pub(crate) fn connect_peers(
     cluster: &str,
     control: &Control,
     transport: &DeferredTransport,
-    (worker, role_changes): (Option<Worker>, &RoleChanges),
+    (worker, restarts): (Option<Worker>, &Restarts),
 ) -> anyhow::Result<PeerNetwork> {
     let election = config.cluster.election_timeout;
     let settings = PeersConfig {
@@ -149,10 +149,11 @@ pub(crate) fn connect_peers(
     });
     let (dispatcher, feeds) =
         Dispatcher::new(control.clone(), peers.clone(), Arc::clone(&relay_target));
+    dispatcher.hold_feeds(identity.record.alone);
     let service = NodeService {
         dispatcher: dispatcher.clone(),
         link: worker.as_ref().map(|it| Arc::clone(&it.link)),
-        role_changes: role_changes.clone(),
+        restarts: restarts.clone(),
         store: control.store().clone(),
         control: control.clone(),
         peers: peers.clone(),
@@ -205,15 +206,22 @@ pub(crate) fn connect_peers(
         RegisterRequest { run: current_run(identity), peer: address, api: api_url(config) };
     if let Some(worker) = worker {
         let feed = (worker.feed)(peers.clone(), request);
-        let (identity, role_changes) = (Arc::clone(identity), role_changes.clone());
+        let (identity, restarts) = (Arc::clone(identity), restarts.clone());
         let path = config.data.dir.join("pki").join(DATA_KEY);
         peer_network.tasks.spawn(async move {
-            let keys = feed.await;
+            let keys = match feed.await {
+                FeedEnd::Promoted(keys) => keys,
+                FeedEnd::Recovered(manager) => {
+                    let address = peers.address(manager).unwrap_or_default();
+                    restarts.send_replace(Some(worker::Restart::NewMirror(manager, address)));
+                    return;
+                }
+            };
             while let Err(error) = prepare_promotion(&identity, &peers, &keys, &path).await {
                 tracing::warn!(error = format!("{error:#}"), "cannot become a manager yet");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            role_changes.send_replace(true);
+            restarts.send_replace(Some(worker::Restart::OtherRole));
         });
         return Ok(peer_network);
     }
@@ -349,32 +357,6 @@ pub(crate) async fn register(
             () = tokio::time::sleep(RETRY_DELAY) => {}
         }
     }
-}
-
-/// Makes this node the only member after a restore or recovery. Former members that return have a
-/// divergent history.
-pub(crate) async fn become_sole_member(
-    config: &Config,
-    control: &Control,
-    facts: &MemberFacts,
-) -> anyhow::Result<()> {
-    let actor = Actor::node(control.node_name());
-    let now = Timestamp::now();
-    control.admin().force_new_cluster(facts, &actor, now).await?;
-    let certificates = control.admin().certificates(now).await.unwrap_or_default().items;
-    for it in certificates.iter().filter(|it| it.revoked == Some(now)) {
-        tracing::warn!(
-            serial = it.serial,
-            name = it.name,
-            reason = it.reason,
-            "certificate revoked"
-        );
-    }
-    if let Some(record) = NodeRecord::load(&config.data.dir)? {
-        NodeRecord { alone: false, ..record }.save(&config.data.dir)?;
-    }
-    tracing::warn!("this node continues as the only member of the cluster");
-    Ok(())
 }
 
 /// Returns the leader's settings for monitoring other nodes.

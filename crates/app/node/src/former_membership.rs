@@ -4,8 +4,8 @@
 //! ID. Its old containers keep running unmanaged and hold names, ports, networks and volumes that
 //! their replacements need.
 //!
-//! They are identified by their labels: this cluster, and a node that is no longer a member. They
-//! are removed like those of any removed node; volumes and their data are kept. Containers of
+//! They are identified by their labels: this cluster, and a node that is no longer a member or whose id a
+//! restore has given to another machine. They are removed like those of any removed node; volumes and their data are kept. Containers of
 //! another cluster, or of a member that shares the engine, are never touched.
 
 use std::time::Duration;
@@ -15,6 +15,8 @@ use smr_cluster_admin::{ControlExt as _, MemberFacts};
 use smr_config::Config;
 use smr_control::Control;
 use smr_engine::{ContainerEngine as _, DockerEngine, Owner};
+use smr_keyspace::STATUSES;
+use smr_model::Member;
 use tokio_util::sync::CancellationToken;
 
 /// Timeout for asking the engine whether there are leftovers.
@@ -75,8 +77,12 @@ impl FormerMembership {
             anyhow::bail!(rejection);
         }
         let members = self.control.members()?;
-        let is_member = |node: &String| members.iter().any(|member| member.id.to_string() == *node);
-        for node in others.iter().filter(|node| !is_member(node)) {
+        for node in &others {
+            if let Some(member) = members.iter().find(|member| member.id.to_string() == *node)
+                && !self.is_restored_elsewhere(member).await?
+            {
+                continue;
+            }
             let removed = remove(&self.engine(node)).await?;
             if !removed.is_empty() {
                 let names = removed.join(", ");
@@ -89,6 +95,25 @@ impl FormerMembership {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a member has taken its id from a backup, on another host, and reports no container of this engine.
+    async fn is_restored_elsewhere(&self, member: &Member) -> anyhow::Result<bool> {
+        let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
+        if member.joined.to_string() != self.control.last_recovery()?
+            || host(&member.peer) == host(&self.facts.peer)
+        {
+            return Ok(false);
+        }
+        let containers = self.engine(&member.id.to_string()).list().await?;
+        // The former manager may have come back for a while, so the age of its containers proves nothing.
+        let statuses = self.control.scan(STATUSES.query())?.kvs;
+        let is_in_use = |id: &str| {
+            STATUSES
+                .readable(&statuses)
+                .any(|((_, node), it, _)| node == member.id && it.container_id == id)
+        };
+        Ok(!containers.iter().any(|it| is_in_use(&it.id)))
     }
 
     fn engine(&self, node: &str) -> DockerEngine {

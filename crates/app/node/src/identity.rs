@@ -352,6 +352,7 @@ pub(crate) fn founder_record(config: &Config, id: u64) -> NodeRecord {
         joined: false,
         epoch: 0,
         alone: false,
+        restored_without: None,
         worker: false,
         members: std::collections::BTreeMap::new(),
     }

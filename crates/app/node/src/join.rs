@@ -79,6 +79,7 @@ pub(crate) async fn join_through(
         joined: true,
         epoch: 0,
         alone: false,
+        restored_without: None,
         worker: is_worker,
         members: managers.map(|member| (member.id, member.peer)).collect(),
     };

@@ -20,6 +20,7 @@ mod online_backup;
 mod peer_registration;
 mod peers;
 mod probe;
+mod recovery;
 mod removal;
 mod removal_claims;
 mod repository;

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     identity::Identity,
     transport::DeferredTransport,
-    worker::{self, RoleChanges},
+    worker::{self, Restarts},
 };
 
 /// An in-memory copy of the membership, which is consulted for every message.
@@ -221,7 +221,7 @@ pub(crate) struct NodeService {
     pub(crate) dispatcher: Dispatcher,
     /// The link to a manager, if this node is a restricted worker.
     pub(crate) link: Option<Arc<Link>>,
-    pub(crate) role_changes: RoleChanges,
+    pub(crate) restarts: Restarts,
 }
 
 impl NodeService {
@@ -237,8 +237,13 @@ impl NodeService {
             return None;
         }
         let term = self.store.status().term;
-        let ping =
-            Ping { leader: self.peers.id(), term, time: Timestamp::now(), restricted: false };
+        let ping = Ping {
+            leader: self.peers.id(),
+            term,
+            time: Timestamp::now(),
+            restricted: false,
+            announcement: None,
+        };
         let pong = self.peers.ping(member.id, &ping).await.ok()?;
         (pong.epoch == member.epoch).then(|| {
             format!(
@@ -285,10 +290,10 @@ impl Service for NodeService {
         Ok(self.store.handle(rpc).await?)
     }
 
-    async fn ping(&self, _: u64, ping: Ping) -> Pong {
+    async fn ping(&self, from: u64, ping: Ping) -> Pong {
         // A deposed leader may not know that this node is a manager again.
         if ping.restricted && self.link.is_none() && ping.term >= self.store.status().term {
-            self.role_changes.send_replace(true);
+            self.restarts.send_replace(Some(worker::Restart::OtherRole));
         }
         let stalled = self.store.disk_stalled();
         Pong {
@@ -304,7 +309,7 @@ impl Service for NodeService {
             disk_stalled: stalled.map_or(0, |time| time.as_millis() as u64),
             version: smr_wire::program_version().to_owned(),
             workers: self.dispatcher.heard(),
-            is_detached: self.link.as_ref().is_some_and(|link| link.is_detached()),
+            is_detached: self.link.as_ref().is_some_and(|link| link.hear(from, ping.announcement)),
         }
     }
 

@@ -7,10 +7,8 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use jiff::Timestamp;
 use smr_leader::{PeerProbe, PingStatus, ProbeError};
-use smr_peer::{PeerError, Peers, Ping};
-use smr_store::Store;
+use smr_peer::{PeerError, Peers};
 use smr_workers::Dispatcher;
 use tokio::runtime::Handle;
 
@@ -21,7 +19,6 @@ const SUMMARY_LIFETIME: Duration = Duration::from_millis(1200);
 /// reports its heartbeats.
 pub(crate) struct Pings {
     pub(crate) peers: Peers,
-    pub(crate) store: Store,
     pub(crate) dispatcher: Dispatcher,
     pub(crate) workers: Arc<Mutex<Workers>>,
 }
@@ -75,9 +72,8 @@ impl PeerProbe for Pings {
             return Box::pin(std::future::ready(Ok(PingStatus::default())));
         }
         let (peers, workers) = (self.peers.clone(), Arc::clone(&self.workers));
-        let term = self.store.status().term;
+        let ping = self.dispatcher.ping_for(node);
         Box::pin(async move {
-            let ping = Ping { leader: peers.id(), term, time: Timestamp::now(), restricted };
             let pong = peers.ping(node, &ping).await.map_err(probe_error(node))?;
             if !restricted {
                 lock(&workers).record(pong.workers);

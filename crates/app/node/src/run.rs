@@ -43,7 +43,7 @@ use crate::{
     swarm::{self, SWARM_FILE, Transitions},
     transport::DeferredTransport,
     web_certificate::CertificateFiles,
-    worker::{self, RoleChanges, Worker},
+    worker::{self, Restarts, Worker},
 };
 
 /// Timeout for transferring leadership at shutdown.
@@ -164,8 +164,8 @@ async fn node(
     } else {
         worker::delete_mirror(&config)?;
     }
-    let (role_changes, mut role_changed) = watch::channel(false);
-    let role = (worker, &role_changes);
+    let (restarts, mut restart_requests) = watch::channel(None);
+    let role = (worker, &restarts);
     let starting =
         serve(&config, (record, role), &store, &transport, &fatal, program, certificate, socket);
     let result = tokio::select! {
@@ -176,7 +176,7 @@ async fn node(
                     () = signals.received() => Ok(()),
                     changed = transitions.serve(requests, &config, &parts.control) => changed,
                     () = program.replaced() => Ok(()),
-                    _ = role_changed.wait_for(|it| *it) => Ok(()),
+                    _ = restart_requests.wait_for(Option::is_some) => Ok(()),
                     why = stop_reason.wait_for(Option::is_some) => {
                         why.ok().and_then(|why| why.clone()).map_or(Ok(()), |why| Err(why.into()))
                     }
@@ -187,7 +187,7 @@ async fn node(
                         Err(anyhow::anyhow!("the store stopped: {fault}"))
                     }
                 };
-                if *role_changes.borrow() && outcome.is_ok() && !signals.2 {
+                if restarts.borrow().is_some() && outcome.is_ok() && !signals.2 {
                     transitions.restart();
                 }
                 let continues = transitions.continues_after(&outcome);
@@ -202,14 +202,14 @@ async fn node(
         () = signals.received() => Ok(()),
         error = swarm::join_timeout(&config) => Err(error),
         () = program.replaced() => Ok(()),
-        () = async { drop(role_changes.subscribe().wait_for(|it| *it).await) } => {
+        () = async { drop(restarts.subscribe().wait_for(Option::is_some).await) } => {
             transitions.restart();
             Ok(())
         }
     };
     store.shutdown().await;
-    if *role_changes.borrow() {
-        worker::change_role(&config)?;
+    if let Some(restart) = restarts.send_replace(None) {
+        restart.prepare(&config)?;
     }
     // A founder learns the cluster id only during its first run.
     if let Ok(Some(record)) = NodeRecord::load(&config.data.dir) {
@@ -299,7 +299,7 @@ struct Components {
 
 async fn serve(
     config: &Config,
-    (record, role): (NodeRecord, (Option<Worker>, &RoleChanges)),
+    (record, role): (NodeRecord, (Option<Worker>, &Restarts)),
     store: &Store,
     transport: &DeferredTransport,
     fatal: &StopSender,
@@ -338,7 +338,14 @@ async fn serve(
         cluster::wait_for_state(store, &peer_network.peers).await?;
     }
     if alone {
-        cluster::become_sole_member(config, &control, &facts).await?;
+        crate::recovery::become_sole_manager(
+            config,
+            &identity.record,
+            &control,
+            &facts,
+            &peer_network,
+        )
+        .await?;
     }
     cluster::register_early(&control, &facts, &peer_network.claims).await?;
     // The id, not the name: a renamed node still owns its containers.
@@ -459,6 +466,7 @@ async fn serve(
         }));
     }
     workloads.wait_for_engine(&control).await;
+    peer_network.dispatcher.hold_feeds(false);
     let addresses: Vec<String> = bound.iter().map(SocketAddr::to_string).collect();
     tracing::info!(node = %identity.record.name, version = smr_wire::program_version(),
         api = addresses.join(", "), "ready");

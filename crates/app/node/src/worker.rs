@@ -19,7 +19,7 @@ use smr_config::Config;
 use smr_data_dir::{DATA_KEY, NodeRecord, store_dir};
 use smr_peer::{Peers, RegisterRequest};
 use smr_pki::{DataKey, ensure_private_dir};
-use smr_workers::{Dispatcher, Link, LinkOptions, MirrorFile, MirrorKeys};
+use smr_workers::{Dispatcher, FeedEnd, Link, LinkOptions, MirrorFile, MirrorKeys};
 use tokio::sync::watch;
 
 pub(crate) use self::{
@@ -33,11 +33,29 @@ pub(crate) const MIRROR: &str = "mirror";
 /// The file in `pki` with the key of the containers' digests.
 pub(crate) const DIGEST_KEY: &str = "digest.key";
 
-/// Set once the node must restart its components in the other role.
-pub(crate) type RoleChanges = watch::Sender<bool>;
+/// Why the node must restart its components.
+#[derive(Clone)]
+pub(crate) enum Restart {
+    /// A restricted worker becomes a manager, or the reverse.
+    OtherRole,
+    /// A worker follows the restored manager with this id and address. Its controllers cannot go back in time.
+    NewMirror(u64, String),
+}
+
+/// Set once the node must restart its components.
+pub(crate) type Restarts = watch::Sender<Option<Restart>>;
+
+impl Restart {
+    /// Prepares the files of the stopped node for its next start.
+    pub(crate) fn prepare(self, config: &Config) -> anyhow::Result<()> {
+        let Self::NewMirror(manager, address) = self else { return change_role(config) };
+        NodeRecord::remember_members(&config.data.dir, [(manager, address)].into())?;
+        remove(&MirrorFile::rows_path(&config.data.dir.join(MIRROR)))
+    }
+}
 
 /// Makes the task that follows the feed.
-type FeedTask = Box<dyn FnOnce(Peers, RegisterRequest) -> BoxFuture<'static, DataKey> + Send>;
+type FeedTask = Box<dyn FnOnce(Peers, RegisterRequest) -> BoxFuture<'static, FeedEnd> + Send>;
 
 /// The state of a restricted worker that is starting.
 pub(crate) struct Worker {
@@ -82,7 +100,7 @@ fn volatile_key(config: &Config) -> Option<PathBuf> {
 }
 
 /// Makes a stopped node start in the other role. A worker must have saved the data keys.
-pub(crate) fn change_role(config: &Config) -> anyhow::Result<()> {
+fn change_role(config: &Config) -> anyhow::Result<()> {
     let (data, pki) = (&config.data.dir, config.data.dir.join("pki"));
     let record = NodeRecord::load(data)?.context("the node's record is missing")?;
     if record.worker {

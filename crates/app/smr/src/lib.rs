@@ -38,6 +38,7 @@ pub fn run(version: &'static str) -> ExitCode {
                 passphrase: wish.passphrase,
                 name: wish.name.map(str::to_owned),
                 replace: wish.replace,
+                without: wish.without,
                 unproved: wish.allow_unverified,
             };
             Ok(smr_node::restore_backup(file, config, &how)?)

@@ -38,6 +38,7 @@ impl ClusterAdmin<'_> {
             }
             Feature::NewFields
             | Feature::Schedules
+            | Feature::JobOptions
             | Feature::VolumeCopies
             | Feature::Ingress
             | Feature::DockerApi
@@ -57,6 +58,7 @@ impl ClusterAdmin<'_> {
             | Feature::ReleasedApplications
             | Feature::MaskedRuns
             | Feature::DataIdentity
+            | Feature::Recovery
             | Feature::Releases => return Ok(None),
         };
         Ok(services.first().map(|(group, name)| format!("containers/{group}/{name}")))

@@ -1,30 +1,39 @@
-//! Disaster recovery: one node continues as the only member.
+//! Disaster recovery: one node continues as the only manager.
 
 use jiff::Timestamp;
 use smr_control::{Actor, Error};
 use smr_keyspace::{
-    CERTIFICATES, CLUSTER_ID, CLUSTER_RECOVERED, HEALTH, INSTANCES, MEMBERS, NODES, REMOVED,
+    CERTIFICATES, CLUSTER_ID, CLUSTER_RECOVERED, HEALTH, INSTANCES, MEMBERS, NODES, REJOINING,
+    REMOVED,
 };
-use smr_model::{Member, NodeRole, NodeStatus};
+use smr_model::{Member, NodeFeatures, NodeRole, NodeStatus};
 
 use crate::{ClusterAdmin, MemberFacts};
 
 impl ClusterAdmin<'_> {
-    /// Makes this node the only member, after a restore from backup or a permanent loss of quorum.
+    /// Makes this node the only manager, after a restore from backup or a permanent loss of quorum.
+    /// Restricted workers have no log that could diverge, so they stay, except those in `without`.
     /// All other members are marked as removed: they are rejected if they return, and their ids are
     /// never reused. Their certificates are revoked. The cluster keeps its id, CAs and objects.
     pub async fn force_new_cluster(
         self,
         registration: &MemberFacts,
+        without: &[u64],
         actor: &Actor,
         now: Timestamp,
     ) -> Result<Member, Error> {
         let id = self.control.node_id();
-        // One transaction cannot remove hundreds of members.
-        let mut workers = self.control.members()?;
-        workers.retain(|it| it.restricted && it.id != id);
-        for worker in &workers {
-            self.control.write(self.plan_removal(worker, actor, None, now)?.1).await?;
+        let features = self.control.rows(&NODES.view::<NodeFeatures>())?;
+        // One transaction cannot hold hundreds of members.
+        for worker in self.control.members()?.iter().filter(|it| it.restricted && it.id != id) {
+            let ops = if worker.outlives_managers(features.get(&worker.id))
+                && !without.contains(&worker.id)
+            {
+                vec![REJOINING.key(worker.id).put_raw("")]
+            } else {
+                self.plan_removal(worker, actor, None, now)?.1
+            };
+            self.control.write(ops).await?;
         }
         self.control
             .update("member list", async |tx| {
@@ -35,8 +44,12 @@ impl ClusterAdmin<'_> {
                     members.entry(id).or_insert_with(|| placeholder_member(status, now));
                 }
                 let old = members.remove(&id);
-                let member =
-                    registration.first_member(id, old.as_ref().map_or(now, |old| old.joined));
+                members.retain(|_, member| !member.restricted);
+                let is_other_machine =
+                    |old: &Member| !old.key_id.is_empty() && old.key_id != registration.key_id;
+                let joined =
+                    old.as_ref().filter(|old| !is_other_machine(old)).map_or(now, |old| old.joined);
+                let member = registration.first_member(id, joined);
                 tx.require(MEMBERS.unchanged_since(seen));
                 tx.require(CERTIFICATES.unchanged_since(seen));
                 tx.extend([
@@ -54,9 +67,7 @@ impl ClusterAdmin<'_> {
                     tx.extend(self.plan_removal(lost, actor, None, now)?.1);
                 }
                 // Restored on another machine, the node takes over the id of a machine that is lost too.
-                if let Some(old) =
-                    old.filter(|it| !it.key_id.is_empty() && it.key_id != member.key_id)
-                {
+                if let Some(old) = old.filter(is_other_machine) {
                     let mut certificates = self.machine_certificates(&old, None, now)?;
                     // The id lives on, so its new key must not count as revoked.
                     for record in &mut certificates.node {

@@ -201,6 +201,7 @@ impl ClusterAdmin<'_> {
             INVENTORIES.key(id).delete(),
             VOLUMES.key(id).delete(),
             DATA_KEY_REPORTS.key(id).delete(),
+            smr_keyspace::REJOINING.key(id).delete(),
         ];
         let reason = format!("node `{}` was removed", member.name);
         let certificates = self.machine_certificates(member, caller, now)?;

@@ -70,6 +70,12 @@ impl Control {
         Ok(found.map(|kv| String::from_utf8_lossy(&kv.value).into_owned()))
     }
 
+    /// Identifies the last restore or recovery, and so the history that revisions belong to. Empty without one.
+    pub fn last_recovery(&self) -> Result<String, Error> {
+        let found = self.raw_row(&smr_keyspace::CLUSTER_RECOVERED)?;
+        Ok(found.map(|kv| String::from_utf8_lossy(&kv.value).into_owned()).unwrap_or_default())
+    }
+
     /// Returns the current settings from the local copy.
     pub fn settings(&self) -> Result<ClusterSettings, Error> {
         Ok(self.row(&CLUSTER_SETTINGS)?.unwrap_or_default())

@@ -120,6 +120,7 @@ mod tests {
             joined: false,
             epoch: 4,
             alone: false,
+            restored_without: None,
             worker: false,
             members: BTreeMap::new(),
         };

@@ -32,9 +32,12 @@ pub struct NodeRecord {
     /// has seen: a directory with a lower one is an old copy, and one with the same is a clone.
     #[serde(default)]
     pub epoch: u64,
-    /// Set by a restore or recovery: all other members are permanently gone.
+    /// Set by a restore or recovery: all other managers are permanently gone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub alone: bool,
+    /// Set with `alone` by a restore: the restricted workers that it does not admit again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_without: Option<Vec<u64>>,
     /// Whether the node is a restricted worker, which has a mirror in place of the store.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub worker: bool,
@@ -113,6 +116,7 @@ mod tests {
             joined: true,
             epoch: 0,
             alone: false,
+            restored_without: None,
             worker: false,
             members: BTreeMap::new(),
         };

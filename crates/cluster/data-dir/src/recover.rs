@@ -124,6 +124,7 @@ mod tests {
             joined: true,
             epoch: 4,
             alone: false,
+            restored_without: None,
             worker: false,
             members: std::collections::BTreeMap::new(),
         };

@@ -33,7 +33,8 @@ pub use dial::ClientTls;
 pub use error::{Alert, PeerError, Refusal};
 pub use listener::{Api, Limits, ListenError, Listener, ListenerConfig, ServerTls};
 pub use message::{
-    EnrolAnswer, EnrolRequest, OnBehalfOf, Ping, Pong, ProbeResult, RegisterRequest, Run,
+    Announcement, EnrolAnswer, EnrolRequest, OnBehalfOf, Ping, Pong, ProbeResult, RegisterRequest,
+    Run,
 };
 pub use peers::{ImageStream, Peers, PeersConfig, RemovalClaim, Timeouts};
 pub use protocol::PROTOCOL;

@@ -18,6 +18,18 @@ pub struct Ping {
     /// keyspace learns it this way, because it gets no more changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restricted: bool,
+    /// For a restricted worker, which may have no other way to find a manager.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub announcement: Option<Announcement>,
+}
+
+/// Where a worker finds the leader, and which state it would get there.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Announcement {
+    /// The leader's peer address.
+    pub address: String,
+    /// Identifies the last restore or recovery of its cluster; empty without one.
+    pub recovery: String,
 }
 
 /// A node's response to a ping.

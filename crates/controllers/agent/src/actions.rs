@@ -202,7 +202,12 @@ impl Executor {
         }
         let shares: Vec<_> = spec.mounts.iter().filter(|it| it.is_share).cloned().collect();
         volumes::check_volumes_exist(engine, key, &shares).await?;
-        let first_seeds = self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
+        // The scratch volumes of an operation must not replace the replica's in its record of seeds.
+        let first_seeds = if spec.labels.contains_key(crate::helpers::LABEL) {
+            Default::default()
+        } else {
+            self.volume_seeds.sync_before_start(engine, key, &mut spec).await
+        };
         let id = engine
             .create(&spec, &ownership)
             .await

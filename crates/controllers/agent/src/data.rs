@@ -8,12 +8,15 @@
 mod backup;
 mod check;
 mod commands;
+mod dump;
 mod helper;
 mod hooks;
 mod restic;
 mod restore;
 mod series;
 mod snapshot;
+mod staging;
+mod trial;
 mod work;
 mod writers;
 
@@ -80,6 +83,8 @@ pub(crate) struct Backups<'a> {
     record: BackupSeries,
     target: BackupTargetSpec,
     repository: Repository,
+    /// The helper's image, once the engine has it.
+    image: tokio::sync::OnceCell<String>,
 }
 
 impl<'a> Backups<'a> {
@@ -119,6 +124,7 @@ impl<'a> Backups<'a> {
             repository: Repository::new(&target, if from.is_empty() { &record.path } else { from }),
             record,
             target,
+            image: Default::default(),
         })
     }
 
@@ -143,7 +149,7 @@ impl<'a> Backups<'a> {
 
     /// Returns the replica as it is rendered here, with the mounts that hold its data.
     async fn replica_data(&self, kind: ContainerKind) -> Result<(OneOff, Vec<Mount>)> {
-        let needs_volumes = self.settings.dump.is_empty();
+        let needs_volumes = self.settings.dump.is_empty() && kind != ContainerKind::Restorer;
         let found = self.work.when_possible(kind, move |replicas, key| {
             let replica = replicas.one_off(key, kind).map_err(Failure::Restricted)?;
             let mounts = replica.data_mounts();
@@ -168,6 +174,11 @@ fn helper_mounts(mounts: &[Mount], read_only: bool) -> Vec<Mount> {
         ..mount.clone()
     };
     mounts.iter().map(moved).collect()
+}
+
+/// Returns the command that runs a script with these arguments.
+fn shell(script: &str, arguments: impl IntoIterator<Item = String>) -> Vec<String> {
+    ["sh", "-c", script, "sh"].map(str::to_owned).into_iter().chain(arguments).collect()
 }
 
 fn words(text: &str) -> Vec<String> {

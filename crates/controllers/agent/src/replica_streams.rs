@@ -99,7 +99,7 @@ impl LocalReplicas {
         })?;
         let chunks = saved.ok_or_else(|| {
             ApiError::new(Code::NotFound, format!("run {} has no log", run.number))
-                .hint("a command with `in: replica` has one once it has ended")
+                .hint("an operation, or a command with `in: replica`, has one once it has ended")
         })?;
         Ok(stream::iter(chunks.into_iter().map(Ok)).boxed())
     }

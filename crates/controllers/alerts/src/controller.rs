@@ -68,6 +68,7 @@ impl Alerting {
             SITES.range(),
             smr_keyspace::SCHEDULES.range(),
             smr_keyspace::VOLUME_DATA.range(),
+            smr_keyspace::COPIES.range(),
             // Routes and `certkey` objects.
             OBJECTS.range(),
         ];

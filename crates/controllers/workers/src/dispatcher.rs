@@ -1,6 +1,7 @@
 //! A manager's side: the state that its feeds and its request handlers share.
 
 mod feeds;
+mod recovery;
 mod requests;
 
 use std::{
@@ -38,6 +39,7 @@ pub struct Dispatcher {
     commands: mpsc::UnboundedSender<Command>,
     /// The revision up to which the feeds have been sent; the largest while there are none.
     sent: watch::Receiver<Revision>,
+    recovery: watch::Sender<recovery::Recovery>,
 }
 
 /// This node's engine, once it has one.
@@ -77,7 +79,18 @@ impl Dispatcher {
         let (commands, inbox) = mpsc::unbounded_channel();
         let ((progress, sent), workers) = (watch::channel(Revision::MAX), Workers::default());
         let task = feeds::run(control.clone(), workers.clone(), inbox, progress);
-        (Self { control, peers, engine, workers, commands, sent }, task)
+        (
+            Self {
+                control,
+                peers,
+                engine,
+                workers,
+                commands,
+                sent,
+                recovery: watch::Sender::default(),
+            },
+            task,
+        )
     }
 
     /// Opens a worker's feed, which replaces its previous one.
@@ -86,13 +99,14 @@ impl Dispatcher {
     /// Fails without a quorum, and if the caller is not a restricted worker.
     pub async fn feed(&self, worker: u64, hello: &[u8]) -> Result<ImageStream, ServiceError> {
         let failed = |error: &dyn std::fmt::Display| ServiceError(error.to_string());
-        let Hello { revision, digests, keys } =
+        let Hello { revision, recovery, digests, keys } =
             serde_json::from_slice(hello).map_err(|_| failed(&"the request cannot be parsed"))?;
         let keys = MirrorKeys::parse(&keys).map_err(|it| failed(&it))?;
         let current = self.control.store().barrier().await?;
         if revision > current {
             return Err(failed(&"the worker has a later state than the cluster"));
         }
+        self.admit_after_recovery(worker, recovery).await?;
         let (frames, mut receiver) = mpsc::channel(feeds::MAX_QUEUED_FRAMES);
         let (opened, outcome) = oneshot::channel();
         let opening = Opening { worker, revision: current, digests, keys, frames, opened };
@@ -101,9 +115,12 @@ impl Dispatcher {
         Ok(stream::poll_fn(move |it| receiver.poll_recv(it)).map(Ok::<_, io::Error>).boxed())
     }
 
-    /// Returns the workers that have a feed and send heartbeats.
+    /// Returns the workers that have a feed and send heartbeats, or are about to after a recovery.
     pub fn heard(&self) -> Vec<u64> {
-        self.workers.select(|id, it| (it.heard.elapsed() < HEARTBEAT_LIFETIME).then_some(id))
+        let mut heard =
+            self.workers.select(|id, it| (it.heard.elapsed() < HEARTBEAT_LIFETIME).then_some(id));
+        heard.extend(self.recovery.borrow().restarting_workers());
+        heard
     }
 
     /// Waits, for less than a second, until the DNS and rules of this manager's workers reflect the

@@ -7,7 +7,7 @@
 //! Out of scope: what a worker may read and write (`smr-projection`), and who is a worker
 //! (`smr-cluster-admin`).
 //!
-//! Invariants: the mirror never goes back to an earlier revision. A change is in the mirror's file
+//! Invariants: the mirror never goes back to an earlier revision; after a recovery, it is replaced. A change is in the mirror's file
 //! before any controller sees it. The cluster's data key never reaches a worker.
 
 mod dispatcher;
@@ -21,6 +21,6 @@ mod tests;
 
 pub use dispatcher::Dispatcher;
 pub use keys::MirrorKeys;
-pub use link::{Link, LinkOptions, fetch_data_keys};
+pub use link::{FeedEnd, Link, LinkOptions, fetch_data_keys};
 pub use mirror_file::MirrorFile;
 pub use reencryption::reencrypt;

@@ -1,16 +1,17 @@
 //! A worker's side: sends writes and read barriers to the manager that it has a feed from.
 
+mod announcements;
 mod feed;
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
 use futures_util::future::BoxFuture;
 use smr_control::{ClaimError, Manager, RecordedImage};
 use smr_model::{ReplicaKey, VolumeClaim};
-use smr_peer::{PeerError, Peers, RegisterRequest};
+use smr_peer::{Announcement, PeerError, Peers, RegisterRequest};
 use smr_pki::DataKey;
 use smr_projection::Write;
 use smr_state::{Revision, Txn, TxnOutcome};
@@ -20,6 +21,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
+use self::announcements::Announcements;
 use crate::{
     MirrorFile, MirrorKeys,
     protocol::{Reply, Request, encode},
@@ -37,6 +39,15 @@ pub struct Link {
     mirror: Arc<Mirror>,
     peers: OnceLock<Peers>,
     attachment: watch::Sender<Attachment>,
+    announcements: Mutex<Announcements>,
+}
+
+/// Why a worker no longer follows its feed.
+pub enum FeedEnd {
+    /// It is no longer restricted, and has got the cluster's data keys.
+    Promoted(DataKey),
+    /// The manager with this id was restored or recovered. The worker must start again without its mirror.
+    Recovered(u64),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,18 +68,23 @@ pub struct LinkOptions {
 }
 
 impl Link {
-    /// Loads the mirror. Returns the link, and the function that makes its task. That task ends
-    /// with the cluster's data keys when the worker is no longer restricted.
+    /// Loads the mirror. Returns the link, and the function that makes its task.
     pub fn open(
         options: LinkOptions,
-    ) -> (Arc<Self>, impl FnOnce(Peers, RegisterRequest) -> BoxFuture<'static, DataKey> + Send)
+    ) -> (Arc<Self>, impl FnOnce(Peers, RegisterRequest) -> BoxFuture<'static, FeedEnd> + Send)
     {
         let mirror = Arc::new(Mirror::new(options.node_id));
         let key_id = options.file.as_ref().and_then(|file| file.load(&mirror));
         let attachment = watch::Sender::new(Attachment::NoneSince(Instant::now()));
-        let link = Arc::new(Self { mirror, peers: OnceLock::new(), attachment });
+        let link = Arc::new(Self {
+            mirror,
+            peers: OnceLock::new(),
+            attachment,
+            announcements: Mutex::default(),
+        });
+        link.note_own_recovery();
         let own = Arc::clone(&link);
-        let task = move |peers: Peers, registration| -> BoxFuture<'static, DataKey> {
+        let task = move |peers: Peers, registration| -> BoxFuture<'static, FeedEnd> {
             let _ = own.peers.set(peers.clone());
             let has_secrets = key_id == Some(options.keys.secrets.id());
             let (keys, file, registration) = (options.keys, options.file, Some(registration));
@@ -92,6 +108,27 @@ impl Link {
     /// Returns whether the worker has had no feed for so long that its replicas should run elsewhere.
     pub fn is_detached(&self) -> bool {
         matches!(*self.attachment.borrow(), Attachment::NoneSince(at) if at.elapsed() > DETACHED_AFTER)
+    }
+
+    /// Notes what a leader's ping has said. Returns whether that leader should count the worker as down.
+    pub fn hear(&self, leader: u64, announcement: Option<Announcement>) -> bool {
+        let Some(announcement) = announcement else { return self.is_detached() };
+        let mut heard = self.announcements();
+        let is_foreign = heard.is_foreign(Some(&announcement.recovery));
+        heard.record(leader, announcement);
+        is_foreign || self.is_detached()
+    }
+
+    fn announcements(&self) -> MutexGuard<'_, Announcements> {
+        self.announcements.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_own_recovery(&self) {
+        let rows = self.mirror.rows().kvs;
+        let row = rows.iter().find(|row| row.key == smr_keyspace::CLUSTER_RECOVERED.as_str());
+        let recovery = row.map(|row| String::from_utf8_lossy(&row.value).into_owned());
+        self.announcements().own_recovery =
+            (!rows.is_empty()).then(|| recovery.unwrap_or_default());
     }
 
     /// Sends a request, and waits until the mirror has its result.

@@ -42,7 +42,12 @@ impl MirrorFile {
         ensure_private_dir(dir).map_err(io::Error::other)?;
         let lock = File::create(dir.join("lock"))?;
         lock.try_lock().map_err(|_| io::Error::other("another process has locked it"))?;
-        Ok(Self { path: dir.join("rows"), _lock: lock, log: None })
+        Ok(Self { path: Self::rows_path(dir), _lock: lock, log: None })
+    }
+
+    /// Returns the file with the rows in a mirror's directory.
+    pub fn rows_path(dir: &Path) -> PathBuf {
+        dir.join("rows")
     }
 
     /// Fills a mirror, and returns the id of the key that its secrets are encrypted with. A damaged

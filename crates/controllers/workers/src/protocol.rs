@@ -9,12 +9,18 @@ use smr_state::Revision;
 /// The largest frame that a worker accepts.
 pub(crate) const MAX_FRAME_BYTES: usize = 1 << 30;
 
+/// How long a recovered manager waits for the reports of its workers.
+pub(crate) const REPORT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// Opens a feed.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Hello {
     /// The revision of the mirror.
     pub(crate) revision: Revision,
+    /// The recovery after which that revision counts, unless the mirror is empty.
+    #[serde(default)]
+    pub(crate) recovery: Option<String>,
     /// What the mirror has.
     pub(crate) digests: Digests,
     /// The worker's keys for variables and for secrets, base64.
@@ -31,6 +37,8 @@ pub(crate) enum Request {
     /// Names the tag and the image that a replica's first container gets.
     RecordImage(ReplicaKey, String, smr_control::RecordedImage),
     Leave,
+    /// From a worker whose mirror is from before a recovery. The reply comes once it may replace that.
+    Rejoin(Vec<(ReplicaKey, smr_operations::DataReport)>),
     /// From a manager, or a worker that has become one.
     DataKeys,
 }
@@ -63,6 +71,8 @@ pub(crate) struct Status {
     pub(crate) is_trusted: bool,
     /// Whether the manager leads, and so has better things to do while there are others.
     pub(crate) prefers_other: bool,
+    /// The manager's last recovery. An older version does not tell.
+    pub(crate) recovery: Option<String>,
 }
 
 pub(crate) fn encode_frame(frame: &Frame) -> Vec<u8> {

@@ -120,6 +120,8 @@ pub struct Container {
     pub mounts: Vec<Mount>,
     /// Its exposed ports, with the host ports that they are bound to. Set only while running.
     pub ports: Vec<PublishedPort>,
+    /// Whether it or its image exposes a TCP port, also without a network; only from `inspect`.
+    pub exposes_tcp: bool,
     /// Its entrypoint; only from `inspect`. It may contain secrets.
     pub entrypoint: Vec<String>,
     /// Its command; only from `inspect`. It may contain secrets.

@@ -57,6 +57,20 @@ pub fn verify_backup(file: &Path) -> Result<BackupInfo, BackupError> {
     read(file, |_, _| Ok(())).map(|(_, info)| info)
 }
 
+/// Returns the rows of a backup whose keys begin with `prefix`.
+pub fn backup_rows(file: &Path, prefix: &str) -> Result<Vec<smr_state::KeyValue>, BackupError> {
+    let mut view = smr_state::MemoryView::new();
+    read(file, |key, value| {
+        if is_key(key) && key[1..].starts_with(prefix.as_bytes()) {
+            view.insert(key.to_vec(), value.to_vec());
+        }
+        Ok(())
+    })?;
+    let all = smr_state::range(&view, &smr_state::RangeQuery::new(smr_state::KeyRange::All));
+    all.map(|it| it.kvs)
+        .map_err(|error| BackupError::Io { file: file.to_owned(), source: io::Error::other(error) })
+}
+
 /// Creates a data directory for node 1 from a backup; see [`restore_backup_as`].
 pub fn restore_backup(file: &Path, dir: &Path) -> Result<BackupInfo, BackupError> {
     restore_backup_as(file, dir, 1)

@@ -71,7 +71,7 @@ mod transport;
 mod wal;
 mod watch;
 
-pub use backup::{BackupInfo, restore_backup, restore_backup_as, verify_backup};
+pub use backup::{BackupInfo, backup_rows, restore_backup, restore_backup_as, verify_backup};
 pub use error::{BackupError, Error, OpenError};
 pub use hub::WatchBatch;
 pub use leadership::{Leadership, MemberStatus, SnapshotProgress};

@@ -155,15 +155,25 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
         name: args.name.as_deref(),
         replace: args.force,
         allow_unverified: args.unproved,
+        without: &args.without,
     };
-    let info = (hooks.restore)(&args.file, &config, options).map_err(failed)?;
+    let (info, workers) = (hooks.restore)(&args.file, &config, options).map_err(failed)?;
     settings.printer.line(summary(&args.file, &info))?;
     settings.printer.line(format_args!("restored to {}", data.display()))?;
-    settings.printer.note(
-        "when it starts, the node will be the only member of the cluster; previous members are removed and must \
-         rejoin with empty data directories",
-    );
-    note_revocations(settings, "the other members in the backup");
+    if workers.is_empty() {
+        settings.printer.note(
+            "when it starts, the node will be the only member of the cluster; previous members are removed and must \
+             rejoin with empty data directories",
+        );
+    } else {
+        settings.printer.note(format_args!(
+            "when it starts, the node will be the only manager, and admits these workers again: {}\nif one was \
+             removed after the backup, restore again with `--force --without NAME`; all other members are removed \
+             and must rejoin with empty data directories",
+            workers.join(", ")
+        ));
+    }
+    note_revocations(settings, "the removed members");
     settings.printer.note("note: repeat any revocation or CA rotation that came after the backup");
     Ok(DONE)
 }

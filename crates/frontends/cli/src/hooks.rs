@@ -23,7 +23,7 @@ pub struct Hooks {
     /// Reads a backup in full and verifies it.
     pub verify: fn(&Path, BackupKeys<'_>) -> Result<BackupInfo, Failure>,
     /// Restores the stopped node from a backup.
-    pub restore: fn(&Path, &Config, RestoreOptions<'_>) -> Result<BackupInfo, Failure>,
+    pub restore: fn(&Path, &Config, RestoreOptions<'_>) -> Result<Restored, Failure>,
     /// Reads the stopped node's state from disk.
     pub read_stored_state: fn(&Config) -> Result<StoredNodeState, Failure>,
     /// Works like `survey`, but reads what it can from damaged data. Returns `None` if there was no
@@ -76,7 +76,12 @@ pub struct RestoreOptions<'a> {
     pub replace: bool,
     /// Whether to accept a backup that cannot be checked for tampering.
     pub allow_unverified: bool,
+    /// The names of workers to leave out.
+    pub without: &'a [String],
 }
+
+/// A backup that was restored, and the names of the workers that stay members.
+type Restored = (BackupInfo, Vec<String>);
 
 /// The on-disk state of a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq)]

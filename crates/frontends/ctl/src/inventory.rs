@@ -285,14 +285,14 @@ mod tests {
 
     fn says(state: MadeState, message: &str) -> Option<Inventory> {
         let made = Made { object: key("back"), state, message: message.to_owned() };
-        Some(Inventory { revision: 5, items: vec![made] })
+        Some(Inventory { revision: 5, items: vec![made], ..Inventory::default() })
     }
 
     #[test]
     fn each_reporting_node_is_listed_and_silent_ones_are_omitted() {
         let nodes = [
             node("n1", says(MadeState::Failed, "no room")),
-            node("n2", Some(Inventory { revision: 5, items: Vec::new() })),
+            node("n2", Some(Inventory { revision: 5, ..Inventory::default() })),
             node("n3", None),
         ];
         let on = node_states(&key("back"), 5, &nodes);

@@ -210,6 +210,7 @@ declare namespace Api {
     index?: number;
     into?: string;
     maxStop?: number;
+    mode?: RestoreMode;
     name?: string;
     noSave?: boolean;
     node?: string;
@@ -219,6 +220,7 @@ declare namespace Api {
     fillsCopy?: boolean;
     from?: string;
     into?: string;
+    mode?: RestoreMode;
     move?: MoveTask | null;
     node?: number;
     skipsSave?: boolean;
@@ -408,6 +410,8 @@ declare namespace Api {
   type ImageState = "idle" | "pulling" | "pulled" | "failed";
   interface Inventory {
     items?: Array<Made>;
+    kept?: Array<string>;
+    recovery?: string;
     revision?: number;
   }
   type JobAction = "run" | "pause" | "resume" | "cancel";
@@ -1019,6 +1023,7 @@ declare namespace Api {
     revision: number;
     warnings?: Array<Warning>;
   }
+  type RestoreMode = "present" | "fresh" | "online";
   interface RevokeRequest {
     reason?: string;
   }

@@ -1,4 +1,4 @@
-//! Finds what a restore deletes, where `restic restore --delete` would delete too much.
+//! Finds what a restore deletes. `restic restore --delete` would delete too much, and free the space too late.
 //!
 //! A directory that a backup has left out exists nowhere else, so it stays. A single excluded file goes,
 //! because a stale write-ahead log damages the database that is restored beside it.

@@ -12,6 +12,7 @@ mod listing;
 mod output;
 mod patterns;
 mod repository;
+mod staging;
 #[cfg(test)]
 mod tests;
 mod unsettled;
@@ -22,5 +23,9 @@ pub use listing::{ListedSnapshot, Listing, choose};
 pub use output::{Line, Status};
 pub use repository::{
     CACHE, DUMP, Exit, Repository, SETUP, Series, SnapshotKind, VERIFY, data_path,
+};
+pub use staging::{
+    MEASURE, SCRATCH, STAGED, Space, Usage, has_public_listener, have_common_files,
+    is_configuration,
 };
 pub use unsettled::Unsettled;

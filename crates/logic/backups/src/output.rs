@@ -70,6 +70,12 @@ impl Line {
         serde_json::from_slice(line).ok()
     }
 
+    /// Returns whether it reports a file that was deleted while restic read its directory. The output has no
+    /// error numbers, only Go's fixed text for `ENOENT`.
+    pub fn is_vanished_file(&self) -> bool {
+        matches!(self, Self::Error { error, .. } if error.message.ends_with(": no such file or directory"))
+    }
+
     /// Returns a line of standard error as text.
     pub fn error_text(line: &[u8]) -> String {
         match Self::parse(line) {

@@ -127,9 +127,9 @@ pub fn schedules_in_labels<'a>(
 fn value(field: &str, text: &str) -> Value {
     // A shell command may begin with a bracket too.
     let is_typed = !matches!(field, "cron" | "in" | "to" | "timeout" | "max-pause");
-    let typed = serde_json::from_str(text)
-        .ok()
-        .filter(|value: &Value| is_typed && (value.is_array() || value.is_u64()));
+    let typed = serde_json::from_str(text).ok().filter(|value: &Value| {
+        is_typed && (value.is_array() || value.is_u64() || (field == "start" && value.is_boolean()))
+    });
     typed.unwrap_or_else(|| text.into())
 }
 

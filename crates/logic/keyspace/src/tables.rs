@@ -96,7 +96,8 @@ tables! {
         writers: &[Leader, User, AnyNode], worker: Own, encrypted: &[],
         removed_with: Some(Kind::Containers), since: Feature::Schedules,
     }
-    /// Uids by name of the objects that must be removed before this one writes to their volume.
+    /// Uids by name of the objects that must be removed before this one writes to their volume. One of
+    /// another group is `GROUP/NAME`.
     HOLDS[Service]: BTreeMap<String, String> = "/smr/replica-hold/" {
         writers: &[User], worker: Own, encrypted: &[],
         removed_with: None, since: Feature::Base,
@@ -235,6 +236,12 @@ tables! {
     FORKED[u64]: Timestamp = "/smr/forked/" {
         writers: &[AnyNode], worker: Nothing, encrypted: &[],
         removed_with: None, since: Feature::Base,
+    }
+    /// Empty. The restricted workers that have yet to follow the cluster after its recovery. Until they do, they
+    /// may report what has happened to their data since the restored state.
+    REJOINING[u64]: Raw = "/smr/rejoining/" {
+        writers: &[Admin, AnyNode], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::Recovery,
     }
     /// The events of one transaction each, in a ring of [`EVENT_SLOTS`] slots per node.
     EVENTS[(u64, Padded<5>)]: Vec<Event> = "/smr/event/" {

@@ -5,6 +5,7 @@ mod drain;
 mod failover;
 mod identity;
 mod moves;
+mod recovery;
 mod restores;
 mod schedules;
 mod sets;
@@ -18,7 +19,7 @@ use jiff::Timestamp;
 use smr_keyspace::{COPIES, LOCATIONS, SCHEDULES};
 use smr_model::{JobKey, Kind, ObjectKey, ReplicaKey, Spec};
 
-pub use self::{moves::CheckedMove, restores::SnapshotRequest};
+pub use self::{moves::CheckedMove, recovery::DataReport, restores::SnapshotRequest};
 use crate::plan::{Plan, Result};
 
 /// A decision of the leader. Each is a transaction of its own, and may be repeated at any time.

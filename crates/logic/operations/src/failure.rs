@@ -164,14 +164,36 @@ pub enum Failure {
     VolumeExists(String),
     /// The volume of `--into` was only partly filled.
     VolumeIncomplete(String, Box<Self>),
-    /// A check cannot tell whether it would fill the disk.
+    /// The size of the volumes and the free space are unknown.
     SpaceUnknown,
-    /// A check would fill the disk. Both are bytes.
+    /// Scratch volumes would fill the engine's disk. Both are bytes.
     NoSpace { needed: u64, free: u64 },
-    /// The container of a check has exited with this code.
+    /// A snapshot would fill the disk of its volumes. Both are bytes.
+    SnapshotTooLarge { needed: u64, free: u64 },
+    /// The container without a network has exited with this code.
     TrialExited(i64),
-    /// The container of a check does not become ready.
+    /// That container does not become ready.
     TrialNotReady,
+    /// The image does not run on restored files.
+    NotChecked(Box<Self>),
+    /// A dump could not be loaded into scratch volumes, which were empty or a copy.
+    NotLoaded { cause: Box<Self>, was_fresh: bool },
+    /// A dump is as long after the load as before it, unlike the snapshot. With the last error of `load`.
+    LoadHadNoEffect(Quote),
+    /// `load` has printed this error, and is known to continue after errors.
+    LoadIgnoredError(Quote),
+    /// Another process has locked the repository, as restic describes it.
+    Locked(Quote),
+    /// This volume of this replica is lost, and the load has not written to it.
+    NotInDump(ReplicaKey, String),
+    /// A restore has failed, and its replica has incomplete volumes.
+    LeftIncomplete(Box<Self>),
+    /// The database is in none of the volumes.
+    LoadChangedNothing,
+    /// Without scratch volumes, it is unknown which volume to empty.
+    SeveralToEmpty,
+    /// A restore has failed while it changed the data, which the snapshot with this id has.
+    AfterSave(String, Box<Self>),
 }
 
 impl From<PlanError> for Failure {
@@ -306,11 +328,35 @@ impl Failure {
             Self::NoSpace { needed, free } => {
                 format!("a test restore needs {} MB, but the node has {} MB free", needed / 1_000_000, free / 1_000_000)
             }
-            Self::TrialExited(code) => {
-                format!("on the restored data and without a network, the image exited with code {code}")
+            Self::SnapshotTooLarge { needed, free } => {
+                format!("nothing was changed, because the snapshot needs {} MB more space, and the disk has {} MB free; for sparse or compressed files, `--fresh` tries anyway", needed / 1_000_000, free / 1_000_000)
             }
-            Self::TrialNotReady => {
-                "on the restored data, the image did not become ready".to_owned()
+            Self::TrialExited(code) => format!("without a network, the image exited with code {code}"),
+            Self::TrialNotReady => "without a network, the image did not become ready".to_owned(),
+            Self::NotChecked(cause) => {
+                format!("on the restored data and {}; if it needs other services, `check: {{start: false}}` checks only its files", cause.describe(mask))
+            }
+            Self::NotLoaded { cause, was_fresh } => {
+                let fresh = if *was_fresh { "" } else { "; if the present files are the cause, `--fresh` replaces all of them" };
+                format!("no file was changed, because the dump cannot be loaded: {}{fresh}; only if `load` needs the network, use `--online`", cause.describe(mask))
+            }
+            Self::LoadHadNoEffect(error) => {
+                format!("`load` exited with 0, but `dump` shows no change; it must pass the data to the running server. {}", error.masked(mask)).trim_end_matches(['.', ' ']).to_owned()
+            }
+            Self::LoadIgnoredError(error) => format!("`psql` lacks `ON_ERROR_STOP`, and has passed over this: {}", error.masked(mask)),
+            Self::Locked(holder) => format!("waiting up to 10 minutes for a lock, which a restore with `--no-save` does not need: {}", holder.masked(mask)),
+            Self::NotInDump(replica, source) => {
+                format!("no file was changed, because `{source}` is lost, and the dump has none of its files; bring those back, or give them up with `smrctl volume forget {}/{} --volume {}`", replica.group, replica.generated_name(), crate::problems::quoted(source))
+            }
+            Self::LeftIncomplete(cause) => {
+                format!("{}. The replica waits for another restore, or for `smrctl volume place` with a copy from `smrctl volume ls`", cause.describe(mask))
+            }
+            Self::LoadChangedNothing => "`load` has written to none of the volumes".to_owned(),
+            Self::SeveralToEmpty => {
+                "nothing was changed: the volumes overlap or Docker's disk has no room for copies, so it is unknown which of them to empty; free some space; or delete the database's files, and restore with `--online`".to_owned()
+            }
+            Self::AfterSave(id, cause) => {
+                format!("{}; a restore with `--snapshot {id}` returns to the previous data", cause.describe(mask))
             }
         }
     }

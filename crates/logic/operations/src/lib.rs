@@ -24,7 +24,7 @@ mod set;
 mod tests;
 
 pub use crate::{
-    cluster::{CheckedMove, Duty, SnapshotRequest},
+    cluster::{CheckedMove, DataReport, Duty, SnapshotRequest},
     failure::{Failure, Quote},
     machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},
     node::{

@@ -1,7 +1,7 @@
 //! Tells users what has happened to their data, what is left of it, and the command for each way out.
 
 use jiff::Timestamp;
-use smr_keyspace::{LOCATIONS, VOLUME_DATA};
+use smr_keyspace::{LOCATIONS, MEMBERS, VOLUME_DATA};
 use smr_model::{Absence, CopyState, Reason, ReplicaKey, VolumeData};
 
 use crate::plan::{Plan, Result};
@@ -28,7 +28,7 @@ pub struct DataProblem {
 impl Plan<'_> {
     /// Lists the problems of the data that objects use.
     pub fn data_problems(&self) -> Result<Vec<DataProblem>> {
-        let mut problems = Vec::new();
+        let mut problems = self.disputes()?;
         for ((node_id, source), data, _) in
             VOLUME_DATA.readable(&self.records.range(VOLUME_DATA.query())?)
         {
@@ -60,6 +60,52 @@ impl Plan<'_> {
                 None => ("doubted", self.describe_loss(replica, node_id, &source, &data)?),
             };
             problems.push(DataProblem { replicas, node_id, node, source, state, since, reason });
+        }
+        Ok(problems)
+    }
+
+    /// Lists the data whose recorded node may have only a copy, according to a worker's report after a restore.
+    fn disputes(&self) -> Result<Vec<DataProblem>> {
+        let mut diverged = self.copies()?;
+        diverged.retain(|it| it.copy.state == CopyState::Diverged);
+        let mut problems = Vec::new();
+        for stored in &diverged {
+            let mut recorded = self.written_volumes(&stored.first)?.into_iter();
+            let Some(volume) = recorded
+                .find(|it| it.node == stored.node && stored.copy.set.has_source(&it.source))
+            else {
+                continue;
+            };
+            let source = volume.source;
+            let node = self.node_name(stored.node);
+            let place = |node: &str| format!("`smrctl volume place {} {node}`", quoted(&source));
+            let others =
+                diverged.iter().filter(|it| it.first == stored.first && it.node != stored.node);
+            let newer =
+                match others.max_by_key(|it| it.copy.as_of).map(|it| self.node_name(it.node)) {
+                    Some(other) => {
+                        format!("{other} reports newer data; to use that: {}", place(&other))
+                    }
+                    None => "no other node has reported it yet".to_owned(),
+                };
+            let message = format!(
+                "`{source}` may have left {node} after the cluster's backup, so no new container starts on it; {newer}. To use what \
+                 {node} has: {}. Neither deletes anything",
+                place(&node)
+            );
+            problems.push(DataProblem {
+                replicas: self
+                    .holders(stored.node, &source)?
+                    .into_iter()
+                    .map(|(key, _)| key)
+                    .collect(),
+                node_id: stored.node,
+                node,
+                source,
+                state: "disputed",
+                since: stored.copy.since,
+                reason: Reason::new(Reason::DATA_DISPUTED, message),
+            });
         }
         Ok(problems)
     }
@@ -125,7 +171,15 @@ impl Plan<'_> {
                 && let Some(data) =
                     self.volume_data(volume.node, &volume.source)?.filter(VolumeData::is_protected)
             {
-                return self.ways_back(replica, &volume.source, &data);
+                let ways = self.ways_back(replica, &volume.source, &data)?;
+                if self.row_exists(&MEMBERS.key(volume.node))? {
+                    return Ok(ways);
+                }
+                return Ok(Some(format!(
+                    "If that machine still has the data, join it again and run `smrctl volume place {} NODE`. {}",
+                    quoted(&volume.source),
+                    ways.unwrap_or_default()
+                )));
             }
         }
         Ok(None)
@@ -200,7 +254,7 @@ impl Plan<'_> {
 }
 
 /// Returns a name or path as one word of a shell, because users paste these commands.
-fn quoted(source: &str) -> String {
+pub(crate) fn quoted(source: &str) -> String {
     if source.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte)) {
         source.to_owned()
     } else {

@@ -20,6 +20,8 @@ pub struct OneOff {
     pub generation: u64,
     /// Where its volumes are.
     pub locations: VolumeLocations,
+    /// Whether the replica depends on other objects.
+    pub has_dependencies: bool,
     replica_name: String,
 }
 
@@ -52,6 +54,7 @@ impl OneOff {
             target,
             generation: wanted.generation,
             locations: replica.locations.clone(),
+            has_dependencies: !wanted.dependency_names.is_empty(),
             replica_name: replica.status.key.generated_name(),
         })
     }

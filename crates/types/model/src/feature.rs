@@ -48,6 +48,8 @@ features! {
     VolumeCopies: Level(13), "moves and standby copies of volumes";
     MaskedRuns: Level(14), "masked errors of jobs and backups";
     DataIdentity: Level(15), "the identity of data";
+    JobOptions: Level(16), "the entrypoint of a job, and further forms of schedules";
+    Recovery: Level(17), "loading a dump into a copy, and following a restored manager";
 }
 
 /// The feature level of this binary.
@@ -96,6 +98,14 @@ impl NodeFeatures {
             Since::Level(level) => self.definitions >= level,
             Since::Flag(is_set) => is_set(self),
         }
+    }
+}
+
+impl crate::Member {
+    /// Returns whether it can follow a restored or recovered manager. An older version would delete the
+    /// volumes that the restored state lacks.
+    pub fn outlives_managers(&self, features: Option<&NodeFeatures>) -> bool {
+        self.restricted && features.is_some_and(|it| it.has(Feature::Recovery))
     }
 }
 

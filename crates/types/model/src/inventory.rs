@@ -70,6 +70,12 @@ pub struct Inventory {
     /// Objects in any state other than ready.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<Made>,
+    /// The recovery of the cluster for which the node has determined `kept`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub recovery: String,
+    /// The volumes that have no object because they are newer than a restored state. They are not removed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<String>,
 }
 
 impl Inventory {

@@ -101,7 +101,7 @@ pub use run::{
 pub use run_state::{RunIntent, RunRequest, RunState, RunStatus, StopOptions, is_in_place_change};
 pub use schedule::{
     Copied, CopiedVolume, DataJob, DataTask, JobKey, JobProgress, JobRun, JobRunState, JobState,
-    MoveTask, OWN_JOB, Snapshot, Task,
+    MoveTask, OWN_JOB, RestoreMode, Snapshot, Task,
 };
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};

@@ -57,6 +57,7 @@ impl Definition {
                 let fields = match feature {
                     Feature::Ingress => spec.ingress_fields(),
                     Feature::Failover => spec.failover_fields(),
+                    Feature::JobOptions => job_option_fields(spec),
                     Feature::VolumeCopies if spec.standby.is_some() => vec!["standby".to_owned()],
                     Feature::Schedules => {
                         let used = [
@@ -196,4 +197,23 @@ fn collect_new_fields(spec: &ContainersSpec, root: &str, found: &mut Vec<String>
             }
         }
     }
+}
+
+/// Returns the fields in use that require [`Feature::JobOptions`].
+fn job_option_fields(spec: &ContainersSpec) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut crons: Vec<_> =
+        spec.schedule.iter().map(|own| ("schedule.cron".to_owned(), &own.cron)).collect();
+    if let Some(backup) = &spec.backup {
+        crons.push(("backup.schedule".to_owned(), &backup.schedule));
+        crons.push(("backup.check.schedule".to_owned(), &backup.check.schedule));
+    }
+    for (index, job) in spec.jobs.iter().enumerate() {
+        crons.push((format!("jobs[{index}].cron"), &job.schedule.cron));
+        if !job.entrypoint.is_empty() {
+            found.push(format!("jobs[{index}].entrypoint"));
+        }
+    }
+    crons.retain(|(_, cron)| crate::spec::Schedule::is_extended_syntax(cron));
+    found.into_iter().chain(crons.into_iter().map(|(field, _)| field)).collect()
 }

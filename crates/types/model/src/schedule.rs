@@ -12,7 +12,7 @@ mod spec;
 mod standby;
 
 pub use backup::{Backup, BackupCheck, BackupMode, BackupTargetSpec, Keep, Mistake};
-pub use operation::{DataJob, DataTask, Snapshot, Task};
+pub use operation::{DataJob, DataTask, RestoreMode, Snapshot, Task};
 pub use run::{JobKey, JobProgress, JobRun, JobRunState, JobState, OWN_JOB};
 pub use spec::{Calendar, CalendarError, Job, JobPlace, Missed, Overlap, Schedule};
 pub use standby::{Copied, CopiedVolume, MoveTask, Standby};

@@ -5,7 +5,7 @@
 
 mod containers;
 mod data;
-mod emptied;
+pub(crate) mod emptied;
 mod engine_options;
 mod files;
 mod ingress;

@@ -244,6 +244,8 @@ impl Reason {
 
     /// Code of a replica whose volume has lost its files, and must not displace a copy or a backup.
     pub const DATA_DOUBTED: &str = "DataDoubted";
+    /// After a restore of the cluster, another node reports newer data.
+    pub const DATA_DISPUTED: &str = "DataDisputed";
 
     /// Code of a replica whose volume or host directory is gone.
     pub const VOLUME_MISSING: &str = "VolumeMissing";
@@ -253,7 +255,7 @@ impl Reason {
 
     /// Returns whether data needs attention, whatever the replica's state.
     pub fn is_about_data(&self) -> bool {
-        [Self::DATA_DOUBTED, Self::VOLUME_MISSING, Self::BACKUPS_MISSING]
+        [Self::DATA_DOUBTED, Self::DATA_DISPUTED, Self::VOLUME_MISSING, Self::BACKUPS_MISSING]
             .contains(&self.code.as_str())
     }
 

@@ -48,7 +48,10 @@ pub fn mask_variables(definition: &mut Value) {
 pub fn is_command_label(name: &str) -> bool {
     match name.strip_prefix("io.smr.backup") {
         Some(field) => Backup::COMMANDS.contains(&field.replace('.', "/").as_str()),
-        None => name.starts_with("io.smr.jobs.") && name.ends_with(".command"),
+        None => {
+            name.starts_with("io.smr.jobs.")
+                && (name.ends_with(".command") || name.ends_with(".entrypoint"))
+        }
     }
 }
 
@@ -177,7 +180,7 @@ fn mask_check(check: &mut Value) {
     let Value::Object(fields) = check else { return mask(check) };
     for (name, value) in fields {
         match name.as_str() {
-            "command" | "body" => mask(value),
+            "command" | "entrypoint" | "body" => mask(value),
             "url" => {
                 if let Some(hidden) = value.as_str().and_then(hide_login) {
                     *value = Value::from(hidden);
@@ -226,7 +229,10 @@ fn restore_field(field: &str, new: &mut Value, old: Option<&Value>, path: &str) 
         }
         "jobs" => listed(new, &|_, job| {
             let old = stored.iter().find(|old| old["name"] == job["name"]);
-            job.get_mut("command").is_none_or(|it| restore_list(it, old.map(|old| &old["command"])))
+            ["command", "entrypoint"].into_iter().all(|field| {
+                job.get_mut(field)
+                    .is_none_or(|it| restore_list(it, old.and_then(|old| old.get(field))))
+            })
         }),
         "backup" => Backup::COMMANDS.into_iter().find_map(|it| {
             let is_restored =
@@ -311,7 +317,7 @@ impl ContainersSpec {
             || all(&self.entrypoint)
             || all(&self.args)
             || self.backup.iter().flat_map(|it| it.commands()).any(|it| all(it))
-            || self.jobs.iter().any(|job| all(&job.command))
+            || self.jobs.iter().any(|job| all(&job.command) || all(&job.entrypoint))
             || self.healthcheck.as_ref().is_some_and(|check| all(&check.command))
             || self.readiness.iter().chain(&self.liveness).any(Probe::is_masked)
     }

@@ -125,6 +125,9 @@ pub struct DataRequest {
     /// For a restore: replace the present data without making a snapshot of it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_save: bool,
+    /// For a restore: what it starts from.
+    #[serde(skip_serializing_if = "smr_model::RestoreMode::is_present")]
+    pub mode: smr_model::RestoreMode,
     /// For a move: the longest stop that it may expect, in seconds; 30 when 0.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_stop: u32,

@@ -78,7 +78,6 @@ impl Controllers {
             control: control.clone(),
             pings: Arc::new(Pings {
                 peers: peer_network.peers.clone(),
-                store: control.store().clone(),
                 dispatcher: peer_network.dispatcher.clone(),
                 workers: Arc::default(),
             }),

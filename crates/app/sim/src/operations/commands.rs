@@ -266,7 +266,10 @@ impl World {
             | RestoreCommand::SaveFiles
             | RestoreCommand::AwaitReplica
             | RestoreCommand::SaveDump
-            | RestoreCommand::LoadDump => {}
+            | RestoreCommand::Download
+            | RestoreCommand::LoadIntoScratch
+            | RestoreCommand::LoadInPlace
+            | RestoreCommand::LoadOnline => {}
         }
         Ok(Progress::Done)
     }

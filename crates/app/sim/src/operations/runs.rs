@@ -170,7 +170,10 @@ impl World {
             return Ok(Poll::Ready(Some(RunState::Restoring(self.execution(Restore::of_copy())))));
         }
         let (state, kind) = if let Task::Restore { .. } = task {
-            (RunState::Restoring(self.execution(Restore::of_files(false))), ContainerKind::Restorer)
+            (
+                RunState::Restoring(self.execution(Restore::of_files(false, true))),
+                ContainerKind::Restorer,
+            )
         } else if task.is_copy() {
             let to = match node.plan(self.now).destination(&database::key(), task)? {
                 Poll::Ready(Destination::Copy(stored)) => stored.node,

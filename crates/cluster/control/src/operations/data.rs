@@ -74,13 +74,16 @@ impl Control {
     pub(crate) fn explain_data(&self, statuses: &mut [ReplicaStatus]) {
         let problems = self.data_plan().data_problems().unwrap_or_default();
         for status in statuses {
-            if let Some(reason) = &mut status.reason {
-                *reason = self.with_ways_around_node(&status.key, reason);
-            } else if let Some(problem) =
-                problems.iter().find(|it| it.replicas.contains(&status.key))
-            {
-                status.reason = Some(problem.reason.clone());
-            }
+            let problem =
+                problems.iter().find(|it| it.replicas.contains(&status.key)).map(|it| &it.reason);
+            // Neither the node nor the scheduler knows of a dispute.
+            let is_disputed = problem.is_some_and(|it| it.code == Reason::DATA_DISPUTED);
+            status.reason = match &status.reason {
+                Some(reason) if !is_disputed => {
+                    Some(self.with_ways_around_node(&status.key, reason))
+                }
+                _ => problem.cloned(),
+            };
         }
     }
 
@@ -167,7 +170,7 @@ impl Control {
         request: &DataRequest,
     ) -> Result<(JobKey, JobRun), PlanError> {
         check_names(request)?;
-        let DataRequest { action, node, from, snapshot, into, no_save, .. } = request.clone();
+        let DataRequest { action, node, from, snapshot, into, no_save, mode, .. } = request.clone();
         let (job, snapshot) = match action {
             DataAction::Restore => (DataJob::Restore, snapshot),
             _ => (DataJob::Snapshots, String::new()),
@@ -177,7 +180,7 @@ impl Control {
         let node = if node.is_empty() { None } else { Some(self.find_member(&node)?.id) };
         plan.request_restore_or_listing(
             replica,
-            SnapshotRequest { node, from, snapshot, into, skips_save: no_save },
+            SnapshotRequest { node, from, snapshot, into, skips_save: no_save, mode },
         )
     }
 }

@@ -172,7 +172,7 @@ async fn a_surviving_node_continues_alone() {
     let mut own = facts(1, "restored");
     own.peer = "198.51.100.1:9212".to_owned();
     own.key_id = "new key".to_owned();
-    let member = it.admin().force_new_cluster(&own, &kim(), now()).await.unwrap();
+    let member = it.admin().force_new_cluster(&own, &[], &kim(), now()).await.unwrap();
     assert_eq!((member.id, member.peer.as_str(), member.epoch), (1, "198.51.100.1:9212", 1));
     assert_eq!(it.members().unwrap(), [member]);
     assert_eq!(it.cluster_id().unwrap(), id);
@@ -190,7 +190,10 @@ async fn a_surviving_node_continues_alone() {
     let five = Control::new(it.store().clone(), DataKey::from_bytes(&[7; 32]), options);
     let mut own = facts(1, "five");
     own.name = "five".to_owned();
-    assert_eq!(five.admin().force_new_cluster(&own, &kim(), now()).await.unwrap().name, "five");
+    assert_eq!(
+        five.admin().force_new_cluster(&own, &[], &kim(), now()).await.unwrap().name,
+        "five"
+    );
     assert_eq!(five.members().unwrap().len(), 1);
     assert_eq!(join(&it, &machine(None, "192.0.2.6"), &admin()).await.unwrap().id, 6);
 }

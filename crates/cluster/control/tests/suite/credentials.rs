@@ -59,7 +59,7 @@ async fn a_recovery_revokes_the_admin_certificates_of_the_lost_machines() {
         let (first, lost) = (recorded_admin(&it).await, recorded_admin(&two).await);
         let mut own = facts(2, "recovered");
         own.key_id = key.to_owned();
-        it.admin().force_new_cluster(&own, &kim(), now()).await.unwrap();
+        it.admin().force_new_cluster(&own, &[], &kim(), now()).await.unwrap();
         assert!(is_rejected(&it, &lost));
         assert_eq!(is_rejected(&it, &first), is_first_lost);
         let is_replaced = it.admin().is_revoked_with_issuer(&first.identity().serial).unwrap();
@@ -73,7 +73,7 @@ async fn contexts_survive_the_restore_of_the_only_node() {
     let context = recorded_admin(&it).await;
     let mut own = facts(2, "restored");
     own.key_id = "new key".to_owned();
-    it.admin().force_new_cluster(&own, &kim(), now()).await.unwrap();
+    it.admin().force_new_cluster(&own, &[], &kim(), now()).await.unwrap();
     assert!(!is_rejected(&it, &context));
 }
 

@@ -1,6 +1,7 @@
 //! Restores a backup on a stopped node, on the same or another host.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File, OpenOptions},
     io::{self, BufWriter},
     os::unix::fs::OpenOptionsExt as _,
@@ -10,7 +11,10 @@ use std::{
 use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use smr_config::Config;
+use smr_keyspace::{MEMBERS, NODES};
+use smr_model::NodeFeatures;
 use smr_pki::{DataKey, SecretString, ensure_private_dir};
+use smr_store::backup_rows;
 use smr_wire::BackupInfo;
 
 use super::{authenticate, backup_info, data_key_path, file};
@@ -32,11 +36,13 @@ pub struct RestoreParams<'a> {
     pub replace: bool,
     /// Whether to accept a format 1 file, which cannot be authenticated.
     pub unproved: bool,
+    /// The names of restricted workers that are not admitted again.
+    pub without: &'a [String],
 }
 
 /// Restores the backup at `path` on the stopped node of `config`. On its next start the node
-/// becomes the only member, and all other members in the backup are removed. Existing state is kept
-/// under a timestamped name.
+/// becomes the only manager. Existing state is kept under a timestamped name. Also returns the names of the
+/// restricted workers that stay members; all others are removed.
 ///
 /// # Errors
 /// Fails without changing anything if the backup is corrupt, modified or cannot be authenticated,
@@ -45,7 +51,7 @@ pub fn restore_backup(
     path: &Path,
     config: &Config,
     options: &RestoreParams<'_>,
-) -> anyhow::Result<BackupInfo> {
+) -> anyhow::Result<(BackupInfo, Vec<String>)> {
     let data = &config.data.dir;
     let store = store_dir(config);
     if store.exists() {
@@ -66,7 +72,9 @@ pub fn restore_backup(
     require_authentic(&backup, key.as_ref(), options, config)?;
     // Tolerate a corrupt record, which may be the reason for the restore.
     let previous = record::read_if_intact(data);
-    let record = restored_record(&backup, previous.as_ref(), config, options);
+    let mut record = restored_record(&backup, previous.as_ref(), config, options);
+    let (admitted, left_out) = select_workers(&scratch.file(), record.id, options.without)?;
+    record.restored_without = Some(left_out);
     let new_store = scratch.dir.join("store");
     let info = smr_store::restore_backup_as(&scratch.file(), &new_store, record.id)?;
 
@@ -96,7 +104,37 @@ pub fn restore_backup(
         swap.undo();
         return Err(error);
     }
-    Ok(backup_info(&info, &backup, key.is_some()))
+    Ok((backup_info(&info, &backup, key.is_some()), admitted))
+}
+
+/// Returns the names of the backup's members that will follow the node `own`, and the ids of the others.
+fn select_workers(
+    backup: &Path,
+    own: u64,
+    without: &[String],
+) -> anyhow::Result<(Vec<String>, Vec<u64>)> {
+    let members: Vec<_> =
+        MEMBERS.readable(&backup_rows(backup, MEMBERS.prefix())?).map(|(_, it, _)| it).collect();
+    if let Some(unknown) = without.iter().find(|name| members.iter().all(|it| it.name != **name)) {
+        let names: Vec<_> = members.iter().map(|it| it.name.as_str()).collect();
+        bail!(
+            "`--without {unknown}` names no member of the backup, which has {}",
+            names.join(", ")
+        );
+    }
+    let statuses = backup_rows(backup, NODES.prefix())?;
+    let features: BTreeMap<u64, NodeFeatures> =
+        NODES.view().readable(&statuses).map(|(id, it, _)| (id, it)).collect();
+    // No worker takes another worker's word that it is a manager now.
+    let was_worker = members.iter().any(|it| it.id == own && it.restricted);
+    let (admitted, left_out): (Vec<_>, Vec<_>) =
+        members.into_iter().filter(|it| it.id != own).partition(|it| {
+            !was_worker && it.outlives_managers(features.get(&it.id)) && !without.contains(&it.name)
+        });
+    Ok((
+        admitted.into_iter().map(|it| it.name).collect(),
+        left_out.iter().map(|it| it.id).collect(),
+    ))
 }
 
 fn require_authentic(
@@ -164,8 +202,9 @@ fn restored_record(
         joined: false,
         epoch: previous.map_or(0, |it| it.epoch).max(origin.map_or(0, |it| it.epoch)),
         alone: true,
+        restored_without: Some(Vec::new()),
         worker: false,
-        members: std::collections::BTreeMap::new(),
+        members: BTreeMap::new(),
     }
 }
 

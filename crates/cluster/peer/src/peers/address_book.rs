@@ -83,6 +83,14 @@ impl AddressBook {
         }
     }
 
+    /// Dials a node at this address, until its member record changes.
+    pub(super) fn redirect(&self, id: u64, address: String) {
+        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        let known = peers.get(&id).cloned();
+        let recorded = known.as_ref().and_then(|it| it.recorded_address.clone());
+        peers.insert(id, self.peer(id, address, recorded, None, known.as_deref()));
+    }
+
     /// Returns the peer for a member named by the store, switching to the store's address if that
     /// changed. The store's first address does not override a member record, which a node rewrites
     /// at every start.

@@ -6,6 +6,11 @@ use super::{ImageStream, Peers, uri};
 use crate::{PeerError, protocol};
 
 impl Peers {
+    /// Dials a manager at an address that its member record does not have yet.
+    pub fn redirect(&self, manager: u64, address: String) {
+        self.inner.book.redirect(manager, address);
+    }
+
     /// Sends a request to a manager, and waits up to `limit` for the response.
     pub async fn ask_manager(
         &self,

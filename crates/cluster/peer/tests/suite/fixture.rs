@@ -254,5 +254,5 @@ pub(crate) async fn knock(peers: &Peers, node: &Node) -> Result<Vec<u8>, PeerErr
 }
 
 pub(crate) fn ping() -> Ping {
-    Ping { restricted: false, leader: 1, term: 7, time: Timestamp::UNIX_EPOCH }
+    Ping { restricted: false, announcement: None, leader: 1, term: 7, time: Timestamp::UNIX_EPOCH }
 }

@@ -23,7 +23,8 @@ impl Backups<'_> {
         let mode = self.settings.mode;
         let coverage = self.coverage(&mounts, &self.settings.exclude);
         let (mounts, read) = match coverage.mounts() {
-            _ if mode == BackupMode::Dump => (mounts, Vec::new()),
+            [] if mode == BackupMode::Dump => (mounts, Vec::new()),
+            covered if mode == BackupMode::Dump => (covered.to_vec(), Vec::new()),
             [] => return Err(Failure::AllExcluded),
             covered => (covered.to_vec(), helper_mounts(covered, true)),
         };
@@ -133,7 +134,11 @@ impl Backups<'_> {
     }
 
     async fn save_files(&self, coverage: &Coverage, parent: Option<&str>) -> Result<(String, u64)> {
-        self.restic(&self.arguments(coverage, parent)).await?.saved.ok_or(Failure::NothingSaved)
+        let mut ended = self.try_restic(&self.arguments(coverage, parent), "").await?;
+        if !(self.settings.mode == BackupMode::Live && ended.lacks_only_vanished_files()) {
+            ended = ended.restic_success()?;
+        }
+        ended.saved.ok_or(Failure::NothingSaved)
     }
 
     fn arguments(&self, coverage: &Coverage, parent: Option<&str>) -> Vec<String> {
@@ -219,7 +224,7 @@ impl Backups<'_> {
         }
         let copy = async {
             if pauses {
-                work.pause_writers(mounts, self.target.restic_image()).await?;
+                work.pause_writers(mounts, self.image().await?).await?;
             }
             // A page that stayed dirty could change again without a new timestamp, and the next
             // backup would take its file from this one.

@@ -26,12 +26,24 @@ const MAX_LINE: usize = 64 << 20;
 pub(super) struct ExecOutcome {
     pub(super) code: i64,
     /// The first error about a file, or else its last line of standard error.
-    error: Quote,
+    pub(super) error: Quote,
+    /// Its first line of standard error that is more than one of PostgreSQL's notices.
+    pub(super) first_error: Option<Quote>,
+    /// How many files restic could not read or write.
+    file_errors: u64,
+    /// How many of those were deleted meanwhile.
+    vanished_files: u64,
     /// The snapshot that it has saved, and the size of its files.
     pub(super) saved: Option<(String, u64)>,
 }
 
 impl ExecOutcome {
+    pub(super) fn lacks_only_vanished_files(&self) -> bool {
+        self.code == Exit::INCOMPLETE
+            && self.file_errors > 0
+            && self.file_errors == self.vanished_files
+    }
+
     /// Fails unless the exit code is 0.
     pub(super) fn success(self, what: &str) -> Result<Self> {
         match self.code {
@@ -84,7 +96,14 @@ impl Work<'_> {
         let mut writer = std::pin::pin!(self.finish(from, Output::Pipe(input)));
         tokio::select! {
             written = &mut writer => {
-                let written = written?;
+                let written = match written {
+                    // The reader has exited, and its error says why.
+                    Err(Failure::InputNotRead) => match timeout(STALL_TIMEOUT, reader).await {
+                        Ok(Ok(read)) if read.code != 0 => return Ok((ExecOutcome::default(), read)),
+                        _ => return Err(Failure::InputNotRead),
+                    },
+                    written => written?,
+                };
                 let read = timeout(STALL_TIMEOUT * 4, reader).await;
                 Ok((written, read.map_err(|_| Failure::Stalled(STALL_TIMEOUT * 4, Quote::default()))??))
             }
@@ -112,7 +131,6 @@ impl Work<'_> {
     ) -> Result<ExecOutcome> {
         let mut ended = ExecOutcome::default();
         let mut status = Status::default();
-        let mut has_file_error = false;
         let mut deadline = Instant::now() + limit;
         let [mut stdout, mut stderr] = [BytesMut::new(), BytesMut::new()];
         let stalled = |ended: &ExecOutcome| Failure::Stalled(limit, ended.error.clone());
@@ -137,10 +155,16 @@ impl Work<'_> {
             for line in take_lines(&mut stderr, is_last)? {
                 let text = Line::error_text(&line);
                 self.log_output(Channel::Stderr, &text);
+                if !text.contains("NOTICE:") {
+                    ended.first_error.get_or_insert_with(|| Quote::new(&text));
+                }
                 // After errors of files, restic's last line only counts them.
-                if !has_file_error {
+                if ended.file_errors == ended.vanished_files {
                     ended.error = Quote::new(&text);
-                    has_file_error = matches!(Line::parse(&line), Some(Line::Error { .. }));
+                }
+                if let Some(error @ Line::Error { .. }) = Line::parse(&line) {
+                    ended.file_errors += 1;
+                    ended.vanished_files += u64::from(error.is_vanished_file());
                 }
             }
             for line in take_lines(&mut stdout, is_last)? {

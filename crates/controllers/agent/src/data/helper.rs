@@ -29,7 +29,32 @@ pub(crate) async fn create_helper(
 }
 
 impl Backups<'_> {
-    /// Starts the helper with these mounts and scratch volumes, and returns it.
+    /// Returns the image with restic, after pulling it if it is missing.
+    pub(super) async fn image(&self) -> Result<&str> {
+        let jobs = self.work.jobs;
+        let [image, fallback] = self.target.restic_images();
+        let fetch = async || {
+            self.work.begin_step(&format!("starting {image}"));
+            let pull = Action::Pull {
+                role: smr_reconcile::Role::Main,
+                if_missing: true,
+                image: image.to_owned(),
+                auth: None,
+                from_registry: true,
+            };
+            match jobs.runner.run_action(self.work.replica, pull).await {
+                Ok(()) => Ok(image.to_owned()),
+                Err(_) if jobs.engine.image_present(fallback).await.unwrap_or(false) => {
+                    self.work.note(&format!("it cannot be pulled; using {fallback}"));
+                    Ok(fallback.to_owned())
+                }
+                Err(error) => Err(action_failed(error)),
+            }
+        };
+        self.image.get_or_try_init(fetch).await.map(String::as_str)
+    }
+
+    /// Starts the helper with these mounts and scratch volumes, in place of the previous one, and returns it.
     pub(super) async fn start_helper(
         &self,
         mut mounts: Vec<Mount>,
@@ -37,16 +62,7 @@ impl Backups<'_> {
         mut scratch: Vec<String>,
     ) -> Result<Container> {
         let engine = self.work.jobs.engine.as_ref();
-        let image = self.target.restic_image();
-        self.work.begin_step(&format!("starting {image}"));
-        let pull = Action::Pull {
-            role: smr_reconcile::Role::Main,
-            if_missing: true,
-            image: image.to_owned(),
-            auth: None,
-            from_registry: true,
-        };
-        self.work.jobs.runner.run_action(self.work.replica, pull).await.map_err(action_failed)?;
+        let image = self.image().await?;
         mounts.extend(self.repository.directory.iter().map(|(source, target)| Mount {
             kind: MountKind::Bind,
             source: source.clone(),
@@ -88,6 +104,7 @@ impl Backups<'_> {
         crate::volumes::check_volumes_exist(engine, self.work.replica, &spec.mounts)
             .await
             .map_err(action_failed)?;
+        self.work.remove_containers(&["helper"]).await;
         let id = create_helper(engine, self.work.replica, spec, "").await?;
         engine.start(&id).await.map_err(engine_failed)?;
         self.in_helper(&["sh", "-c", SETUP].map(str::to_owned)).await?;

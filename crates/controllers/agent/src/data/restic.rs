@@ -74,6 +74,9 @@ impl Backups<'_> {
         if ended.code != Exit::LOCKED {
             return Ok(ended);
         }
+        self.work.begin_step(
+            &self.work.message(&Failure::Locked(ended.first_error.unwrap_or_default())),
+        );
         run(&words("unlock"), "").await?;
         run(&[&words("--retry-lock 10m"), arguments].concat(), input).await
     }

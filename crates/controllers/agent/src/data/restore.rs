@@ -1,51 +1,110 @@
 //! Replaces a replica's data by a snapshot, or fills a new volume with one.
 
-use std::collections::BTreeMap;
+mod execution;
 
-use smr_backups::{Coverage, Exit, Series, SnapshotKind};
-use smr_model::{Copied, Mount, MountKind, Snapshot, VolumeOrigin, alias_of};
-use smr_operations::{Failure, Restore, RestoreCommand};
+use smr_keyspace::ASSIGNMENTS;
+use smr_model::{EngineSpec, Mount, MountKind, RestoreMode, Snapshot, VolumeOrigin};
+use smr_operations::{Failure, Restore};
 use smr_reconcile::{ContainerKind, OneOff};
 
+use self::execution::Execution;
 use super::{
-    Backups, Result, action_failed, engine_failed, helper_mounts, series::source_of,
-    snapshot::OpenSnapshot, words,
+    Backups, Result, action_failed, engine_failed, helper_mounts, shell, snapshot::OpenSnapshot,
+    words,
 };
-use crate::volume_checks::create_declared;
+use crate::{helpers::LABEL, one_offs::PROCESS_TOKEN, volume_checks::create_declared};
 
 impl Backups<'_> {
-    pub(crate) async fn restore(&self, id: &str, skips_save: bool) -> Result<Snapshot> {
+    pub(crate) async fn restore(
+        &self,
+        id: &str,
+        skips_save: bool,
+        mode: RestoreMode,
+    ) -> Result<Snapshot> {
         let work = self.work;
-        let (replica, mounts) = self.replica_data(ContainerKind::Restorer).await?;
+        let (replica, mounts) = if work.jobs.control.has_row(&ASSIGNMENTS.key(work.replica))?
+            || !work.jobs.control.data_plan().can_restore_unassigned(work.replica)?
+        {
+            let (replica, mounts) = self.claimed_data().await?;
+            (Some(replica), mounts)
+        } else {
+            (None, self.recorded_mounts()?)
+        };
         work.jobs.end_orphaned_receivers().await?;
         let snapshot = self.open_snapshot(Some(id)).await?;
+        if snapshot.is_dump() && self.settings.load.is_empty() {
+            return Err(Failure::NoLoadCommand);
+        }
         let restored = snapshot.select(&mounts)?;
         // The helper creates what is missing. If the restore fails, that must still count as lost.
         let is_incomplete = work.jobs.control.data_plan().has_incomplete_restore(work.replica)?;
-        let is_lost =
-            matches!(self.examine(&restored).await, Err(Failure::FilesGone(_))) || is_incomplete;
+        let mut lost = Vec::new();
+        for mount in restored.chunks(1) {
+            if let Err(Failure::FilesGone(source)) = self.examine(mount).await {
+                lost.push(source);
+            }
+        }
         // On a new node, the volumes without a backup start empty. Otherwise a lost one stays lost.
         let mounts = if is_incomplete { mounts } else { restored.clone() };
-        let machine = if !snapshot.is_dump() {
-            Restore::of_files(is_lost)
-        } else if self.settings.load.is_empty() {
-            return Err(Failure::NoLoadCommand);
-        } else {
-            Restore::of_dump(is_lost)
-        };
         create_declared(&work.jobs.control, work.jobs.engine.as_ref(), |it| {
             mounts.iter().any(|mount| mount.source == it.name)
         })
         .await
         .map_err(action_failed)?;
-        self.start_restorer(&mounts, Some(&replica), &snapshot).await?;
-        let restore = work.drive(machine.skipping_save(skips_save), |command| {
-            self.execute(command, &replica.locations.aliases, &mounts, &snapshot)
+        self.start_restorer(&mounts, replica.as_ref(), &snapshot).await?;
+        let mut execution = Execution::new(self, replica.as_ref(), &mounts, &snapshot)?;
+        // Without a volume, the database is elsewhere, and only the replica can reach it.
+        let machine = if snapshot.is_dump() && (mode == RestoreMode::Online || mounts.is_empty()) {
+            Restore::online(!lost.is_empty() || is_incomplete)
+        } else {
+            execution.choose_procedure(mode, is_incomplete, lost).await?
+        };
+        let run = execution.run(machine.skipping_save(skips_save));
+        work.with_access(&restored, ContainerKind::Restorer, run).await?;
+        work.begin_step(&execution.summary());
+        Ok(snapshot.listed.view())
+    }
+
+    /// Returns the replica and its data. One that has never had a container, such as a scheduled job,
+    /// first claims its volumes as a run would.
+    async fn claimed_data(&self) -> Result<(OneOff, Vec<Mount>)> {
+        let work = self.work;
+        let (replica, mounts) = self.replica_data(ContainerKind::Restorer).await?;
+        if !mounts.is_empty() || replica.target.rendered.volumes.is_empty() {
+            return Ok((replica, mounts));
+        }
+        let labels = [(LABEL.to_owned(), String::new())].into();
+        let spec =
+            EngineSpec { name: work.container_name("trial"), labels, ..replica.spec.clone() };
+        let runner = &work.jobs.runner;
+        let created = runner.create_from(work.replica, &replica, &spec, &PROCESS_TOKEN).await;
+        let container = created.map_err(action_failed)?;
+        runner.claim_volumes(work.replica, &replica, &container).await.map_err(action_failed)?;
+        work.remove_containers(&["trial"]).await;
+        work.when_possible(ContainerKind::Restorer, move |replicas, key| {
+            let replica =
+                replicas.one_off(key, ContainerKind::Restorer).map_err(Failure::Restricted)?;
+            let mounts = replica.data_mounts();
+            let is_recorded = replica.claims(jiff::Timestamp::now(), &container).is_empty();
+            if is_recorded { Ok((replica, mounts)) } else { Err(Failure::NoData) }
+        })
+        .await
+    }
+
+    /// Returns the mounts of a replica that this node has not rendered.
+    fn recorded_mounts(&self) -> Result<Vec<Mount>> {
+        let volumes = self.work.jobs.control.data_plan().written_volumes(self.work.replica)?;
+        let mounts = volumes.into_iter().map(|volume| Mount {
+            kind: if volume.kind == VolumeOrigin::Bind {
+                MountKind::Bind
+            } else {
+                MountKind::Volume
+            },
+            source: volume.source,
+            target: volume.mount_point,
+            ..Mount::default()
         });
-        work.with_access(&restored, ContainerKind::Restorer, restore).await?;
-        let view = snapshot.listed.view();
-        work.begin_step(&format!("snapshot {} is restored", view.id));
-        Ok(view)
+        Ok(mounts.collect())
     }
 
     /// Creates those of a replica's mounts that are missing, and starts the helper on those that the
@@ -67,14 +126,11 @@ impl Backups<'_> {
                 ..file.clone()
             };
             self.start_helper(vec![parent], replica, Vec::new()).await?;
-            let create = ["sh", "-c", CREATE_FILE, "sh", &format!("/data/{name}")];
-            self.in_helper(&create.map(str::to_owned)).await?;
-            self.work.remove_containers(&["helper"]).await;
+            self.in_helper(&shell(CREATE_FILE, [format!("/data/{name}")])).await?;
         }
         let restored = snapshot.select(mounts)?;
         if restored.len() < mounts.len() {
             self.start_helper(helper_mounts(mounts, false), replica, Vec::new()).await?;
-            self.work.remove_containers(&["helper"]).await;
         }
         self.start_helper(helper_mounts(&restored, false), replica, Vec::new()).await.map(drop)
     }
@@ -85,98 +141,12 @@ impl Backups<'_> {
         let control = &work.jobs.control;
         let copy = control.row(&smr_keyspace::COPIES.key((work.replica, control.node_id())))?;
         work.jobs.prepare_copy(&copy.ok_or(Failure::CopyDiscarded)?, &[]).await?;
-        let volumes = control.data_plan().written_volumes(work.replica)?;
-        let mounts: Vec<_> = volumes
-            .into_iter()
-            .map(|volume| Mount {
-                kind: if volume.kind == VolumeOrigin::Bind {
-                    MountKind::Bind
-                } else {
-                    MountKind::Volume
-                },
-                source: volume.source,
-                target: volume.mount_point,
-                ..Mount::default()
-            })
-            .collect();
+        let mounts = self.recorded_mounts()?;
         let snapshot = self.open_snapshot(Some(id)).await?;
         self.start_restorer(&mounts, None, &snapshot).await?;
-        let no_aliases = BTreeMap::new();
-        work.drive(Restore::of_copy().skipping_save(skips_save), |command| {
-            self.execute(command, &no_aliases, &mounts, &snapshot)
-        })
-        .await?;
+        let execution = Execution::new(self, None, &mounts, &snapshot)?;
+        execution.run(Restore::of_copy().skipping_save(skips_save)).await?;
         Ok(snapshot.listed.view())
-    }
-
-    async fn execute(
-        &self,
-        command: RestoreCommand,
-        aliases: &BTreeMap<String, String>,
-        mounts: &[Mount],
-        snapshot: &OpenSnapshot,
-    ) -> Result {
-        let work = self.work;
-        let coverage = self.coverage(&snapshot.select(mounts)?, &[]);
-        let not_saved = |cause| Failure::NotSaved(Box::new(cause));
-        match command {
-            // Any command that takes a lock shows it.
-            RestoreCommand::CheckWritable => {
-                self.restic(&words("list keys")).await.map(drop).map_err(not_saved)
-            }
-            RestoreCommand::Verify => {
-                self.verify(snapshot).await.map_err(|cause| Failure::NotVerified(Box::new(cause)))
-            }
-            RestoreCommand::StopWriters => work.stop_writers(coverage.mounts()).await,
-            RestoreCommand::SaveFiles => {
-                self.save_current_files(&coverage).await.map_err(not_saved)
-            }
-            RestoreCommand::RaiseFence => {
-                // The file is not encrypted, so it names no host path that was made from a secret.
-                let mut public = mounts.to_vec();
-                public.retain(|mount| alias_of(aliases, &mount.source).is_none());
-                work.jobs.raise_fence(work.replica, &public, false).await
-            }
-            RestoreCommand::MarkIncomplete(is_incomplete) => {
-                work.jobs.store(|plan| plan.mark_incomplete(work.replica, is_incomplete)).await
-            }
-            RestoreCommand::SettleData { is_complete } => {
-                let sources: Vec<_> = coverage.mounts().iter().map(source_of).collect();
-                work.jobs.store(|plan| plan.settle_restored_data(&sources, is_complete)).await
-            }
-            RestoreCommand::Report => {
-                let Snapshot { id, time, .. } = snapshot.listed.view();
-                work.begin_step(&format!("snapshot {id} is restored"));
-                let copied = Copied { node: work.jobs.control.node_id(), as_of: time };
-                work.jobs
-                    .store_until(work.key.row_key().range(), |plan| {
-                        plan.report_copy(work.key, copied, &work.step())
-                    })
-                    .await
-            }
-            RestoreCommand::CopyBack => self.replace_files(snapshot, &coverage).await,
-            RestoreCommand::AwaitReplica => work.ready_container().await.map(drop),
-            RestoreCommand::SaveDump => self.save_current_dump().await.map_err(not_saved),
-            RestoreCommand::LoadDump => self.load(&work.ready_container().await?, snapshot).await,
-        }
-    }
-
-    async fn save_current_dump(&self) -> Result {
-        let (id, _) = self.save_dump(&self.work.ready_container().await?).await?;
-        self.restic(&Series::tag_arguments(&id, SnapshotKind::BeforeRestore)).await.map(drop)
-    }
-
-    async fn save_current_files(&self, coverage: &Coverage) -> Result {
-        let paths = coverage.paths().join(" ");
-        let first_file = format!("find {paths} ! -type d ! -size 0 | head -n 1");
-        if self.in_helper(&["sh", "-c", &first_file].map(str::to_owned)).await?.is_empty() {
-            return Ok(());
-        }
-        let arguments = [self.series.before_restore_arguments(), coverage.backup_arguments()];
-        let ended = self.try_restic(&arguments.concat(), "").await?;
-        // Damaged files may be the reason for the restore.
-        let ended = if ended.code == Exit::INCOMPLETE { ended } else { ended.restic_success()? };
-        ended.saved.map(drop).ok_or(Failure::NothingSaved)
     }
 
     pub(crate) async fn fill_volume(&self, id: &str, name: &str) -> Result<Snapshot> {
@@ -191,11 +161,12 @@ impl Backups<'_> {
         let volume =
             Mount { kind: MountKind::Volume, source: name.to_owned(), target, ..Mount::default() };
         self.start_helper(vec![volume], None, Vec::new()).await?;
+        self.work.begin_step("restoring");
         let filled = if snapshot.is_dump() {
             let restore = format!("restore {} --target /data --json --no-lock", snapshot.listed.id);
             self.restic(&words(&restore)).await.map(drop)
         } else {
-            self.copy_back(&snapshot, Vec::new()).await
+            self.copy_back(&snapshot.saved_files(), "", Vec::new()).await
         };
         filled.map_err(|cause| Failure::VolumeIncomplete(name.to_owned(), Box::new(cause)))?;
         let view = snapshot.listed.view();

@@ -8,7 +8,11 @@ use smr_model::Mount;
 use smr_operations::Failure;
 use tokio::sync::mpsc;
 
-use super::{Backups, Result, commands::Output, words};
+use super::{
+    Backups, Result,
+    commands::{ExecOutcome, Output},
+    shell, words,
+};
 
 /// A snapshot, and the volumes that it really has. restic also lists those that it has excluded.
 pub(super) struct OpenSnapshot {
@@ -19,7 +23,26 @@ pub(super) struct OpenSnapshot {
     pub(super) files: BTreeSet<String>,
 }
 
+/// Files in a repository: the target's, or the one for staged data.
+#[derive(Clone)]
+pub(super) struct SavedFiles {
+    /// restic's arguments that select the snapshot, with its id last.
+    pub(super) selector: String,
+    /// The paths of its volumes in the helper.
+    pub(super) volumes: Vec<String>,
+    /// The patterns of what it has left out.
+    pub(super) excludes: Vec<String>,
+}
+
 impl OpenSnapshot {
+    pub(super) fn saved_files(&self) -> SavedFiles {
+        SavedFiles {
+            selector: self.listed.id.clone(),
+            volumes: self.volumes.iter().cloned().collect(),
+            excludes: self.listed.excludes.clone(),
+        }
+    }
+
     pub(super) fn is_dump(&self) -> bool {
         self.listed.paths == [DUMP]
     }
@@ -68,7 +91,6 @@ impl Backups<'_> {
                 return Err(Failure::EmptySnapshot);
             }
         }
-        self.work.remove_containers(&["helper"]).await;
         Ok(snapshot)
     }
 
@@ -91,8 +113,7 @@ impl Backups<'_> {
     /// Downloads and authenticates all that a snapshot has, and stores nothing.
     pub(super) async fn verify(&self, snapshot: &OpenSnapshot) -> Result {
         let dump = words(&format!("dump --no-lock {} /", snapshot.listed.id));
-        let shell = ["sh", "-c", VERIFY, "sh"].map(str::to_owned);
-        let command = shell.into_iter().chain(self.repository.command(&dump)).collect();
+        let command = shell(VERIFY, self.repository.command(&dump));
         let mut bytes = 0;
         let mut count = |_: &[u8]| {
             self.work.advance(bytes);
@@ -102,23 +123,26 @@ impl Backups<'_> {
         self.work.finish(session, Output::Lines(&mut count)).await?.restic_success().map(drop)
     }
 
-    /// Makes the covered mounts equal to a snapshot, apart from the directories that it has left out.
-    pub(super) async fn replace_files(
-        &self,
-        snapshot: &OpenSnapshot,
-        coverage: &Coverage,
-    ) -> Result {
-        if snapshot.listed.excludes.is_empty() && coverage.targets().is_empty() {
-            return self.copy_back(snapshot, words("--delete")).await;
-        }
-        self.work.begin_step("deleting the files that the snapshot lacks");
-        let mut cleanup = Cleanup::new(&snapshot.listed.excludes, coverage.targets());
-        self.list_entries(&snapshot.listed.id, |path, is_directory| {
-            cleanup.add_saved(&path, is_directory);
+    /// Makes volumes equal to a snapshot, apart from the directories that it has left out.
+    pub(super) async fn replace_files(&self, files: &SavedFiles, coverage: &Coverage) -> Result {
+        self.work.begin_step("restoring");
+        let mut cleanup = Cleanup::new(&files.excludes, coverage.targets());
+        self.list_entries(&files.selector, |path, is_directory| {
+            cleanup.add_saved(&path, is_directory)
         })
         .await?;
+        self.delete_stale(&files.volumes, cleanup).await?;
+        self.copy_back(files, "", coverage.restore_arguments()).await
+    }
+
+    /// Deletes what is below these paths, unless `cleanup` keeps it.
+    pub(super) async fn delete_stale(&self, paths: &[String], mut cleanup: Cleanup) -> Result {
+        // `find` would take its working directory.
+        if paths.is_empty() {
+            return Ok(());
+        }
         for (test, is_directory) in [("-type d", true), ("! -type d", false)] {
-            let find = format!("find {} -mindepth 1 {test} -print0", coverage.paths().join(" "));
+            let find = format!("find {} -mindepth 1 {test} -print0", paths.join(" "));
             self.find_files(words(&find), |path| cleanup.add_present(path, is_directory)).await?;
         }
         let deletions = cleanup.into_deletions();
@@ -126,7 +150,7 @@ impl Backups<'_> {
             let session = self.start_in_helper(words("xargs -0 rm -rf --"), true).await?;
             self.feed(session, deletions.into()).await?.success("`rm` in the helper")?;
         }
-        self.copy_back(snapshot, coverage.restore_arguments()).await
+        Ok(())
     }
 
     /// Passes each path that a `find -print0` prints to `add`.
@@ -149,26 +173,36 @@ impl Backups<'_> {
         ended?.success("`find` in the helper").map(drop)
     }
 
-    /// Writes a snapshot's files to the volumes under the helper's `/data`, and syncs them.
-    pub(super) async fn copy_back(&self, snapshot: &OpenSnapshot, options: Vec<String>) -> Result {
-        self.work.begin_step("restoring");
+    /// Writes files to the volumes under `{root}/data` in the helper, and syncs them.
+    pub(super) async fn copy_back(
+        &self,
+        files: &SavedFiles,
+        root: &str,
+        options: Vec<String>,
+    ) -> Result {
         // Restoring each volume by its own path would lose the owner and mode of its root.
         let restore = format!(
-            "restore {}:/data --target /data --json --no-lock --sparse --verify",
-            snapshot.listed.id
+            "restore {}:/data --target {root}/data --json --no-lock --sparse --verify",
+            files.selector
         );
         self.restic(&[words(&restore), options].concat()).await?;
-        let sync = words("sync -f").into_iter().chain(snapshot.volumes.iter().cloned());
-        self.in_helper(&sync.collect::<Vec<_>>()).await.map(drop)
+        let paths = files.volumes.iter().map(|path| format!("{root}{path}"));
+        self.in_helper(&words("sync -f").into_iter().chain(paths).collect::<Vec<_>>())
+            .await
+            .map(drop)
     }
 
-    pub(super) async fn load(&self, container: &str, snapshot: &OpenSnapshot) -> Result {
+    pub(super) async fn load(
+        &self,
+        container: &str,
+        snapshot: &OpenSnapshot,
+    ) -> Result<ExecOutcome> {
         self.work.begin_step("loading the dump");
         let dump = words(&format!("dump --no-lock {} {DUMP}", snapshot.listed.id));
         let dump = self.start_restic(&dump, false).await?;
         let load = self.work.start_in(container, &self.settings.load, true).await?;
         let (dump, load) = self.work.pipe(dump, load).await?;
-        load.success("`load`")?;
-        dump.restic_success().map(drop)
+        let load = load.success("`load`")?;
+        dump.restic_success().map(|_| load)
     }
 }

@@ -81,12 +81,13 @@ mod tests {
         let inventory = |state, message: &str| Inventory {
             revision: 1,
             items: vec![Made { object: object.clone(), state, message: message.to_owned() }],
+            ..Inventory::default()
         };
         let kinds = |before: &Inventory, now: &Inventory| {
             let events = events(before, now, Timestamp::UNIX_EPOCH);
             events.into_iter().map(|event| event.kind).collect::<Vec<_>>()
         };
-        let well = Inventory { revision: 1, items: Vec::new() };
+        let well = Inventory { revision: 1, ..Inventory::default() };
         let failed = inventory(MadeState::Failed, "overlaps");
         assert_eq!(kinds(&well, &failed), ["failed"]);
         assert_eq!(kinds(&failed, &failed), [""; 0]);

@@ -137,6 +137,11 @@ pub(super) struct WorkQueue {
     leftovers: BTreeMap<(Kind, String), Leftover>,
     /// The current or last object for each engine name.
     keys: BTreeMap<(Kind, String), ObjectKey>,
+    recovery: String,
+    /// The recovery after which `kept` was determined.
+    kept_after: String,
+    /// Volumes that a restored state has never known. That they lack an object is no request to delete them.
+    kept: BTreeSet<String>,
     networks: Listing,
     volumes: Listing,
 }
@@ -162,7 +167,12 @@ impl WorkQueue {
             };
             ((object.kind, name), object)
         };
-        Self { keys: removing.map(key).collect(), ..Self::default() }
+        Self {
+            keys: removing.map(key).collect(),
+            kept_after: stored.recovery.clone(),
+            kept: stored.kept.iter().cloned().collect(),
+            ..Self::default()
+        }
     }
 
     /// Sets the desired state. Unchanged requests run again only if the engine epoch changed.
@@ -174,6 +184,7 @@ impl WorkQueue {
         let is_new_epoch =
             std::mem::replace(&mut self.epoch, desired.engine_epoch) != desired.engine_epoch;
         self.revision = desired.revision;
+        self.recovery.clone_from(&desired.recovery);
         self.ignored.clone_from(&desired.ignored);
         self.unreadable.clone_from(&desired.unreadable);
         let mut requests = BTreeMap::new();
@@ -211,6 +222,9 @@ impl WorkQueue {
                     self.items.insert(key, item);
                 }
             }
+        }
+        for volume in desired.volumes.values() {
+            self.kept.remove(&volume.name);
         }
         self.networks.schedule.run_now(now);
         self.volumes.schedule.run_now(now);
@@ -292,6 +306,9 @@ impl WorkQueue {
         self.listing(kind).schedule.finish(now, found.is_none(), |_| MAX_RETRY_DELAY);
         let Some(found) = found else { return };
         self.listing(kind).revision = revision;
+        if kind == Kind::Volume {
+            self.update_kept(&found);
+        }
         self.leftovers
             .retain(|key, it| it.schedule.busy || key.0 != kind || found.contains(&key.1));
         for name in found {
@@ -300,6 +317,18 @@ impl WorkQueue {
                 self.leftovers.entry((kind, name)).or_insert_with(fresh);
             }
         }
+    }
+
+    fn update_kept(&mut self, volumes: &[String]) {
+        if self.kept_after != self.recovery {
+            self.kept_after.clone_from(&self.recovery);
+            let has_object = |name: &String| {
+                let key = self.keys.get(&(Kind::Volume, name.clone()));
+                self.ignored.contains(name) || key.is_some_and(|key| self.items.contains_key(key))
+            };
+            self.kept = volumes.iter().filter(|name| !has_object(name)).cloned().collect();
+        }
+        self.kept.retain(|name| volumes.contains(name));
     }
 
     /// Records the result of a removal. `why` is the error if it failed.
@@ -343,7 +372,7 @@ impl WorkQueue {
     fn is_wanted(&self, kind: Kind, name: &str) -> bool {
         let key = (kind, name.to_owned());
         self.ignored.contains(name)
-            || kind == Kind::Volume && self.may_be_unreadable(&key)
+            || kind == Kind::Volume && (self.kept.contains(name) || self.may_be_unreadable(&key))
             || self.keys.get(&key).is_some_and(|key| self.items.contains_key(key))
     }
 
@@ -388,7 +417,12 @@ impl WorkQueue {
             .collect();
         items.sort();
         let revision = self.revision.min(self.networks.revision).min(self.volumes.revision);
-        Inventory { revision, items }
+        Inventory {
+            revision,
+            items,
+            recovery: self.kept_after.clone(),
+            kept: self.kept.iter().cloned().collect(),
+        }
     }
 }
 

@@ -27,8 +27,8 @@ const MAX_START_ERROR: usize = 256 << 10;
 
 /// Where a command runs.
 enum CommandTarget {
-    /// In a new container, with this command unless it is the object's own schedule.
-    New(Option<Vec<String>>),
+    /// In a new container, with the command of this job unless it is the object's own schedule.
+    New(Option<Job>),
     /// In the replica's container with this id.
     Replica(String, Vec<String>),
 }
@@ -63,9 +63,9 @@ impl Run<'_> {
                 self.claim().await.then_some(())?;
                 self.exec(&id, command, &rendered.mask).await
             }
-            CommandTarget::New(command) => {
+            CommandTarget::New(job) => {
                 // A pull may take long, and the run's time counts from its claim.
-                let created = self.create(&one_off, command).await;
+                let created = self.create(&one_off, job).await;
                 self.claim().await.then_some(())?;
                 match created {
                     Ok(container) => self.start(&container, rendered.stop_timeout).await,
@@ -97,16 +97,17 @@ impl Run<'_> {
         Some(CommandOutcome { exit_code: Some(exit_code), failure: None })
     }
 
-    async fn create(
-        &self,
-        one_off: &OneOff,
-        command: Option<Vec<String>>,
-    ) -> Result<ObservedContainer> {
+    async fn create(&self, one_off: &OneOff, job: Option<Job>) -> Result<ObservedContainer> {
         // A container that was created before smr restarted may be outdated.
         self.remove_container().await;
         let mut spec = one_off.spec.clone();
         spec.name = self.key.container_name();
-        spec.command = command.unwrap_or(spec.command);
+        if let Some(Job { command, entrypoint, .. }) = job {
+            spec.command = command;
+            if !entrypoint.is_empty() {
+                spec.entrypoint = entrypoint;
+            }
+        }
         let runner = &self.jobs.runner;
         let container = runner
             .create_from(&self.key.replica, one_off, &spec, &self.key.token())
@@ -269,9 +270,9 @@ impl Preparation {
             (is_scheduled && status.state == ReplicaState::Scheduled)
                 .then_some(CommandTarget::New(None))?
         } else {
-            let Job { place, command, .. } = self.cached_job(wanted.generation)?;
+            let job @ Job { place, command, .. } = self.cached_job(wanted.generation)?;
             match place {
-                JobPlace::New => CommandTarget::New(Some(command.clone())),
+                JobPlace::New => CommandTarget::New(Some(job.clone())),
                 JobPlace::Replica if status.ready => {
                     CommandTarget::Replica(status.container_id.clone(), command.clone())
                 }

@@ -30,6 +30,15 @@ impl Run<'_> {
             failure = self.must_stop() => Err(failure),
             never = self.report_progress(&work) => match never {},
         };
+        let outcome = outcome.map_err(|mut failure| {
+            let is_incomplete =
+                || self.jobs.control.data_plan().has_incomplete_restore(work.replica);
+            if matches!(task, Task::Restore { .. }) && is_incomplete().unwrap_or(false) {
+                failure = Failure::LeftIncomplete(Box::new(failure));
+            }
+            work.note(&work.message(&failure));
+            failure
+        });
         // Unless this run holds the replica's lock, what is stopped or paused belongs to another operation.
         if guard.is_some()
             && let Err(failure) = work.release().await
@@ -65,8 +74,8 @@ async fn perform(work: &Work<'_>, task: &Task) -> Result<Vec<Snapshot>> {
     match task {
         Task::Backup => backups("")?.back_up().await.map(one),
         Task::Check => backups("")?.check().await.map(one),
-        Task::Restore { from, snapshot, skips_save } => {
-            backups(from)?.restore(snapshot, *skips_save).await.map(one)
+        Task::Restore { from, snapshot, skips_save, mode } => {
+            backups(from)?.restore(snapshot, *skips_save, *mode).await.map(one)
         }
         Task::RestoreElsewhere { from, snapshot, skips_save, .. } => {
             backups(from)?.restore_copy(snapshot, *skips_save).await.map(one)

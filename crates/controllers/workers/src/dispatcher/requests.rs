@@ -40,7 +40,7 @@ impl Dispatcher {
             return Ok(Reply::Failed(format!("node {} is not a member", caller.id)));
         };
         Ok(match request {
-            Request::Heartbeat => Reply::Status(self.heartbeat(&member)),
+            Request::Heartbeat => Reply::Status(self.heartbeat(&member)?),
             // A former manager may have the CA's key, and so any certificate, but no other node's key.
             Request::DataKeys if !member.restricted && member.key_id == caller.identity.key_id => {
                 Reply::DataKeys(self.control.data_key().expose_for_join().to_string())
@@ -53,6 +53,11 @@ impl Dispatcher {
             Request::RecordImage(replica, tag, image) => {
                 self.record_image(&member, &replica, &tag, image).await?
             }
+            // A worker that joined after the backup may have the id of another one.
+            Request::Rejoin(_) if member.key_id != caller.identity.key_id => {
+                refused("another machine has this id now; join again")
+            }
+            Request::Rejoin(reports) => self.rejoin(member.id, &reports).await?,
             Request::Leave => {
                 let (name, now) = (&member.name, Timestamp::now());
                 self.control.admin().remove_node(name, true, &Actor::node(name), now, None).await?;
@@ -61,18 +66,19 @@ impl Dispatcher {
         })
     }
 
-    fn heartbeat(&self, member: &Member) -> Status {
+    fn heartbeat(&self, member: &Member) -> Result<Status, Error> {
         if let Some(worker) = self.workers.lock().get_mut(&member.id) {
             worker.heard = Instant::now();
         }
         let raft = self.control.store().status();
         let has_others = raft.voters.len() + raft.learners.len() > 1;
-        Status {
+        Ok(Status {
+            recovery: Some(self.control.last_recovery()?),
             leader: raft.leader,
             voters: raft.voters,
             is_trusted: !member.restricted,
             prefers_other: has_others && raft.leader == Some(raft.node_id),
-        }
+        })
     }
 
     async fn write(&self, member: &Member, write: Write) -> Result<Reply, Error> {

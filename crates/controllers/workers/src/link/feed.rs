@@ -3,16 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use smr_peer::{PeerError, Peers, RegisterRequest};
-use smr_pki::DataKey;
+use smr_operations::DataReport;
+use smr_peer::{Announcement, PeerError, Peers, Refusal, RegisterRequest};
 use smr_projection::{Digests, Frame};
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 use tokio_util::{codec::LengthDelimitedCodec, io::StreamReader};
 
-use super::{Attachment, Link, REQUEST_TIMEOUT, ask, fetch_data_keys};
+use super::{Attachment, FeedEnd, Link, REQUEST_TIMEOUT, ask, fetch_data_keys};
 use crate::{
     MirrorFile, MirrorKeys,
-    protocol::{Hello, MAX_FRAME_BYTES, Reply, Request, Status, encode},
+    protocol::{Hello, MAX_FRAME_BYTES, REPORT_TIMEOUT, Reply, Request, Status, encode},
 };
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,14 +40,26 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) async fn run(mut self) -> DataKey {
+    pub(super) async fn run(mut self) -> FeedEnd {
         let mut warned: Option<Instant> = None;
         // Workers start at different managers, and each round at the next.
         for round in self.peers.id() as usize.. {
-            let reason = match self.choose(round).await {
+            let chosen = match self.choose(round).await {
+                Err(reason) => self.try_announced().await.ok_or(reason),
+                chosen => chosen,
+            };
+            let reason = match chosen {
+                Ok((manager, status))
+                    if self.link.announcements().is_foreign(status.recovery.as_ref()) =>
+                {
+                    match self.rejoin(manager).await {
+                        Ok(()) => return FeedEnd::Recovered(manager),
+                        Err(reason) => reason,
+                    }
+                }
                 Ok((manager, status)) if status.is_trusted => {
                     match fetch_data_keys(&self.peers, manager).await {
-                        Some(keys) => return keys,
+                        Some(keys) => return FeedEnd::Promoted(keys),
                         None => format!("node {manager} has an outdated member record"),
                     }
                 }
@@ -84,14 +96,51 @@ impl Follower {
             let mut answers: FuturesUnordered<_> = chunk.iter().enumerate().map(check).collect();
             while let Some((id, answer)) = answers.next().await {
                 match answer {
+                    Ok(Status { recovery: Some(recovery), .. })
+                        if self.link.announcements().is_foreign(Some(&recovery)) =>
+                    {
+                        let address = self.peers.address(id).unwrap_or_default();
+                        self.link.announcements().record(id, Announcement { address, recovery });
+                        reasons.push(format!("node {id} was restored or recovered"));
+                    }
                     Ok(status) if status.prefers_other => leader = Some((id, status)),
                     Ok(status) if status.leader.is_some() => return Ok((id, status)),
                     Ok(_) => reasons.push(format!("node {id} has no leader")),
+                    Err(error @ PeerError::Refused { refusal: Refusal::Unknown, .. }) => reasons.push(format!(
+                        "{}; if it was restored from a backup, empty this node's data directory and join again", error.report()
+                    )),
                     Err(error) => reasons.push(error.report()),
                 }
             }
         }
         leader.ok_or_else(|| reasons.join("; "))
+    }
+
+    /// Asks the leader that has last announced itself, at the address that it has named.
+    async fn try_announced(&self) -> Option<(u64, Status)> {
+        let (leader, address) = self.link.announcements().take(self.link.is_detached())?;
+        let known = self.peers.address(leader);
+        self.peers.redirect(leader, address);
+        let status = heartbeat(&self.peers, leader, MANAGER_TIMEOUT)
+            .await
+            .ok()
+            .filter(|it| it.leader.is_some());
+        if let Some(known) = known.filter(|_| status.is_none()) {
+            self.peers.redirect(leader, known);
+        }
+        Some((leader, status?))
+    }
+
+    /// Tells a restored manager what the mirror knows about data, and waits until it may be replaced.
+    async fn rejoin(&self, manager: u64) -> Result<(), String> {
+        tracing::warn!(manager, "following a manager that was restored or recovered");
+        let reports = DataReport::from_mirror(&self.link.mirror.rows().kvs, self.peers.id());
+        match ask(&self.peers, manager, &Request::Rejoin(reports), REPORT_TIMEOUT * 3).await {
+            Ok(Reply::Done { .. }) => Ok(()),
+            Ok(Reply::Refused(reason) | Reply::Failed(reason)) => Err(reason),
+            Ok(_) => Err(format!("node {manager} has sent an unexpected reply")),
+            Err(error) => Err(error.report()),
+        }
     }
 
     /// Applies a manager's feed until it ends, and returns the reason.
@@ -105,7 +154,9 @@ impl Follower {
         let rows = self.link.mirror.rows();
         let digests =
             if self.has_secrets { Digests::of_mirror(&rows.kvs) } else { Digests::default() };
-        let hello = encode(&Hello { revision: rows.revision, digests, keys: self.keys.expose() });
+        let recovery = self.link.announcements().own_recovery.clone();
+        let hello =
+            encode(&Hello { revision: rows.revision, recovery, digests, keys: self.keys.expose() });
         drop(rows);
         let (link, peers) = (Arc::clone(&self.link), self.peers.clone());
         let frames = async {
@@ -119,6 +170,7 @@ impl Follower {
                 self.apply(postcard::from_bytes(&bytes).map_err(|it| it.to_string())?);
                 if link.manager().is_none() {
                     tracing::info!(manager, "receiving changes from a manager");
+                    link.note_own_recovery();
                     link.attachment.send_replace(Attachment::To(manager));
                     link.mirror.set_voters(status.voters.clone());
                     link.mirror.set_leader(status.leader);
@@ -157,6 +209,9 @@ async fn keep_alive(link: &Link, peers: &Peers, manager: u64, is_last_resort: bo
         ticks.tick().await;
         let limit = MANAGER_TIMEOUT.saturating_sub(led_at.elapsed()).max(HEARTBEAT_INTERVAL);
         let problem = match heartbeat(peers, manager, limit).await {
+            Ok(status) if link.announcements().is_foreign(status.recovery.as_ref()) => {
+                return "it was restored or recovered".to_owned();
+            }
             Ok(status)
                 if status.prefers_other
                     && (!is_last_resort || since.elapsed() > STAY_WITH_LEADER) =>
@@ -167,6 +222,12 @@ async fn keep_alive(link: &Link, peers: &Peers, manager: u64, is_last_resort: bo
                 if link.manager().is_some() {
                     link.mirror.set_voters(voters);
                     link.mirror.set_leader(Some(leader));
+                }
+                if let Some(Announcement { address, .. }) = link.announcements().confirm_own() {
+                    tracing::warn!(
+                        address,
+                        "ignoring a restored manager, because the cluster still works; to follow it, stop the other managers and restart smr here"
+                    );
                 }
                 led_at = Instant::now();
                 continue;

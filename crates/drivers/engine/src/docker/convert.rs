@@ -428,6 +428,7 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         health_output: check.log.and_then(|mut log| log.pop()?.output).unwrap_or_default(),
         mounts: mounts::mounted(response.mounts.as_deref()),
         ports: ports::inspected_ports(response.network_settings.and_then(|it| it.ports).as_ref()),
+        exposes_tcp: config.exposed_ports.iter().flatten().any(|port| port.ends_with("/tcp")),
         entrypoint: config.entrypoint.unwrap_or_default(),
         command: config.cmd.unwrap_or_default(),
     }

@@ -257,9 +257,9 @@ pub struct BackupCreateArgs {
 /// Arguments of `backup restore`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The restored node becomes the only member of the cluster. All other members in the backup are \
-    removed\nwhen it starts, and must rejoin with empty data directories. The previous data is kept next to \
-    the\nrestored data."
+    after_help = "The restored node becomes the only manager of the cluster, and restricted workers follow it. All \
+    other\nmembers in the backup are removed when it starts, and must rejoin with empty data directories. The \
+    previous\ndata is kept next to the restored data."
 )]
 pub struct BackupRestoreArgs {
     /// Backup file
@@ -270,6 +270,9 @@ pub struct BackupRestoreArgs {
     /// New name of the node
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
+    /// Do not admit this worker again, as when it was removed after the backup; may be repeated
+    #[arg(long, value_name = "NODE")]
+    pub without: Vec<String>,
     /// Accept a backup in the first format, which cannot be checked for tampering
     #[arg(long)]
     pub unproved: bool,

@@ -71,9 +71,15 @@ pub struct VolumeRestoreArgs {
     /// Fill this new Docker volume, and leave the replica alone
     #[arg(long, value_name = "VOLUME")]
     pub into: Option<String>,
-    /// Do not save the present data first, as when the target is read-only or the database cannot be dumped
+    /// Do not save the present data first, as when the target is read-only
     #[arg(long, conflicts_with = "into")]
     pub no_save: bool,
+    /// Load a dump into empty volumes instead of a copy of the present files; restore files even if they may not fit
+    #[arg(long, conflicts_with = "into")]
+    pub fresh: bool,
+    /// Load a dump into the running replica, as when `load` needs the network; a failure can leave half of it
+    #[arg(long, conflicts_with_all = ["into", "fresh"])]
+    pub online: bool,
     /// Do not ask
     #[arg(long, short)]
     pub yes: bool,

@@ -50,7 +50,7 @@ pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outc
     printer.line(format_args!("{} is the only member of its cluster now", stored.name))?;
     printer.line(format_args!("the previous log is kept in {}", previous_log.display()))?;
     printer.note(
-        "start it with `smr start`; the other members are then removed and must rejoin with empty data directories",
+        "start it with `smr start`; restricted workers then follow it, and the other members are removed and must rejoin with empty data directories",
     );
     let lost = stored.members.iter().filter(|member| member.id != stored.id);
     let lost: Vec<String> = lost.map(|member| format!("node {}", member.id)).collect();

@@ -12,7 +12,8 @@ use smr_cli_runtime::{
 };
 use smr_client::Client;
 use smr_model::{
-    DataJob, JobKey, ReplicaKey, ReplicaState, ReplicaStatus, Snapshot, spec::BackupMode,
+    DataJob, JobKey, ReplicaKey, ReplicaState, ReplicaStatus, RestoreMode, Snapshot,
+    spec::BackupMode,
 };
 use smr_wire::{Code, DataAction, DataRequest, JobAction};
 
@@ -132,7 +133,10 @@ async fn snapshots(
 
 pub(super) async fn list(settings: &Settings, args: &VolumeSnapshotsArgs) -> Outcome {
     let (client, printer) = (settings.client()?, settings.printer);
-    let replica = replicas(&client, &args.object).await?.swap_remove(0).key;
+    let replica = match replicas(&client, &args.object).await {
+        Ok(mut all) => all.swap_remove(0).key,
+        Err(_) => data_owner(&client, &args.object).await?.0,
+    };
     let all = snapshots(settings, &client, &request(&replica, args.from.as_deref())).await?;
     match args.output.output {
         Output::Json => printer.json(&all)?,
@@ -166,7 +170,7 @@ pub(super) async fn list(settings: &Settings, args: &VolumeSnapshotsArgs) -> Out
 
 pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Outcome {
     let (client, printer) = (settings.client()?, settings.printer);
-    let (replica, name) = &one_replica(&client, &args.replica).await?;
+    let (replica, name, exists) = &data_owner(&client, &args.replica).await?;
     let mut request = request(replica, args.from.as_deref());
     let found = snapshots(settings, &client, &request).await?;
     let source = request
@@ -198,17 +202,24 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
     (request.node, request.into) =
         (args.node.clone().unwrap_or_default(), args.into.clone().unwrap_or_default());
     request.no_save = args.no_save;
+    request.mode = match (args.fresh, args.online) {
+        (_, true) if snapshot.mode != BackupMode::Dump => {
+            return Err(Error::usage(
+                format!("snapshot {} is not a dump", snapshot.id),
+                "leave out `--online`",
+            ));
+        }
+        (_, true) => RestoreMode::Online,
+        (true, _) => RestoreMode::Fresh,
+        _ => RestoreMode::Present,
+    };
     let node = client.start_operation(&request).await?.run.progress.node;
     if args.node.is_some() && args.into.is_none() {
         printer.note("note: files that the backup excludes are not copied from another node");
     }
     if args.into.is_none() && !args.yes {
         let Snapshot { id, time, .. } = snapshot;
-        let how = if snapshot.mode == BackupMode::Dump {
-            "Load into"
-        } else {
-            "Stop, and replace the data of"
-        };
+        let how = if args.online { "Load into" } else { "Stop, and replace the data of" };
         let ago = age(*time, Timestamp::now());
         let loss = if args.no_save { ", and lose the present data" } else { "" };
         let question =
@@ -219,7 +230,7 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
     printer.line(format_args!("{}", started.id))?;
     if args.wait {
         operation::wait(settings, &client, &started.key, started.run.number, true).await?;
-        if args.into.is_none() {
+        if args.into.is_none() && *exists {
             wait_until_ready(&client, name, &node).await?;
         }
     }

@@ -87,6 +87,9 @@ impl Plan<'_> {
     /// Promotes an old or diverged copy to the live data. Returns its first replica, or `None` if the node has no copy.
     pub fn revive_copy(&mut self, volume: &str, node: u64) -> Result<Option<ReplicaKey>> {
         let Some(stored) = self.copy_with(volume, node)? else { return Ok(None) };
+        if self.abandon_restore(&stored)? {
+            return Ok(Some(stored.first));
+        }
         let Some(placed) = self.set_with(&stored.first, &Extras::keeping(&stored.copy.set))? else {
             return self.revive_forgotten(stored);
         };
@@ -114,9 +117,12 @@ impl Plan<'_> {
             );
         }
         self.forget_copy(&stored)?;
-        self.switch(&placed, node)?;
-        self.leave_diverged_copy(&placed)?;
-        self.preserve_standby(&placed, node)?;
+        // In a dispute, the recorded node counts as having a copy too.
+        if placed.node != node {
+            self.switch(&placed, node)?;
+            self.leave_diverged_copy(&placed)?;
+            self.preserve_standby(&placed, node)?;
+        }
         let action = format!("the old copy of `{volume}` on {name} is its data again; placed");
         self.actor_event("volume_placed", &stored.first, &action);
         Ok(Some(stored.first))

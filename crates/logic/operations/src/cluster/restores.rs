@@ -1,15 +1,15 @@
 //! Starts a restore or a listing of snapshots.
 
-use smr_keyspace::{ASSIGNMENTS, COPIES, LOCATIONS};
+use smr_keyspace::{ASSIGNMENTS, COPIES, LOCATIONS, NODES};
 use smr_model::{
-    CopyState, DataTask, Feature, JobKey, JobProgress, JobRun, LocatedVolume, ReplicaKey, Spec,
-    Task, VolumeOrigin, VolumeScope,
+    CopyState, DataTask, Feature, JobKey, JobProgress, JobRun, LocatedVolume, NodeFeatures,
+    ReplicaKey, RestoreMode, Spec, Task, VolumeCopy, VolumeOrigin, VolumeScope,
 };
 
 use super::switch::Relocation;
 use crate::{
-    plan::{Plan, PlanError, Result, unless_refused},
-    rows::{PlacedSet, data_job_key},
+    plan::{Plan, PlanError, Result, refused, unless_refused},
+    rows::{PlacedSet, StoredCopy, data_job_key},
 };
 
 /// The most listings of one object at a time.
@@ -28,6 +28,8 @@ pub struct SnapshotRequest {
     pub into: String,
     /// Whether the present data is replaced without a snapshot of it.
     pub skips_save: bool,
+    /// What the restore starts from.
+    pub mode: RestoreMode,
 }
 
 fn invalid<T>(name: &'static str, value: String, allowed: impl Into<String>) -> Result<T> {
@@ -41,12 +43,18 @@ impl Plan<'_> {
         replica: &ReplicaKey,
         request: SnapshotRequest,
     ) -> Result<(JobKey, JobRun)> {
-        let SnapshotRequest { node, from, snapshot, into, skips_save } = request;
+        let SnapshotRequest { node, from, snapshot, into, skips_save, mode } = request;
         let is_restore = !snapshot.is_empty();
         let replaces_data = is_restore && into.is_empty();
         let volumes = self.guard(&LOCATIONS.key(replica))?.unwrap_or_default().volumes;
         let node = self.node_for_snapshots(replica, &volumes, node, replaces_data)?;
-        let mut task = DataTask { node, from, snapshot, into, skips_save, ..DataTask::default() };
+        let features = self.read(&NODES.view::<NodeFeatures>().key(node))?;
+        if mode == RestoreMode::Fresh && features.is_some_and(|it| !it.has(Feature::Recovery)) {
+            let message = format!("{} runs a version without `--fresh`", self.node_name(node));
+            return refused(message, "upgrade it first");
+        }
+        let mut task =
+            DataTask { node, from, snapshot, into, skips_save, mode, ..DataTask::default() };
         let runs = self.job_runs(&data_job_key(replica, task.job()))?;
         let mut active =
             runs.iter().map(|(run, _)| run).filter(|run| run.progress.state.is_active());
@@ -82,19 +90,26 @@ impl Plan<'_> {
         wanted: Option<u64>,
         replaces_data: bool,
     ) -> Result<u64> {
-        let Some(assignment) = self.read(&ASSIGNMENTS.key(replica))? else {
-            return invalid("replica", replica.generated_name(), "one that `smrctl ps` shows");
-        };
-        let current_node =
-            volumes.iter().max_by_key(|it| it.since).map(|it| it.node).or(assignment.node);
+        let assignment = self.read(&ASSIGNMENTS.key(replica))?;
+        if assignment.is_none() && !self.can_restore_unassigned(replica)? {
+            let ReplicaKey { group, name, .. } = replica;
+            let hint =
+                format!("scale it up; after `smrctl stop {group}/{name}`, that starts nothing");
+            return refused(format!("{} is scaled away", replica.generated_name()), hint);
+        }
+        let current_node = volumes
+            .iter()
+            .max_by_key(|it| it.since)
+            .map(|it| it.node)
+            .or(assignment.and_then(|it| it.node));
         let node = match (wanted, current_node) {
             (Some(node), _) if self.is_up(node)? => node,
             (Some(node), _) => return invalid("node", self.node_name(node), "a node that is up"),
             (None, Some(current_node)) if self.is_up(current_node)? => current_node,
             (None, _) if !replaces_data => self.records.node_id(),
             (None, _) => {
-                let allowed = "`--node` with a node that is up, because the replica's own is not";
-                return invalid("replica", replica.generated_name(), allowed);
+                let message = format!("{} has no node that is up", replica.generated_name());
+                return refused(message, "name one with `--node`");
             }
         };
         if !replaces_data && Some(node) != current_node && self.is_restricted(node)? {
@@ -175,6 +190,20 @@ impl Plan<'_> {
                 if placed.first() == replica && self.can_fill_copy(&placed, node)? {
                     return self.begin_copy(&placed, node, CopyState::Incoming).map(|()| true);
                 }
+                // Only the replica's own node can load a dump, so a failure would leave it there without data.
+                if self.is_dumped(replica)? && self.is_intact(&placed)? {
+                    let name = format!("{}/{}", replica.group, replica.generated_name());
+                    return refused(
+                        format!(
+                            "{} is up and has the data, so the dump is loaded there",
+                            self.node_name(placed.node)
+                        ),
+                        format!(
+                            "restore without `--node`, and then run `smrctl volume move {name} {}`",
+                            self.node_name(node)
+                        ),
+                    );
+                }
             }
             self.leave_restored(&placed, node)?;
         }
@@ -187,8 +216,62 @@ impl Plan<'_> {
         Ok(false)
     }
 
-    /// A dump is loaded by the running replica, and only its node knows how special mounts are made.
+    fn is_dumped(&self, replica: &ReplicaKey) -> Result<bool> {
+        let defined = self.defined_replica(replica)?;
+        let backup = defined.as_ref().and_then(|it| it.spec()?.backup.as_ref());
+        Ok(backup.is_some_and(|it| !it.dump.is_empty()))
+    }
+
+    /// Returns to a copy after a restore that has failed. Returns `false` if that is not the situation.
+    pub(super) fn abandon_restore(&mut self, stored: &StoredCopy) -> Result<bool> {
+        let VolumeCopy { set, state, as_of, .. } = &stored.copy;
+        let volumes = self.written_volumes(&stored.first)?;
+        let is_usable = matches!(state, CopyState::Old | CopyState::Diverged)
+            && as_of.is_some()
+            && volumes.iter().all(|it| it.node != stored.node && set.has_source(&it.source));
+        let Some(incomplete) = volumes.iter().find(|it| it.facts.is_incoming && is_usable) else {
+            return Ok(false);
+        };
+        let placed = PlacedSet { node: incomplete.node, set: set.clone() };
+        self.refuse_during(&placed, |task| matches!(task, Task::Restore { .. }))?;
+        self.forget_copy(stored)?;
+        self.switch(&placed, stored.node)?;
+        let remains = VolumeCopy::begun(
+            CopyState::Diverged,
+            set.clone(),
+            Some(stored.copy.clone()),
+            self.now,
+        );
+        self.put(&COPIES.key((&stored.first, placed.node)), &remains);
+        self.actor_event(
+            "volume_placed",
+            &stored.first,
+            "a copy was placed instead of a failed restore",
+        );
+        Ok(true)
+    }
+
+    /// Returns whether a replica can be restored while it is scaled away. A restricted worker gets a backup
+    /// target only together with a replica.
+    pub fn can_restore_unassigned(&self, replica: &ReplicaKey) -> Result<bool> {
+        let Some(placed) = unless_refused(self.placed_set(replica))?.flatten() else {
+            return Ok(false);
+        };
+        Ok(placed.first() == replica
+            && self.has_plain_mounts(&placed)?
+            && !self.is_restricted(placed.node)?)
+    }
+
     fn can_fill_copy(&self, placed: &PlacedSet, node: u64) -> Result<bool> {
+        let is_free =
+            self.read(&COPIES.key((placed.first(), node)))?.is_none_or(|it| !it.state.is_updated())
+                && unless_refused(self.check_overwrites(placed, node, &self.copies()?))?.is_some();
+        Ok(is_free && self.has_plain_mounts(placed)? && self.tracks_data()?)
+    }
+
+    /// Returns whether the records of a set are all that a restore needs. Only the node that has rendered
+    /// the replica can load a dump, and knows how special mounts are made.
+    fn has_plain_mounts(&self, placed: &PlacedSet) -> Result<bool> {
         let object = self.object(&placed.first().object())?;
         let Some(Spec::Containers(spec, init)) = object.map(|it| it.definition.spec) else {
             return Ok(false);
@@ -206,10 +289,7 @@ impl Plan<'_> {
             known.kind == VolumeOrigin::Image
                 || spec.volumes.iter().any(|it| it.mount_point == known.mount_point)
         });
-        let is_free =
-            self.read(&COPIES.key((placed.first(), node)))?.is_none_or(|it| !it.state.is_updated())
-                && unless_refused(self.check_overwrites(placed, node, &self.copies()?))?.is_some();
-        Ok(has_plain_files && is_all_local && has_current_paths && is_free && self.tracks_data()?)
+        Ok(has_plain_files && is_all_local && has_current_paths)
     }
 
     /// Keeps what may be newer than the snapshot that `node` gets: the former data, or else its standby.

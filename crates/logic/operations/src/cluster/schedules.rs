@@ -111,6 +111,12 @@ impl Plan<'_> {
             .map(|(replica, assignment, _)| (replica.index, assignment.node))
             .collect();
         let mut replicas: BTreeSet<u32> = nodes.keys().copied().collect();
+        // The data of a replica that is scaled away can be moved and restored too.
+        replicas.extend(
+            runs.iter()
+                .filter(|(run, _)| run.task.is_some() && run.progress.state.is_active())
+                .map(|(run, _)| run.index),
+        );
         let data_job = DataJob::named(&job.job);
         match data_job {
             Some(DataJob::Snapshots) => self.probe_changed_target(&spec, &mut state)?,
@@ -118,8 +124,6 @@ impl Plan<'_> {
                 let standby = spec.standby.filter(|_| !replicas.is_empty());
                 state.max_age = standby.map(|standby| GoDuration(standby.loss_limit()));
             }
-            // The data of a replica that is scaled away can move too.
-            Some(DataJob::Move) => replicas.extend(runs.iter().map(|(run, _)| run.index)),
             // The data of a stopped replica is still worth a backup.
             Some(_) => {}
             None => {

@@ -56,6 +56,7 @@ impl Plan<'_> {
         volume.node = to;
         volume.since = self.now;
         volume.facts.is_held = false;
+        volume.facts.is_incoming = false;
     }
 
     pub(super) fn store_relocations(&mut self, relocations: Vec<Relocation>) -> Result {

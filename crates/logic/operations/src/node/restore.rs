@@ -14,8 +14,8 @@ use crate::{
 /// A change of the leader must not fail a restore, so it waits this long to record its state.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Verifies the snapshot, saves the current data, and then restores files into the stopped replica, or
-/// loads a dump into the running one. Each phase is one command.
+/// Verifies the snapshot, saves the present data, prepares the new data beside it, and switches last.
+/// Each phase is one command.
 #[derive(Debug)]
 pub struct Restore {
     remaining: VecDeque<RestoreCommand>,
@@ -28,6 +28,8 @@ pub enum RestoreCommand {
     CheckWritable,
     /// Reads the whole snapshot, so that a damaged one replaces nothing.
     Verify,
+    /// Like `Verify`, and stages what it reads, so that the switch does not depend on the target.
+    Download,
     /// Stops the writers, and lets none start.
     StopWriters,
     /// Makes a snapshot of the volumes, unless they are empty.
@@ -36,7 +38,11 @@ pub enum RestoreCommand {
     RaiseFence,
     /// Calls [`Plan::mark_incomplete`] until that is stored.
     MarkIncomplete(bool),
-    /// Makes the volumes equal to the snapshot.
+    /// Loads the dump into scratch volumes, and stages those.
+    LoadIntoScratch,
+    /// Loads the dump into the volumes themselves, in a container without a network.
+    LoadInPlace,
+    /// Makes the volumes equal to what is staged, or else to the snapshot.
     CopyBack,
     /// Calls [`Plan::settle_restored_data`] until that is stored.
     SettleData {
@@ -49,30 +55,47 @@ pub enum RestoreCommand {
     AwaitReplica,
     /// Makes a snapshot of a new dump.
     SaveDump,
-    /// Feeds the snapshot to the `load` command.
-    LoadDump,
+    /// Loads the dump into the running replica.
+    LoadOnline,
 }
 
 impl Restore {
     /// Begins a restore of files. Lost data has nothing that a damaged snapshot could make worse.
-    pub fn of_files(is_lost: bool) -> Self {
-        let restore = Self::from_commands(&[
-            RestoreCommand::CheckWritable,
-            RestoreCommand::Verify,
-            RestoreCommand::StopWriters,
-            RestoreCommand::SaveFiles,
-            // After a power cut, this node's keyspace may lack the mark.
-            RestoreCommand::RaiseFence,
-            RestoreCommand::MarkIncomplete(true),
-            RestoreCommand::CopyBack,
-            RestoreCommand::SettleData { is_complete: true },
-            RestoreCommand::MarkIncomplete(false),
-        ]);
+    pub fn of_files(is_lost: bool, can_stage: bool) -> Self {
+        use RestoreCommand::{CheckWritable, CopyBack, Download, SaveFiles, StopWriters, Verify};
         if is_lost {
-            restore.without(&[RestoreCommand::CheckWritable, RestoreCommand::Verify])
-        } else {
-            restore
+            return Self::switching(&[StopWriters, SaveFiles], &[CopyBack]);
         }
+        let read = if can_stage { Download } else { Verify };
+        Self::switching(&[CheckWritable, read, StopWriters, SaveFiles], &[CopyBack])
+    }
+
+    /// Begins a restore of a dump. It saves files, because the database may be unable to make a dump.
+    pub fn of_dump(is_lost: bool, can_stage: bool) -> Self {
+        use RestoreCommand::{
+            CheckWritable, CopyBack, LoadInPlace, LoadIntoScratch, SaveFiles, SettleData,
+            StopWriters, Verify,
+        };
+        let restore = if can_stage {
+            Self::switching(
+                &[CheckWritable, Verify, StopWriters, SaveFiles, LoadIntoScratch],
+                &[CopyBack],
+            )
+        } else {
+            // Nothing starts on lost volumes, not even the container that loads them.
+            let switch = [SettleData { is_complete: false }, LoadInPlace];
+            Self::switching(&[CheckWritable, Verify, StopWriters, SaveFiles], &switch)
+        };
+        if is_lost { restore.without(&[CheckWritable]) } else { restore }
+    }
+
+    /// Only the commands of `switch` may change the volumes. Nothing starts on those until they have ended.
+    fn switching(preparation: &[RestoreCommand], switch: &[RestoreCommand]) -> Self {
+        use RestoreCommand::{MarkIncomplete, RaiseFence, SettleData};
+        // After a power cut, this node's keyspace may lack the mark.
+        let begin = [RaiseFence, MarkIncomplete(true)];
+        let end = [SettleData { is_complete: true }, MarkIncomplete(false)];
+        Self::from_commands(&[preparation, &begin, switch, &end].concat())
     }
 
     /// Begins a restore of files into a copy. The replica keeps its data until that is complete.
@@ -81,10 +104,10 @@ impl Restore {
         Self::from_commands(&[RaiseFence, SaveFiles, CopyBack, Report])
     }
 
-    /// Begins a restore of a dump. On a new node, or with lost volumes, the replica must start empty to load it.
-    pub fn of_dump(starts_empty: bool) -> Self {
+    /// Begins to load a dump into the running replica. With lost volumes, that must start empty.
+    pub fn online(starts_empty: bool) -> Self {
         use RestoreCommand::{
-            AwaitReplica, LoadDump, MarkIncomplete, SaveDump, SettleData, Verify,
+            AwaitReplica, LoadOnline, MarkIncomplete, SaveDump, SettleData, Verify,
         };
         const ACCEPT: RestoreCommand = SettleData { is_complete: true };
         if starts_empty {
@@ -94,11 +117,11 @@ impl Restore {
                 doubt,
                 MarkIncomplete(false),
                 AwaitReplica,
-                LoadDump,
+                LoadOnline,
                 ACCEPT,
             ])
         } else {
-            Self::from_commands(&[Verify, AwaitReplica, SaveDump, LoadDump, ACCEPT])
+            Self::from_commands(&[Verify, AwaitReplica, SaveDump, LoadOnline, ACCEPT])
         }
     }
 
@@ -128,6 +151,7 @@ impl Machine for Restore {
         Ok(Some(match command {
             RestoreCommand::CheckWritable => step.showing("waiting for a lock on the repository"),
             RestoreCommand::Verify => step.showing("verifying the snapshot"),
+            RestoreCommand::Download => step.showing("downloading the snapshot"),
             RestoreCommand::StopWriters => step.showing("stopping the replica"),
             RestoreCommand::SaveFiles => step.showing("saving the current data"),
             RestoreCommand::AwaitReplica => step.showing("waiting for the replica"),

@@ -34,11 +34,13 @@ pub struct RunResult {
 impl Plan<'_> {
     /// Returns a run while this node may claim it.
     pub fn claimable_run(&mut self, key: &RunKey) -> Result<Option<JobRun>> {
-        let assigned = self.guard(&ASSIGNMENTS.key(&key.replica))?.and_then(|it| it.node);
+        let assignment = self.guard(&ASSIGNMENTS.key(&key.replica))?;
         let Some(run) = self.guard(&key.row_key())?.filter(JobRun::is_open) else {
             return Ok(None);
         };
         let this_node = self.records.node_id();
+        // The data of a replica that is scaled away is where its task says.
+        let assigned = assignment.map_or(run.task.as_ref().map(|it| it.node), |it| it.node);
         if run.node(&key.job, assigned) != Some(this_node) {
             return Ok(None);
         }

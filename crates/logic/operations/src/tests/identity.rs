@@ -103,6 +103,23 @@ fn the_lost_volume_of_a_removed_container_is_given_up_by_its_name() {
 }
 
 #[test]
+fn another_container_does_not_hide_a_loss_that_has_kept_one_from_starting() {
+    let mut keyspace = Keyspace::new(1, "");
+    keyspace.lead();
+    let [stopped, other] =
+        ["c0123456789ab", "cba9876543210"].map(|id| ReplicaKey::new("docker", id, 1));
+    keyspace.copy_row(&OBJECTS.key(db(1).object()), &OBJECTS.key(stopped.object()));
+    keyspace.copy_row(&LOCATIONS.key(db(1)), &LOCATIONS.key(&stopped));
+    keyspace.delete(&LOCATIONS.key(db(1)));
+    let allowed = [&other, &stopped, &other].map(|key| {
+        keyspace
+            .plan(|plan| plan.judge_start(key, DATA, VolumeContents::Missing, plan.now).unwrap())
+            == StartVerdict::Allowed
+    });
+    assert_eq!(allowed, [true, false, false]);
+}
+
+#[test]
 fn a_failed_check_switches_nothing() {
     let mut keyspace = Keyspace::with_standby("");
     keyspace.start(VolumeContents::Missing);
@@ -240,4 +257,25 @@ fn a_restore_of_lost_data_does_not_overwrite_the_newer_standby() {
     let request = SnapshotRequest { snapshot: "5eed".to_owned(), ..SnapshotRequest::default() };
     keyspace.plan(|plan| plan.request_restore_or_listing(&db(1), request).unwrap());
     assert_eq!(keyspace.copies(), ["db n2 diverged data-1"]);
+}
+
+#[test]
+fn a_dump_leaves_only_a_node_that_is_down_and_its_failure_has_a_way_back() {
+    let mut keyspace = Keyspace::new(1, "backup: {to: g/target, mode: dump, dump: a, load: b}");
+    let restore = |plan: &mut Plan<'_>| {
+        let request = SnapshotRequest {
+            node: Some(2),
+            snapshot: "5eed".to_owned(),
+            ..SnapshotRequest::default()
+        };
+        plan.request_restore_or_listing(&db(1), request)
+    };
+    assert!(keyspace.plan(restore).unwrap_err().to_string().contains("volume move"));
+    keyspace.put(&HEALTH.key(1), &json!({"state": "down", "since": keyspace.now()}));
+    keyspace.plan(restore).unwrap();
+    assert!(keyspace.plan(|plan| plan.revive_copy("data-1", 1)).is_err(), "it is in progress");
+    keyspace.commit(Txn::new().then(JOB_RUNS.delete_all()));
+    keyspace.plan(|plan| plan.revive_copy("data-1", 1)).unwrap();
+    assert_eq!(keyspace.data_node(1), 1);
+    assert!(!keyspace.plan(|plan| plan.has_incomplete_restore(&db(1))).unwrap());
 }

@@ -60,10 +60,14 @@ impl Planner<'_> {
         let access = self.replica.access(ContainerKind::Replica);
         if !self.replica.has_running_container() {
             let awaits_restore = matches!(access, Access::MustStop(Cause::IncompleteRestore(..)));
+            // The data that it has failed on is being replaced, so it gets another attempt.
+            let is_retried = awaits_restore
+                && desired.kept.is_none()
+                && self.replica.status.state == ReplicaState::Failed;
             if let Some(reason) = desired.transfer.as_ref().filter(|_| awaits_restore) {
                 // The restore waits for the other node, which stops its container when it sees this state.
                 self.wait_in(ReplicaState::Transfering, reason);
-            } else if !self.replica.status.state.is_inactive() {
+            } else if is_retried || !self.replica.status.state.is_inactive() {
                 self.enter(ReplicaState::Pending, access.cause().map(|cause| cause.reason()));
             }
         } else if let Access::MustStop(_) = access {

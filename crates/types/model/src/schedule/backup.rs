@@ -9,8 +9,14 @@ use smr_values::quantity::GoDuration;
 use super::{DataJob, Overlap, Schedule, spec::is_default};
 use crate::url_login::has_slash_in_password;
 
-/// The image of a target that names none.
-const RESTIC_IMAGE: &str = "restic/restic:0.18.0";
+/// The image of a target that names none, and that of earlier versions, for nodes without a registry.
+const RESTIC_IMAGES: [&str; 2] = ["restic/restic:0.18.1", "restic/restic:0.18.0"];
+/// A shell reports only the exit code of the last command, and gzip succeeds without input.
+const UNCHECKED_PIPE: Mistake = (
+    "dump",
+    "has a pipe, so a failed dump could count as a backup",
+    "restic compresses by itself; or begin with `set -o pipefail;`",
+);
 /// The prefixes of restic's backends.
 const BACKENDS: [&str; 8] = ["s3:", "sftp:", "rest:", "b2:", "azure:", "gs:", "swift:", "rclone:"];
 
@@ -35,7 +41,7 @@ pub struct Backup {
     /// With `mode: dump`: a command in the replica whose output is the backup.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dump: Vec<String>,
-    /// With `mode: dump`: a command in the replica that reads a dump from its input.
+    /// With `mode: dump`: a command that reads a dump from its input, in a copy of the replica without a network.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub load: Vec<String>,
     /// A command in the replica that runs just before the moment of the backup.
@@ -98,6 +104,10 @@ pub struct BackupCheck {
     /// A command that must succeed in that container.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
+    /// Whether to start the image on restored files. When absent, it is started unless the replica depends
+    /// on other services and there is no `command`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start: Option<bool>,
 }
 
 /// A place for backups. Values may use `lookup`.
@@ -121,7 +131,7 @@ pub struct BackupTargetSpec {
     /// The keys of the SFTP server, as `ssh-keyscan` prints them.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub known_hosts: String,
-    /// An image with restic 0.17 or later and BusyBox; `restic/restic:0.18.0` when absent.
+    /// An image with restic 0.17 or later and BusyBox; `restic/restic:0.18.1` when absent.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub image: String,
     /// Whether restricted workers get these credentials, which can read and delete all its backups.
@@ -142,6 +152,16 @@ pub(crate) fn that_apply<const N: usize>(
     all: [(bool, Mistake); N],
 ) -> impl Iterator<Item = Mistake> {
     all.into_iter().filter(|it| it.0).map(|it| it.1)
+}
+
+/// Returns the position and spelling of the shell's `-c`, if a command has a pipe without `pipefail`.
+fn unchecked_pipe(command: &[String]) -> Option<(usize, &str)> {
+    let is_command_flag =
+        |word: &String| word.starts_with('-') && !word.starts_with("--") && word.contains('c');
+    let flag = command.iter().position(is_command_flag)?;
+    let has_pipe = command.get(flag + 1)?.replace("||", "").contains('|');
+    let is_checked = command.iter().any(|word| word.contains("pipefail"));
+    (has_pipe && !is_checked).then_some((flag, &command[flag]))
 }
 
 impl BackupMode {
@@ -200,6 +220,44 @@ impl Backup {
         }
     }
 
+    /// Returns whether `load` is known to exit with 0 after an error.
+    pub fn load_ignores_errors(&self) -> bool {
+        let has = |word| self.load.iter().any(|text| text.contains(word));
+        has("psql") && !has("ON_ERROR_STOP")
+    }
+
+    /// Returns what may spoil a backup, but works in released versions, and so cannot be refused.
+    pub fn risks(&self) -> impl Iterator<Item = Mistake> {
+        that_apply([
+            (
+                unchecked_pipe(&self.load).is_some(),
+                (
+                    "load",
+                    "has a pipe, so a failed load could count as a restore",
+                    "begin with `set -o pipefail;`",
+                ),
+            ),
+            (unchecked_pipe(&self.dump).is_some_and(|flag| flag != (1, "-c")), UNCHECKED_PIPE),
+            (
+                self.load.iter().any(|word| word.contains(".rdb")),
+                (
+                    "load",
+                    "writes a file that a running Redis ignores and overwrites",
+                    "use `mode: pause`",
+                ),
+            ),
+            (
+                self.load_ignores_errors(),
+                (
+                    "load",
+                    "ignores errors, so a restore can double some rows and lose others",
+                    "restore with `--fresh`; or add `-v ON_ERROR_STOP=1`, connect to `postgres`, and dump with \
+                     `pg_dump --create --clean --if-exists`",
+                ),
+            ),
+        ])
+    }
+
     /// Returns the mistakes other than those in its schedules.
     pub fn mistakes(&self) -> impl Iterator<Item = Mistake> {
         let (group, name) = self.target();
@@ -207,20 +265,8 @@ impl Backup {
         let is_name = |text: &str| !text.is_empty() && !text.contains(['/', ' ']);
         let needs_dump = "write `mode: dump`, or remove it";
         let is_pattern = |text: &String| !text.is_empty() && !text.contains('\n');
-        // A shell reports only the exit code of the last command, and gzip succeeds without input.
-        let hides_errors = self.dump.get(1).is_some_and(|flag| flag == "-c")
-            && self.dump.get(2).is_some_and(|script| {
-                script.replace("||", "").contains('|') && !script.contains("pipefail")
-            });
         that_apply([
-            (
-                hides_errors,
-                (
-                    "dump",
-                    "has a pipe, so a failed dump could count as a backup",
-                    "restic compresses by itself; or begin with `set -o pipefail;`",
-                ),
-            ),
+            (unchecked_pipe(&self.dump) == Some((1, "-c")), UNCHECKED_PIPE),
             (
                 !is_name(group) || !is_name(name),
                 ("to", "is not a target", "write `GROUP/NAME` of a `backuptarget`"),
@@ -244,6 +290,14 @@ impl Backup {
             (!is_dump && !self.dump.is_empty(), ("dump", "has no effect in this mode", needs_dump)),
             (!is_dump && !self.load.is_empty(), ("load", "has no effect in this mode", needs_dump)),
             (
+                self.check.start == Some(false) && (is_dump || !self.check.command.is_empty()),
+                (
+                    "check.start",
+                    "cannot be `false`, because a dump and `command` need the image",
+                    "remove it",
+                ),
+            ),
+            (
                 self.pause_limit().is_zero(),
                 ("maxPause", "must not be 0", "`mode: live` never pauses"),
             ),
@@ -256,9 +310,9 @@ impl Backup {
 }
 
 impl BackupTargetSpec {
-    /// Returns the image that has restic.
-    pub fn restic_image(&self) -> &str {
-        if self.image.is_empty() { RESTIC_IMAGE } else { &self.image }
+    /// Returns the image that has restic, and one to use if that cannot be pulled.
+    pub fn restic_images(&self) -> [&str; 2] {
+        if self.image.is_empty() { RESTIC_IMAGES } else { [self.image.as_str(); 2] }
     }
 
     /// Returns whether it is a directory of each node.

@@ -59,7 +59,7 @@ pub enum Task {
     /// Tries a restore of the latest snapshot.
     Check,
     /// Replaces the replica's data by a snapshot.
-    Restore { from: String, snapshot: String, skips_save: bool },
+    Restore { from: String, snapshot: String, skips_save: bool, mode: RestoreMode },
     /// Fills a copy on another node with a snapshot, which then becomes the replica's data.
     RestoreElsewhere { from: String, snapshot: String, to: u64, skips_save: bool },
     /// Fills a new volume with a snapshot.
@@ -81,7 +81,7 @@ pub enum Task {
 impl Task {
     pub(super) fn decode(job: &str, stored: Option<&DataTask>) -> Self {
         let Some(job) = DataJob::named(job) else { return Self::Command };
-        let DataTask { from, snapshot, into, transfer, fills_copy, skips_save, node } =
+        let DataTask { from, snapshot, into, transfer, fills_copy, skips_save, mode, node } =
             stored.cloned().unwrap_or_default();
         match job {
             DataJob::Backup => Self::Backup,
@@ -93,7 +93,9 @@ impl Task {
             DataJob::Restore if fills_copy => {
                 Self::RestoreElsewhere { from, snapshot, to: node, skips_save }
             }
-            DataJob::Restore if into.is_empty() => Self::Restore { from, snapshot, skips_save },
+            DataJob::Restore if into.is_empty() => {
+                Self::Restore { from, snapshot, skips_save, mode }
+            }
             DataJob::Restore => Self::RestoreInto { from, snapshot, into },
             DataJob::Move => match transfer {
                 Some(task) if task.estimates.is_empty() => {
@@ -113,6 +115,26 @@ impl Task {
     /// Returns whether it sends data to another node.
     pub fn is_copy(&self) -> bool {
         matches!(self, Self::Move { .. } | Self::Standby)
+    }
+}
+
+/// What a restore starts from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RestoreMode {
+    /// The present files. A dump is loaded into a copy of them.
+    #[default]
+    Present,
+    /// Nothing: a dump is loaded into empty volumes, and files are restored even if they may not fit.
+    Fresh,
+    /// The running replica, which loads the dump while it has its network and its clients.
+    Online,
+}
+
+impl RestoreMode {
+    /// Returns whether it is the default.
+    pub fn is_present(&self) -> bool {
+        *self == Self::Present
     }
 }
 
@@ -137,6 +159,9 @@ pub struct DataTask {
     /// Whether a restore replaces the present data without making a snapshot of it.
     #[serde(skip_serializing_if = "is_default")]
     pub skips_save: bool,
+    /// What a restore starts from.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mode: RestoreMode,
     /// Set for a move.
     #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
     pub transfer: Option<super::MoveTask>,

@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use smr_values::quantity::GoDuration;
 
+/// Another name of `@daily`, which the library lacks.
+const MIDNIGHT: &str = "@midnight";
+
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -55,6 +58,10 @@ pub struct Job {
     pub name: String,
     /// The command and its arguments.
     pub command: Vec<String>,
+    /// Overrides the service's entrypoint, which gets `command` as its arguments. `[]` clears it.
+    #[serde(skip_serializing_if = "Vec::is_empty", with = "crate::spec::emptied")]
+    #[schemars(with = "Vec<String>")]
+    pub entrypoint: Vec<String>,
     /// Where it runs: in a `new` container beside the first replica (default), or in that `replica`.
     #[serde(rename = "in", skip_serializing_if = "is_default")]
     pub place: JobPlace,
@@ -129,9 +136,13 @@ impl Schedule {
         if let Some(interval) = self.interval {
             return Ok(Calendar(DueTimes::Every(interval.as_secs().max(1) as i64)));
         }
-        let parser =
-            CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
-        let cron = parser.parse(&self.cron).map_err(|it| CalendarError::Cron(it.to_string()))?;
+        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
+        let expression = if self.cron == MIDNIGHT { "@daily" } else { &self.cron };
+        let cron = parser
+            .sloppy_ranges(true)
+            .build()
+            .parse(expression)
+            .map_err(|it| CalendarError::Cron(it.to_string()))?;
         let zone = match self.time_zone.as_str() {
             "" => TimeZone::UTC,
             name => TimeZoneDatabase::bundled().get(name).map_err(|_| CalendarError::TimeZone)?,
@@ -140,6 +151,12 @@ impl Schedule {
         let is_fixed = !self.cron.split_whitespace().take(2).any(|it| it.contains(['*', '@', '?']));
         let times = if is_fixed { DueTimes::Fixed } else { DueTimes::Cron };
         Ok(Calendar(times(Box::new(cron), zone)))
+    }
+
+    /// Returns whether older versions cannot parse an expression: `@midnight`, or a step such as `0/15`.
+    pub(crate) fn is_extended_syntax(cron: &str) -> bool {
+        let mut steps = cron.split([' ', '\t', ',']).filter_map(|part| part.split_once('/'));
+        cron == MIDNIGHT || steps.any(|(range, _)| !range.contains(['*', '-', '?']))
     }
 
     /// Returns the number of finished runs to keep.

@@ -293,7 +293,11 @@ impl fmt::Debug for ContainersSpec {
             let name = env.split('=').next().unwrap_or_default();
             *env = format!("{name}=...");
         }
-        redacted.jobs.iter_mut().flat_map(|job| &mut job.command).for_each(hide);
+        redacted
+            .jobs
+            .iter_mut()
+            .flat_map(|job| job.command.iter_mut().chain(&mut job.entrypoint))
+            .for_each(hide);
         redacted.backup = None;
         redacted.configuration.values_mut().for_each(hide);
         f.write_str("ContainersSpec ")?;

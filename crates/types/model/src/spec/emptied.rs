@@ -10,11 +10,11 @@ pub fn is_emptied(list: &[String]) -> bool {
     matches!(list, [only] if only.is_empty())
 }
 
-pub(super) fn serialize<S: Serializer>(list: &[String], to: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<S: Serializer>(list: &[String], to: S) -> Result<S::Ok, S::Error> {
     if is_emptied(list) { [(); 0].serialize(to) } else { list.serialize(to) }
 }
 
-pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     let list = Vec::<String>::deserialize(from)?;
     Ok(if list.is_empty() { vec![String::new()] } else { list })
 }

@@ -8,6 +8,7 @@ use super::{Problems, names};
 use crate::DataJob;
 use crate::spec::{
     BackupTargetSpec, CalendarError, ContainersSpec, JobPlace, Overlap, RestartPolicy, Schedule,
+    is_emptied,
 };
 
 /// The runs of one due time are created in one transaction.
@@ -23,11 +24,20 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         for (field, message, hint) in backup.mistakes() {
             problems.error(format!("{path}.{field}"), message, hint);
         }
-        let has_word = |word| backup.load.iter().any(|text| text.contains(word));
-        if has_word("psql") && !has_word("ON_ERROR_STOP") {
-            let message = "ignores errors, so a restore can double some rows and lose others";
-            let hint = "add `-v ON_ERROR_STOP=1` to it, and `--clean --if-exists` to `pg_dump`";
-            problems.warning(format!("{path}.load"), message, hint);
+        let is_excluded =
+            |path: &str| backup.exclude.iter().any(|it| crate::is_same_path(it, path));
+        let covered = spec
+            .volumes
+            .iter()
+            .filter(|it| !it.read_only && spec.is_pinned_by(it) && !is_excluded(&it.mount_point));
+        if !backup.dump.is_empty() && covered.count() > 1 {
+            let message =
+                "saves only what `dump` prints, but several volumes would count as backed up";
+            let hint = "`mode: pause` saves all their files; or list the paths that the dump lacks in `exclude`";
+            problems.warning(format!("{path}.mode"), message, hint);
+        }
+        for (field, message, hint) in backup.risks() {
+            problems.warning(format!("{path}.{field}"), message, hint);
         }
         schedule(&backup.schedule_of(DataJob::Backup, ""), &path, "schedule", problems);
         let check = Schedule { time_zone: String::new(), ..backup.schedule_of(DataJob::Check, "") };
@@ -100,6 +110,20 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
                 "cannot be `replace` with `in: replica`, because Docker cannot stop such a command";
             problems.error(format!("{path}.overlap"), message, "use `in: new`");
         }
+        let has_entrypoint = !spec.entrypoint.is_empty() && !is_emptied(&spec.entrypoint);
+        match (job.place, job.entrypoint.is_empty()) {
+            (JobPlace::New, true) if has_entrypoint => problems.warning(
+                format!("{path}.command"),
+                "becomes arguments of the service's `entrypoint`, which may start a second server instead",
+                "add `entrypoint: []` to the job, or repeat the service's if that runs its arguments",
+            ),
+            (JobPlace::Replica, false) => problems.error(
+                format!("{path}.entrypoint"),
+                "has no effect with `in: replica`",
+                "put the whole command into `command`",
+            ),
+            _ => {}
+        }
         schedule(&job.schedule, &path, "cron", problems);
     }
 }
@@ -107,6 +131,10 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
 pub(super) fn backup_target(spec: &BackupTargetSpec, problems: &mut Problems) {
     for (field, message, hint) in spec.mistakes() {
         problems.error(format!("spec.{field}"), message, hint);
+    }
+    if spec.url.starts_with("rclone:") && spec.image.is_empty() {
+        let hint = "set `image` to one with restic and rclone";
+        problems.warning("spec.url", "needs rclone, which the default image lacks", hint);
     }
     if spec.is_directory() {
         let hint = "its backups are lost with that node, unless it is a mounted share";

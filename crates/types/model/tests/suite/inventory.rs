@@ -12,7 +12,7 @@ fn inventory() -> Inventory {
         made(Kind::Network, "shop", "back", MadeState::Failed, "no room"),
         made(Kind::Volume, "shop-a", "b", MadeState::Removing, "in use"),
     ];
-    Inventory { revision: 7, items }
+    Inventory { revision: 7, items, ..Inventory::default() }
 }
 
 #[test]

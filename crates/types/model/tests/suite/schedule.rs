@@ -37,10 +37,52 @@ fn a_fixed_time_runs_once_across_a_clock_change_and_an_interval_follows_real_tim
         ("*/30 * * * *", berlin, "2026-03-29T00:00Z", "29 00:30, 29 01:00, 29 01:30"),
         ("*/30 * * * *", york, "2026-11-01T05:00Z", "01 05:30, 01 06:00, 01 06:30"),
         ("*/15 * * * *", howe, "2026-04-04T14:30Z", "04 14:45, 04 15:00, 04 15:15"),
+        ("@midnight", "", "2026-01-01T00:00Z", "02 00:00, 03 00:00, 04 00:00"),
+        ("5/15 * * * *", "", "2026-01-01T00:30Z", "01 00:35, 01 00:50, 01 01:05"),
         ("@weekly", "", "2026-01-01T00:00Z", "04 00:00, 11 00:00, 18 00:00"),
         // As in cron, either of the day fields suffices.
         ("0 0 13 * 5", "UTC", "2026-01-01T00:00:00.5Z", "02 00:00, 09 00:00, 13 00:00"),
     ] {
         assert_eq!(due(cron, zone, after), expected, "`{cron}` in {zone} after {after}");
     }
+}
+
+fn parse_fields(fields: &str) -> smr_model::Parsed {
+    let text = format!(
+        "kind: containers\nmeta: {{group: g, name: n}}\nspec: {{image: i, tag: t, {fields}}}"
+    );
+    smr_model::parse(&text, &smr_model::SourceName::new("test"))
+}
+
+#[test]
+fn commands_that_may_not_do_their_work_get_a_warning() {
+    let backup = |dump: &str| format!("backup: {{to: a/b, mode: dump, load: cat, dump: {dump}}}");
+    let job = |more: &str| {
+        format!("entrypoint: [serve], jobs: [{{name: a, cron: '@daily', command: x, {more}}}]")
+    };
+    let two_volumes = ", volumes: [{hostPath: /a, mountPoint: /a}, {hostPath: /b, mountPoint: /b}]";
+    for (fields, expected) in [
+        (backup("[sh, -ec, 'x | gzip']"), Some("spec.backup.dump")),
+        (backup("[bash, -e, -c, 'x | gzip']"), Some("spec.backup.dump")),
+        (backup("[bash, -o, pipefail, -c, 'x | gzip']"), None),
+        (backup("x").replace("cat", "'zcat | x'"), Some("spec.backup.load")),
+        (backup("x").replace("cat", "cat >dump.rdb"), Some("spec.backup.load")),
+        (backup("x") + two_volumes, Some("spec.backup.mode")),
+        (backup("x, exclude: [/b]") + two_volumes, None),
+        (job(""), Some("spec.jobs[0].command")),
+        (job("entrypoint: []"), None),
+    ] {
+        let parsed = parse_fields(&fields);
+        assert_eq!(parsed.errors().count(), 0, "{fields}");
+        assert_eq!(parsed.warnings().next().map(|it| it.path.as_str()), expected, "{fields}");
+    }
+}
+
+#[test]
+fn what_an_older_node_would_misread_requires_the_feature() {
+    let parsed = parse_fields(
+        "jobs: [{name: a, cron: '*/5 1-9/2 * * *', command: x, entrypoint: []}, {name: b, cron: '0/15 * * * *', command: x}]",
+    );
+    let fields = parsed.documents[0].definition.fields_requiring(smr_model::Feature::JobOptions);
+    assert_eq!(fields, ["spec.jobs[0].entrypoint", "spec.jobs[1].cron"]);
 }

@@ -79,7 +79,7 @@ async fn on_a_fresh_machine_the_file_and_its_passphrase_are_enough() {
         name: Some("phoenix".into()),
         ..RestoreParams::default()
     };
-    let info = restore_backup(&path, &config, &how).unwrap();
+    let (info, _) = restore_backup(&path, &config, &how).unwrap();
     assert!(info.authentic && info.has_key);
     assert_eq!((info.cluster.as_str(), info.node.as_str()), ("c", "n3"));
     assert_eq!(names(data), ["node.json", "pki", "store"]);
@@ -91,6 +91,7 @@ async fn on_a_fresh_machine_the_file_and_its_passphrase_are_enough() {
         joined: false,
         epoch: 7,
         alone: true,
+        restored_without: Some(Vec::new()),
         worker: false,
         members: std::collections::BTreeMap::new(),
     };
@@ -121,6 +122,7 @@ async fn existing_data_is_moved_aside_and_a_member_keeps_its_identity() {
         joined: true,
         epoch: 9,
         alone: false,
+        restored_without: None,
         worker: false,
         members: std::collections::BTreeMap::new(),
     };
@@ -152,7 +154,7 @@ async fn without_a_passphrase_only_the_data_key_authenticates_the_file() {
     assert!(!verify_backup(&path, Some(&config.data.dir), None).unwrap().authentic);
     key().save(&data_key_path(&config)).unwrap();
     assert!(verify_backup(&path, Some(&config.data.dir), None).unwrap().authentic);
-    assert!(restore_backup(&path, &config, &RestoreParams::default()).unwrap().authentic);
+    assert!(restore_backup(&path, &config, &RestoreParams::default()).unwrap().0.authentic);
 
     // The same key and cluster with different content: a tampered file.
     let bytes = fs::read(&path).unwrap();
@@ -170,7 +172,7 @@ async fn a_version_1_file_is_restored_only_with_the_unproved_flag() {
     assert!(error.contains("--unproved"), "{error}");
     assert_eq!(names(&config.data.dir), [""; 0]);
     let how = RestoreParams { unproved: true, ..RestoreParams::default() };
-    let info = restore_backup(&path, &config, &how).unwrap();
+    let (info, _) = restore_backup(&path, &config, &how).unwrap();
     assert!(!info.authentic && info.cluster.is_empty());
     assert_eq!(NodeRecord::load(&config.data.dir).unwrap().unwrap().id, 1);
 }

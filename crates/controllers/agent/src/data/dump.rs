@@ -1,0 +1,198 @@
+//! Loads a dump into a database without clients. Restores and checks both do it this way.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use smr_backups::{Cleanup, SCRATCH, Usage, data_path, is_configuration};
+use smr_model::Mount;
+use smr_operations::Failure;
+use smr_reconcile::OneOff;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
+
+use super::{
+    Backups, Result,
+    commands::Output,
+    engine_failed, helper_mounts,
+    series::source_of,
+    shell,
+    snapshot::{OpenSnapshot, SavedFiles},
+    trial::scratch_path,
+};
+
+/// Some file systems give all changes within this time the same timestamp.
+const TIMESTAMP_STEP: Duration = Duration::from_secs(1);
+
+/// A mount of the replica, and what it had when the operation began.
+pub(super) struct PresentVolume {
+    pub(super) mount: Mount,
+    pub(super) usage: Usage,
+}
+
+impl PresentVolume {
+    /// Returns whether a load into empty volumes does without files that this one has.
+    pub(super) fn is_emptied(&self) -> bool {
+        !self.usage.is_empty && !is_configuration(&self.mount, &self.usage)
+    }
+}
+
+/// What is loaded, and for which replica.
+#[derive(Clone, Copy)]
+pub(super) struct DumpLoad<'a> {
+    pub(super) backups: &'a Backups<'a>,
+    pub(super) replica: &'a OneOff,
+    pub(super) snapshot: &'a OpenSnapshot,
+    /// Empty in a check while the data is lost.
+    pub(super) present: &'a [PresentVolume],
+    /// Whether the database starts without the present files.
+    pub(super) is_fresh: bool,
+}
+
+impl DumpLoad<'_> {
+    /// Starts the helper with scratch volumes for these mounts, and fills them with what the database starts from.
+    pub(super) async fn prepare_scratch(
+        &self,
+        mounts: &[Mount],
+        read_only: bool,
+    ) -> Result<Vec<Mount>> {
+        // An image that does not run as root needs to own its directory.
+        const COPY_OWNERS: &str = r#"root=$1; shift; for path; do [ ! -d "$path" ] || {
+            chown $(stat -c %u:%g "$path") "$root$path" && chmod $(stat -c %a "$path") "$root$path"; } || exit; done"#;
+        let backups = self.backups;
+        backups.work.remove_containers(&["trial"]).await;
+        let own_mounts = helper_mounts(&self.select(|_| true), read_only);
+        let paths: Vec<_> = own_mounts.iter().map(|it| it.target.clone()).collect();
+        let files = self.select(|it| it.usage.is_file);
+        let scratch = backups
+            .start_helper_with_scratch(own_mounts, self.replica, mounts, |it| files.contains(it))
+            .await?;
+        backups
+            .in_helper(&shell(COPY_OWNERS, [SCRATCH.to_owned()].into_iter().chain(paths)))
+            .await?;
+        let copied = self.select(|it| !self.is_fresh || is_configuration(&it.mount, &it.usage));
+        if !copied.is_empty() {
+            backups.work.begin_step("copying the present files");
+            let staged = backups.stage_volumes("", &backups.coverage(&copied, &[])).await?;
+            backups.copy_back(&staged, SCRATCH, Vec::new()).await?;
+        }
+        Ok(scratch)
+    }
+
+    /// Loads the dump into scratch volumes, and stages those that are to replace the present ones.
+    /// `lost` are the sources that the dump is expected to bring back.
+    pub(super) async fn stage(&self, lost: &[String]) -> Result<SavedFiles> {
+        let backups = self.backups;
+        let mounts = self.select(|_| true);
+        let scratch = self.prepare_scratch(&mounts, false).await?;
+        let measure = || backups.measure(mounts.iter().map(scratch_path).collect());
+        let settled = async || {
+            let usage = measure().await;
+            sleep(TIMESTAMP_STEP).await;
+            usage
+        };
+        let before_start = settled().await?;
+        let trial = backups.start_trial(self.replica, &scratch).await?;
+        let before_load = settled().await?;
+        self.load_and_stop(&trial).await?;
+        let after = measure().await?;
+        let has_changed =
+            |before: &[Usage], index: usize| before[index].digest != after[index].digest;
+        if !(0..mounts.len()).any(|index| has_changed(&before_load, index)) {
+            return Err(Failure::LoadChangedNothing);
+        }
+        let mut replaced = Vec::new();
+        for (index, volume) in self.present.iter().enumerate() {
+            let source = source_of(&volume.mount).to_owned();
+            if lost.contains(&source) && !has_changed(&before_load, index) {
+                return Err(Failure::NotInDump(backups.work.replica.clone(), source));
+            }
+            // What an image puts into an empty volume for uploads must not replace the uploads.
+            let before =
+                if self.is_fresh && volume.is_emptied() { &before_load } else { &before_start };
+            if has_changed(before, index) {
+                replaced.push(volume.mount.clone());
+            }
+        }
+        backups.work.begin_step("preparing the switch");
+        let staged = backups.stage_volumes(SCRATCH, &backups.coverage(&replaced, &[])).await?;
+        // The switch may need their space.
+        let directories: Vec<_> = mounts.iter().map(scratch_path).collect();
+        backups.delete_stale(&directories, Cleanup::new(&[], &[])).await?;
+        Ok(staged)
+    }
+
+    /// Loads the dump into the replica's own volumes.
+    pub(super) async fn load_in_place(&self) -> Result {
+        let backups = self.backups;
+        let mounts = self.select(|_| true);
+        let emptied = backups.coverage(&self.select(|it| self.is_fresh && it.is_emptied()), &[]);
+        backups.delete_stale(&emptied.paths(), Cleanup::new(&[], emptied.targets())).await?;
+        self.load_and_stop(&backups.start_trial(self.replica, &mounts).await?).await?;
+        let paths = mounts.iter().map(|mount| data_path(&mount.target));
+        backups.in_helper(&shell(r#"sync -f "$@""#, paths)).await.map(drop)
+    }
+
+    /// Runs `load` in the trial. Its exit code proves little: it may hide an error in a pipe, or write a file that
+    /// the server then overwrites. Dumps have timestamps, so only their sizes can show that nothing has happened.
+    pub(super) async fn load(&self, trial: &str) -> Result {
+        let wanted = self.snapshot.listed.view().bytes;
+        let before = self.dump_size(trial).await.filter(|size| *size != wanted);
+        let ended = self.backups.load(trial, self.snapshot).await?;
+        // On empty volumes, such errors are about what every new database has.
+        let may_double_rows = !self.is_fresh && self.backups.settings.load_ignores_errors();
+        if let Some(error) = ended.first_error.filter(|_| may_double_rows) {
+            return Err(Failure::LoadIgnoredError(error));
+        }
+        if before.is_some() && self.dump_size(trial).await == before {
+            return Err(Failure::LoadHadNoEffect(ended.error));
+        }
+        Ok(())
+    }
+
+    /// Returns the size of a new dump, if the database can make one.
+    async fn dump_size(&self, trial: &str) -> Option<u64> {
+        let work = self.backups.work;
+        work.begin_step("measuring the database");
+        let session = work.start_in(trial, &self.backups.settings.dump, false).await.ok()?;
+        let (sender, mut chunks) = mpsc::channel::<Bytes>(4);
+        let mut size = 0;
+        let count = async {
+            while let Some(chunk) = chunks.recv().await {
+                size += chunk.len() as u64;
+                work.advance(size);
+            }
+        };
+        let (ended, ()) = tokio::join!(work.finish(session, Output::Pipe(sender)), count);
+        (ended.ok()?.code == 0).then_some(size)
+    }
+
+    async fn load_and_stop(&self, trial: &str) -> Result {
+        let work = self.backups.work;
+        let started = Instant::now();
+        self.load(trial).await?;
+        work.begin_step("stopping the database");
+        // The more it has loaded, the more it has to write out.
+        let grace = self.replica.target.rendered.stop_timeout + started.elapsed();
+        work.jobs.engine.stop(trial, None, grace).await.map_err(engine_failed)
+    }
+
+    fn select(&self, is_selected: impl Fn(&PresentVolume) -> bool) -> Vec<Mount> {
+        self.present.iter().filter(|it| is_selected(it)).map(|it| it.mount.clone()).collect()
+    }
+}
+
+impl Backups<'_> {
+    /// Measures these mounts, which the helper must have.
+    pub(super) async fn present_volumes(&self, mounts: &[Mount]) -> Result<Vec<PresentVolume>> {
+        let usage =
+            self.measure(mounts.iter().map(|mount| data_path(&mount.target)).collect()).await?;
+        Ok(mounts
+            .iter()
+            .cloned()
+            .zip(usage)
+            .map(|(mount, usage)| PresentVolume { mount, usage })
+            .collect())
+    }
+}
