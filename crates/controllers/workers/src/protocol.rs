@@ -37,7 +37,7 @@ pub(crate) enum Request {
     /// Names the tag and the image that a replica's first container gets.
     RecordImage(ReplicaKey, String, smr_control::RecordedImage),
     Leave,
-    /// From a worker whose mirror is from before a recovery. The reply comes once it may replace that.
+    /// Reports a worker's data after a recovery. The manager replies once the worker may replace its mirror.
     Rejoin(Vec<(ReplicaKey, smr_operations::DataReport)>),
     /// From a manager, or a worker that has become one.
     DataKeys,
