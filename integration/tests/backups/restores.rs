@@ -40,22 +40,22 @@ fn a_load_that_fails_or_is_cancelled_leaves_the_data_as_it_was() -> Result<()> {
     sh(&node, REPLICA, "echo saved >/data/row; echo photo >/uploads/photo")?;
     operate(&node, "backup", "shop/files", &[])?;
 
-    sh(&node, REPLICA, "echo later >/data/row; echo exit 7 >/data/script")?;
+    sh(&node, REPLICA, "echo newest >/data/row; echo exit 7 >/data/script")?;
     let error = failed_restore(&node, &["--no-save"])?;
     assert!(error.contains("no file was changed") && error.contains("code 7"), "{error}");
-    assert_eq!(read_when_running(&node, "/data/row")?, "later\n");
+    assert_eq!(read_when_running(&node, "/data/row")?, "newest\n");
 
     sh(&node, REPLICA, "echo half >/data/row; echo exec wc >/data/script")?;
     let error = failed_restore(&node, &["--no-save"])?;
     assert!(error.contains("`dump` shows no change"), "{error}");
     read_when_running(&node, "/data/row")?;
 
-    sh(&node, REPLICA, "echo later >/data/row; echo sleep 600 >/data/script")?;
+    sh(&node, REPLICA, "echo newest >/data/row; echo sleep 600 >/data/script")?;
     let id = node.ok(&["volume", "restore", "shop/files", "--yes", "--no-save"])?;
     wait_output(&node, &["operation", "inspect", id.trim()], "loading the dump", true)?;
     node.ok(&["operation", "cancel", id.trim()])?;
     assert_ne!(node.smrctl(&["operation", "wait", id.trim()])?.code, 0);
-    assert_eq!(read_when_running(&node, "/data/row")?, "later\n");
+    assert_eq!(read_when_running(&node, "/data/row")?, "newest\n");
 
     operate(&node, "restore", "shop/files", &["--yes", "--fresh"])?;
     assert_eq!(sh(&node, REPLICA, "cat /data/* /uploads/photo")?, "saved\nphoto\n");
@@ -72,11 +72,27 @@ fn a_load_that_fails_or_is_cancelled_leaves_the_data_as_it_was() -> Result<()> {
     docker(&lab, &["rm", "-f", "shop-files-1"])?;
     docker(&lab, &["volume", "rm", "uploads"])?;
     node.restart()?;
-    let error = failed_restore(&node, &["--no-save"])?;
-    assert!(error.contains("`uploads` is lost"), "{error}");
+    for option in ["--online", "--no-save"] {
+        let error = failed_restore(&node, &[option])?;
+        assert!(error.contains("`uploads` is lost"), "{error}");
+    }
     wait_output(&node, &["ps", "-o", "json"], "VolumeMissing", true)?;
     node.ok(&["volume", "forget", REPLICA, "--volume", "uploads"])?;
     assert_eq!(read_when_running(&node, "/data/row")?, "later\n");
+    Ok(())
+}
+
+#[test]
+fn a_load_without_effect_fails_even_if_the_data_has_the_size_of_the_dump() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (node, _server) = start(&lab)?;
+    let inert = files("mode: dump, dump: 'cat /data/row; echo', load: cat >/data/ignored");
+    node.apply(&(inert + "  readiness: [{command: [ls]}]\n"))?;
+    sh(&node, REPLICA, "echo saved >/data/row")?;
+    operate(&node, "backup", "shop/files", &[])?;
+    sh(&node, REPLICA, "echo later >/data/row")?;
+    let error = failed_restore(&node, &["--no-save"])?;
+    assert!(error.contains("`dump` shows no change"), "{error}");
     Ok(())
 }
 

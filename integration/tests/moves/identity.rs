@@ -69,3 +69,41 @@ fn a_reader_moves_with_its_volume() -> Result<()> {
             .map_err(|it| it.to_string())
     })
 }
+
+#[test]
+fn a_standby_stays_usable_while_volumes_are_added_and_no_placeholder_replaces_it() -> Result<()> {
+    const REPLICA: &str = "shop/shop-files-1";
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let cluster = Cluster::form(&rig, "")?;
+    let client = &cluster[1];
+    let with_volumes = |names: &[&str]| {
+        let mounts = names
+            .iter()
+            .map(|name| format!(", {{type: volume, name: {name}, mountPoint: /{name}}}"));
+        let mounts = mounts.collect::<Vec<_>>().concat();
+        client.apply(
+            &files("files", "data", STANDBY).replace("/data}]", &format!("/data}}{mounts}]")),
+        )
+    };
+    with_volumes(&[])?;
+    wait_copies(client, &["n2 standby"])?;
+    with_volumes(&["added"])?;
+    sh(client, REPLICA, "echo row >/data/file; echo photo >/added/file")?;
+    update_standby(client, "files")?;
+
+    // The updates fail from here on, because the next volume has other files on the standby's node.
+    docker(&rig[2], &["volume", "create", "blocked"])?;
+    std::fs::write(directory(&rig[2], "blocked")?.join("other"), "x")?;
+    with_volumes(&["added", "blocked"])?;
+    wait_output(client, &["operation", "ls", "-o", "json"], "has other files", true)?;
+    assert_eq!(copies(client)?, ["n2 standby"]);
+
+    sh(client, REPLICA, "rm /data/file; echo moved >/data/README")?;
+    refusal(client, "job run shop/files/volume.standby --wait")?;
+    wait_output(client, &["ps", "-o", "json"], "DataDoubted", true)?;
+    assert!(refusal(client, "volume failover shop/files --yes")?.contains("--volume blocked"));
+    with_volumes(&["added"])?;
+    operate(client, "failover", REPLICA, &["--yes"])?;
+    assert_eq!(sh(client, REPLICA, "cat /data/file /added/file")?, "row\nphoto\n");
+    Ok(())
+}

@@ -43,9 +43,9 @@ fn workers_keep_their_containers_and_newer_data_through_a_restore() -> Result<()
     cluster[1].ok(&["node", "label", "n2", "disk=fast"])?;
     let before = started(&rig[2]);
     database(&cluster[1], "moved", 2)?;
-    database(&cluster[1], "disputed", 1)?;
+    database(&cluster[1], "signed", 1)?;
     smr(&cluster[1], &["backup", "create", "old", "--no-passphrase"])?;
-    for name in ["moved", "disputed"] {
+    for name in ["moved", "signed"] {
         operate(&cluster[1], "move", &format!("{name}/db"), &["n3"])?;
         add_row(&cluster[1], name, "second")?;
     }
@@ -56,16 +56,7 @@ fn workers_keep_their_containers_and_newer_data_through_a_restore() -> Result<()
     assert!(smr(&cluster[1], &["backup", "restore", "old", "--force"])?.contains("again: n2, n3"));
     cluster.node(1).restart()?;
     assert_eq!(rows(&cluster[1], "moved")?, "first\nsecond\n");
-    wait_output(
-        &cluster[1],
-        &["ps", "-o", "json"],
-        "use that: `smrctl volume place disputed-data n3`",
-        true,
-    )?;
-    wait_output(&cluster[1], &["alerts"], "disputed", true)?;
-    assert!(cluster.running("disputed-")?.iter().all(|(_, host)| *host == 3));
-    cluster[1].ok(&["volume", "place", "disputed-data", "n3"])?;
-    assert_eq!(rows(&cluster[1], "disputed")?, "first\nsecond\n");
+    assert_eq!(rows(&cluster[1], "signed")?, "first\nsecond\n");
 
     for node in [1, 3] {
         cluster.node(node).restart()?;

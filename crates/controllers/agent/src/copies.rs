@@ -132,8 +132,11 @@ impl Jobs {
         let _guard = self.copies.locks.take(first).await;
         let unchecked = self.control.data_plan().unchecked_standby(first)?;
         if let Some(stored) = unchecked {
-            let error =
-                self.verify(&stored).await.err().map(|it| it.message(&self.mask_of_set(first)));
+            let error = self
+                .verify(first, &stored.copy)
+                .await
+                .err()
+                .map(|it| it.message(&self.mask_of_set(first)));
             self.try_store(|plan| plan.report_check(&stored, error.clone())).await?;
         }
         let due = self.control.data_plan().due_copy(first)?;
@@ -179,11 +182,19 @@ impl Jobs {
     }
 
     /// Applies a standby's journal, and fails unless its files are those of a complete update.
-    async fn verify(&self, StoredCopy { first, copy, .. }: &StoredCopy) -> Result {
-        match (self.recover(first, copy).await, &copy.renamed_from) {
-            (Err(_), Some(former)) => self.recover(former, copy).await,
-            (result, _) => result,
+    async fn verify(&self, first: &ReplicaKey, copy: &VolumeCopy) -> Result {
+        let before_change = copy.before_change();
+        let mut result = Ok(());
+        // An update under a new name, or with other volumes, may be complete although it is not recorded.
+        for copy in before_change.iter().chain([copy]) {
+            for name in [first].into_iter().chain(&copy.renamed_from) {
+                result = self.recover(name, copy).await;
+                if result.is_ok() {
+                    return result;
+                }
+            }
         }
+        result
     }
 
     /// Like [`verify`](Self::verify), with the journal that is kept under the name of `first`.
@@ -198,7 +209,7 @@ impl Jobs {
     async fn take_over_or_delete(&self, stored: &StoredCopy) -> Result {
         let StoredCopy { first, copy, .. } = stored;
         if copy.state == CopyState::Promoted {
-            return self.verify(stored).await;
+            return self.verify(first, copy).await;
         }
         let copier = Copier::receiver(self, first, copy)?;
         copier.start(&copy.set, false, &[]).await?;

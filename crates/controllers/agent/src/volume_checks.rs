@@ -40,7 +40,8 @@ pub(crate) async fn check_start(
         let data =
             control.row(&VOLUME_DATA.key((control.node_id(), source))).map_err(unreadable)?;
         let contents = find_contents(control, engine, mount, &data.unwrap_or_default()).await?;
-        if let Some(Reason { code, message }) = judge(control, key, source, contents, time).await? {
+        if let Some(Reason { code, message }) = judge(control, key, source, &contents, time).await?
+        {
             let _ = timeout(COMMIT_TIMEOUT, claim_lost(control, key, mount)).await;
             return Err(ActionError { kind: ActionErrorKind::Refused, code, message });
         }
@@ -94,10 +95,10 @@ async fn judge(
     control: &Control,
     key: &ReplicaKey,
     source: &str,
-    contents: VolumeContents,
+    contents: &VolumeContents,
     time: Timestamp,
 ) -> Result<Option<Reason>, ActionError> {
-    let decide = |plan: &mut Plan<'_>| plan.judge_start(key, source, contents, time);
+    let decide = |plan: &mut Plan<'_>| plan.judge_start(key, source, contents.clone(), time);
     let unstored = decide(&mut control.data_plan()).map_err(unreadable)?;
     let stored = timeout(COMMIT_TIMEOUT, control.store_decision(source, decide)).await;
     Ok(match (stored, unstored) {

@@ -19,6 +19,8 @@ use crate::{
 const JOURNAL: &str = "journal";
 /// Those of one that is complete, until it is applied.
 const COMMITTED: &str = "committed";
+/// The names of the trees that it is for. Its frames have only their positions.
+const ROOTS: &str = "roots";
 /// The id and the digest of the update that the trees have.
 const APPLIED: &str = "applied";
 
@@ -28,6 +30,16 @@ fn directory(task: &Task) -> io::Result<PathBuf> {
 
 fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
+}
+
+fn root_names(task: &Task) -> String {
+    task.roots.iter().flat_map(|root| [&root.name, "\0"]).collect()
+}
+
+fn write_synced(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
 }
 
 fn digest(task: &Task) -> io::Result<Hash> {
@@ -135,6 +147,7 @@ pub(crate) fn receive(task: &Task, journals: bool, input: &mut dyn Read) -> io::
             return Err(tree::no_space());
         }
     }
+    write_synced(&directory.join(ROOTS), &root_names(task))?;
     fs::rename(directory.join(JOURNAL), directory.join(COMMITTED))?;
     sync_directory(&directory)?;
     apply_committed(task, &directory)
@@ -164,15 +177,18 @@ fn apply(task: &Task, directory: &Path, input: &mut dyn Read, is_journal: bool) 
         ));
     }
     let Some(update) = commit else { return Ok(()) };
-    let mut file = File::create(directory.join(APPLIED))?;
-    file.write_all((hex::encode(expected) + &update).as_bytes())?;
-    file.sync_all()?;
+    write_synced(&directory.join(APPLIED), &(hex::encode(expected) + &update))?;
     sync_directory(directory)
 }
 
 fn apply_committed(task: &Task, directory: &Path) -> io::Result<()> {
     let path = directory.join(COMMITTED);
     if path.exists() {
+        // Older versions have not written that file.
+        let roots = directory.join(ROOTS);
+        if roots.exists() && fs::read_to_string(roots)? != root_names(task) {
+            return Err(io::Error::other("its last update was for other volumes"));
+        }
         apply(
             task,
             directory,

@@ -368,3 +368,19 @@ for at, line in enumerate(sys.stdin): pages[at] = 65 + at; print(flush=True)";
     writer.wait().unwrap();
     assert_eq!(fs::read(to.tree().join("mapped")).unwrap(), b"AB");
 }
+
+#[test]
+fn a_journal_is_applied_only_to_the_volumes_that_it_was_made_for() {
+    let (from, to, other) = (End::new(), End::new(), End::new());
+    fs::write(from.tree().join("row"), "x").unwrap();
+    from.open(&to, true);
+    let pass = from.pass(Some("1"));
+    to.run(Command::Receive { journals: true }, &pass).unwrap();
+    let state = to.0.path().join("state");
+    fs::write(state.join("receiver/committed"), pass).unwrap();
+    let roots = vec![Root { path: other.tree(), name: "added".into(), claim: None }];
+    let task = Task { command: Command::Recover, roots, state, socket: None };
+    task.run(&mut io::empty(), &mut io::sink(), &mut drop).unwrap_err();
+    assert_eq!(entries(&other.tree()), [other.tree()]);
+    to.run(Command::Recover, &[]).unwrap();
+}

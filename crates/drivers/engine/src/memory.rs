@@ -504,9 +504,9 @@ impl ContainerEngine for MemoryEngine {
         self.begin_call(Operation::VolumeIsEmpty, source).await?;
         let world = self.world();
         Ok(match world.volumes.get(source) {
-            _ if source.starts_with('/') => Files,
+            _ if source.starts_with('/') => Files(smr_model::FileSample::default()),
             None => Missing,
-            Some(_) if world.written.contains(source) => Files,
+            Some(_) if world.written.contains(source) => Files(smr_model::FileSample::default()),
             Some(_) => Empty { modified: world.now() },
         })
     }

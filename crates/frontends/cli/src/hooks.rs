@@ -29,7 +29,7 @@ pub struct Hooks {
     /// Works like `survey`, but reads what it can from damaged data. Returns `None` if there was no
     /// node.
     pub last_known_cluster: fn(&Config) -> Result<Option<StoredNodeState>, Failure>,
-    /// Makes the stopped node the only member of its cluster. Returns the path where its previous
+    /// Makes the stopped node the only manager of its cluster. Returns the path where its previous
     /// log is kept.
     pub recover: fn(&Config) -> Result<PathBuf, Failure>,
     /// Removes the stopped node's network setup from this machine.

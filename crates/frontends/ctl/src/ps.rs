@@ -127,7 +127,10 @@ fn print(settings: &Settings, found: &ReplicaList, output: Output) -> Result<(),
             // Reasons are shown only on a terminal, unless data is at stake.
             let shows_all = !wide && printer.is_terminal() && stderr_is_terminal();
             let is_shown = |replica: &&ReplicaStatus| {
-                shows_all || replica.reason.as_ref().is_some_and(smr_model::Reason::is_about_data)
+                shows_all
+                    || replica.reason.as_ref().is_some_and(|reason| {
+                        reason.is_about_data() || reason.code == smr_model::Reason::DATA_BUSY
+                    })
             };
             let reasons = reason_lines(&list.iter().filter(is_shown).cloned().collect::<Vec<_>>());
             for line in reasons.iter().take(MAX_REASONS) {

@@ -186,6 +186,8 @@ pub enum Failure {
     Locked(Quote),
     /// This volume of this replica is lost, and the load has not written to it.
     NotInDump(ReplicaKey, String),
+    /// This volume of this replica is lost, and only a load into scratch volumes would show whether the dump has it.
+    MaybeNotInDump(ReplicaKey, String),
     /// A restore has failed, and its replica has incomplete volumes.
     LeftIncomplete(Box<Self>),
     /// The database is in none of the volumes.
@@ -347,6 +349,9 @@ impl Failure {
             Self::Locked(holder) => format!("waiting up to 10 minutes for a lock, which a restore with `--no-save` does not need: {}", holder.masked(mask)),
             Self::NotInDump(replica, source) => {
                 format!("no file was changed, because `{source}` is lost, and the dump has none of its files; bring those back, or give them up with `smrctl volume forget {}/{} --volume {}`", replica.group, replica.generated_name(), crate::problems::quoted(source))
+            }
+            Self::MaybeNotInDump(replica, source) => {
+                format!("no file was changed, because `{source}` is lost, and a load in place or with `--online` cannot tell whether the dump has its files; to load it anyway, run `smrctl volume forget {}/{} --volume {}`, and restore again", replica.group, replica.generated_name(), crate::problems::quoted(source))
             }
             Self::LeftIncomplete(cause) => {
                 format!("{}. The replica waits for another restore, or for `smrctl volume place` with a copy from `smrctl volume ls`", cause.describe(mask))

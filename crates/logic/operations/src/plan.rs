@@ -25,6 +25,12 @@ pub trait Records {
     fn decode_object(&self, row: &KeyValue) -> Result<StoredObject>;
     /// Returns the name of a member whose version lacks a feature.
     fn member_without(&self, feature: Feature) -> Result<Option<String>>;
+    /// Signs a text with a key that no restricted worker has.
+    fn sign(&self, text: &str) -> String;
+    /// Returns whether a manager of this cluster has made this signature.
+    fn verifies(&self, text: &str, signature: &str) -> bool {
+        self.sign(text) == signature
+    }
 }
 
 /// The current version of an object.

@@ -56,6 +56,10 @@ impl Records for Keyspace {
         })
     }
 
+    fn sign(&self, text: &str) -> String {
+        format!("signed {text}")
+    }
+
     fn member_without(&self, feature: smr_model::Feature) -> Result<Option<String>> {
         Ok((self.has_older_member && feature == smr_model::Feature::DataIdentity).then(String::new))
     }

@@ -4,8 +4,6 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use smr_model::{CopyState, Mount, MountKind, Reason, ReplicaKey};
 
-/// Reason code: the replica waits for work on its data.
-pub(crate) const DATA_BUSY: &str = "DataBusy";
 /// Reason code: the replica was stopped, because the cluster may start it elsewhere.
 pub(crate) const QUORUM_LOST: &str = "QuorumLost";
 
@@ -193,7 +191,7 @@ impl Cause {
     pub fn reason(&self) -> Reason {
         match self {
             Self::IncompleteRestore(replica, source) => Reason::new(
-                DATA_BUSY,
+                Reason::DATA_BUSY,
                 format!(
                     "the restore of `{source}` is not complete; see `smrctl operation ls`, and if it has failed, run \
                      `smrctl volume restore {}/{}` again",
@@ -202,11 +200,11 @@ impl Cause {
                 ),
             ),
             Self::OperationStops | Self::OperationPauses => Reason::new(
-                DATA_BUSY,
+                Reason::DATA_BUSY,
                 "its data is being copied or restored; see `smrctl operation ls`",
             ),
             Self::OnlyCopy { of, source, state, node } => Reason::new(
-                DATA_BUSY,
+                Reason::DATA_BUSY,
                 format!(
                     "`{source}` on this node is only a copy ({}) of the data of {}; \
                      `smrctl volume ls` shows where that is, and whether this is its last copy; \
@@ -215,16 +213,16 @@ impl Cause {
                     of.generated_name()
                 ),
             ),
-            Self::TakingOver(None) => Reason::new(DATA_BUSY, "its standby is taking over"),
+            Self::TakingOver(None) => Reason::new(Reason::DATA_BUSY, "its standby is taking over"),
             Self::TakingOver(Some(error)) => Reason::new(
-                DATA_BUSY,
+                Reason::DATA_BUSY,
                 format!(
                     "its standby cannot take over: {error}; `smrctl volume place` returns to the old copy, and \
                      `smrctl volume restore` uses a backup"
                 ),
             ),
             Self::MayHaveMoved => Reason::new(
-                DATA_BUSY,
+                Reason::DATA_BUSY,
                 "its data may have gone to another node, so it waits until the cluster says where that is",
             ),
             Self::QuorumUnconfirmed => Reason::new(

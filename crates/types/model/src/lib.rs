@@ -122,5 +122,5 @@ pub use variables::{
     variable_fields,
 };
 pub use volume_copy::{CheckState, CopyState, DataSet, FailoverCheck, SetMember, VolumeCopy};
-pub use volume_data::{Absence, BackupSeries, VolumeContents, VolumeData};
+pub use volume_data::{Absence, BackupSeries, FileSample, VolumeContents, VolumeData};
 pub use yaml::{to_yaml, value_to_yaml};

@@ -253,6 +253,9 @@ impl Reason {
     /// Code of a replica whose backups are gone from their target.
     pub const BACKUPS_MISSING: &str = "BackupsMissing";
 
+    /// Code of a replica that waits for work on its data.
+    pub const DATA_BUSY: &str = "DataBusy";
+
     /// Returns whether data needs attention, whatever the replica's state.
     pub fn is_about_data(&self) -> bool {
         [Self::DATA_DOUBTED, Self::DATA_DISPUTED, Self::VOLUME_MISSING, Self::BACKUPS_MISSING]

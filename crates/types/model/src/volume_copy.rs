@@ -70,6 +70,9 @@ pub struct VolumeCopy {
     pub failover_after: Option<GoDuration>,
     /// What it is a copy of.
     pub set: DataSet,
+    /// The volumes of its last complete update, if those of `set` have changed since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_volumes: Option<Vec<CopiedVolume>>,
     /// By source, the id of the data that it is a copy of. Older versions record none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ids: BTreeMap<String, String>,
@@ -129,11 +132,31 @@ impl VolumeCopy {
             owned,
             failover_after: None,
             set,
+            former_volumes: None,
             ids,
             renamed_from: None,
             check: None,
             deleted: BTreeSet::new(),
         }
+    }
+
+    /// Returns the record for updating this standby to `set`. It keeps its moment until that is complete.
+    #[must_use]
+    pub fn with_set(self, set: DataSet) -> Self {
+        let former = self.former_volumes.unwrap_or(self.set.volumes);
+        Self { former_volumes: (former != set.volumes).then_some(former), set, ..self }
+    }
+
+    /// Returns the record as it was at its last complete update, if that had other volumes.
+    pub fn before_change(&self) -> Option<Self> {
+        let volumes = self.former_volumes.clone()?;
+        Some(self.clone().with_set(DataSet { volumes, ..self.set.clone() }))
+    }
+
+    /// Returns whether its moment includes this volume.
+    pub fn has_volume(&self, source: &str) -> bool {
+        let was_copied = |former: &Vec<CopiedVolume>| former.iter().any(|it| it.source == source);
+        self.set.has_source(source) && self.former_volumes.as_ref().is_none_or(was_copied)
     }
 
     /// Returns whether it has other data than this under the same name. It must then not be overwritten.

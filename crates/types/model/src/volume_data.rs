@@ -3,7 +3,7 @@
 //! No mark in a volume both survives `rsync` and disappears with `rm -rf *`, so the identity is only in the
 //! keyspace. A database initializes itself when it starts on an empty directory, so nodes examine it first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ const RENEW_AFTER: SignedDuration = SignedDuration::from_hours(1);
 const TIME_TOLERANCE: SignedDuration = SignedDuration::from_secs(2);
 
 /// What is in a volume or host path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VolumeContents {
     /// It does not exist.
     Missing,
@@ -26,9 +26,18 @@ pub enum VolumeContents {
         modified: Timestamp,
     },
     /// It has data.
-    Files,
+    Files(FileSample),
     /// The engine has not answered in time.
     NoAnswer,
+}
+
+/// The first few kilobytes of a volume. They tell its data from a `README` or `.gitignore` that is left in its place.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FileSample {
+    /// Checksums of the names in its root that have data and are not hidden.
+    pub names: BTreeSet<u32>,
+    /// Whether the volume has nothing more.
+    pub is_complete: bool,
 }
 
 /// How the files of a volume have disappeared.
@@ -59,11 +68,15 @@ pub struct VolumeData {
     pub may_be_empty: bool,
     /// A time at which it had files.
     pub filled_at: Option<Timestamp>,
+    /// The [`FileSample::names`] that it was last seen with.
+    pub names: BTreeSet<u32>,
     /// How and since when its files are gone. It ends when they return.
     pub absence: Option<(Absence, Timestamp)>,
     /// When a container first ran on it without its files. New files may be an empty database, so only
     /// a command ends this.
     pub doubted_since: Option<Timestamp>,
+    /// A manager's signature on its arrival at this node. It convinces a manager whose restored state is older.
+    pub arrival_proof: String,
     /// Its backups, by the name of the container that makes them.
     pub series: BTreeMap<String, BackupSeries>,
 }
@@ -110,18 +123,22 @@ impl VolumeData {
     }
 
     /// Records what was found at `time`. `is_written` says that a container writes to it, or is about to.
-    pub fn observe(&mut self, contents: VolumeContents, time: Timestamp, is_written: bool) {
+    pub fn observe(&mut self, contents: &VolumeContents, time: Timestamp, is_written: bool) {
         let expects_files = self.filled_at.is_some() && self.is_protected() && !self.may_be_empty;
         let is_lost = self.lost_since().is_some();
         let absence = match contents {
             VolumeContents::Missing => Some(Absence::Missing),
             VolumeContents::Unread => None,
-            VolumeContents::Files => {
+            VolumeContents::Files(sample) if expects_files && self.is_placeholder(sample) => {
+                Some(Absence::Emptied)
+            }
+            VolumeContents::Files(sample) => {
+                self.names.clone_from(&sample.names);
                 self.filled_at.take_if(|last| time.duration_since(*last).abs() > RENEW_AFTER);
                 self.filled_at.get_or_insert(time);
                 None
             }
-            VolumeContents::Empty { modified } if self.predates_files(modified, time) => {
+            VolumeContents::Empty { modified } if self.predates_files(*modified, time) => {
                 Some(Absence::Unmounted)
             }
             // Whatever mounts a missing volume creates it again.
@@ -147,6 +164,11 @@ impl VolumeData {
         }
     }
 
+    /// Returns whether it has next to nothing, and none of what it had.
+    fn is_placeholder(&self, sample: &FileSample) -> bool {
+        sample.is_complete && !self.names.is_empty() && self.names.is_disjoint(&sample.names)
+    }
+
     /// Deleting files modifies their directory, while an uncovered mount point keeps its old time.
     fn predates_files(&self, modified: Timestamp, now: Timestamp) -> bool {
         // After the clock was set back, the times cannot be compared.
@@ -170,14 +192,24 @@ mod tests {
     fn verdict(mut data: VolumeData, findings: &str) -> &'static str {
         for (minute, word) in (1..).zip(findings.split(' ')) {
             let time = Timestamp::from_second(minute * 60).unwrap();
+            let files = |names: &[u32], is_complete| {
+                VolumeContents::Files(FileSample {
+                    names: names.iter().copied().collect(),
+                    is_complete,
+                })
+            };
             let contents = match word.trim_end_matches('!') {
-                "files" => VolumeContents::Files,
+                "files" => files(&[1, 2], false),
+                "fewer" => files(&[2], true),
+                "others" => files(&[3], false),
+                "readme" => files(&[4], true),
+                "hidden" => files(&[], true),
                 "missing" => VolumeContents::Missing,
                 "wiped" => VolumeContents::Empty { modified: time },
                 "uncovered" => VolumeContents::Empty { modified: Timestamp::UNIX_EPOCH },
                 _ => VolumeContents::NoAnswer,
             };
-            data.observe(contents, time, word.ends_with('!'));
+            data.observe(&contents, time, word.ends_with('!'));
         }
         match (data.lost_since(), data.suspect_since()) {
             (Some(_), _) => "lost",
@@ -202,6 +234,10 @@ mod tests {
             ("files wiped files!", "good good good good"),
             ("files wiped! files", "good doubted good doubted"),
             ("files wiped! missing files", "good doubted good doubted"),
+            ("files readme! files", "good doubted good doubted"),
+            ("files hidden", "good doubted good doubted"),
+            ("files readme files!", "good good good good"),
+            ("hidden! files! fewer! others!", "good good good good"),
             ("files silent! files", "good doubted good doubted"),
             ("files missing silent!", "lost lost lost lost"),
         ] {

@@ -44,6 +44,10 @@ impl Records for Node {
         Ok(StoredObject { uid, generation, definition: (*definition).clone() })
     }
 
+    fn sign(&self, text: &str) -> String {
+        format!("signed {text}")
+    }
+
     fn member_without(&self, _: smr_model::Feature) -> Result<Option<String>, PlanError> {
         Ok(None)
     }
@@ -106,7 +110,7 @@ impl Node {
         match self.files.volume {
             _ if !self.engine.volumes.contains_key(database::VOLUME) => VolumeContents::Missing,
             database::EMPTY => VolumeContents::Empty { modified: self.clock(now) },
-            _ => VolumeContents::Files,
+            _ => VolumeContents::Files(smr_model::FileSample::default()),
         }
     }
 

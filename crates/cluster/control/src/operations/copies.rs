@@ -11,7 +11,12 @@ impl Control {
         CopyView {
             group: first.group.clone(),
             replica: first.generated_name(),
-            sources: copy.set.sources().map(str::to_owned).collect(),
+            sources: copy
+                .set
+                .sources()
+                .filter(|it| copy.has_volume(it))
+                .map(str::to_owned)
+                .collect(),
             node_id: *node,
             node: self.data_plan().node_name(*node),
             state: copy.state.as_str().to_owned(),

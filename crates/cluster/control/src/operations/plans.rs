@@ -7,6 +7,8 @@ use smr_state::{KeyValue, RangeQuery, Revision};
 
 use crate::{Actor, Control, DecryptedObject, Error, Transaction, now};
 
+const SIGNATURE_LABEL: &str = "volume-arrival";
+
 impl Records for Control {
     fn node_id(&self) -> u64 {
         self.node_id()
@@ -27,6 +29,14 @@ impl Records for Control {
     fn decode_object(&self, row: &KeyValue) -> Result<StoredObject, PlanError> {
         let DecryptedObject { uid, generation, definition, .. } = self.decode_history(row)?;
         Ok(StoredObject { uid, generation, definition })
+    }
+
+    fn sign(&self, text: &str) -> String {
+        self.data_key().sign(SIGNATURE_LABEL, text.as_bytes())
+    }
+
+    fn verifies(&self, text: &str, signature: &str) -> bool {
+        self.data_key().verifies(SIGNATURE_LABEL, text.as_bytes(), signature.as_bytes())
     }
 
     fn member_without(&self, feature: Feature) -> Result<Option<String>, PlanError> {

@@ -71,9 +71,9 @@ impl CopyReceiver {
         jobs.prepare_copy(&copy, &opening.special).await?;
         // A failover may have come in between, and its receiver must not be replaced.
         admitted()?.ok_or(Failure::CopyDiscarded)?;
-        if let Some(former) = copy.renamed_from.as_ref().filter(|_| journals) {
+        if journals && (copy.renamed_from.is_some() || copy.former_volumes.is_some()) {
             // What cannot be recovered is listed as it is, and so gets repaired.
-            let _ = jobs.recover(former, &copy).await;
+            let _ = jobs.verify(&first, &copy).await;
         }
         Copier::receiver(&jobs, &first, &copy)?
             .start(&copy.set, false, &copy.set.read_paths)

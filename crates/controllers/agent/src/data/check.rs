@@ -83,9 +83,7 @@ impl Backups<'_> {
         self.start_helper(helper_mounts(readable, true), Some(replica), Vec::new()).await?;
         let present = &self.present_volumes(readable).await?;
         let load = DumpLoad { backups: self, replica, snapshot, present, is_fresh: true };
-        let trial = self.start_trial(replica, &load.prepare_scratch(mounts, true).await?).await?;
-        load.load(&trial).await?;
-        Ok(trial)
+        load.rehearse(mounts).await
     }
 
     async fn run_check_command(&self, trial: &str) -> Result {

@@ -38,6 +38,15 @@ impl PresentVolume {
     }
 }
 
+/// What the sizes of the dumps before and after a load have shown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    /// The load has changed the database.
+    Changed,
+    /// Either the data had the size of the snapshot already, or `load` does nothing.
+    Unknown,
+}
+
 /// What is loaded, and for which replica.
 #[derive(Clone, Copy)]
 pub(super) struct DumpLoad<'a> {
@@ -52,11 +61,7 @@ pub(super) struct DumpLoad<'a> {
 
 impl DumpLoad<'_> {
     /// Starts the helper with scratch volumes for these mounts, and fills them with what the database starts from.
-    pub(super) async fn prepare_scratch(
-        &self,
-        mounts: &[Mount],
-        read_only: bool,
-    ) -> Result<Vec<Mount>> {
+    async fn prepare_scratch(&self, mounts: &[Mount], read_only: bool) -> Result<Vec<Mount>> {
         // An image that does not run as root needs to own its directory.
         const COPY_OWNERS: &str = r#"root=$1; shift; for path; do [ ! -d "$path" ] || {
             chown $(stat -c %u:%g "$path") "$root$path" && chmod $(stat -c %a "$path") "$root$path"; } || exit; done"#;
@@ -83,6 +88,32 @@ impl DumpLoad<'_> {
     /// Loads the dump into scratch volumes, and stages those that are to replace the present ones.
     /// `lost` are the sources that the dump is expected to bring back.
     pub(super) async fn stage(&self, lost: &[String]) -> Result<SavedFiles> {
+        if let Some(staged) = self.try_stage(lost, self.is_fresh).await? {
+            return Ok(staged);
+        }
+        self.backups
+            .work
+            .note("the database has the size of the snapshot; testing `load` on empty volumes");
+        let test = Self { is_fresh: true, ..*self };
+        // Any other error may be about what only the present files have, such as roles.
+        if let Err(failure @ Failure::LoadHadNoEffect(_)) =
+            test.rehearse(&self.select(|_| true)).await
+        {
+            return Err(failure);
+        }
+        self.try_stage(lost, true).await?.ok_or(Failure::LoadChangedNothing)
+    }
+
+    /// Loads the dump into scratch volumes for these mounts, and returns the id of the trial.
+    pub(super) async fn rehearse(&self, mounts: &[Mount]) -> Result<String> {
+        let scratch = self.prepare_scratch(mounts, true).await?;
+        let trial = self.backups.start_trial(self.replica, &scratch).await?;
+        self.load(&trial, self.dump_size(&trial).await).await?;
+        Ok(trial)
+    }
+
+    /// Returns `None` if `load` is not tested, and its effect on the present data could not be seen.
+    async fn try_stage(&self, lost: &[String], is_tested: bool) -> Result<Option<SavedFiles>> {
         let backups = self.backups;
         let mounts = self.select(|_| true);
         let scratch = self.prepare_scratch(&mounts, false).await?;
@@ -94,8 +125,12 @@ impl DumpLoad<'_> {
         };
         let before_start = settled().await?;
         let trial = backups.start_trial(self.replica, &scratch).await?;
+        let size = self.dump_size(&trial).await;
+        if !is_tested && size == Some(self.snapshot.listed.view().bytes) {
+            return Ok(None);
+        }
         let before_load = settled().await?;
-        self.load_and_stop(&trial).await?;
+        self.load_and_stop(&trial, size).await?;
         let after = measure().await?;
         let has_changed =
             |before: &[Usage], index: usize| before[index].digest != after[index].digest;
@@ -120,35 +155,42 @@ impl DumpLoad<'_> {
         // The switch may need their space.
         let directories: Vec<_> = mounts.iter().map(scratch_path).collect();
         backups.delete_stale(&directories, Cleanup::new(&[], &[])).await?;
-        Ok(staged)
+        Ok(Some(staged))
     }
 
     /// Loads the dump into the replica's own volumes.
-    pub(super) async fn load_in_place(&self) -> Result {
+    pub(super) async fn load_in_place(&self) -> Result<Effect> {
         let backups = self.backups;
         let mounts = self.select(|_| true);
         let emptied = backups.coverage(&self.select(|it| self.is_fresh && it.is_emptied()), &[]);
         backups.delete_stale(&emptied.paths(), Cleanup::new(&[], emptied.targets())).await?;
-        self.load_and_stop(&backups.start_trial(self.replica, &mounts).await?).await?;
+        let trial = backups.start_trial(self.replica, &mounts).await?;
+        let effect = self.load_and_stop(&trial, self.dump_size(&trial).await).await?;
         let paths = mounts.iter().map(|mount| data_path(&mount.target));
-        backups.in_helper(&shell(r#"sync -f "$@""#, paths)).await.map(drop)
+        backups.in_helper(&shell(r#"sync -f "$@""#, paths)).await.map(|_| effect)
+    }
+
+    /// Loads the dump into the running replica.
+    pub(super) async fn load_online(&self, container: &str) -> Result<Effect> {
+        self.load(container, self.dump_size(container).await).await
     }
 
     /// Runs `load` in the trial. Its exit code proves little: it may hide an error in a pipe, or write a file that
     /// the server then overwrites. Dumps have timestamps, so only their sizes can show that nothing has happened.
-    pub(super) async fn load(&self, trial: &str) -> Result {
-        let wanted = self.snapshot.listed.view().bytes;
-        let before = self.dump_size(trial).await.filter(|size| *size != wanted);
+    async fn load(&self, trial: &str, size_before: Option<u64>) -> Result<Effect> {
         let ended = self.backups.load(trial, self.snapshot).await?;
         // On empty volumes, such errors are about what every new database has.
         let may_double_rows = !self.is_fresh && self.backups.settings.load_ignores_errors();
         if let Some(error) = ended.first_error.filter(|_| may_double_rows) {
             return Err(Failure::LoadIgnoredError(error));
         }
-        if before.is_some() && self.dump_size(trial).await == before {
+        if size_before == Some(self.snapshot.listed.view().bytes) {
+            return Ok(Effect::Unknown);
+        }
+        if size_before.is_some() && self.dump_size(trial).await == size_before {
             return Err(Failure::LoadHadNoEffect(ended.error));
         }
-        Ok(())
+        Ok(Effect::Changed)
     }
 
     /// Returns the size of a new dump, if the database can make one.
@@ -168,14 +210,15 @@ impl DumpLoad<'_> {
         (ended.ok()?.code == 0).then_some(size)
     }
 
-    async fn load_and_stop(&self, trial: &str) -> Result {
+    async fn load_and_stop(&self, trial: &str, size_before: Option<u64>) -> Result<Effect> {
         let work = self.backups.work;
         let started = Instant::now();
-        self.load(trial).await?;
+        let effect = self.load(trial, size_before).await?;
         work.begin_step("stopping the database");
         // The more it has loaded, the more it has to write out.
         let grace = self.replica.target.rendered.stop_timeout + started.elapsed();
-        work.jobs.engine.stop(trial, None, grace).await.map_err(engine_failed)
+        work.jobs.engine.stop(trial, None, grace).await.map_err(engine_failed)?;
+        Ok(effect)
     }
 
     fn select(&self, is_selected: impl Fn(&PresentVolume) -> bool) -> Vec<Mount> {
@@ -184,6 +227,27 @@ impl DumpLoad<'_> {
 }
 
 impl Backups<'_> {
+    /// Fails if a load could leave one of the `lost` sources empty, and nothing would notice.
+    pub(super) fn check_lost_volumes(
+        &self,
+        mounts: &[Mount],
+        lost: &[String],
+        is_staged: bool,
+    ) -> Result {
+        let replica = || self.work.replica.clone();
+        let coverage = self.coverage(mounts, &self.settings.exclude);
+        let covered: Vec<_> = coverage.mounts().iter().map(source_of).collect();
+        for source in lost {
+            if !covered.is_empty() && !covered.contains(&source.as_str()) {
+                return Err(Failure::NotInDump(replica(), source.clone()));
+            }
+            if !is_staged && covered.len() != 1 && mounts.len() > 1 {
+                return Err(Failure::MaybeNotInDump(replica(), source.clone()));
+            }
+        }
+        Ok(())
+    }
+
     /// Measures these mounts, which the helper must have.
     pub(super) async fn present_volumes(&self, mounts: &[Mount]) -> Result<Vec<PresentVolume>> {
         let usage =

@@ -44,6 +44,16 @@ impl Backups<'_> {
                 lost.push(source);
             }
         }
+        let starts_empty = !lost.is_empty() || is_incomplete;
+        // On a new node, all volumes are missing.
+        if is_incomplete {
+            lost.clear();
+        }
+        // Without a volume, the database is elsewhere, and only the replica can reach it.
+        let is_online = snapshot.is_dump() && (mode == RestoreMode::Online || mounts.is_empty());
+        if snapshot.is_dump() {
+            self.check_lost_volumes(&mounts, &lost, !is_online)?;
+        }
         // On a new node, the volumes without a backup start empty. Otherwise a lost one stays lost.
         let mounts = if is_incomplete { mounts } else { restored.clone() };
         create_declared(&work.jobs.control, work.jobs.engine.as_ref(), |it| {
@@ -53,9 +63,8 @@ impl Backups<'_> {
         .map_err(action_failed)?;
         self.start_restorer(&mounts, replica.as_ref(), &snapshot).await?;
         let mut execution = Execution::new(self, replica.as_ref(), &mounts, &snapshot)?;
-        // Without a volume, the database is elsewhere, and only the replica can reach it.
-        let machine = if snapshot.is_dump() && (mode == RestoreMode::Online || mounts.is_empty()) {
-            Restore::online(!lost.is_empty() || is_incomplete)
+        let machine = if is_online {
+            execution.online_procedure(starts_empty)
         } else {
             execution.choose_procedure(mode, is_incomplete, lost).await?
         };

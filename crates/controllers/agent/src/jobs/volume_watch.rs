@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
 use smr_keyspace::VOLUME_DATA;
-use smr_model::{VolumeContents, VolumeData};
+use smr_model::{FileSample, VolumeContents, VolumeData};
 use smr_operations::Failure;
 use smr_reconcile::written_sources;
 use tokio::time::{Instant, sleep_until};
@@ -23,13 +23,17 @@ impl Jobs {
         let time = Timestamp::now();
         let contents =
             read_contents(self.engine.as_ref(), source, &data).await.map_err(engine_failed)?;
-        let is_written = matches!(contents, VolumeContents::Empty { .. })
-            && self.engine.list().await.map_err(engine_failed)?.iter().any(|container| {
+        let is_written =
+            matches!(
+                contents,
+                VolumeContents::Empty { .. }
+                    | VolumeContents::Files(FileSample { is_complete: true, .. })
+            ) && self.engine.list().await.map_err(engine_failed)?.iter().any(|container| {
                 container.is_running()
                     && !crate::helpers::is_helper(container)
                     && written_sources(&container.mounts).contains(source)
             });
-        self.store(|plan| plan.record_contents(source, contents, time, is_written)).await?;
+        self.store(|plan| plan.record_contents(source, contents.clone(), time, is_written)).await?;
         Ok(self.control.row(&row)?)
     }
 

@@ -113,7 +113,8 @@ impl Dispatcher {
             return Ok(());
         }
         for (replica, report) in reports {
-            for step in DataReport::STEPS {
+            let has_resumed = !self.recovery.borrow().holds_feeds;
+            for step in DataReport::steps(has_resumed) {
                 self.control
                     .store_decision("a worker's report", |plan| step(report, plan, worker, replica))
                     .await?;

@@ -3,7 +3,7 @@
 
 use bollard::models::{Mount as ApiMount, MountType};
 use jiff::Timestamp;
-use smr_model::VolumeContents;
+use smr_model::{FileSample, VolumeContents};
 
 use super::{
     DockerEngine,
@@ -28,10 +28,10 @@ impl DockerEngine {
             Err(_) if self.lacks_directory(&context, source).await => None,
             head => head?,
         };
-        Ok(match head.as_deref().map(last_change_if_empty) {
-            None => VolumeContents::Missing,
-            Some(None) => VolumeContents::Files,
-            Some(Some(modified)) => VolumeContents::Empty { modified },
+        let Some(head) = head else { return Ok(VolumeContents::Missing) };
+        Ok(match last_change_if_empty(&head) {
+            None => VolumeContents::Files(sample(&head)),
+            Some(modified) => VolumeContents::Empty { modified },
         })
     }
 
@@ -93,12 +93,26 @@ fn last_change_if_empty(head: &[u8]) -> Option<Timestamp> {
     Timestamp::from_second(latest?.try_into().ok()?).ok()
 }
 
+fn sample(head: &[u8]) -> FileSample {
+    let mut sample =
+        FileSample { is_complete: head.len() < ARCHIVE_PROBE_BYTES, ..FileSample::default() };
+    let mut archive = tar::Archive::new(head);
+    let entries = archive.entries().into_iter().flatten().map_while(Result::ok);
+    for entry in entries.filter(|entry| entry.size() > 0) {
+        let path = entry.path_bytes();
+        // The first part is the mount point.
+        let name = path.split(|byte| *byte == b'/').nth(1).filter(|name| !name.starts_with(b"."));
+        sample.names.extend(name.map(crc32fast::hash));
+    }
+    sample
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// Each entry is a path, its content and its modification time.
-    fn last_change(entries: &[(&str, &str, u64)]) -> Option<i64> {
+    fn archive(entries: &[(&str, &str, u64)]) -> Vec<u8> {
         let mut archive = tar::Builder::new(Vec::new());
         for (path, content, time) in entries {
             let mut header = tar::Header::new_gnu();
@@ -109,7 +123,20 @@ mod tests {
             header.set_mtime(*time);
             archive.append_data(&mut header, path, content.as_bytes()).unwrap();
         }
-        last_change_if_empty(&archive.into_inner().unwrap()).map(Timestamp::as_second)
+        archive.into_inner().unwrap()
+    }
+
+    fn last_change(entries: &[(&str, &str, u64)]) -> Option<i64> {
+        last_change_if_empty(&archive(entries)).map(Timestamp::as_second)
+    }
+
+    #[test]
+    fn a_sample_has_the_visible_names_with_data_even_if_their_file_is_cut_off() {
+        let names = std::collections::BTreeSet::from([crc32fast::hash(b"base")]);
+        let small = archive(&[("d/.gitignore", "*", 1), ("d/base/1", "x", 1), ("d/lock", "", 1)]);
+        assert_eq!(sample(&small), FileSample { names: names.clone(), is_complete: true });
+        let large = archive(&[("d/base/2", &"x".repeat(ARCHIVE_PROBE_BYTES), 1)]);
+        assert_eq!(sample(&large[..ARCHIVE_PROBE_BYTES]), FileSample { names, is_complete: false });
     }
 
     #[test]

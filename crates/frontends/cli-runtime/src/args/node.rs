@@ -293,7 +293,7 @@ pub struct BackupRestoreArgs {
     asks for\nconfirmation. With neither `--yes` nor a terminal, it only prints the report."
 )]
 pub struct RecoverArgs {
-    /// Make the stopped local node the only member of its cluster
+    /// Make the stopped local node the only manager of its cluster
     #[arg(long, required = true)]
     pub survivor: bool,
     #[command(flatten)]

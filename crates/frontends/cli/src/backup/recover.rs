@@ -47,7 +47,7 @@ pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outc
         confirm(settings, &config, &stored)?;
     }
     let previous_log = (hooks.recover)(&config).map_err(failed)?;
-    printer.line(format_args!("{} is the only member of its cluster now", stored.name))?;
+    printer.line(format_args!("{} is the only manager of its cluster now", stored.name))?;
     printer.line(format_args!("the previous log is kept in {}", previous_log.display()))?;
     printer.note(
         "start it with `smr start`; restricted workers then follow it, and the other members are removed and must rejoin with empty data directories",

@@ -5,7 +5,8 @@ use smr_model::{CopyState, ReplicaKey, VolumeCopy};
 
 use crate::{
     plan::{Plan, Result, refused},
-    rows::StoredCopy,
+    problems::quoted,
+    rows::{PlacedSet, StoredCopy},
     set::Extras,
 };
 
@@ -95,9 +96,7 @@ impl Plan<'_> {
         };
         let name = self.node_name(node);
         let state = stored.copy.state;
-        if !matches!(state, CopyState::Old | CopyState::Diverged)
-            || stored.copy.set.volumes != placed.set.volumes
-        {
+        if !matches!(state, CopyState::Old | CopyState::Diverged) {
             return refused(
                 format!("the {} copy on {name} cannot be placed", state.as_str()),
                 "`smrctl volume failover` uses a standby, and `smrctl volume restore` a backup",
@@ -116,6 +115,7 @@ impl Plan<'_> {
                 "`smrctl volume move` loses nothing",
             );
         }
+        let placed = self.part_in_copy(placed, &stored)?;
         self.forget_copy(&stored)?;
         // In a dispute, the recorded node counts as having a copy too.
         if placed.node != node {
@@ -126,6 +126,37 @@ impl Plan<'_> {
         let action = format!("the old copy of `{volume}` on {name} is its data again; placed");
         self.actor_event("volume_placed", &stored.first, &action);
         Ok(Some(stored.first))
+    }
+
+    /// Returns the part of a set that a copy has. Refuses if a replica would start without one of its volumes.
+    pub(super) fn part_in_copy(
+        &self,
+        mut placed: PlacedSet,
+        stored: &StoredCopy,
+    ) -> Result<PlacedSet> {
+        let mounted = self.placed_set(placed.first())?.map(|it| it.set).unwrap_or_default();
+        if let Some(source) = mounted.sources().find(|source| !stored.copy.has_volume(source)) {
+            let holder = self
+                .holders(placed.node, source)?
+                .into_iter()
+                .map(|(key, _)| key)
+                .find(|key| mounted.has(key));
+            let holder = holder.as_ref().unwrap_or(placed.first());
+            return refused(
+                format!(
+                    "the copy on {} is older than the volume `{source}`, and lacks it",
+                    self.node_name(stored.node)
+                ),
+                format!(
+                    "to start with that volume empty, run `smrctl volume forget {}/{} --volume {}`, which deletes nothing, and repeat this command",
+                    holder.group,
+                    holder.generated_name(),
+                    quoted(source)
+                ),
+            );
+        }
+        placed.set.volumes.retain(|volume| stored.copy.has_volume(&volume.source));
+        Ok(placed)
     }
 
     /// Undoes `volume forget` before new data exists. The scheduler then finds the volumes on their node.

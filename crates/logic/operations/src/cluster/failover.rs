@@ -107,9 +107,7 @@ impl Plan<'_> {
         else {
             return refused(format!("{name} has no complete standby"), hint);
         };
-        if !placed.set.volumes.iter().all(|volume| standby.copy.set.volumes.contains(volume)) {
-            return refused(format!("the standby of {name} lacks its latest volumes"), hint);
-        }
+        let placed = self.part_in_copy(placed, &standby)?;
         if !self.is_up(standby.node)? {
             return refused(
                 format!(

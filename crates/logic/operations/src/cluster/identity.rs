@@ -8,6 +8,7 @@ use smr_model::{
     VolumeOrigin, VolumeScope, docker_names::is_container_key,
 };
 
+use super::recovery::arrival_text;
 use crate::{
     plan::{Plan, Result, refused, unless_refused},
     rows::{PlacedSet, StoredCopy, data_job_key, job_state_key},
@@ -21,7 +22,7 @@ impl StoredCopy {
     pub(crate) fn is_of(&self, replica: &ReplicaKey, source: &str, data: &VolumeData) -> bool {
         let VolumeCopy { state, set, ids, .. } = &self.copy;
         let is_same = ids.get(source).map_or_else(|| set.has(replica), |id| *id == data.id);
-        is_same && set.has_source(source) && *state != CopyState::Discarded
+        is_same && self.copy.has_volume(source) && *state != CopyState::Discarded
     }
 }
 
@@ -128,7 +129,8 @@ impl Plan<'_> {
     /// Notes which data on `node` a copy has.
     pub(super) fn record_ids(&self, copy: &mut VolumeCopy, node: u64) -> Result {
         for source in copy.set.sources() {
-            if let Some(data) = self.volume_data(node, source)? {
+            if let Some(data) = self.volume_data(node, source)?.filter(|_| copy.has_volume(source))
+            {
                 copy.ids.entry(source.to_owned()).or_insert(data.id);
             }
         }
@@ -167,9 +169,12 @@ impl Plan<'_> {
         let row = VOLUME_DATA.key((from, source));
         if let Some(data) = self.guard(&row)? {
             self.delete(&row);
+            let arrival_proof = self.records.sign(&arrival_text(&data.id, source, to, self.now));
+            // A copy or snapshot may be older than the last sample of names.
+            let names = BTreeSet::new();
             self.put(
                 &VOLUME_DATA.key((to, source)),
-                &VolumeData { absence: None, doubted_since: None, ..data },
+                &VolumeData { absence: None, doubted_since: None, names, arrival_proof, ..data },
             );
         }
         Ok(())
@@ -309,12 +314,12 @@ impl Plan<'_> {
 /// What remains of a standby is no complete moment, but still the base of its next update.
 fn without_deleted_volumes(mut copy: VolumeCopy) -> VolumeCopy {
     for source in std::mem::take(&mut copy.deleted) {
+        if copy.state == CopyState::Standby && copy.has_volume(&source) {
+            copy.state = CopyState::Old;
+        }
         copy.set.volumes.retain(|it| it.source != source);
         copy.owned.retain(|it| *it != source);
         copy.ids.remove(&source);
-        if copy.state == CopyState::Standby {
-            copy.state = CopyState::Old;
-        }
     }
     copy
 }

@@ -1,18 +1,27 @@
 //! Brings a restored state up to date with what has happened to the data since its backup.
 //!
 //! The backup may name a node that has only an old copy by now. Workers know better, but may lie. So a
-//! worker can give away the data that is recorded on it, and take none: its claim to another node's data is
-//! a *dispute*, in which both count as diverged copies until that node agrees or a user decides.
+//! worker can give away the data that is recorded on it, and take only what a manager has signed over to it. Any other
+//! claim is a *dispute*, in which both count as diverged copies until the recorded node agrees or a user decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use smr_keyspace::{COPIES, LOCATIONS, VOLUME_DATA};
+use smr_keyspace::{COPIES, LOCATIONS, REJOINING, VOLUME_DATA};
 use smr_model::{CopyState, LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeCopy, VolumeData};
 use smr_state::KeyValue;
 
 use super::switch::Relocation;
-use crate::plan::{Plan, Result, unless_refused};
+use crate::{
+    plan::{Plan, Result, unless_refused},
+    set::Extras,
+};
+
+/// Returns what a manager signs when the data with this id comes to a node.
+pub(super) fn arrival_text(id: &str, source: &str, node: u64, time: Timestamp) -> String {
+    format!("{node} {time} {} {id} {source}", id.len())
+}
 
 /// What a worker last knew about the data of one replica.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -29,9 +38,13 @@ pub struct DataReport {
 type ReportStep = fn(&DataReport, &mut Plan<'_>, u64, &ReplicaKey) -> Result;
 
 impl DataReport {
-    /// The decisions, in their order. Each is a transaction of its own, and may be repeated.
-    pub const STEPS: [ReportStep; 4] =
-        [Self::hand_over, Self::update_own_data, Self::keep_copy, Self::dispute];
+    /// Returns the decisions, in their order. Each is a transaction of its own, and may be repeated.
+    /// `has_resumed` says that replicas may have started from the restored state.
+    pub fn steps(has_resumed: bool) -> [ReportStep; 5] {
+        let take_over: ReportStep =
+            if has_resumed { Self::take_over_from_silent } else { Self::take_over };
+        [Self::hand_over, take_over, Self::update_own_data, Self::keep_copy, Self::dispute]
+    }
 
     /// Reads the reports of a worker from the rows of its mirror.
     pub fn from_mirror(rows: &[KeyValue], worker: u64) -> Vec<(ReplicaKey, Self)> {
@@ -103,14 +116,55 @@ impl DataReport {
             Some(copy) => plan.put(&COPIES.key((replica, worker)), &copy),
             None => plan.delete(&COPIES.key((replica, worker))),
         }
-        let message = format!(
-            "the data of {} has gone from {} to {} since the restored state",
-            replica.generated_name(),
-            plan.node_name(worker),
-            plan.node_name(arrival.node)
-        );
-        plan.event("volume_placed", replica.object(), message);
+        plan.report_repeated_switch(replica, worker, arrival.node);
         plan.store_relocations(vec![Relocation { replica: replica.clone(), before, after }])
+    }
+
+    /// Repeats the switch of data that has provably come to the worker.
+    fn take_over(&self, plan: &mut Plan<'_>, worker: u64, replica: &ReplicaKey) -> Result {
+        let mut extras = Extras::default();
+        let mut arrived = None;
+        for recorded in plan.guard(&LOCATIONS.key(replica))?.unwrap_or_default().volumes {
+            if let Some(claim) = self.later_location(&recorded).filter(|it| it.node == worker)
+                && let Some(reported) = self.data.get(&recorded.source)
+                && let Some(data) = plan.volume_data(recorded.node, &recorded.source)?
+                && plan.records.verifies(
+                    &arrival_text(&data.id, &recorded.source, worker, claim.since),
+                    &reported.arrival_proof,
+                )
+            {
+                arrived = arrived.max(Some(claim.since));
+                extras.sources.insert(recorded.source);
+            }
+        }
+        let Some(arrived) = arrived else { return Ok(()) };
+        let placed = unless_refused(plan.set_with(replica, &extras))?.flatten();
+        let is_proven = |source: &str| extras.sources.contains(source);
+        let Some(placed) = placed.filter(|it| it.node != worker && it.set.sources().any(is_proven))
+        else {
+            return Ok(());
+        };
+        plan.report_repeated_switch(replica, placed.node, worker);
+        // Another worker may prove a later switch, so this one keeps its own time.
+        plan.now = arrived;
+        plan.delete(&COPIES.key((placed.first(), worker)));
+        plan.switch(&placed, worker)?;
+        plan.leave_copy(&placed, CopyState::Diverged, arrived)
+    }
+
+    /// A node that has the restored state may have written to its copy by now. Only a user can choose then.
+    fn take_over_from_silent(
+        &self,
+        plan: &mut Plan<'_>,
+        worker: u64,
+        replica: &ReplicaKey,
+    ) -> Result {
+        for volume in plan.written_volumes(replica)? {
+            if plan.guard_raw(&REJOINING.key(volume.node))?.is_none() {
+                return Ok(());
+            }
+        }
+        self.take_over(plan, worker, replica)
     }
 
     /// Records the worker's newer volumes, and what must keep its data from replacing a copy.
@@ -138,8 +192,17 @@ impl DataReport {
         for (source, reported) in self.data.iter().filter(|(source, _)| is_recorded(source)) {
             let row = VOLUME_DATA.key((worker, source));
             let known = plan.guard(&row)?.unwrap_or_default();
-            let VolumeData { id, filled_at, absence, doubted_since, .. } = reported.clone();
-            let data = VolumeData { id, filled_at, absence, doubted_since, ..known.clone() };
+            let VolumeData { id, filled_at, names, absence, doubted_since, arrival_proof, .. } =
+                reported.clone();
+            let data = VolumeData {
+                id,
+                filled_at,
+                names,
+                absence,
+                doubted_since,
+                arrival_proof,
+                ..known.clone()
+            };
             if data != known {
                 plan.put(&row, &data);
             }
@@ -191,6 +254,16 @@ impl DataReport {
 }
 
 impl Plan<'_> {
+    fn report_repeated_switch(&mut self, replica: &ReplicaKey, from: u64, to: u64) {
+        let message = format!(
+            "the data of {} has gone from {} to {} since the restored state",
+            replica.generated_name(),
+            self.node_name(from),
+            self.node_name(to)
+        );
+        self.event("volume_placed", replica.object(), message);
+    }
+
     /// Keeps these workers from overwriting the copies on a restored manager. One may have become the data after
     /// the backup, and the manager has lost the state that would tell.
     pub fn preserve_own_copies(&mut self, workers: &BTreeSet<u64>) -> Result {

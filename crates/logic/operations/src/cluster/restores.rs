@@ -228,7 +228,9 @@ impl Plan<'_> {
         let volumes = self.written_volumes(&stored.first)?;
         let is_usable = matches!(state, CopyState::Old | CopyState::Diverged)
             && as_of.is_some()
-            && volumes.iter().all(|it| it.node != stored.node && set.has_source(&it.source));
+            && volumes
+                .iter()
+                .all(|it| it.node != stored.node && stored.copy.has_volume(&it.source));
         let Some(incomplete) = volumes.iter().find(|it| it.facts.is_incoming && is_usable) else {
             return Ok(false);
         };

@@ -23,7 +23,7 @@ pub(super) struct Relocation {
 
 impl Plan<'_> {
     /// Records that a set's data is on `to`, also for replicas that are not assigned now.
-    pub(super) fn switch(&mut self, placed: &PlacedSet, to: u64) -> Result {
+    pub(crate) fn switch(&mut self, placed: &PlacedSet, to: u64) -> Result {
         let set = &placed.set;
         let mut relocations = Vec::new();
         for (replica, before) in self.locations()?.iter() {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use smr_keyspace::{COPIES, NODES};
-use smr_model::{CopyState, DataSet, ReplicaKey, VolumeCopy};
+use smr_model::{CopyState, DataSet, Feature, ReplicaKey, VolumeCopy};
 use smr_reconcile::pinning_volumes;
 use smr_scheduler::{Cluster, Scheduler};
 
@@ -154,7 +154,14 @@ impl Plan<'_> {
         let mut copy = match self.guard(&row)? {
             Some(before) if !may_be_overwritten(&before) => return Err(PlanError::Conflict),
             Some(before) if before.state.is_updated() && before.set.volumes == set.volumes => {
-                VolumeCopy { set, ..before }
+                before.with_set(set)
+            }
+            // An older receiver could apply a journal to other volumes than it was made for.
+            Some(before)
+                if before.state == CopyState::Standby
+                    && self.records.member_without(Feature::Recovery)?.is_none() =>
+            {
+                before.with_set(set)
             }
             before => VolumeCopy::begun(state, set, before, self.now),
         };

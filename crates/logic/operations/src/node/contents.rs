@@ -44,7 +44,7 @@ impl Plan<'_> {
         time: Timestamp,
         is_written: bool,
     ) -> Result {
-        self.update_own_data(source, |data| data.observe(contents, time, is_written))
+        self.update_own_data(source, |data| data.observe(&contents, time, is_written))
     }
 
     /// Decides whether a container of `replica` may start on a volume that had these contents at `time`.
@@ -66,7 +66,7 @@ impl Plan<'_> {
         let stored = self.volume_data(node, source)?;
         let before = stored.clone().unwrap_or_default();
         let mut data = before.clone();
-        data.observe(contents, time, true);
+        data.observe(&contents, time, true);
         if data.lost_since().is_some() && !self.expects_data(replica, source, stored.as_ref())? {
             self.update_own_data(source, VolumeData::accept)?;
             return Ok(StartVerdict::Allowed);

@@ -13,7 +13,7 @@ impl Keyspace {
         let mut keyspace = Self::new(1, &format!("standby: {{{fields}}}"));
         keyspace.lead();
         keyspace.complete_run();
-        keyspace.start(VolumeContents::Files);
+        keyspace.start(VolumeContents::Files(smr_model::FileSample::default()));
         keyspace
     }
 
@@ -33,6 +33,19 @@ impl Keyspace {
             )
         };
         self.plan(|plan| plan.copies().unwrap().into_iter().map(describe).collect())
+    }
+
+    fn add_volume(&mut self) {
+        self.plan(|plan| {
+            let mut known = plan.read(&LOCATIONS.key(db(1))).unwrap().unwrap();
+            let added = smr_model::LocatedVolume {
+                source: "new".into(),
+                mount_point: "/new".into(),
+                ..known.volumes[0].clone()
+            };
+            known.volumes.push(added);
+            plan.store_locations(&db(1), &known);
+        });
     }
 
     fn copy_row<V>(&mut self, from: &RowKey<V>, to: &RowKey<V>) {
@@ -154,16 +167,7 @@ fn a_standby_outlasts_zero_replicas_a_dropped_mount_and_a_rename() {
 fn a_standby_goes_on_without_a_dropped_volume_that_was_deleted() {
     let mut keyspace = Keyspace::with_standby("");
     keyspace.define("db", "standby: {}, tmpfs: {/data: ''}");
-    keyspace.plan(|plan| {
-        let mut known = plan.read(&LOCATIONS.key(db(1))).unwrap().unwrap();
-        let (source, mount_point) = ("new".into(), "/new".into());
-        known.volumes.push(smr_model::LocatedVolume {
-            source,
-            mount_point,
-            ..known.volumes[0].clone()
-        });
-        plan.store_locations(&db(1), &known);
-    });
+    keyspace.add_volume();
     keyspace.lead();
     keyspace.complete_run();
     assert_eq!(keyspace.copies(), ["db n2 standby data-1,new"]);
@@ -180,16 +184,7 @@ fn a_move_at_zero_replicas_takes_the_volumes_of_kept_releases() {
     let mut keyspace = Keyspace::new(1, "");
     keyspace.copy_row(&OBJECTS.key(db(1).object()), &HISTORY.key((db(1).object(), 1)));
     keyspace.define("db", "tmpfs: {/data: ''}");
-    keyspace.plan(|plan| {
-        let mut known = plan.read(&LOCATIONS.key(db(1))).unwrap().unwrap();
-        let added = smr_model::LocatedVolume {
-            source: "new".into(),
-            mount_point: "/new".into(),
-            ..known.volumes[0].clone()
-        };
-        known.volumes.push(added);
-        plan.store_locations(&db(1), &known);
-    });
+    keyspace.add_volume();
     keyspace.delete(&ASSIGNMENTS.key(db(1)));
     keyspace.plan(|plan| {
         plan.start_move(&plan.check_move(&db(1), Some(2)).unwrap(), MoveTask::MAX_STOP, 0).unwrap()
@@ -197,6 +192,21 @@ fn a_move_at_zero_replicas_takes_the_volumes_of_kept_releases() {
     keyspace.lead();
     keyspace.complete_run();
     assert_eq!(keyspace.copies(), ["db n1 old data-1,new"]);
+}
+
+#[test]
+fn a_standby_takes_over_without_a_newer_volume_once_that_is_given_up() {
+    let mut keyspace = Keyspace::with_standby("");
+    keyspace.add_volume();
+    keyspace.lead();
+    keyspace.put(&HEALTH.key(1), &json!({"state": "down", "since": keyspace.now()}));
+    let refusal = keyspace.plan(|plan| plan.fail_over(&db(1)).unwrap_err()).to_string();
+    assert!(refusal.contains("`smrctl volume forget g/g-db-1 --volume new`"), "{refusal}");
+    keyspace.plan(|plan| plan.forget_volumes(&db(1), &|it| it.source == "new").unwrap());
+    keyspace.lead();
+    keyspace.plan(|plan| plan.fail_over(&db(1)).unwrap());
+    keyspace.check_standby(None);
+    assert_eq!(keyspace.data_node(1), 2);
 }
 
 #[test]

@@ -1,5 +1,9 @@
 //! The reports of workers to a manager whose state has the data on node 1.
 
+use std::collections::BTreeMap;
+
+use smr_keyspace::{REJOINING, VOLUME_DATA};
+
 use super::*;
 use crate::DataReport;
 
@@ -26,8 +30,12 @@ fn report(keyspace: &mut Keyspace, (worker, node, second, has_copy): Knowledge) 
         has_copy.then(|| json!({"state": "standby", "since": since, "asOf": since, "set": set}));
     let report =
         serde_json::from_value(json!({"locations": {"volumes": [volume]}, "copy": copy})).unwrap();
-    for step in DataReport::STEPS {
-        keyspace.plan(|plan| step(&report, plan, worker, &db(1)).unwrap());
+    adopt(keyspace, worker, &report, false);
+}
+
+fn adopt(keyspace: &mut Keyspace, worker: u64, report: &DataReport, has_resumed: bool) {
+    for step in DataReport::steps(has_resumed) {
+        keyspace.plan(|plan| step(report, plan, worker, &db(1)).unwrap());
     }
 }
 
@@ -88,9 +96,61 @@ fn a_standby_keeps_its_right_to_the_volumes_of_a_later_release() {
     let standby = |owned: &[&str]| json!({"state": "standby", "since": Timestamp::UNIX_EPOCH, "set": set, "owned": owned});
     keyspace.put(&COPIES.key((db(1), 3)), &standby(&["data-1"]));
     let report = serde_json::from_value(json!({"copy": standby(&["data-1", "uploads"])})).unwrap();
-    for step in DataReport::STEPS {
-        keyspace.plan(|plan| step(&report, plan, 3, &db(1)).unwrap());
-    }
+    adopt(&mut keyspace, 3, &report, false);
     let copy = keyspace.plan(|plan| plan.copies().unwrap()).remove(0).copy;
     assert_eq!((copy.state, copy.owned.join(" ").as_str()), (CopyState::Standby, "data-1 uploads"));
+}
+
+/// Brings the data to these nodes in turn. Returns what each has in its mirror if it was cut off before it lost the data.
+fn mirrors_after(switches: &[u64]) -> BTreeMap<u64, DataReport> {
+    let mut keyspace = restored();
+    let mut mirrors = BTreeMap::new();
+    for &node in switches {
+        keyspace.second += 1;
+        keyspace
+            .plan(|plan| plan.switch(&plan.placed_set(&db(1)).unwrap().unwrap(), node).unwrap());
+        let rows =
+            [LOCATIONS.query(), VOLUME_DATA.query()].map(|query| keyspace.range(query).unwrap());
+        mirrors.insert(node, DataReport::from_mirror(&rows.concat(), node).remove(0).1);
+    }
+    mirrors
+}
+
+#[test]
+fn the_last_signed_arrival_wins_in_any_order_and_needs_no_command() {
+    for switches in [&[3][..], &[3, 4], &[3, 1], &[4, 3, 4], &[3, 4, 1, 3], &[3, 1, 4]] {
+        let mirrors = mirrors_after(switches);
+        for order in [[1, 3, 4], [1, 4, 3], [3, 1, 4], [3, 4, 1], [4, 1, 3], [4, 3, 1]] {
+            let mut keyspace = restored();
+            keyspace.second += 100;
+            for (worker, report) in order.iter().filter_map(|id| mirrors.get_key_value(id)) {
+                adopt(&mut keyspace, *worker, report, false);
+            }
+            assert_eq!(
+                usable_node(&mut keyspace).as_ref(),
+                switches.last(),
+                "{switches:?} {order:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_signature_counts_only_for_its_own_arrival_and_before_the_recorded_node_may_have_written() {
+    let honest = json!(mirrors_after(&[3])[&3]);
+    for (worker, field, value) in [(4, "node", json!(4)), (3, "since", json!(Timestamp::MAX))] {
+        let mut forged = honest.clone();
+        forged["locations"]["volumes"][0][field] = value;
+        let mut keyspace = restored();
+        adopt(&mut keyspace, worker, &serde_json::from_value(forged).unwrap(), false);
+        assert_eq!(keyspace.data_node(1), 1, "{field}");
+    }
+    for (is_silent, expected) in [(true, Some(3)), (false, None)] {
+        let mut keyspace = restored();
+        if is_silent {
+            keyspace.put(&REJOINING.key(1), &json!(keyspace.now()));
+        }
+        adopt(&mut keyspace, 3, &serde_json::from_value(honest.clone()).unwrap(), true);
+        assert_eq!(usable_node(&mut keyspace), expected);
+    }
 }

@@ -51,8 +51,9 @@ impl Worker<'_> {
         let op = match (self.guarded(key, txn)?, value) {
             (_, None) => key.delete(),
             (Some(stored), Some(value)) if value.len() <= MAX_VALUE_BYTES => {
-                let VolumeData { has_backup, filled_at, absence, doubted_since, series, .. } =
-                    parse(key, value)?;
+                let VolumeData {
+                    has_backup, filled_at, names, absence, doubted_since, series, ..
+                } = parse(key, value)?;
                 // These become arguments of restic, also on the managers.
                 let is_name = |text: &str| {
                     (1..=300).contains(&text.len())
@@ -70,6 +71,7 @@ impl Worker<'_> {
                 key.put(&VolumeData {
                     has_backup,
                     filled_at,
+                    names,
                     absence,
                     doubted_since,
                     series,

@@ -1,9 +1,9 @@
 //! Makes the planner obey [`access`].
 
-use smr_model::{Mount, MountKind, ReplicaState};
+use smr_model::{Mount, MountKind, Reason, ReplicaState};
 
 use super::{DesiredReplica, Replica, steps::Planner};
-use crate::access::{Access, Cause, ContainerKind, DATA_BUSY, access};
+use crate::access::{Access, Cause, ContainerKind, access};
 
 impl Replica {
     /// Returns what a container of this replica may do with these mounts.
@@ -47,7 +47,7 @@ impl Replica {
     pub(super) fn is_suspended(&self) -> bool {
         match self.access(ContainerKind::Replica) {
             Access::MustStop(_) => true,
-            Access::NoStart(cause) => cause.reason().code == DATA_BUSY,
+            Access::NoStart(cause) => cause.reason().code == Reason::DATA_BUSY,
             Access::Allowed => false,
         }
     }

@@ -4,7 +4,7 @@
 use smr_model::{Reason, ReplicaState};
 
 use super::{Action, replica::DesiredReplica, steps::Planner};
-use crate::access::{DATA_BUSY, QUORUM_LOST};
+use crate::access::QUORUM_LOST;
 
 /// Reason code: the container is being stopped at a user's request.
 const STOPPING: &str = "Stopping";
@@ -53,10 +53,9 @@ impl Planner<'_> {
     /// not count as a crash. Returns whether the removal is still pending.
     pub(super) fn clear_stopped_container(&mut self) -> bool {
         let status = &self.replica.status;
-        let is_stopping = status
-            .reason
-            .as_ref()
-            .is_some_and(|it| [STOPPING, DATA_BUSY, QUORUM_LOST].contains(&it.code.as_str()));
+        let is_stopping = status.reason.as_ref().is_some_and(|it| {
+            [STOPPING, Reason::DATA_BUSY, QUORUM_LOST].contains(&it.code.as_str())
+        });
         if status.state != ReplicaState::Stopped && !is_stopping {
             return false;
         }

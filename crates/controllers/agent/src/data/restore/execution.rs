@@ -12,7 +12,7 @@ use smr_reconcile::OneOff;
 
 use crate::data::{
     Backups, Result,
-    dump::{DumpLoad, PresentVolume},
+    dump::{DumpLoad, Effect, PresentVolume},
     series::source_of,
     shell,
     snapshot::{OpenSnapshot, SavedFiles},
@@ -33,6 +33,8 @@ pub(super) struct Execution<'a> {
     lost: Vec<String>,
     /// Whether a dump is loaded into empty volumes.
     is_fresh: AtomicBool,
+    /// Whether nothing has shown that `load` has an effect.
+    is_unproven: AtomicBool,
     staged: OnceLock<SavedFiles>,
     /// The id of the snapshot of the present data.
     saved: OnceLock<String>,
@@ -54,9 +56,16 @@ impl<'a> Execution<'a> {
             present: Vec::new(),
             lost: Vec::new(),
             is_fresh: AtomicBool::new(false),
+            is_unproven: AtomicBool::new(false),
             staged: OnceLock::new(),
             saved: OnceLock::new(),
         })
+    }
+
+    /// Returns the procedure that loads a dump into the running replica.
+    pub(super) fn online_procedure(&mut self, starts_empty: bool) -> Restore {
+        *self.is_fresh.get_mut() = starts_empty;
+        Restore::online(starts_empty)
     }
 
     /// Measures the volumes, and returns the safest procedure that the disk allows.
@@ -66,8 +75,7 @@ impl<'a> Execution<'a> {
         is_incomplete: bool,
         lost: Vec<String>,
     ) -> Result<Restore> {
-        // On a new node, all volumes are missing, and those without a backup start empty.
-        self.lost = if is_incomplete { Vec::new() } else { lost };
+        self.lost = lost;
         self.present = self.backups.present_volumes(self.coverage.mounts()).await?;
         let usage: Vec<_> = self.present.iter().map(|it| it.usage.clone()).collect();
         let disk = self.backups.measure_disk().await?;
@@ -92,6 +100,7 @@ impl<'a> Execution<'a> {
         if is_fresh && !can_stage && !self.is_safe_to_empty() {
             return Err(Failure::SeveralToEmpty);
         }
+        self.backups.check_lost_volumes(self.mounts, &self.lost, can_stage)?;
         Ok(Restore::of_dump(is_lost, can_stage))
     }
 
@@ -109,8 +118,13 @@ impl<'a> Execution<'a> {
     pub(super) fn summary(&self) -> String {
         let base = if self.is_fresh.load(Relaxed) { " into empty volumes" } else { "" };
         let saved = self.saved.get().map(|id| format!("; snapshot {id} has the previous data"));
+        let doubt = if self.is_unproven.load(Relaxed) {
+            "; check the data, because a dump has the same size as before the load"
+        } else {
+            ""
+        };
         format!(
-            "snapshot {} is restored{base}{}",
+            "snapshot {} is restored{base}{doubt}{}",
             self.snapshot.listed.view().id,
             saved.unwrap_or_default()
         )
@@ -126,6 +140,7 @@ impl<'a> Execution<'a> {
             None => cause,
         };
         let keep_staged = |files| drop(self.staged.set(files));
+        let note_effect = |effect| self.is_unproven.store(effect == Effect::Unknown, Relaxed);
         match command {
             RestoreCommand::CheckWritable => self.check_writable().await.map_err(not_saved),
             RestoreCommand::Verify => backups.verify(snapshot).await.map_err(not_verified),
@@ -153,7 +168,7 @@ impl<'a> Execution<'a> {
                 backups.replace_files(files, coverage).await.map_err(with_way_back)
             }
             RestoreCommand::LoadInPlace => {
-                self.dump_load()?.load_in_place().await.map_err(with_way_back)
+                self.dump_load()?.load_in_place().await.map(note_effect).map_err(with_way_back)
             }
             RestoreCommand::SettleData { is_complete } => {
                 let sources: Vec<_> = coverage.mounts().iter().map(source_of).collect();
@@ -178,11 +193,14 @@ impl<'a> Execution<'a> {
                     .await
             }
             RestoreCommand::SaveDump => self.save_dump().await.map_err(not_saved),
-            RestoreCommand::LoadOnline => backups
-                .load(&work.ready_container().await?, snapshot)
-                .await
-                .map(drop)
-                .map_err(with_way_back),
+            RestoreCommand::LoadOnline => {
+                let replica = work.ready_container().await?;
+                self.dump_load()?
+                    .load_online(&replica)
+                    .await
+                    .map(note_effect)
+                    .map_err(with_way_back)
+            }
         }
     }
 
