@@ -4,6 +4,7 @@
 mod acme;
 mod changes;
 mod ports;
+mod releases;
 mod routes;
 mod tls;
 

@@ -6,7 +6,7 @@ use anyhow::Result;
 use smr_integration::{Client, Cluster, Node, Rig, smr_binary, wait};
 
 use super::{LIMIT, NO_UPSTREAM, form, site, smr, started, wait_page};
-use crate::backups::{operate, sh, wait_output};
+use crate::backups::{operate, sh};
 
 /// Starts `NAME/db` on a node, with the row `first` in its volume. It may move from there.
 fn database(client: &Client, name: &str, node: u32) -> Result<()> {

@@ -90,6 +90,7 @@ pub(crate) enum EngineOp {
     },
     Remove(Vec<String>),
     Check(String),
+    Connect(std::collections::BTreeSet<u16>),
     /// No engine work: the action affects only the keyspace.
     Noop,
 }
@@ -113,6 +114,7 @@ impl EngineOp {
             Action::RemoveOld { id, .. } => Self::Remove(vec![id]),
             Action::Remove { ids, .. } => Self::Remove(ids),
             Action::Readiness { id, .. } | Action::Liveness { id, .. } => Self::Check(id),
+            Action::Connect { ports, .. } => Self::Connect(ports),
             Action::Claim { .. } | Action::RemoveVolumes { .. } => Self::Noop,
         }
     }
@@ -120,7 +122,7 @@ impl EngineOp {
     /// Returns the containers that the operation affects.
     pub(crate) fn containers(&self) -> &[String] {
         match self {
-            Self::Pull(_) | Self::Create { .. } | Self::Noop => &[],
+            Self::Pull(_) | Self::Create { .. } | Self::Connect(_) | Self::Noop => &[],
             Self::Remove(ids) => ids,
             Self::Start(id)
             | Self::Resume(id, _)
@@ -220,7 +222,7 @@ impl Engine {
             EngineOp::Stop(_) | EngineOp::Remove(_) => random.between(50, 1500),
             EngineOp::Rename { .. } => random.between(5, 30),
             EngineOp::Check(_) => random.between(20, 500),
-            EngineOp::Noop => 1,
+            EngineOp::Connect(_) | EngineOp::Noop => 1,
         };
         if self.slow { base * 10 } else { base }
     }
@@ -344,6 +346,9 @@ impl Engine {
                     self.containers.remove(id);
                 }
                 Outcome::Removed(ids.clone())
+            }
+            EngineOp::Connect(ports) => {
+                Outcome::Connected(ports.iter().map(|port| (*port, true)).collect())
             }
             EngineOp::Check(id) => match self.containers.get_mut(id) {
                 None => not_found(),

@@ -171,6 +171,7 @@ impl Control {
                 by,
                 message,
                 current,
+                continues: summaries[index].continues,
                 outcome,
                 restores,
             }

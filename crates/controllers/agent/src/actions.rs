@@ -367,6 +367,7 @@ impl Executor {
             Action::Readiness { id, target } => {
                 Ok(probes::readiness(engine, &id, &target.rendered).await)
             }
+            Action::Connect { id, ports } => Ok(probes::connect(engine, &id, &ports).await),
             Action::Liveness { id, target } => {
                 let _turn = acquire_permit(&self.probes).await?;
                 Ok(probes::liveness(engine, &id, &target.rendered.liveness).await)

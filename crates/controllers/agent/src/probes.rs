@@ -1,7 +1,13 @@
 //! Readiness and liveness probes, run from the node.
 
-use std::{net::IpAddr, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::IpAddr,
+    time::Duration,
+};
 
+use futures_util::future::join_all;
 use smr_engine::{Container, ContainerEngine, ErrorClass, Health};
 use smr_model::spec::HttpMethod;
 use smr_reconcile::{ActionError, ActionErrorKind, Outcome, Probe, ProbeCheck, Rendered};
@@ -19,6 +25,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 const MAX_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 /// Timeout of a single readiness attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A container on this node accepts or refuses a connection well within this time.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The reason that a probe attempt did not succeed.
 enum ProbeError {
@@ -84,6 +92,34 @@ pub(crate) async fn readiness(
         }
     }
     Outcome::Done
+}
+
+/// Tries each port once. It counts as open if any address of the container accepts.
+pub(crate) async fn connect(
+    engine: &dyn ContainerEngine,
+    id: &str,
+    ports: &BTreeSet<u16>,
+) -> Outcome {
+    let addresses = running_container(engine, id).await.map(|it| it.addresses).unwrap_or_default();
+    let mut answers = BTreeMap::new();
+    for address in addresses.into_values() {
+        let closed: Vec<u16> =
+            ports.iter().copied().filter(|port| answers.get(port) != Some(&true)).collect();
+        answers.extend(
+            join_all(closed.into_iter().map(|port| try_port(address, port)))
+                .await
+                .into_iter()
+                .flatten(),
+        );
+    }
+    Outcome::Connected(answers)
+}
+
+async fn try_port(address: IpAddr, port: u16) -> Option<(u16, bool)> {
+    match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))).await.ok()? {
+        Ok(_) => Some((port, true)),
+        Err(error) => (error.kind() == io::ErrorKind::ConnectionRefused).then_some((port, false)),
+    }
 }
 
 /// Runs each liveness probe once.
@@ -248,7 +284,7 @@ async fn url_of_container(
 async fn http_check(
     url: &reqwest::Url,
     method: HttpMethod,
-    body: &std::collections::BTreeMap<String, String>,
+    body: &BTreeMap<String, String>,
     limit: Duration,
 ) -> Result<(), String> {
     let client = reqwest::Client::builder()

@@ -455,6 +455,17 @@ fn replica_condition(status: &ReplicaStatus) -> Option<Condition> {
 }
 
 fn unhealthy_condition(status: &ReplicaStatus, now: Timestamp) -> Option<Condition> {
+    if let Some(reason) = status.reason.as_ref().filter(|_| status.is_not_listening()) {
+        return Some(Condition {
+            // It may be a slow starter.
+            is_waiting: true,
+            node: status.node.clone(),
+            state: "not listening".to_owned(),
+            reason: reason.message.clone(),
+            help: format!("smrctl logs {}", status.key),
+            since: status.since,
+        });
+    }
     let reason = status.reason.as_ref().filter(|it| it.code == smr_model::Reason::UNHEALTHY);
     status.is_unhealthy().then(|| Condition {
         is_waiting: false,

@@ -601,7 +601,7 @@ impl Error {
             }
             Self::RolloutStopped { key, is_paused: true, .. } => {
                 return Some(format!(
-                    "run `smrctl rollout resume {key}` to continue or `smrctl rollout undo {key}` to roll back"
+                    "apply a fix, or run `smrctl rollback {key}`; `smrctl rollout resume {key}` continues as it is"
                 ));
             }
             Self::RolloutStopped { key, .. } => {

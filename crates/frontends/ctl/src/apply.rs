@@ -9,7 +9,7 @@ use smr_cli_runtime::{
     settings::{Persona, Settings},
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey, PortMapping};
+use smr_model::{Kind, MASK, ObjectKey, PortMapping};
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, FieldChange, PackApply, ReplicaQuery};
 
 use super::{DONE, Outcome, inventory, pack, routes, waiting};
@@ -141,7 +141,10 @@ async fn replica_warnings(
     let replicas = client.replicas(&ReplicaQuery::default()).await?.items.into_iter();
     Ok(replicas
         .filter(|it| changed.contains(&it.key.object()))
-        .flat_map(|it| it.warnings)
+        .flat_map(|replica| {
+            let refusal = replica.reason.clone().filter(|_| replica.is_not_listening());
+            replica.warnings.into_iter().chain(refusal.map(|it| it.message))
+        })
         .collect())
 }
 
@@ -207,7 +210,7 @@ pub(crate) async fn diff(settings: &Settings, args: DiffArgs) -> Outcome {
     let input = ApplyInput::read(settings, &args.source).await?;
     let query = ApplyQuery { dry_run: true, ..ApplyQuery::default() };
     let response = send(settings, &settings.client()?, &input, query).await?;
-    let text = diff_text(&response);
+    let text = diff_text(&response, args.reveal || settings.printer.is_terminal());
     settings.printer.text(&text)?;
     Ok(if args.exit_code && !text.is_empty() { exit::REFUSED } else { DONE })
 }
@@ -292,7 +295,7 @@ fn action_label(action: ApplyAction) -> &'static str {
 }
 
 /// Formats the changed objects, each followed by its changed fields.
-fn diff_text(response: &ApplyResponse) -> String {
+fn diff_text(response: &ApplyResponse, reveals: bool) -> String {
     let mut text = String::new();
     for result in response.results.iter().chain(&response.followers) {
         match result.action {
@@ -301,16 +304,35 @@ fn diff_text(response: &ApplyResponse) -> String {
             ApplyAction::Updated => text.push_str(&format!("~ {}\n", result.key)),
         }
         for change in &result.changes {
-            text.push_str(&format!("    {}\n", change_line(change)));
+            text.push_str(&format!("    {}\n", change_line(change, reveals)));
         }
     }
     text
 }
 
+/// Returns the value of the field at `path` without the values of variables, because many can read a pipeline's log.
+fn mask_variables(path: &str, value: &Value) -> Value {
+    let is_in = |field| path.split(['.', '[']).nth(1) == Some(field);
+    match value {
+        Value::Array(items) => items.iter().map(|item| mask_variables(path, item)).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, field)| (name, mask_variables(&format!("{path}.{name}"), field)))
+            .collect(),
+        Value::String(text) if is_in("envs") => match text.split_once('=') {
+            Some((name, _)) => format!("{name}={MASK}").into(),
+            None => value.clone(),
+        },
+        _ if is_in("configuration") => MASK.into(),
+        _ => value.clone(),
+    }
+}
+
 /// Formats a changed field as a diff line.
-pub(super) fn change_line(change: &FieldChange) -> String {
+pub(super) fn change_line(change: &FieldChange, reveals: bool) -> String {
     let value = |value: &Option<Value>| match value {
-        Some(value) => value.to_string(),
+        Some(value) if reveals => value.to_string(),
+        Some(value) => mask_variables(&change.path, value).to_string(),
         None => "(none)".to_owned(),
     };
     match change.op.as_str() {
@@ -325,6 +347,15 @@ mod tests {
     use smr_wire::ApplyResult;
 
     use super::*;
+
+    #[test]
+    fn variables_lose_their_values_at_any_depth() {
+        let masked = |path, value| mask_variables(path, &value).to_string();
+        assert_eq!(masked("spec.envs[0]", "A=b=c".into()), r#""A=******""#);
+        assert_eq!(masked("spec.configuration.a", "b".into()), r#""******""#);
+        let init = serde_json::json!({"tag": "1", "envs": ["A=b"]});
+        assert_eq!(masked("initContainer", init), r#"{"tag":"1","envs":["A=******"]}"#);
+    }
 
     #[test]
     fn published_ports_have_addresses() {
@@ -370,7 +401,7 @@ mod tests {
         ];
         let response = ApplyResponse { revision: 1, results, ..ApplyResponse::default() };
         assert_eq!(
-            diff_text(&response),
+            diff_text(&response, true),
             "+ containers/a/new\n~ containers/a/web\n    ~ spec.tag: \"1\" -> \"2\"\n    \
              + spec.user: \"www\"\n    - spec.args[0]: \"-x\"\n"
         );

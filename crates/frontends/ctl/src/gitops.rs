@@ -31,7 +31,7 @@ pub(crate) async fn run(settings: &Settings, command: GitopsCommand) -> Outcome 
     match command {
         GitopsCommand::Repositories(output) => repositories(settings, output.output).await,
         GitopsCommand::Definitions(args) => definitions(settings, &args).await,
-        GitopsCommand::Diff(args) => diff(settings, &args).await,
+        GitopsCommand::Diff(args) => diff(settings, &args.view, args.reveal).await,
         GitopsCommand::History(args) => history(settings, &args).await,
         GitopsCommand::Sync(args) => request_action(settings, &args, GitopsAction::Sync).await,
         GitopsCommand::Refresh(args) => {
@@ -140,7 +140,7 @@ async fn definitions(settings: &Settings, args: &GitopsViewArgs) -> Outcome {
     Ok(DONE)
 }
 
-async fn diff(settings: &Settings, args: &GitopsViewArgs) -> Outcome {
+async fn diff(settings: &Settings, args: &GitopsViewArgs, reveals: bool) -> Outcome {
     let view = view(settings, args).await?;
     let is_drifted = |object: &&smr_wire::GitopsObject| {
         !matches!(object.state, GitopsObjectState::Synced | GitopsObjectState::Kept)
@@ -161,7 +161,10 @@ async fn diff(settings: &Settings, args: &GitopsViewArgs) -> Outcome {
                 };
                 printer.line(format_args!("{sign} {}", object.key))?;
                 for change in &object.changes {
-                    printer.line(format_args!("    {}", change_line(change)))?;
+                    printer.line(format_args!(
+                        "    {}",
+                        change_line(change, reveals || printer.is_terminal())
+                    ))?;
                 }
             }
         }

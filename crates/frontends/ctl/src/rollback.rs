@@ -18,11 +18,12 @@ use crate::wait_state::ReadinessWait;
 pub(crate) async fn run(settings: &Settings, args: &RollbackArgs) -> Outcome {
     let (mut request, printer) = (request(settings, args).await?, settings.printer);
     let client = settings.client()?;
+    let reveals = args.reveal || printer.is_terminal();
     let asks = !args.yes && !args.dry_run && io::stdin().is_terminal();
     if asks {
         let plan = client.roll_back(&RollbackRequest { dry_run: true, ..request.clone() }).await?;
         if !plan.results.is_empty() {
-            lines(&plan, "will be rolled back").for_each(|line| printer.note(line));
+            lines(&plan, "will be rolled back", reveals).for_each(|line| printer.note(line));
             prompt::confirm(printer, "Roll back?")?;
         }
         request.revision = Some(plan.revision);
@@ -37,12 +38,12 @@ pub(crate) async fn run(settings: &Settings, args: &RollbackArgs) -> Outcome {
         Output::Yaml => printer.yaml(&response)?,
         Output::Name => printer.lines(response.results.iter().map(|it| &it.key))?,
         Output::Table | Output::Wide if args.dry_run => {
-            printer.lines(lines(&response, "would be rolled back"))?
+            printer.lines(lines(&response, "would be rolled back", reveals))?
         }
         Output::Table | Output::Wide => {
             // The user has just read the changes.
             response.results.iter_mut().filter(|_| asks).for_each(|it| it.changes.clear());
-            printer.lines(lines(&response, "rolling back"))?;
+            printer.lines(lines(&response, "rolling back", reveals))?;
         }
     }
     if args.waiting.wait && !args.dry_run {
@@ -81,13 +82,18 @@ async fn request(settings: &Settings, args: &RollbackArgs) -> Result<RollbackReq
 }
 
 /// Formats each object with the changes of its rollback.
-fn lines<'a>(response: &'a RollbackResponse, verb: &'a str) -> impl Iterator<Item = String> + 'a {
+fn lines<'a>(
+    response: &'a RollbackResponse,
+    verb: &'a str,
+    reveals: bool,
+) -> impl Iterator<Item = String> + 'a {
     response.results.iter().flat_map(move |it| {
         let title = format!(
             "{}: {verb} to generation {}, as generation {}",
             it.key, it.restores, it.generation
         );
-        std::iter::once(title)
-            .chain(it.changes.iter().map(|change| format!("    {}", change_line(change))))
+        std::iter::once(title).chain(
+            it.changes.iter().map(move |change| format!("    {}", change_line(change, reveals))),
+        )
     })
 }

@@ -199,6 +199,27 @@ pub(super) fn stop_error(view: &RolloutView, generation: u64) -> Option<Error> {
     }
 }
 
+/// Returns an error if another release has replaced that of `generation` before it was ready.
+pub(super) fn overtaken_error(view: &RolloutView, generation: u64) -> Option<Error> {
+    let mut releases = view.history.split_inclusive(|entry| !entry.continues);
+    let latest = releases.next()?.last()?;
+    let own =
+        releases.find(|release| release.iter().any(|entry| entry.generation == generation))?;
+    let own = own.iter().filter(|entry| entry.generation >= generation);
+    let has_failed = own
+        .map(|entry| entry.outcome)
+        .all(|it| it.is_some_and(|it| it != smr_wire::ReleaseOutcome::Completed));
+    has_failed.then(|| Error::RolloutStopped {
+        key: view.key.to_string(),
+        state: "superseded".to_owned(),
+        message: format!(
+            "generation {} has replaced generation {generation} before that was ready",
+            latest.generation
+        ),
+        is_paused: false,
+    })
+}
+
 /// Returns whether the canary replicas await promotion.
 pub(super) fn is_canary(view: &RolloutView, generation: u64) -> bool {
     let rollout = view.rollout.as_ref().filter(|rollout| rollout.to >= generation);
@@ -283,6 +304,27 @@ mod tests {
     }
 
     #[test]
+    fn only_another_release_overtakes_and_only_one_that_was_not_ready() {
+        // Newest first, down to generation 2. A `+` marks a scale or restart.
+        for (outcomes, is_overtaken) in [
+            (&["completed", "superseded"][..], true),
+            (&["completed", "completed"], false),
+            (&["+completed", "superseded"], false),
+            (&["completed", "+completed", "superseded"], false),
+            (&["+completed", "completed", "failed"], true),
+        ] {
+            let entry = |(outcome, generation): (&&str, usize)| {
+                let entry = serde_json::json!({"generation": generation, "time": Timestamp::UNIX_EPOCH,
+                    "continues": outcome.starts_with('+'), "outcome": outcome.trim_start_matches('+')});
+                serde_json::from_value(entry).unwrap()
+            };
+            let history = outcomes.iter().zip((2..outcomes.len() + 2).rev()).map(entry).collect();
+            let view = RolloutView { history, ..view(None, 3, &[]) };
+            assert_eq!(overtaken_error(&view, 2).is_some(), is_overtaken, "{outcomes:?}");
+        }
+    }
+
+    #[test]
     fn a_wait_ends_when_the_rollout_cannot_progress_on_its_own() {
         let ends = |state, to, ready: &[bool]| is_settled(&view(state, to, ready));
         assert!(ends(Some("completed"), 3, &[true]));
@@ -302,8 +344,8 @@ mod tests {
         let err = stop_error(&view(Some("paused"), 3, &[]), 3).unwrap();
         assert_eq!(
             err.report(),
-            "error: the rollout of `containers/shop/web` is paused: 2 replicas failed\nhint: run `smrctl rollout \
-             resume containers/shop/web` to continue or `smrctl rollout undo containers/shop/web` to roll back\n"
+            "error: the rollout of `containers/shop/web` is paused: 2 replicas failed\nhint: apply a fix, or \
+             run `smrctl rollback containers/shop/web`; `smrctl rollout resume containers/shop/web` continues as it is\n"
         );
         assert!(stop_error(&view(Some("rolled_back"), 3, &[]), 3).is_some());
         assert!(stop_error(&view(Some("rolled_back"), 2, &[]), 3).is_none(), "another one");

@@ -6,7 +6,10 @@ use std::{
 };
 
 use serde_json::Value;
-use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, spec::UpdatePolicy};
+use smr_model::{
+    Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus,
+    spec::{Condition, Dependency, UpdatePolicy},
+};
 use smr_wire::{WatchEvent, WatchKind};
 
 /// The state of a wait for readiness: its targets and the statuses seen so far.
@@ -21,6 +24,8 @@ pub(crate) struct ReadinessWait {
     only: Option<Vec<ReplicaKey>>,
     /// Overrides the monitor time of definitions.
     monitor: Option<Duration>,
+    /// The dependencies of these objects with the condition `completed`.
+    awaited_jobs: Vec<Dependency>,
     synced: bool,
 }
 
@@ -34,6 +39,8 @@ struct ReportedStates {
 
 #[derive(Debug, Default)]
 struct ObjectTarget {
+    /// The generation that the command has stored; 0 if it has stored none.
+    first_generation: u64,
     generation: u64,
     replicas: Option<u32>,
     /// Whether placement is global. The expected count is then the number of replicas seen.
@@ -58,10 +65,18 @@ pub(crate) enum Progress {
 impl ReadinessWait {
     /// Creates a wait for the replicas of these objects, at the given generation or later.
     pub(crate) fn new(objects: impl IntoIterator<Item = (ObjectKey, u64)>) -> Self {
-        let wanted = objects
-            .into_iter()
-            .filter(|(key, _)| key.kind == Kind::Containers)
-            .map(|(key, generation)| (key, ObjectTarget { generation, ..ObjectTarget::default() }));
+        let wanted = objects.into_iter().filter(|(key, _)| key.kind == Kind::Containers).map(
+            |(key, generation)| {
+                (
+                    key,
+                    ObjectTarget {
+                        first_generation: generation,
+                        generation,
+                        ..ObjectTarget::default()
+                    },
+                )
+            },
+        );
         Self { wanted: wanted.collect(), ..Self::default() }
     }
 
@@ -96,11 +111,31 @@ impl ReadinessWait {
         self.ready_since.iter().filter_map(until).max()
     }
 
-    /// Returns whether one of these objects has moved on from the given generation.
-    pub(crate) fn has_later_generation(&self, objects: &[(ObjectKey, u64)]) -> bool {
-        objects.iter().any(|(key, generation)| {
-            self.wanted.get(key).is_some_and(|it| it.generation > *generation)
-        })
+    /// Returns the objects that have changed again during the wait, with the generation that it began with.
+    pub(crate) fn replaced_generations(&self) -> impl Iterator<Item = (&ObjectKey, u64)> {
+        let replaced =
+            self.wanted.iter().filter(|(_, it)| (1..it.generation).contains(&it.first_generation));
+        replaced.map(|(key, it)| (key, it.first_generation))
+    }
+
+    /// Returns a replica whose container has run, and has not become ready.
+    pub(crate) fn first_failing(&self) -> Option<&ReplicaStatus> {
+        use ReplicaState::{Failed, InitFailed, ReadinessCheck, ReadinessFailed};
+        let is_failing = |replica: &&ReplicaStatus| {
+            replica.quick_deaths > 0
+                || matches!(replica.state, Failed | InitFailed | ReadinessCheck | ReadinessFailed)
+        };
+        self.current().filter(is_failing).min_by_key(|it| (it.ready, it.state == ReadinessCheck))
+    }
+
+    /// Returns whether a replica is ready. A job that another service needs completed, like a migration, must have ended.
+    fn is_done(&self, replica: &ReplicaStatus) -> bool {
+        let key = &replica.key;
+        let names_it = |it: &Dependency| {
+            it.group == key.group && (it.name == key.name || it.name == key.generated_name())
+        };
+        is_ready(replica)
+            && (replica.state.is_inactive() || !self.awaited_jobs.iter().any(names_it))
     }
 
     /// Returns whether there is nothing to wait for.
@@ -137,6 +172,12 @@ impl ReadinessWait {
                 wanted.generation = wanted.generation.max(object.generation);
             }
             wanted.monitor = monitor_time(&object.definition, self.monitor);
+            let dependencies =
+                object.definition.pointer("/spec/dependencies").cloned().unwrap_or_default();
+            let dependencies: Vec<Dependency> =
+                serde_json::from_value(dependencies).unwrap_or_default();
+            self.awaited_jobs
+                .extend(dependencies.into_iter().filter(|it| it.condition == Condition::Completed));
         } else if event.kind == WatchKind::Delete
             && let Some(key) = &event.key
             && self.wanted.remove(key).is_none()
@@ -188,7 +229,9 @@ impl ReadinessWait {
                 replicas = self.replica_count(key).max(1);
             }
             let done = self.current().filter(|replica| {
-                replica.key.group == key.group && replica.key.name == key.name && is_ready(replica)
+                replica.key.group == key.group
+                    && replica.key.name == key.name
+                    && self.is_done(replica)
             });
             if done.count() < replicas as usize {
                 return Progress::Waiting;
@@ -220,7 +263,7 @@ impl ReadinessWait {
         };
         let mut lines: Vec<String> = replicas
             .iter()
-            .filter(|replica| !is_ready(replica) || old(replica))
+            .filter(|replica| !self.is_done(replica) || old(replica))
             .map(|replica| match old(replica) {
                 true => format!("{}: still has the previous definition", replica.key),
                 false => line(replica),
@@ -237,7 +280,7 @@ impl ReadinessWait {
 
     /// Returns the number of ready replicas and the number wanted.
     pub(crate) fn counts(&self) -> (usize, usize) {
-        let ready = self.current().filter(|replica| is_ready(replica)).count();
+        let ready = self.current().filter(|replica| self.is_done(replica)).count();
         let number = |(key, wanted): (&ObjectKey, &ObjectTarget)| match wanted.is_global {
             true => self.replica_count(key).max(1) as usize,
             false => wanted.replicas.unwrap_or(1) as usize,
@@ -341,6 +384,7 @@ pub(crate) fn line(replica: &ReplicaStatus) -> String {
         line.push_str(&reason.message);
     }
     if replica.state == ReplicaState::Failed
+        && replica.reason.as_ref().is_none_or(|it| it.code != "Exited")
         && let Some(code) = replica.exit_code
     {
         line.push_str(&format!(" (exit code {code})"));

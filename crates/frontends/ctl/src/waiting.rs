@@ -17,8 +17,8 @@ use smr_cli_runtime::{
     settings::{Settings, stderr_is_terminal},
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaStatus};
-use smr_wire::{StreamItem, WatchEvent, WatchKind, WatchQuery};
+use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus};
+use smr_wire::{LogQuery, StreamItem, WatchEvent, WatchKind, WatchQuery};
 use tokio::time::Instant;
 
 use super::{nodes::Evacuation, rollout};
@@ -43,6 +43,10 @@ const ROLLOUT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of progress lines drawn at a time.
 const MAX_LINES: usize = 20;
+/// The limits for the log that is shown after a failure.
+const LOG_LINES: u64 = 20;
+const LOG_BYTES: usize = 1 << 20;
+const LOG_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Waits until all replicas are ready.
 pub(super) async fn ready(
@@ -110,16 +114,27 @@ pub(super) async fn ready(
     };
     let outcome = tokio::time::timeout(timeout, race).await;
     screen.clear();
-    let outcome = outcome.map_err(|_| Error::WaitTimeout {
-        what: "ready".to_owned(),
-        seconds: timeout.as_secs(),
-        missing: ready.missing(),
-    })??;
-    // Ready replicas may be those of a rollback that began and ended between two polls.
-    if ready.has_later_generation(changed)
-        && let Some(RolloutStop::Failed(err)) = stopped_rollout(client, changed).await
-    {
-        return Err(err);
+    let outcome = outcome.unwrap_or_else(|_| {
+        Err(Error::WaitTimeout {
+            what: "ready".to_owned(),
+            seconds: timeout.as_secs(),
+            missing: ready.missing(),
+        })
+    });
+    if let Some(replica) = ready.first_failing().filter(|_| outcome.is_err()) {
+        let _ =
+            tokio::time::timeout(LOG_TIMEOUT, print_last_lines(settings.printer, client, replica))
+                .await;
+    }
+    let outcome = outcome?;
+    // Ready replicas may be those of another apply, or of a rollback that began and ended between two polls.
+    for (key, generation) in ready.replaced_generations() {
+        let view = client.rollout(&key.group, &key.name).await?;
+        if let Some(err) = rollout::stop_error(&view, generation)
+            .or_else(|| rollout::overtaken_error(&view, generation))
+        {
+            return Err(err);
+        }
     }
     let elapsed = smr_cli_runtime::output::age(started, Timestamp::now());
     settings.printer.note(match outcome {
@@ -130,6 +145,39 @@ pub(super) async fn ready(
         ),
     });
     Ok(())
+}
+
+/// Prints the end of a replica's log. After a crash, that is in its previous container.
+async fn print_last_lines(printer: Printer, client: &Client, replica: &ReplicaStatus) {
+    let container = (replica.state == ReplicaState::InitFailed).then(|| "init".to_owned());
+    let has_crashed = replica.quick_deaths > 0;
+    for previous in [true, false].into_iter().filter(|previous| has_crashed || !previous) {
+        let query = LogQuery {
+            container: container.clone(),
+            previous,
+            tail: Some(LOG_LINES),
+            ..LogQuery::default()
+        };
+        let Ok(mut chunks) =
+            client.logs(&replica.key.group, &replica.key.generated_name(), &query).await
+        else {
+            continue;
+        };
+        let mut log = Vec::new();
+        while log.len() < LOG_BYTES
+            && let Some(Ok(chunk)) = chunks.next().await
+        {
+            log.extend_from_slice(&chunk.bytes);
+        }
+        if !log.is_empty() {
+            printer.note(format_args!("the log of {} ends with:", replica.key));
+            for line in String::from_utf8_lossy(&log).lines() {
+                // A terminal would obey escape sequences.
+                printer.note(format_args!("  | {:.500}", line.replace(char::is_control, " ")));
+            }
+            return;
+        }
+    }
 }
 
 /// Waits until all replicas of an object are ready at the generation that a command just created.

@@ -73,7 +73,11 @@ impl DockerApi {
 
     /// Refuses to remove a service from a file, if `docker stack rm` could not remove all that
     /// belongs to it. That command begins with the services, so it then removes nothing.
-    pub(crate) async fn check_service_removal(&self, service: &SwarmObject) -> Result<(), Failure> {
+    pub(crate) async fn check_service_removal(
+        &self,
+        service: &SwarmObject,
+        named_as: &str,
+    ) -> Result<(), Failure> {
         let key = service.object.key();
         if identity::is_from_swarm_client(&service.object.definition) {
             return Ok(());
@@ -91,6 +95,8 @@ impl DockerApi {
             _ if objects.iter().any(|it| is_kept(&it.definition)) => {
                 format!("the group `{}` has secrets or configs from definition files", key.group)
             }
+            // `stack rm` and `stack deploy --prune` remove by full id, and their user has not named this service.
+            _ if named_as == service.id => format!("`{key}` comes from a definition file"),
             _ => return Ok(()),
         };
         Err(Failure::new(

@@ -512,11 +512,13 @@ impl Controller {
                 continue;
             };
             let previous = before.map(|(it, _)| it).filter(|it| it.uid == uid);
+            let kept = previous
+                .filter(|it| it.node == decision.node() || !object.has_failed_release(index));
             let generation = generations
                 .assign
                 .get(&index)
                 .copied()
-                .or(previous.map(|it| it.generation))
+                .or(kept.map(|it| it.generation))
                 .unwrap_or(generations.new);
             let after = Assignment {
                 node: decision.node(),
@@ -547,7 +549,7 @@ impl Controller {
                 && let Some(to) = after.node
                 && from != to
             {
-                let moved = previous.is_some_and(|it| it.generation != generation);
+                let moved = kept.is_some_and(|it| it.generation != generation);
                 let reason = move_reason(&self.nodes, from, moved, why);
                 let message = format!(
                     "moved from {} to {}, {reason}",

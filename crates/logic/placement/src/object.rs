@@ -220,6 +220,17 @@ impl Object {
         data_on(known.as_deref(), definition, container_on)
     }
 
+    /// Returns whether a replica has paused its rollout, and is still not ready. Its previous container may serve, but
+    /// cannot move. A replica with data does not count, because the release may have migrated that.
+    pub(crate) fn has_failed_release(&self, index: u32) -> bool {
+        let has_failed = self.rollout.as_ref().is_some_and(|(rollout, _)| {
+            rollout.state == smr_model::RolloutState::Paused && rollout.failed.contains(&index)
+        });
+        has_failed
+            && !self.locations.contains_key(&index)
+            && self.assigned_status(index).is_none_or(|it| !it.rollout.ready)
+    }
+
     /// Adds to the reason that a replica stays on a lost or drained node which mount keeps it there.
     pub(crate) fn naming_pin(&self, reason: &Reason, index: u32, generation: u64) -> Reason {
         let codes = [

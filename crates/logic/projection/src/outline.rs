@@ -42,6 +42,7 @@ const STATUS_FIELDS: &[&str] = &[
     "key",
     "node",
     "nodeId",
+    "openRoutes",
     "ports",
     "ready",
     "routePorts",

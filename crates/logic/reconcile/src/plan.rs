@@ -13,6 +13,7 @@ mod outcome;
 mod past;
 mod replace;
 mod replica;
+mod routes;
 mod scheduled;
 mod steps;
 mod stop;
@@ -418,6 +419,9 @@ impl Planner<'_> {
             let probe = Action::Readiness { id: main.id.clone(), target: Arc::clone(target) };
             return self.start_action(probe, &target.main_hash);
         }
+        if self.waits_for_routes(target, main) {
+            return;
+        }
         if !self.replica.status.ready || self.replica.status.state != ReplicaState::Running {
             if !self.replica.status.ready {
                 self.enter(ReplicaState::ReadinessCheck, None);
@@ -434,11 +438,11 @@ impl Planner<'_> {
             let text =
                 "its health check fails; it gets no new clients while another replica is healthy";
             self.replica.status.is_unhealthy().then(|| Reason::new(Reason::UNHEALTHY, text))
-        });
+        }).or_else(|| self.replica.refused_route(&target.rendered));
         if self.replica.previous.is_some() && self.remove_previous(target) {
             return;
         }
-        if self.claim_while_running(target, main) {
+        if self.claim_while_running(target, main) || self.try_closed_ports(target, main) {
             return;
         }
         let Some(interval) = target.rendered.liveness.iter().map(|p| p.interval).min() else {

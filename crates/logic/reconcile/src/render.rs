@@ -479,10 +479,7 @@ fn networks(
     }
     let mut networks = Vec::new();
     for reference in spec.networks.iter().filter(|n| n.name != "bridge") {
-        let object = ObjectKey::new(Kind::Network, &reference.group, &reference.name);
-        if scope.object(object.clone()).is_some() {
-            needs.insert(object);
-        }
+        needs.extend(scope.network(reference));
         let network = &reference.name;
         networks.push(NetworkAttachment {
             network: network.clone(),

@@ -71,6 +71,15 @@ impl<'a> Scope<'a> {
         found
     }
 
+    /// Returns the object behind a network reference, if any. Compose's `external` gives it no group.
+    pub(crate) fn network(&self, reference: &smr_model::spec::NetworkRef) -> Option<ObjectKey> {
+        let exists = |key: &ObjectKey| self.object(key.clone()).is_some();
+        let written = ObjectKey::new(Kind::Network, &reference.group, &reference.name);
+        let by_name =
+            || self.objects.network_named(&reference.name).filter(|_| reference.group.is_empty());
+        Some(written).filter(exists).or_else(|| by_name().filter(exists))
+    }
+
     /// Renders `text`. `field` is its path for error messages.
     pub(crate) fn text(&self, field: &str, text: &str) -> Result<String, Reason> {
         self.text_with(field, text, &self.variables)

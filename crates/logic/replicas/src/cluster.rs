@@ -22,6 +22,8 @@ struct StatusSummary {
     engine_state: Option<EngineState>,
     #[serde(default)]
     container_id: String,
+    #[serde(default)]
+    open_routes: BTreeMap<String, u16>,
 }
 
 /// The name field of a member or node record.
@@ -38,6 +40,8 @@ pub(crate) struct Cluster {
     pub(crate) assignments: BTreeMap<ReplicaKey, Assignment>,
     /// Replica statuses reported by other nodes.
     statuses: BTreeMap<ReplicaKey, BTreeMap<u64, RemoteStatus>>,
+    /// The routes that each replica was last reported to serve on another node.
+    pub(crate) open_routes: BTreeMap<ReplicaKey, BTreeMap<String, u16>>,
     /// Volume locations by replica.
     pub(crate) locations: BTreeMap<ReplicaKey, ReplicaVolumes>,
     /// The revision at which each assignment was written.
@@ -146,7 +150,13 @@ impl Cluster {
     }
 
     fn put_status(&mut self, replica: ReplicaKey, node: u64, summary: StatusSummary) -> Effect {
-        let StatusSummary { state, ready, generation, engine_state, container_id } = summary;
+        let StatusSummary { state, ready, generation, engine_state, container_id, open_routes } =
+            summary;
+        if open_routes.is_empty() {
+            self.open_routes.remove(&replica);
+        } else {
+            self.open_routes.insert(replica.clone(), open_routes);
+        }
         let container = has_container(state, engine_state, &container_id);
         let status = RemoteStatus { state, ready, generation, has_container: container };
         let of_replica = self.statuses.entry(replica.clone()).or_default();
@@ -160,6 +170,7 @@ impl Cluster {
     }
 
     fn delete_status(&mut self, replica: ReplicaKey, node: u64) -> Effect {
+        self.open_routes.remove(&replica);
         let Some(of_replica) = self.statuses.get_mut(&replica) else { return Effect::Nothing };
         if of_replica.remove(&node).is_none() {
             return Effect::Nothing;

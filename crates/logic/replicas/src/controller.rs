@@ -420,6 +420,9 @@ impl<R: Records> Controller<R> {
         let (_, is_new) = self.state.entry(key, now);
         self.state.refresh_desired(records, key);
         let entry = self.state.entries.get_mut(key).expect("the entry was inserted above");
+        if is_new && let Some(routes) = self.state.cluster.open_routes.get(key) {
+            entry.replica.status.open_routes.clone_from(routes);
+        }
         let before = RemoteStatus::from_status(&entry.replica.status);
         entry.replica.engine_down.clone_from(&self.engine_down);
         entry.adopt_unpinned();

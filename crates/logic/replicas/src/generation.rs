@@ -22,6 +22,10 @@ impl<R: Records> Objects for GenerationObjects<'_, R> {
             None => self.world.get(key),
         }
     }
+
+    fn network_named(&self, name: &str) -> Option<ObjectKey> {
+        self.world.network_named(name)
+    }
 }
 
 impl<'a, R: Records> GenerationObjects<'a, R> {

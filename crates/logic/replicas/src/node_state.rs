@@ -67,6 +67,11 @@ impl<R: Records> Objects for NodeState<R> {
     fn get(&self, key: &ObjectKey) -> Option<&Definition> {
         Some(self.object(key)?.definition)
     }
+
+    fn network_named(&self, name: &str) -> Option<ObjectKey> {
+        let keys = self.objects.range(ObjectKey::new(Kind::Network, "", "")..).map(|(key, _)| key);
+        keys.take_while(|key| key.kind == Kind::Network).find(|key| key.name == name).cloned()
+    }
 }
 
 impl<R: Records> Peers for NodeState<R> {
@@ -253,7 +258,7 @@ impl<R: Records> NodeState<R> {
         }
         for (key, entry) in &self.entries {
             let of_object = key.object() == *object;
-            if of_object || entry.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
+            if of_object || entry.rendering.as_ref().is_some_and(|r| r.depends_on(object)) {
                 keys.insert(key.clone());
             }
         }
@@ -279,7 +284,7 @@ impl<R: Records> NodeState<R> {
     /// Invalidates the renderings that used `object`.
     pub(crate) fn forget_renderings(&mut self, object: &ObjectKey) {
         for entry in self.entries.values_mut() {
-            if entry.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
+            if entry.rendering.as_ref().is_some_and(|r| r.depends_on(object)) {
                 entry.rendering = None;
                 entry.replica.reset_backoff();
             }

@@ -89,6 +89,15 @@ pub(crate) struct SeedSync {
     pub(crate) is_outdated: bool,
 }
 
+impl Rendering {
+    /// Returns whether a change of this object outdates it. A network may be named without its group.
+    pub(crate) fn depends_on(&self, object: &ObjectKey) -> bool {
+        let without_group = || ObjectKey::new(object.kind, "", &object.name);
+        self.used.contains(object)
+            || (object.kind == smr_model::Kind::Network && self.used.contains(&without_group()))
+    }
+}
+
 impl ReplicaEntry {
     pub(crate) fn new(status: ReplicaStatus) -> Self {
         Self {

@@ -253,6 +253,9 @@ impl Reason {
     /// Code of a replica whose backups are gone from their target.
     pub const BACKUPS_MISSING: &str = "BackupsMissing";
 
+    /// Code of a replica that accepts no connections on the port of a route.
+    pub const NOT_LISTENING: &str = "NotListening";
+
     /// Code of a replica that waits for work on its data.
     pub const DATA_BUSY: &str = "DataBusy";
 
@@ -401,6 +404,9 @@ pub struct ReplicaStatus {
     /// container.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub route_ports: std::collections::BTreeMap<String, u16>,
+    /// The routes on whose port the last ready container accepted connections. Its successor must do so too.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub open_routes: std::collections::BTreeMap<String, u16>,
     /// The ingress ports and routes of the serving container's release, with their `allow` and
     /// `auth`. Nodes of older versions do not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -438,6 +444,11 @@ impl ReplicaStatus {
     /// Returns whether the replica became ready, and the engine's health check fails now.
     pub fn is_unhealthy(&self) -> bool {
         self.ready && self.container.is_unhealthy()
+    }
+
+    /// Returns whether it is ready, but refuses the clients of one of its routes.
+    pub fn is_not_listening(&self) -> bool {
+        self.ready && self.reason.as_ref().is_some_and(|it| it.code == Reason::NOT_LISTENING)
     }
 
     /// Returns whether its container runs and has yet to become ready.
@@ -493,6 +504,7 @@ impl ReplicaStatus {
             container: crate::ContainerFacts::default(),
             ports: Vec::new(),
             route_ports: std::collections::BTreeMap::new(),
+            open_routes: std::collections::BTreeMap::new(),
             exposure: None,
             superseded_container_id: String::new(),
             dependencies: Vec::new(),

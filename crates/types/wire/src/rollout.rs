@@ -68,6 +68,9 @@ pub struct HistoryEntry {
     /// Whether this is the current definition.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub current: bool,
+    /// Whether it only scales or restarts the replicas of its predecessor.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub continues: bool,
     /// How its rollout ended; absent while it is in progress, and if it was not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<ReleaseOutcome>,

@@ -270,6 +270,9 @@ pub struct DiffArgs {
     /// Exit with code 1 if anything would change
     #[arg(long)]
     pub exit_code: bool,
+    /// Show the values of variables even if the output is not a terminal
+    #[arg(long)]
+    pub reveal: bool,
 }
 
 /// Arguments of `template`.

@@ -23,7 +23,7 @@ pub enum GitopsCommand {
     /// Show the objects of a repository and which of them have drifted
     Definitions(GitopsViewArgs),
     /// Show what a sync would change, field by field
-    Diff(GitopsViewArgs),
+    Diff(GitopsDiffArgs),
     /// Show which commits were applied, and what they changed
     History(GitopsViewArgs),
     /// Fetch the latest commit and apply the differences
@@ -44,6 +44,16 @@ pub struct GitopsViewArgs {
     pub resource: ResourceArg,
     #[command(flatten)]
     pub output: OutputArg,
+}
+
+/// Arguments of `gitops diff`.
+#[derive(Debug, Args)]
+pub struct GitopsDiffArgs {
+    #[command(flatten)]
+    pub view: GitopsViewArgs,
+    /// Show the values of variables even if the output is not a terminal
+    #[arg(long)]
+    pub reveal: bool,
 }
 
 /// Arguments of `gitops sync` and `gitops refresh`.

@@ -48,6 +48,9 @@ pub struct RollbackArgs {
     /// Generation to return to, as shown by `rollout history`; defaults to the last good release
     #[arg(long, value_name = "GENERATION")]
     pub to: Option<u64>,
+    /// Show the values of variables even if the output is not a terminal
+    #[arg(long)]
+    pub reveal: bool,
     /// Only show what would change
     #[arg(long)]
     pub dry_run: bool,

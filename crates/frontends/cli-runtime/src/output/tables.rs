@@ -75,6 +75,7 @@ pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
         r.state.needs_attention()
             || r.is_crash_looping()
             || r.is_unhealthy()
+            || r.is_not_listening()
             || r.reason.as_ref().is_some_and(smr_model::Reason::is_about_data)
             || matches!(r.state, ReplicaState::Pending | ReplicaState::Dead)
     });
@@ -146,7 +147,11 @@ pub(super) fn engine_state(replica: &ReplicaStatus) -> String {
 /// Returns the colour for a replica's state.
 pub(super) fn replica_colour(replica: &ReplicaStatus) -> CellColour {
     match replica.state {
-        _ if is_unavailable(replica) || replica.is_crash_looping() || replica.is_unhealthy() => {
+        _ if is_unavailable(replica)
+            || replica.is_crash_looping()
+            || replica.is_unhealthy()
+            || replica.is_not_listening() =>
+        {
             CellColour::Bad
         }
         state if state.is_done() => CellColour::Good,

@@ -236,3 +236,17 @@ fn changed_replicas_without_a_readiness_check_are_monitored() {
     assert_eq!(monitored(json!({"readiness": [{"tcp": "80"}]}), &[web()], None), 0);
     assert_eq!(monitored(json!({}), &[], None), 0, "unchanged");
 }
+
+#[test]
+fn a_job_that_a_service_depends_on_must_complete() {
+    let dependency = json!({"group": "shop", "name": "shop-web-1", "condition": "completed"});
+    let spec = json!({"dependencies": [dependency]});
+    let mut wait = after([
+        object(2, spec),
+        replica(status(1, 2, ReplicaState::Running)),
+        event(WatchKind::Synced),
+    ]);
+    assert_eq!(wait.progress(), Progress::Waiting);
+    wait.observe(replica(status(1, 2, ReplicaState::Completed)));
+    assert_eq!(wait.progress(), Progress::Done(1));
+}

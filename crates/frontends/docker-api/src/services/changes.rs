@@ -166,7 +166,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
 
 pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
     let found = call.api.find_swarm_object(Kind::Containers, "service", &call.name).await?;
-    call.api.check_service_removal(&found).await?;
+    call.api.check_service_removal(&found, &call.name).await?;
     match call.control().delete(&found.object.key(), None, &call.actor).await {
         Ok(_) => Ok(empty(StatusCode::OK)),
         Err(Error::NoObject { .. }) => {

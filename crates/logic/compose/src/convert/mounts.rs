@@ -267,6 +267,11 @@ impl Converter<'_> {
                         if mount.is_read_only() {
                             map = map.with("readOnly", true);
                         }
+                        let creates =
+                            mount.bind.as_ref().and_then(|it| it.create_host_path.as_ref());
+                        if creates.is_some_and(|it| !it.value) {
+                            map = map.with("noCreate", true);
+                        }
                         if !is_data {
                             map = map.with("movable", true);
                         }

@@ -1,6 +1,11 @@
 //! Actions that a plan can request, and their outcomes.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 
 use jiff::Timestamp;
 use smr_model::{EngineSpec, LocatedVolume, RegistryAuth, ReplicaVolumes, VolumeClaim};
@@ -128,6 +133,13 @@ pub enum Action {
         /// The rendered replica, which contains the probes.
         target: Arc<RenderedTarget>,
     },
+    /// Try once to connect to these TCP ports of a container.
+    Connect {
+        /// Container id.
+        id: String,
+        /// The ports.
+        ports: BTreeSet<u16>,
+    },
     /// Run each liveness probe once.
     Liveness {
         /// Container id.
@@ -168,6 +180,8 @@ pub enum ActionKind {
     RemoveVolumes,
     /// [`Action::Readiness`]
     Readiness,
+    /// [`Action::Connect`]
+    Connect,
     /// [`Action::Liveness`]
     Liveness,
 }
@@ -176,7 +190,7 @@ impl ActionKind {
     /// Returns whether the action can be cancelled without leaving partial changes on the engine.
     pub fn is_cancellable(self) -> bool {
         match self {
-            Self::Pull(_) | Self::Readiness | Self::Liveness => true,
+            Self::Pull(_) | Self::Readiness | Self::Connect | Self::Liveness => true,
             Self::Create(_)
             | Self::Start(_)
             | Self::Resume
@@ -211,6 +225,7 @@ impl Action {
             Self::Claim { .. } => ActionKind::Claim,
             Self::RemoveVolumes { .. } => ActionKind::RemoveVolumes,
             Self::Readiness { .. } => ActionKind::Readiness,
+            Self::Connect { .. } => ActionKind::Connect,
             Self::Liveness { .. } => ActionKind::Liveness,
         }
     }
@@ -251,6 +266,9 @@ impl fmt::Display for Action {
                 write!(f, "remove volume {} if empty or discarded", names.join(", "))
             }
             Self::Readiness { id, .. } => write!(f, "check readiness of {}", short_id(id)),
+            Self::Connect { id, .. } => {
+                write!(f, "check the ports of the routes of {}", short_id(id))
+            }
             Self::Liveness { id, .. } => write!(f, "check liveness of {}", short_id(id)),
         }
     }
@@ -303,6 +321,8 @@ pub enum Outcome {
     Removed(Vec<String>),
     /// The claims were persisted. Holds the replica's complete, updated volume locations.
     Claimed(ReplicaVolumes),
+    /// Holds whether each port that has answered accepts connections.
+    Connected(BTreeMap<u16, bool>),
     /// The action succeeded.
     Done,
     /// The action failed.

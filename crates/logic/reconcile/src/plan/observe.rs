@@ -67,7 +67,8 @@ impl Replica {
             missing: None,
             disconnected: None,
             lost_namespace: None,
-            order: UpdateOrder::StopFirst,
+            // With `stop-first`, a previous container that still serves would lose its clients.
+            order: self.wanted.as_ref().map_or(UpdateOrder::StartFirst, |it| it.order),
             restart_token: self.status.restart_token.clone(),
             kept: None,
             dependencies: DependencyState::Solved,
@@ -109,6 +110,7 @@ impl Replica {
             | ActionKind::Remove => true,
             ActionKind::Pull(_)
             | ActionKind::Readiness
+            | ActionKind::Connect
             | ActionKind::Liveness
             | ActionKind::Claim
             | ActionKind::RemoveVolumes => false,

@@ -50,6 +50,10 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
         replica.status.reason.take_if(|reason| reason.code == Reason::VOLUME_MISSING);
     }
     match outcome {
+        Outcome::Connected(answers) => replica.memory.port_checks.record(now, answers),
+        Outcome::Failed(_) if kind == ActionKind::Connect => {
+            replica.memory.port_checks.record(now, [].into())
+        }
         Outcome::Failed(problem) => record_failure(now, replica, kind, problem, hash),
         Outcome::Created(container) => {
             replica.memory.image_missing = false;
@@ -140,6 +144,7 @@ fn record_success(now: Timestamp, replica: &mut Replica, kind: ActionKind) {
         | ActionKind::RestartOld
         | ActionKind::RemoveOld
         | ActionKind::Claim
+        | ActionKind::Connect
         | ActionKind::Resume
         | ActionKind::Create(_)
         | ActionKind::Start(_) => {}

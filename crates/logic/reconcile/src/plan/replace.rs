@@ -247,10 +247,11 @@ impl Planner<'_> {
         if main_serves || previous_may_serve {
             return;
         }
+        let route_ports = replica.effective_route_ports(&target.rendered);
         let (status, rendered) = (&mut replica.status, &target.rendered);
         // If the successor fails now, the previous container would get clients at the new ports.
         let is_changed = status.ports != rendered.ports
-            || status.route_ports != rendered.route_ports
+            || status.route_ports != route_ports
             || status.exposure != rendered.exposure;
         match replica.previous.as_ref().filter(|it| is_outdated(it)) {
             Some(previous) if is_changed => status.superseded_container_id.clone_from(&previous.id),
@@ -258,7 +259,7 @@ impl Planner<'_> {
             _ => {}
         }
         status.ports.clone_from(&rendered.ports);
-        status.route_ports.clone_from(&rendered.route_ports);
+        status.route_ports = route_ports;
         status.exposure.clone_from(&rendered.exposure);
     }
 

@@ -87,6 +87,8 @@ pub struct PlannerState {
     /// Id of a container that the engine reported as unhealthy before it became ready, and the
     /// reason.
     pub(crate) unhealthy: Option<(String, Reason)>,
+    /// What the ports of its routes have answered.
+    pub(crate) port_checks: super::routes::PortChecks,
     /// Number of consecutive liveness failures.
     pub(crate) liveness_failures: u32,
     /// When the next liveness probe is due.

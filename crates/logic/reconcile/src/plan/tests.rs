@@ -11,6 +11,7 @@ mod kept;
 mod readiness;
 mod replace;
 mod restarts;
+mod routes;
 mod stop;
 mod successor;
 mod volumes;
@@ -149,6 +150,9 @@ impl Story {
             | Action::Readiness { .. }
             | Action::RemoveVolumes { .. }
             | Action::Liveness { .. } => Outcome::Done,
+            Action::Connect { ports, .. } => {
+                Outcome::Connected(ports.iter().map(|port| (*port, true)).collect())
+            }
             Action::Claim { claims } => {
                 let mut known = self.replica.locations.volumes.clone();
                 known.claim(claims).unwrap();

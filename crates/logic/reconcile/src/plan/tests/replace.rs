@@ -109,7 +109,8 @@ fn the_status_has_the_ports_of_the_container_that_serves() {
     let mut story = Story::new(rendered("a"));
     story.run();
     story.replica.wanted = listening("a", 80);
-    assert!(!story.step(), "the container is adopted");
+    story.run();
+    assert_eq!(story.made, 1, "the container is adopted");
     assert_eq!(reported(&story), 80);
     let old = story.replica.main.as_ref().unwrap().id.clone();
     story.replica.wanted = listening("b", 90);

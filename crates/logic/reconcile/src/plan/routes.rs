@@ -1,0 +1,189 @@
+//! Checks that a container accepts connections on the ports of its routes.
+//!
+//! A release may listen late, or only on loopback, where its own health check still reaches it. So a container must
+//! accept wherever its predecessor did before it is ready. A first one need not: some servers listen only later.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::{SignedDuration, Timestamp};
+use smr_model::{Reason, ReplicaState};
+
+use super::{Action, RenderedTarget, Replica, steps::Planner};
+use crate::{observed_container::ObservedContainer, render::Rendered};
+
+const MIN_INTERVAL: SignedDuration = SignedDuration::from_millis(100);
+const MAX_INTERVAL: SignedDuration = SignedDuration::from_secs(15);
+/// How long a container may refuse connections after its own checks have passed. Without checks, it may be a slow
+/// starter, and only the deadline of its rollout applies.
+const LISTEN_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
+
+/// The attempts to connect to one container.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PortChecks {
+    container: String,
+    first_at: Timestamp,
+    /// When the last attempt ended.
+    last_at: Option<Timestamp>,
+    /// Whether each port has accepted or refused. One that has never answered is absent.
+    answers: BTreeMap<u16, bool>,
+}
+
+impl PortChecks {
+    pub(super) fn record(&mut self, now: Timestamp, answers: BTreeMap<u16, bool>) {
+        self.last_at = Some(now);
+        self.answers.extend(answers);
+    }
+
+    fn is_open(&self, port: u16) -> bool {
+        self.answers.get(&port) == Some(&true)
+    }
+
+    /// The interval grows with the wait, and so adds at most a tenth to it.
+    fn next_at(&self) -> Option<Timestamp> {
+        let interval = self.last_at?.duration_since(self.first_at) / 10;
+        Some(self.last_at? + interval.clamp(MIN_INTERVAL, MAX_INTERVAL))
+    }
+}
+
+impl Replica {
+    /// Returns the only TCP port that the container exposes, if a route may use it in place of its default.
+    fn fallback_port(&self, rendered: &Rendered, route: &str) -> Option<u16> {
+        let has_port = rendered
+            .exposure
+            .as_ref()?
+            .routes
+            .iter()
+            .any(|it| it.key() == route && !it.port.is_empty());
+        // The exposed one may be for metrics, and open sooner.
+        let default_has_worked =
+            self.status.open_routes.get(route) == rendered.route_ports.get(route);
+        let exposed = self.main.as_ref()?.details.ports.iter().filter(|it| it.protocol == "tcp");
+        let exposed: BTreeSet<u16> = exposed.map(|it| it.container).collect();
+        exposed.first().copied().filter(|_| exposed.len() == 1 && !has_port && !default_has_worked)
+    }
+
+    /// Returns the port on which the main container has accepted a connection for a route.
+    fn open_port(&self, rendered: &Rendered, route: &str) -> Option<u16> {
+        let is_open = |port: &u16| self.memory.port_checks.is_open(*port);
+        let defined = rendered.route_ports.get(route).copied();
+        defined.filter(is_open).or_else(|| self.fallback_port(rendered, route).filter(is_open))
+    }
+
+    /// Returns the port that the clients of each route are sent to.
+    pub(super) fn effective_route_ports(&self, rendered: &Rendered) -> BTreeMap<String, u16> {
+        let mut ports = rendered.route_ports.clone();
+        for (route, port) in &mut ports {
+            let Some(&open) = self.status.open_routes.get(route).filter(|open| *open != port)
+            else {
+                continue;
+            };
+            // Without the engine's list, the container's exposed ports are unknown.
+            if self.main.is_none() || self.fallback_port(rendered, route) == Some(open) {
+                *port = open;
+            }
+        }
+        ports
+    }
+
+    /// Describes the first of the selected routes for which the main container has accepted no connection.
+    fn closed_route(
+        &self,
+        rendered: &Rendered,
+        is_selected: impl Fn(&str, u16) -> bool,
+    ) -> Option<Reason> {
+        let mut routes = rendered.route_ports.iter();
+        let (route, &port) = routes.find(|(route, port)| {
+            is_selected(route, **port) && self.open_port(rendered, route).is_none()
+        })?;
+        let fallback = self.fallback_port(rendered, route).filter(|other| *other != port);
+        let fallback = fallback.map(|other| format!(" or {other}")).unwrap_or_default();
+        let message = format!(
+            "port {port}{fallback} of the route `{route}` accepts no connections; unless it is still starting, listen on \
+             0.0.0.0 instead of 127.0.0.1, or set the route's `port`"
+        );
+        Some(Reason::new(Reason::NOT_LISTENING, message))
+    }
+
+    /// Describes a route whose clients the ready container refuses.
+    pub(super) fn refused_route(&self, rendered: &Rendered) -> Option<Reason> {
+        self.closed_route(rendered, |_, port| self.memory.port_checks.answers.contains_key(&port))
+    }
+}
+
+impl Planner<'_> {
+    /// Returns whether a container that has passed its own checks must still wait for its routes.
+    pub(super) fn waits_for_routes(
+        &mut self,
+        target: &RenderedTarget,
+        main: &ObservedContainer,
+    ) -> bool {
+        let rendered = &target.rendered;
+        let replica = &mut *self.replica;
+        if replica.memory.port_checks.container != main.id {
+            replica.memory.port_checks = PortChecks {
+                container: main.id.clone(),
+                first_at: self.now,
+                ..PortChecks::default()
+            };
+        }
+        let PortChecks { first_at, last_at, .. } = replica.memory.port_checks;
+        let is_checked = last_at.is_some() || rendered.route_ports.is_empty();
+        // After a rollback, the previous container must keep its clients without a gap.
+        let is_serving =
+            replica.status.ready || replica.memory.serving_id.as_ref() == Some(&main.id);
+        let before = &replica.status.open_routes;
+        let was_open =
+            |route: &str, port| before.contains_key(route) || before.values().any(|it| *it == port);
+        let closed = replica.closed_route(rendered, was_open).filter(|_| is_checked);
+        if is_serving || (is_checked && closed.is_none()) {
+            if is_checked {
+                let open =
+                    |route: &String| Some((route.clone(), replica.open_port(rendered, route)?));
+                replica.status.open_routes = rendered.route_ports.keys().filter_map(open).collect();
+            }
+            return false;
+        }
+        // A Swarm service has this probe even if its image has no health check.
+        let has_checks = !main.details.health.is_empty()
+            || rendered
+                .readiness
+                .iter()
+                .any(|probe| probe.check != crate::render::ProbeCheck::Healthcheck);
+        let has_failed = has_checks && last_at > Some(first_at + LISTEN_TIMEOUT);
+        self.enter(
+            if has_failed { ReplicaState::ReadinessFailed } else { ReplicaState::ReadinessCheck },
+            closed,
+        );
+        self.try_closed_ports(target, main);
+        true
+    }
+
+    /// Connects to the ports that have yet to accept, if that is due. Returns whether an action was planned.
+    pub(super) fn try_closed_ports(
+        &mut self,
+        target: &RenderedTarget,
+        main: &ObservedContainer,
+    ) -> bool {
+        let checks = &self.replica.memory.port_checks;
+        let mut ports = BTreeSet::new();
+        for (route, port) in
+            target.rendered.route_ports.iter().filter(|(_, port)| !checks.is_open(**port))
+        {
+            ports.insert(*port);
+            ports.extend(
+                self.replica
+                    .fallback_port(&target.rendered, route)
+                    .filter(|it| !checks.is_open(*it)),
+            );
+        }
+        if ports.is_empty() {
+            return false;
+        }
+        if let Some(at) = checks.next_at().filter(|at| *at > self.now) {
+            self.wake_at(at);
+            return false;
+        }
+        self.start_action(Action::Connect { id: main.id.clone(), ports }, &target.main_hash);
+        true
+    }
+}
