@@ -126,7 +126,8 @@ fn a_repository_is_applied_on_manual_sync() {
         // A new commit is detected but not applied.
         repository.commit("Second", &[(file, &busybox("busybox", "two"))]).unwrap();
         wait_state(node, "plain-manual", "drifted");
-        let diff = node.ok(&["gitops", "diff", "gitops/examples/plain-manual"]).unwrap();
+        let diff =
+            node.ok(&["gitops", "diff", "gitops/examples/plain-manual", "--reveal"]).unwrap();
         assert!(
             diff.contains("~ containers/example/busybox") && diff.contains("SAY=two"),
             "{diff}"

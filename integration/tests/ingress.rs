@@ -8,7 +8,11 @@ mod releases;
 mod routes;
 mod tls;
 
-use std::{net::SocketAddr, process::Command, time::Duration};
+use std::{
+    net::{SocketAddr, TcpListener, TcpStream},
+    process::Command,
+    time::Duration,
+};
 
 use smr_integration::{Cluster, Rig, in_network, wait};
 
@@ -37,6 +41,11 @@ fn idle_containers(name: &str, nodes: &[u32], more: &str) -> String {
          spread: {{spread: specific, agents: {nodes:?}}}\n  args: [sleep, '3600']\n  stopSignal: SIGKILL\n  {more}\n---\n",
         nodes.len()
     )
+}
+
+/// Returns the first connection that sends something. A node checks a route's port with one that does not.
+fn accept_request(server: &TcpListener) -> TcpStream {
+    server.incoming().flatten().find(|it| it.peek(&mut [0]).is_ok_and(|count| count > 0)).unwrap()
 }
 
 /// Runs `curl` in a network namespace, with every host name leading to one host of the rig.

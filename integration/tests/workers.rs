@@ -113,7 +113,7 @@ fn wait_restricted(node: &Node, is_restricted: bool) -> Result<()> {
 }
 
 /// Runs a subcommand of `smr` with the node's configuration, and returns what it printed.
-fn smr(node: &Node, arguments: &[&str]) -> Result<String> {
+pub(crate) fn smr(node: &Node, arguments: &[&str]) -> Result<String> {
     let config = node.dir().join("smr.toml");
     let output = node.program("smr").args(arguments).env("SMR_CONFIG", config).output()?;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

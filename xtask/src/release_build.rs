@@ -59,7 +59,7 @@ pub(crate) fn build(machine: &TargetArchitecture) -> Result<Binary> {
     };
     build.args(["--profile", "packaged", "--package", "smr", "--bin", "smr", "--"]);
     let what = format!(
-        "building the static release program for {} (a quarter of an hour the first time)",
+        "building the static release program for {} (over half an hour on two cores)",
         machine.oci
     );
     timed(&what, || run(build.args(link_arguments(linker))))?;

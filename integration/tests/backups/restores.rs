@@ -6,7 +6,10 @@ use anyhow::Result;
 use smr_integration::{BackupServer, Lab, Node, smr_binary, wait};
 
 use super::{LIMIT, files, operate, sh, start, start_binary, wait_output};
-use crate::moves::{directory, docker};
+use crate::{
+    moves::{directory, docker},
+    workers::smr,
+};
 
 const REPLICA: &str = "shop/shop-files-1";
 
@@ -91,8 +94,10 @@ fn a_load_without_effect_fails_even_if_the_data_has_the_size_of_the_dump() -> Re
     sh(&node, REPLICA, "echo saved >/data/row")?;
     operate(&node, "backup", "shop/files", &[])?;
     sh(&node, REPLICA, "echo later >/data/row")?;
-    let error = failed_restore(&node, &["--no-save"])?;
-    assert!(error.contains("`dump` shows no change"), "{error}");
+    for options in [&["--no-save"][..], &["--no-save", "--online"]] {
+        let error = failed_restore(&node, options)?;
+        assert!(error.contains("`dump` shows no change"), "{error}");
+    }
     Ok(())
 }
 
@@ -100,7 +105,7 @@ fn a_load_without_effect_fails_even_if_the_data_has_the_size_of_the_dump() -> Re
 #[test]
 fn a_load_in_place_that_fails_starts_nothing_and_names_the_way_back() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
-    let (node, _server) = start(&lab)?;
+    let (mut node, _server) = start(&lab)?;
     let root = lab.dir().join("site").display().to_string();
     let nested = database("uploads")
         .replace("type: volume, name: data", &format!("hostPath: {root}/data"))
@@ -109,7 +114,13 @@ fn a_load_in_place_that_fails_starts_nothing_and_names_the_way_back() -> Result<
     sh(&node, REPLICA, "echo saved >/data/row")?;
     operate(&node, "backup", "shop/files", &[])?;
     sh(&node, REPLICA, "echo later >/data/row; echo exit 7 >/data/script")?;
+    smr(&node, &["backup", "create", "old", "--no-passphrase"])?;
     let error = failed_restore(&node, &[])?;
+    wait_output(&node, &["ps", "-o", "json"], "restore shop/shop-files-1 --snapshot ", true)?;
+    // The cluster's backup is older than the failure.
+    node.kill()?;
+    smr(&node, &["backup", "restore", "old", "--force"])?;
+    node.restart()?;
     wait_output(&node, &["ps", "-o", "json"], "is not complete", true)?;
     let (_, previous) = error.split_once("`--snapshot ").expect(&error);
     operate(&node, "restore", "shop/files", &["--yes", "--no-save", "--snapshot", &previous[..8]])?;

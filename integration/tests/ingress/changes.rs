@@ -186,7 +186,7 @@ fn a_drained_node_fails_its_health_check_and_finishes_a_silent_request_of_anothe
     let entry = socket_address(&rig, 1, 80);
     let mut visitor = in_network(client, || TcpStream::connect(entry).unwrap());
     visitor.write_all(b"POST / HTTP/1.0\r\nHost: shop.test\r\n\r\n").unwrap();
-    let (mut backend, _) = server.accept().unwrap();
+    let mut backend = super::accept_request(&server);
     BufReader::new(&backend).lines().map_while(Result::ok).find(String::is_empty);
     cluster[1].ok(&["node", "drain", "n2", "--stop"]).unwrap();
     wait_for_text("drained", || health(2));

@@ -3,9 +3,9 @@
 use std::thread;
 
 use anyhow::Result;
-use smr_integration::{Cluster, Rig};
+use smr_integration::{Cluster, Rig, wait};
 
-use super::{CLIENT, curl, wait_for_text};
+use super::{CLIENT, LIMIT, curl, wait_for_text};
 use crate::moves::docker;
 
 const SITE: &str = "name: shop
@@ -52,10 +52,10 @@ fn a_site_answers_through_a_slow_start_a_release_on_loopback_and_a_drain() -> Re
             client.ok(&["node", "uncordon", "n1"])?;
             client.ok(&["node", "drain", "n2", "--wait"])
         });
-        while !changes.is_finished() {
-            page().unwrap();
-            thread::sleep(std::time::Duration::from_millis(200));
-        }
+        wait("the changes", 4 * LIMIT, || {
+            let text = page().expect("no request is lost");
+            if changes.is_finished() { Ok(()) } else { Err(text) }
+        })?;
         changes.join().unwrap()
     })?;
     wait_for_text("slow", page);

@@ -102,12 +102,7 @@ fn every_node_serves_a_host_name_over_https() {
 fn echo_one_websocket(pid: u32) {
     let server = in_network(pid, || TcpListener::bind("0.0.0.0:80").unwrap());
     thread::spawn(move || {
-        // The node checks the port with a connection that sends nothing.
-        let stream = server
-            .incoming()
-            .flatten()
-            .find(|it| it.peek(&mut [0]).is_ok_and(|count| count > 0))
-            .unwrap();
+        let stream = super::accept_request(&server);
         drop(server);
         let mut reader = BufReader::new(&stream);
         reader.by_ref().lines().map_while(Result::ok).find(String::is_empty);

@@ -88,17 +88,18 @@ fn a_standby_stays_usable_while_volumes_are_added_and_no_placeholder_replaces_it
     with_volumes(&[])?;
     wait_copies(client, &["n2 standby"])?;
     with_volumes(&["added"])?;
-    sh(client, REPLICA, "echo row >/data/file; echo photo >/added/file")?;
+    let data = directory(&rig[1], "data")?;
+    std::fs::write(data.join("file"), "row\n")?;
+    std::fs::write(directory(&rig[1], "added")?.join("file"), "photo\n")?;
     update_standby(client, "files")?;
 
-    // The updates fail from here on, because the next volume has other files on the standby's node.
-    docker(&rig[2], &["volume", "create", "blocked"])?;
-    std::fs::write(directory(&rig[2], "blocked")?.join("other"), "x")?;
+    // The updates fail from here on, because the next volume is in use on the standby's node.
+    docker(&rig[2], &["run", "-d", "-v", "blocked:/blocked", "busybox", "sleep", "3600"])?;
     with_volumes(&["added", "blocked"])?;
-    wait_output(client, &["operation", "ls", "-o", "json"], "has other files", true)?;
+    wait_output(client, &["operation", "ls", "-o", "json"], "also uses", true)?;
     assert_eq!(copies(client)?, ["n2 standby"]);
 
-    sh(client, REPLICA, "rm /data/file; echo moved >/data/README")?;
+    std::fs::rename(data.join("file"), data.join("README"))?;
     refusal(client, "job run shop/files/volume.standby --wait")?;
     wait_output(client, &["ps", "-o", "json"], "DataDoubted", true)?;
     assert!(refusal(client, "volume failover shop/files --yes")?.contains("--volume blocked"));

@@ -44,21 +44,27 @@ fn workers_keep_their_containers_and_newer_data_through_a_restore() -> Result<()
     let before = started(&rig[2]);
     database(&cluster[1], "moved", 2)?;
     database(&cluster[1], "signed", 1)?;
+    database(&cluster[1], "home", 2)?;
+    database(&cluster[1], "idle", 2)?;
     smr(&cluster[1], &["backup", "create", "old", "--no-passphrase"])?;
-    for name in ["moved", "signed"] {
-        operate(&cluster[1], "move", &format!("{name}/db"), &["n3"])?;
+    for (name, node) in [("moved", "n3"), ("signed", "n3"), ("home", "n1"), ("idle", "n1")] {
+        operate(&cluster[1], "move", &format!("{name}/db"), &[node])?;
         add_row(&cluster[1], name, "second")?;
     }
+    cluster[1].ok(&["scale", "idle/db", "0", "--wait"])?;
     database(&cluster[1], "later", 3)?;
     database(&cluster[1], "local", 1)?;
 
+    // The worker that had this data cannot say where it went.
+    cluster.node(2).kill()?;
     cluster.node(1).kill()?;
     assert!(smr(&cluster[1], &["backup", "restore", "old", "--force"])?.contains("again: n2, n3"));
     cluster.node(1).restart()?;
-    assert_eq!(rows(&cluster[1], "moved")?, "first\nsecond\n");
-    assert_eq!(rows(&cluster[1], "signed")?, "first\nsecond\n");
+    for name in ["moved", "signed", "home", "idle"] {
+        assert_eq!(rows(&cluster[1], name)?, "first\nsecond\n", "{name}");
+    }
 
-    for node in [1, 3] {
+    for node in [1, 2, 3] {
         cluster.node(node).restart()?;
     }
     for name in ["later", "local"] {

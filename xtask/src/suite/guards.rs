@@ -11,7 +11,7 @@ const PATHS: &str = "access alerts backup backups::coverage backups::identity \
     backups::restores::a_load_that_fails_or_is_cancelled_leaves_the_data_as_it_was \
     bad_input project_files compose dependencies dns_queries docker::story etcd examples \
     gitops image_copies images jobs lab moves::identity moves::standby network nix overlay::inside pull released rig rollbacks \
-    seeds shop swarm::import swarm::tasks usage vm_unit workers ingress::acme \
+    seeds shop swarm::import swarm::tasks usage vm_unit workers ingress::acme ingress::releases \
     ingress::ports::every_node_answers_with_the_clients_address_behind_firewalls";
 
 /// Parts of test names, in any module.

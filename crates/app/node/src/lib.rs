@@ -14,6 +14,7 @@ mod join;
 mod key_rotation;
 mod known_members;
 mod listen;
+mod local_data;
 mod logging;
 mod node_status;
 mod online_backup;

@@ -225,7 +225,7 @@ impl Control {
             name: replica.generated_name(),
             node_id: decision.node(),
             node: view.name(decision.node()),
-            reason: decision.reason().map(|reason| self.with_ways_around_node(replica, reason)),
+            reason: decision.reason().map(|reason| self.with_ways_to_data(replica, reason)),
         };
         let replicas = wanted.iter().map(placed).collect();
         let about = wanted.iter().find(|(_, it)| it.reason().is_some()).or(wanted.first());

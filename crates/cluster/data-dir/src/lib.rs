@@ -31,6 +31,7 @@
 //! | `logs/`, `backup/` | output of each replica's previous container; backups being sent to clients, emptied at startup |
 //! | `seeds/` | digests of the files seeded into each replica's volumes; if lost, files are updated again from their next change on |
 //! | `fences/` | the replicas whose data another node may take over; after a start, they wait for a quorum |
+//! | `volumes.json` | a manager's records of its own volumes and copies, which it adds to a restored state |
 //! | `images.json` | the images that the node pulled or copied; if lost, its cleanup never removes them |
 //! | `gitops/` | caches of Git repositories |
 //! | `upgrade.json` | the binary on trial and the previous one; removed on confirmation |

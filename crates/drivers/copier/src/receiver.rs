@@ -79,7 +79,7 @@ pub(crate) fn list(
         if !children(root)?.iter().all(is_blank) {
             let name = &root.name;
             return Err(io::Error::other(format!(
-                "`{name}` has other files already; remove them, or choose another node"
+                "`{name}` has other files already; choose another node, or remove them if they are not needed"
             )));
         }
         File::create(claim)?;

@@ -368,6 +368,7 @@ declare namespace Api {
   }
   interface HistoryEntry {
     by?: string;
+    continues?: boolean;
     current?: boolean;
     generation: number;
     message?: string;
@@ -988,6 +989,7 @@ declare namespace Api {
     node: string;
     nodeDown?: boolean;
     nodeId: number;
+    openRoutes?: Record<string, number>;
     past?: Array<PastContainer>;
     ports?: Array<PortMapping>;
     quickDeaths?: number;

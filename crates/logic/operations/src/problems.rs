@@ -2,7 +2,9 @@
 
 use jiff::Timestamp;
 use smr_keyspace::{LOCATIONS, MEMBERS, VOLUME_DATA};
-use smr_model::{Absence, CopyState, Reason, ReplicaKey, VolumeData};
+use smr_model::{
+    Absence, CopyState, Reason, ReplicaKey, Task, VolumeData, docker_names::is_container_key,
+};
 
 use crate::plan::{Plan, Result};
 
@@ -122,7 +124,10 @@ impl Plan<'_> {
         let place = format!("`smrctl volume place {} {name}`", quoted(source));
         let holders = self.holders(node, source)?;
         // A replica that only reads the volume has no record for these commands to act on.
-        let holder = holders.iter().map(|(key, _)| key).min_by_key(|key| *key != replica);
+        let holder = holders
+            .iter()
+            .map(|(key, _)| key)
+            .min_by_key(|key| (is_container_key(&key.object()), *key != replica));
         let is_removed = self.are_removed_containers(&holders)?;
         let start_empty = holder.filter(|_| !is_removed).map_or_else(
             || place.clone(),
@@ -164,9 +169,12 @@ impl Plan<'_> {
         Ok(Reason::new(Reason::VOLUME_MISSING, message))
     }
 
-    /// Returns the ways to get a replica's data back while its node is down or removed.
-    pub fn ways_around_node(&self, replica: &ReplicaKey) -> Result<Option<String>> {
+    /// Returns the ways to get a replica's data back while its node is down or removed, or after a failed restore.
+    pub fn ways_to_data(&self, replica: &ReplicaKey) -> Result<Option<String>> {
         for volume in self.read(&LOCATIONS.key(replica))?.unwrap_or_default().volumes.iter().rev() {
+            if volume.facts.is_incoming && self.is_up(volume.node)? {
+                return self.repeat_restore(replica);
+            }
             if !self.is_up(volume.node)?
                 && let Some(data) =
                     self.volume_data(volume.node, &volume.source)?.filter(VolumeData::is_protected)
@@ -183,6 +191,21 @@ impl Plan<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the command that repeats the last restore, unless that is active. A bare one would take the latest backup.
+    fn repeat_restore(&self, replica: &ReplicaKey) -> Result<Option<String>> {
+        let restores =
+            self.runs_of(replica)?.into_iter().filter(|it| matches!(it.task, Task::Restore { .. }));
+        let last = restores.max_by_key(|it| it.key.number).filter(|it| !it.is_active());
+        let Some(Task::Restore { from, snapshot, .. }) = last.map(|it| it.task) else {
+            return Ok(None);
+        };
+        let from = if from.is_empty() { from } else { format!(" --from {from}") };
+        let name = format!("{}/{}", replica.group, replica.generated_name());
+        Ok(Some(format!(
+            "To repeat it: `smrctl volume restore {name}{from} --snapshot {snapshot}`"
+        )))
     }
 
     /// Returns a sentence for each copy and for the last backup.

@@ -193,8 +193,7 @@ impl Cause {
             Self::IncompleteRestore(replica, source) => Reason::new(
                 Reason::DATA_BUSY,
                 format!(
-                    "the restore of `{source}` is not complete; see `smrctl operation ls`, and if it has failed, run \
-                     `smrctl volume restore {}/{}` again",
+                    "the restore of `{source}` for {}/{} is not complete; see `smrctl operation ls`",
                     replica.group,
                     replica.generated_name()
                 ),

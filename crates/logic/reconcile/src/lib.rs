@@ -73,8 +73,8 @@ pub use volume_names::{
     read_volumes,
 };
 pub use volumes::{
-    MovableMounts, SHARE_MISSING, VolumeLocations, VolumeSettings, data_on, image_volume,
-    is_mounted_by, is_same_service, pinning_volume, pinning_volumes, service_image_volume,
-    service_of, shares_volumes, without_abandoned_volumes,
+    MovableMounts, SHARE_MISSING, VolumeLocations, VolumeSettings, changed_mount_point, data_on,
+    image_volume, is_mounted_by, is_same_service, pinning_volume, pinning_volumes,
+    service_image_volume, service_of, shares_volumes, without_abandoned_volumes,
 };
 pub use writers::{Hold, Writer, hold_name, written_sources};

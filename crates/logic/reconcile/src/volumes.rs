@@ -170,6 +170,17 @@ pub fn is_mounted_by(known: &LocatedVolume, definition: &Definition) -> bool {
     matches!(&definition.spec, Spec::Containers(spec, init) if mobility(known, spec, init.as_deref()).is_some())
 }
 
+/// Returns where a definition mounts a recorded volume, if that is not at its recorded path.
+pub fn changed_mount_point<'d>(
+    known: &LocatedVolume,
+    definition: &'d Definition,
+) -> Option<&'d str> {
+    let Spec::Containers(spec, init) = &definition.spec else { return None };
+    let mounts = || declared(spec, init.as_deref()).filter(|it| is_record_of(known, it));
+    let has_changed = mounts().all(|it| !is_same_path(&it.mount_point, &known.mount_point));
+    mounts().next().filter(|_| has_changed).map(|it| it.mount_point.as_str())
+}
+
 /// Drops the image-declared volumes of removed nodes. The definition does not ask for such a
 /// volume, so the replica starts elsewhere with an empty one, unless a copy or backup has its data.
 pub fn without_abandoned_volumes(

@@ -60,7 +60,10 @@ impl Control {
             let id = plan.volume_data(volume.node_id, &volume.source)?.unwrap_or_default().id;
             let last = match plan.series_of(replica).ok().flatten() {
                 Some(series) => {
-                    (series.ids.get(&volume.mount_point) == Some(&id)).then_some(series.last)
+                    let is_covered = |(path, covered): (&String, &String)| {
+                        *covered == id && (!id.is_empty() || *path == volume.mount_point)
+                    };
+                    series.ids.iter().any(is_covered).then_some(series.last)
                 }
                 // Older versions have not recorded what a backup covers.
                 None => success(DataJob::Backup).filter(|time| *time > volume.since),
@@ -79,17 +82,15 @@ impl Control {
             // Neither the node nor the scheduler knows of a dispute.
             let is_disputed = problem.is_some_and(|it| it.code == Reason::DATA_DISPUTED);
             status.reason = match &status.reason {
-                Some(reason) if !is_disputed => {
-                    Some(self.with_ways_around_node(&status.key, reason))
-                }
+                Some(reason) if !is_disputed => Some(self.with_ways_to_data(&status.key, reason)),
                 _ => problem.cloned(),
             };
         }
     }
 
     /// Adds the copies and backups to the reason of a replica whose data is out of reach.
-    pub(crate) fn with_ways_around_node(&self, replica: &ReplicaKey, reason: &Reason) -> Reason {
-        match self.data_plan().ways_around_node(replica) {
+    pub(crate) fn with_ways_to_data(&self, replica: &ReplicaKey, reason: &Reason) -> Reason {
+        match self.data_plan().ways_to_data(replica) {
             Ok(Some(ways)) => Reason::new(&reason.code, format!("{}. {ways}", reason.message)),
             _ => reason.clone(),
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use smr_backups::{Cleanup, SCRATCH, Usage, data_path, is_configuration};
+use smr_backups::{Cleanup, SCRATCH, Space, Usage, data_path, is_configuration};
 use smr_model::Mount;
 use smr_operations::Failure;
 use smr_reconcile::OneOff;
@@ -91,17 +91,22 @@ impl DumpLoad<'_> {
         if let Some(staged) = self.try_stage(lost, self.is_fresh).await? {
             return Ok(staged);
         }
-        self.backups
-            .work
-            .note("the database has the size of the snapshot; testing `load` on empty volumes");
-        let test = Self { is_fresh: true, ..*self };
-        // Any other error may be about what only the present files have, such as roles.
-        if let Err(failure @ Failure::LoadHadNoEffect(_)) =
-            test.rehearse(&self.select(|_| true)).await
-        {
-            return Err(failure);
-        }
+        self.test_load(&self.select(|_| true)).await?;
         self.try_stage(lost, true).await?.ok_or(Failure::LoadChangedNothing)
+    }
+
+    /// Fails if `load` does not even change an empty database.
+    async fn test_load(&self, mounts: &[Mount]) -> Result<Effect> {
+        let work = self.backups.work;
+        work.note("the database has the size of the snapshot; testing `load` on empty volumes");
+        let rehearsed = Self { is_fresh: true, ..*self }.rehearse(mounts).await;
+        work.remove_containers(&["trial"]).await;
+        match rehearsed {
+            Ok(_) => Ok(Effect::Changed),
+            Err(failure @ Failure::LoadHadNoEffect(_)) => Err(failure),
+            // It may need the network, or what only the present files have, such as roles.
+            Err(_) => Ok(Effect::Unknown),
+        }
     }
 
     /// Loads the dump into scratch volumes for these mounts, and returns the id of the trial.
@@ -171,8 +176,17 @@ impl DumpLoad<'_> {
     }
 
     /// Loads the dump into the running replica.
-    pub(super) async fn load_online(&self, container: &str) -> Result<Effect> {
-        self.load(container, self.dump_size(container).await).await
+    pub(super) async fn load_online(&self, container: &str, mounts: &[Mount]) -> Result<Effect> {
+        let effect = self.load(container, self.dump_size(container).await).await?;
+        let bytes = self.snapshot.listed.view().bytes;
+        let can_test = effect == Effect::Unknown
+            && !mounts.is_empty()
+            && self
+                .backups
+                .measure_disk()
+                .await
+                .is_ok_and(|disk| Space::for_scratch(bytes, &disk).is_enough());
+        if can_test { self.test_load(mounts).await } else { Ok(effect) }
     }
 
     /// Runs `load` in the trial. Its exit code proves little: it may hide an error in a pipe, or write a file that

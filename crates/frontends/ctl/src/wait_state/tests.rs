@@ -120,12 +120,12 @@ fn completed_replicas_are_done_and_permanent_failures_are_reported() {
     assert_eq!(ready.progress(), Progress::Done(1));
     let mut failed = status(1, 2, ReplicaState::Failed);
     failed.exit_code = Some(3);
-    failed.reason = Some(Reason::new("Exited", "the command failed"));
+    failed.reason = Some(Reason::new("Exited", "terminated with exit code 3"));
     let ready = after([object(2, json!({})), synced, replica(failed)]);
     assert_eq!(
         ready.progress(),
         Progress::Failed(vec![
-            "containers/shop/shop-web-1: failed: the command failed (exit code 3)".into()
+            "containers/shop/shop-web-1: failed: terminated with exit code 3".into()
         ])
     );
 }

@@ -103,7 +103,12 @@ impl Plan<'_> {
             );
         }
         let is_failover_stuck = self.row_exists(&COPIES.key((placed.first(), placed.node)))?;
+        // A restore sets a copy aside without moving the data, because that copy may be the newer one.
+        let may_be_newer = state == CopyState::Diverged
+            && stored.copy.as_of.is_some()
+            && self.written_volumes(placed.first())?.iter().all(|it| it.since < stored.copy.since);
         if self.is_intact(&placed)?
+            && !may_be_newer
             && !is_failover_stuck
             && !self.has_other_data(&stored.copy, &placed)?
         {

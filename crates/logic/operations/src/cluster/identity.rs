@@ -7,6 +7,7 @@ use smr_model::{
     CopyState, DataJob, LocatedVolume, MASK, ReplicaKey, ReplicaVolumes, VolumeCopy, VolumeData,
     VolumeOrigin, VolumeScope, docker_names::is_container_key,
 };
+use smr_reconcile::changed_mount_point;
 
 use super::recovery::arrival_text;
 use crate::{
@@ -40,7 +41,13 @@ impl Plan<'_> {
         let last_backup = backups.and_then(|it| it.last_success).filter(|_| !is_recorded);
         let mut after = before.clone();
         let mut changed = BTreeMap::new();
+        let object = self.object(&replica.object())?;
         for volume in after.volumes.iter_mut().filter(|it| written.contains(it)) {
+            if let Some(path) =
+                object.as_ref().and_then(|it| changed_mount_point(volume, &it.definition))
+            {
+                volume.mount_point = path.to_owned();
+            }
             let source = &volume.source;
             let scope = volume.facts.scope;
             if scope == Some(VolumeScope::Shared)
@@ -51,7 +58,7 @@ impl Plan<'_> {
             }
             let stored = self.guard(&VOLUME_DATA.key((volume.node, source)))?;
             // The revision repeats after a restore of the cluster, and the time if the clock is set back.
-            let id = format!("{:x}-{:x}", self.start, self.now.as_millisecond());
+            let id = format!("{:x}-{:x}-{}", self.start, self.now.as_millisecond(), changed.len());
             let mut data = stored.clone().unwrap_or(VolumeData { id, ..VolumeData::default() });
             data.may_be_mount_point |=
                 volume.kind == VolumeOrigin::Bind || scope == Some(VolumeScope::Delegated);

@@ -15,6 +15,7 @@ use smr_state::KeyValue;
 use super::switch::Relocation;
 use crate::{
     plan::{Plan, Result, unless_refused},
+    rows::StoredCopy,
     set::Extras,
 };
 
@@ -138,18 +139,7 @@ impl DataReport {
             }
         }
         let Some(arrived) = arrived else { return Ok(()) };
-        let placed = unless_refused(plan.set_with(replica, &extras))?.flatten();
-        let is_proven = |source: &str| extras.sources.contains(source);
-        let Some(placed) = placed.filter(|it| it.node != worker && it.set.sources().any(is_proven))
-        else {
-            return Ok(());
-        };
-        plan.report_repeated_switch(replica, placed.node, worker);
-        // Another worker may prove a later switch, so this one keeps its own time.
-        plan.now = arrived;
-        plan.delete(&COPIES.key((placed.first(), worker)));
-        plan.switch(&placed, worker)?;
-        plan.leave_copy(&placed, CopyState::Diverged, arrived)
+        plan.repeat_arrival(replica, &extras, worker, arrived)
     }
 
     /// A node that has the restored state may have written to its copy by now. Only a user can choose then.
@@ -254,6 +244,50 @@ impl DataReport {
 }
 
 impl Plan<'_> {
+    /// Records that a replica's data has come to this manager after the restored state, if its container here says
+    /// so. That was started at `started`, and writes to `sources`.
+    pub fn adopt_local_writer(
+        &mut self,
+        replica: &ReplicaKey,
+        sources: &BTreeSet<String>,
+        started: Timestamp,
+    ) -> Result {
+        let node = self.records.node_id();
+        // A container may outlive a failover on a node that is cut off.
+        let is_left = |it: &StoredCopy| {
+            it.node == node && it.copy.state == CopyState::Diverged && it.copy.set.has(replica)
+        };
+        if self.copies()?.iter().any(is_left) {
+            return Ok(());
+        }
+        let recorded = self.written_volumes(replica)?.into_iter();
+        let older = recorded.filter(|it| it.since < started && sources.contains(&it.source));
+        let extras = Extras { sources: older.map(|it| it.source).collect(), ..Extras::default() };
+        self.repeat_arrival(replica, &extras, node, started)
+    }
+
+    /// Switches a replica's set to `node`, if it includes one of the sources that are known to have arrived there.
+    fn repeat_arrival(
+        &mut self,
+        replica: &ReplicaKey,
+        extras: &Extras,
+        node: u64,
+        arrived: Timestamp,
+    ) -> Result {
+        let placed = unless_refused(self.set_with(replica, extras))?.flatten();
+        let is_proven = |source: &str| extras.sources.contains(source);
+        let Some(placed) = placed.filter(|it| it.node != node && it.set.sources().any(is_proven))
+        else {
+            return Ok(());
+        };
+        self.report_repeated_switch(replica, placed.node, node);
+        // A worker may prove a later switch, so this one keeps its own time.
+        self.now = arrived;
+        self.delete(&COPIES.key((placed.first(), node)));
+        self.switch(&placed, node)?;
+        self.leave_copy(&placed, CopyState::Diverged, arrived)
+    }
+
     fn report_repeated_switch(&mut self, replica: &ReplicaKey, from: u64, to: u64) {
         let message = format!(
             "the data of {} has gone from {} to {} since the restored state",
@@ -272,7 +306,12 @@ impl Plan<'_> {
             if stored.node == self.records.node_id()
                 && recorded.volumes.iter().any(|it| workers.contains(&it.node))
             {
-                self.set_state(&stored, CopyState::Diverged)?;
+                self.guard_value(&stored.row_key(), &stored.copy)?;
+                let row = stored.row_key();
+                self.put(
+                    &row,
+                    &VolumeCopy { state: CopyState::Diverged, since: self.now, ..stored.copy },
+                );
             }
         }
         Ok(())

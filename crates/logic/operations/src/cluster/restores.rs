@@ -286,7 +286,7 @@ impl Plan<'_> {
         let is_all_local = recorded.volumes.iter().all(|it| {
             placed.set.has_source(&it.source) || placed.set.read_paths.contains(&it.source)
         });
-        // A record keeps the mount point of its first use.
+        // A volume that a release has dropped keeps its last mount point.
         let has_current_paths = recorded.volumes.iter().all(|known| {
             known.kind == VolumeOrigin::Image
                 || spec.volumes.iter().any(|it| it.mount_point == known.mount_point)

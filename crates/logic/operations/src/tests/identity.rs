@@ -289,3 +289,29 @@ fn a_dump_leaves_only_a_node_that_is_down_and_its_failure_has_a_way_back() {
     assert_eq!(keyspace.data_node(1), 1);
     assert!(!keyspace.plan(|plan| plan.has_incomplete_restore(&db(1))).unwrap());
 }
+
+#[test]
+fn the_copy_on_a_restored_manager_can_be_placed_while_the_recorded_node_is_up() {
+    let mut keyspace = Keyspace::with_standby("");
+    keyspace.is_second_node = true;
+    keyspace.second = 100;
+    keyspace.plan(|plan| plan.preserve_own_copies(&[1].into()).unwrap());
+    keyspace.plan(|plan| plan.revive_copy(DATA, 2).unwrap());
+    assert_eq!(keyspace.copies(), ["db n1 diverged data-1"]);
+}
+
+#[test]
+fn volumes_that_are_recorded_together_have_their_own_ids_and_follow_their_mounts() {
+    let mut keyspace = Keyspace::new(
+        1,
+        "volumes: [{type: volume, name: a, mountPoint: /b}, {type: volume, name: b, mountPoint: /a}]",
+    );
+    let volume = |name| json!({"type": "volume", "source": name, "mountPoint": format!("/{name}"), "node": 1, "since": Timestamp::UNIX_EPOCH});
+    keyspace.put(&LOCATIONS.key(db(1)), &json!({"volumes": [volume("a"), volume("b")]}));
+    keyspace.lead();
+    keyspace.plan(|plan| {
+        let id = |name| plan.volume_data(1, name).unwrap().unwrap().id;
+        assert_ne!(id("a"), id("b"));
+        assert_eq!(plan.written_volumes(&db(1)).unwrap()[0].mount_point, "/b");
+    });
+}

@@ -154,3 +154,18 @@ fn a_signature_counts_only_for_its_own_arrival_and_before_the_recorded_node_may_
         assert_eq!(usable_node(&mut keyspace), expected);
     }
 }
+
+#[test]
+fn a_managers_container_shows_an_arrival_unless_a_worker_proves_a_later_one() {
+    let later = mirrors_after(&[3]).remove(&3).unwrap();
+    for (started, expected) in [(-1, [1, 3]), (50, [2, 3]), (150, [2, 2])] {
+        let mut keyspace = restored();
+        let started = Timestamp::from_second(started).unwrap();
+        keyspace.plan(|plan| {
+            plan.adopt_local_writer(&db(1), &["data-1".to_owned()].into(), started).unwrap()
+        });
+        let before = usable_node(&mut keyspace);
+        adopt(&mut keyspace, 3, &later, false);
+        assert_eq!([before, usable_node(&mut keyspace)], expected.map(Some));
+    }
+}

@@ -196,7 +196,7 @@ impl<'a> Execution<'a> {
             RestoreCommand::LoadOnline => {
                 let replica = work.ready_container().await?;
                 self.dump_load()?
-                    .load_online(&replica)
+                    .load_online(&replica, self.mounts)
                     .await
                     .map(note_effect)
                     .map_err(with_way_back)
