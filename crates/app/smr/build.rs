@@ -3,6 +3,14 @@
 use std::{env, path::Path, process::Command};
 
 fn main() {
+    // A debug build has 700,000 relocations, which take most of the time of each of the tests' commands.
+    let has = |name, part| env::var(name).is_ok_and(|value| value.contains(part));
+    if has("PROFILE", "debug")
+        && has("TARGET", "x86_64-unknown-linux-gnu")
+        && !has("CARGO_CFG_TARGET_FEATURE", "crt-static")
+    {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
     println!("cargo::rerun-if-env-changed=SMR_BUILD_COMMIT");
     // An unpacked archive may lie inside an unrelated repository, whose commit would be wrong.
     if env::var_os("SMR_BUILD_COMMIT").is_some() || !Path::new("../../../.git").exists() {

@@ -106,6 +106,7 @@ fn a_restore_that_is_killed_halfway_starts_nothing_until_it_is_repeated() -> Res
     node.apply(&files(""))?;
     sh(&node, REPLICA, "echo saved > /data/file")?;
     operate(&node, "backup", "shop/files", &[])?;
+    crate::workers::smr(&node, &["backup", "create", "state", "--no-passphrase"])?;
     // Lost files come straight from the target, so the test can hold the switch.
     sh(&node, REPLICA, "rm /data/file")?;
     node.ok(&["volume", "restore", "shop/files", "--yes"])?;
@@ -117,6 +118,13 @@ fn a_restore_that_is_killed_halfway_starts_nothing_until_it_is_repeated() -> Res
     server.set_frozen(false)?;
     node.restart()?;
     wait_output(&node, &["alerts", "-o", "json"], "smr restarted", true)?;
+    // Only the engine still knows about the restore after this.
+    node.stop()?;
+    fs::remove_file(node.data_dir().join("volumes.json"))?;
+    fs::remove_dir_all(node.data_dir().join("fences"))?;
+    crate::workers::smr(&node, &["backup", "restore", "state", "--force"])?;
+    node.restart()?;
+    wait_output(&node, &["ps", "-o", "json"], "is not complete", true)?;
     for command in ["run containers/shop/files -- true", "volume backup shop/files --wait"] {
         let refused = node.smrctl(&command.split(' ').collect::<Vec<_>>())?;
         assert!(refused.code != 0 && refused.stderr.contains("is not complete"), "{refused:?}");

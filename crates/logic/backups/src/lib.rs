@@ -8,6 +8,7 @@
 
 mod cleanup;
 mod coverage;
+mod dump_digest;
 mod listing;
 mod output;
 mod patterns;
@@ -19,6 +20,7 @@ mod unsettled;
 
 pub use cleanup::Cleanup;
 pub use coverage::Coverage;
+pub use dump_digest::DumpDigest;
 pub use listing::{ListedSnapshot, Listing, choose};
 pub use output::{Line, Status};
 pub use repository::{

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use smr_backups::{Cleanup, SCRATCH, Space, Usage, data_path, is_configuration};
+use smr_backups::{Cleanup, DumpDigest, SCRATCH, Space, Usage, data_path, is_configuration};
+use smr_engine::ExecSession;
 use smr_model::Mount;
 use smr_operations::Failure;
 use smr_reconcile::OneOff;
@@ -38,10 +39,10 @@ impl PresentVolume {
     }
 }
 
-/// What the sizes of the dumps before and after a load have shown.
+/// What the dumps before and after a load have shown.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// The load has changed the database.
+    /// The load has changed the database, or that has the data of the snapshot.
     Changed,
     /// Either the data had the size of the snapshot already, or `load` does nothing.
     Unknown,
@@ -113,7 +114,7 @@ impl DumpLoad<'_> {
     pub(super) async fn rehearse(&self, mounts: &[Mount]) -> Result<String> {
         let scratch = self.prepare_scratch(mounts, true).await?;
         let trial = self.backups.start_trial(self.replica, &scratch).await?;
-        self.load(&trial, self.dump_size(&trial).await).await?;
+        self.load(&trial, self.digest_of_database(&trial).await).await?;
         Ok(trial)
     }
 
@@ -130,12 +131,14 @@ impl DumpLoad<'_> {
         };
         let before_start = settled().await?;
         let trial = backups.start_trial(self.replica, &scratch).await?;
-        let size = self.dump_size(&trial).await;
-        if !is_tested && size == Some(self.snapshot.listed.view().bytes) {
+        let present = self.digest_of_database(&trial).await;
+        if !is_tested
+            && present.as_ref().is_some_and(|it| it.size == self.snapshot.listed.view().bytes)
+        {
             return Ok(None);
         }
         let before_load = settled().await?;
-        self.load_and_stop(&trial, size).await?;
+        self.load_and_stop(&trial, present).await?;
         let after = measure().await?;
         let has_changed =
             |before: &[Usage], index: usize| before[index].digest != after[index].digest;
@@ -170,14 +173,14 @@ impl DumpLoad<'_> {
         let emptied = backups.coverage(&self.select(|it| self.is_fresh && it.is_emptied()), &[]);
         backups.delete_stale(&emptied.paths(), Cleanup::new(&[], emptied.targets())).await?;
         let trial = backups.start_trial(self.replica, &mounts).await?;
-        let effect = self.load_and_stop(&trial, self.dump_size(&trial).await).await?;
+        let effect = self.load_and_stop(&trial, self.digest_of_database(&trial).await).await?;
         let paths = mounts.iter().map(|mount| data_path(&mount.target));
         backups.in_helper(&shell(r#"sync -f "$@""#, paths)).await.map(|_| effect)
     }
 
     /// Loads the dump into the running replica.
     pub(super) async fn load_online(&self, container: &str, mounts: &[Mount]) -> Result<Effect> {
-        let effect = self.load(container, self.dump_size(container).await).await?;
+        let effect = self.load(container, self.digest_of_database(container).await).await?;
         let bytes = self.snapshot.listed.view().bytes;
         let can_test = effect == Effect::Unknown
             && !mounts.is_empty()
@@ -190,44 +193,59 @@ impl DumpLoad<'_> {
     }
 
     /// Runs `load` in the trial. Its exit code proves little: it may hide an error in a pipe, or write a file that
-    /// the server then overwrites. Dumps have timestamps, so only their sizes can show that nothing has happened.
-    async fn load(&self, trial: &str, size_before: Option<u64>) -> Result<Effect> {
+    /// the server then overwrites. Binary dumps have timestamps, so their sizes are compared first.
+    async fn load(&self, trial: &str, before: Option<DumpDigest>) -> Result<Effect> {
         let ended = self.backups.load(trial, self.snapshot).await?;
         // On empty volumes, such errors are about what every new database has.
         let may_double_rows = !self.is_fresh && self.backups.settings.load_ignores_errors();
         if let Some(error) = ended.first_error.filter(|_| may_double_rows) {
             return Err(Failure::LoadIgnoredError(error));
         }
-        if size_before == Some(self.snapshot.listed.view().bytes) {
-            return Ok(Effect::Unknown);
+        let Some(before) = before else { return Ok(Effect::Changed) };
+        let after = self.digest_of_database(trial).await;
+        if before.size != self.snapshot.listed.view().bytes {
+            let is_same = after.is_some_and(|it| it.size == before.size);
+            return if is_same {
+                Err(Failure::LoadHadNoEffect(ended.error))
+            } else {
+                Ok(Effect::Changed)
+            };
         }
-        if size_before.is_some() && self.dump_size(trial).await == size_before {
-            return Err(Failure::LoadHadNoEffect(ended.error));
+        let saved = self.digest(self.backups.read_dump(self.snapshot).await?).await;
+        match after.zip(saved) {
+            Some((after, saved)) if after.content() == saved.content() => Ok(Effect::Changed),
+            Some((after, _)) if after.content() == before.content() => {
+                Err(Failure::LoadHadNoEffect(ended.error))
+            }
+            _ => Ok(Effect::Unknown),
         }
-        Ok(Effect::Changed)
     }
 
-    /// Returns the size of a new dump, if the database can make one.
-    async fn dump_size(&self, trial: &str) -> Option<u64> {
+    /// Returns the digest of a new dump, if the database can make one.
+    async fn digest_of_database(&self, trial: &str) -> Option<DumpDigest> {
         let work = self.backups.work;
         work.begin_step("measuring the database");
-        let session = work.start_in(trial, &self.backups.settings.dump, false).await.ok()?;
-        let (sender, mut chunks) = mpsc::channel::<Bytes>(4);
-        let mut size = 0;
-        let count = async {
-            while let Some(chunk) = chunks.recv().await {
-                size += chunk.len() as u64;
-                work.advance(size);
-            }
-        };
-        let (ended, ()) = tokio::join!(work.finish(session, Output::Pipe(sender)), count);
-        (ended.ok()?.code == 0).then_some(size)
+        self.digest(work.start_in(trial, &self.backups.settings.dump, false).await.ok()?).await
     }
 
-    async fn load_and_stop(&self, trial: &str, size_before: Option<u64>) -> Result<Effect> {
+    async fn digest(&self, session: ExecSession) -> Option<DumpDigest> {
+        let work = self.backups.work;
+        let (sender, mut chunks) = mpsc::channel::<Bytes>(4);
+        let mut digest = DumpDigest::default();
+        let read = async {
+            while let Some(chunk) = chunks.recv().await {
+                digest.update(&chunk);
+                work.advance(digest.size);
+            }
+        };
+        let (ended, ()) = tokio::join!(work.finish(session, Output::Pipe(sender)), read);
+        (ended.ok()?.code == 0).then_some(digest)
+    }
+
+    async fn load_and_stop(&self, trial: &str, before: Option<DumpDigest>) -> Result<Effect> {
         let work = self.backups.work;
         let started = Instant::now();
-        let effect = self.load(trial, size_before).await?;
+        let effect = self.load(trial, before).await?;
         work.begin_step("stopping the database");
         // The more it has loaded, the more it has to write out.
         let grace = self.replica.target.rendered.stop_timeout + started.elapsed();

@@ -198,11 +198,19 @@ impl Backups<'_> {
         snapshot: &OpenSnapshot,
     ) -> Result<ExecOutcome> {
         self.work.begin_step("loading the dump");
-        let dump = words(&format!("dump --no-lock {} {DUMP}", snapshot.listed.id));
-        let dump = self.start_restic(&dump, false).await?;
+        let dump = self.read_dump(snapshot).await?;
         let load = self.work.start_in(container, &self.settings.load, true).await?;
         let (dump, load) = self.work.pipe(dump, load).await?;
         let load = load.success("`load`")?;
         dump.restic_success().map(|_| load)
+    }
+
+    /// Starts the command that prints the dump of a snapshot.
+    pub(super) async fn read_dump(
+        &self,
+        snapshot: &OpenSnapshot,
+    ) -> Result<smr_engine::ExecSession> {
+        self.start_restic(&words(&format!("dump --no-lock {} {DUMP}", snapshot.listed.id)), false)
+            .await
     }
 }

@@ -201,11 +201,20 @@ impl Plan<'_> {
         replica: &ReplicaKey,
         is_incomplete: bool,
     ) -> Result<(), Failure> {
-        let row = LOCATIONS.key(replica);
-        let before = self.guard(&row)?.unwrap_or_default();
         if !self.has_data_of(replica)? {
             return Err(Failure::NoData);
         }
+        Ok(self.set_incoming(replica, is_incomplete)?)
+    }
+
+    /// Like [`mark_incomplete`](Self::mark_incomplete), for a replica that may have no data here.
+    pub fn set_incoming(
+        &mut self,
+        replica: &ReplicaKey,
+        is_incomplete: bool,
+    ) -> Result<(), PlanError> {
+        let row = LOCATIONS.key(replica);
+        let before = self.guard(&row)?.unwrap_or_default();
         let mut after = before.clone();
         for volume in
             after.volumes.iter_mut().filter(|volume| volume.node == self.records.node_id())
