@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use smr_integration::{BackupServer, Cluster, Lab, Node, Rig, wait};
 
 use super::{LIMIT, files, operate, sh, snapshots, start, wait_output};
+use crate::workers::smr;
 
 const REPLICA: &str = "shop/shop-files-1";
 /// Holds the backup just before its last pass, until the test lets it go on.
@@ -106,7 +107,7 @@ fn a_restore_that_is_killed_halfway_starts_nothing_until_it_is_repeated() -> Res
     node.apply(&files(""))?;
     sh(&node, REPLICA, "echo saved > /data/file")?;
     operate(&node, "backup", "shop/files", &[])?;
-    crate::workers::smr(&node, &["backup", "create", "state", "--no-passphrase"])?;
+    smr(&node, &["backup", "create", "state", "--no-passphrase"])?;
     // Lost files come straight from the target, so the test can hold the switch.
     sh(&node, REPLICA, "rm /data/file")?;
     node.ok(&["volume", "restore", "shop/files", "--yes"])?;
@@ -118,12 +119,16 @@ fn a_restore_that_is_killed_halfway_starts_nothing_until_it_is_repeated() -> Res
     server.set_frozen(false)?;
     node.restart()?;
     wait_output(&node, &["alerts", "-o", "json"], "smr restarted", true)?;
+    smr(&node, &["backup", "create", "halfway", "--no-passphrase"])?;
     // Only the engine still knows about the restore after this.
-    node.stop()?;
-    fs::remove_file(node.data_dir().join("volumes.json"))?;
-    fs::remove_dir_all(node.data_dir().join("fences"))?;
-    crate::workers::smr(&node, &["backup", "restore", "state", "--force"])?;
-    node.restart()?;
+    let restore_cluster = |node: &mut Node, backup| {
+        node.stop()?;
+        fs::remove_file(node.data_dir().join("volumes.json"))?;
+        let _ = fs::remove_file(&fence);
+        smr(node, &["backup", "restore", backup, "--force"])?;
+        node.restart()
+    };
+    restore_cluster(&mut node, "state")?;
     wait_output(&node, &["ps", "-o", "json"], "is not complete", true)?;
     for command in ["run containers/shop/files -- true", "volume backup shop/files --wait"] {
         let refused = node.smrctl(&command.split(' ').collect::<Vec<_>>())?;
@@ -131,6 +136,8 @@ fn a_restore_that_is_killed_halfway_starts_nothing_until_it_is_repeated() -> Res
     }
     assert!(lab.container_pid("shop-files-1").is_err());
     operate(&node, "restore", "shop/files", &["--yes"])?;
+    restore_cluster(&mut node, "halfway")?;
+    node.apply(&files(""))?;
     assert_eq!(sh(&node, REPLICA, "cat /data/file")?, "saved\n");
     Ok(())
 }

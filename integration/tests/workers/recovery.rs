@@ -55,9 +55,10 @@ fn workers_keep_their_containers_and_newer_data_through_a_restore() -> Result<()
     database(&cluster[1], "later", 3)?;
     database(&cluster[1], "local", 1)?;
 
-    // The worker that had this data cannot say where it went.
+    // The worker that had this data cannot say where it went, and the manager has only its engine.
     cluster.node(2).kill()?;
     cluster.node(1).kill()?;
+    fs::remove_file(cluster[1].data_dir().join("volumes.json"))?;
     assert!(smr(&cluster[1], &["backup", "restore", "old", "--force"])?.contains("again: n2, n3"));
     cluster.node(1).restart()?;
     for name in ["moved", "signed", "home", "idle"] {

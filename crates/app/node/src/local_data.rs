@@ -2,11 +2,12 @@
 //!
 //! A restored state lacks the moves, doubts and half-done restores since its backup. Workers report those from their
 //! mirrors. A manager's store may be the thing that broke, so it keeps the same report in a file.
-//! That may be lost too, so an empty volume on the engine marks each half-done restore.
+//! That may be lost too, so each unusual report is also the label of a *marker*, an empty volume on the engine.
 
 use std::{
     collections::BTreeSet,
-    path::{Path, PathBuf},
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    path::PathBuf,
     time::Duration,
 };
 
@@ -19,37 +20,47 @@ use smr_keyspace::{COPIES, LOCATIONS, VOLUME_DATA};
 use smr_model::ReplicaKey;
 use smr_operations::DataReport;
 use smr_pki::{read_private, write_private};
+use tokio::sync::watch;
 
 const FILE: &str = "volumes.json";
-/// The label of a marker, with the key of its replica.
-const MARKER_LABEL: &str = "io.smr.incomplete-restore";
+/// The label of a marker, with a replica and its report.
+const MARKER_LABEL: &str = "io.smr.data-report";
 /// Markers have an owner of their own, because the agent removes its volumes that lack an object.
 const MARKER_OWNER: &str = "-markers";
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Each update reads all locations, so a burst of changes gets one.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 
+type Reports = Vec<(ReplicaKey, DataReport)>;
+
 #[derive(Serialize, Deserialize)]
 struct SavedReports {
     cluster: Option<String>,
     node: u64,
-    reports: Vec<(ReplicaKey, DataReport)>,
+    reports: Reports,
 }
 
-/// Keeps the file in the data directory up to date.
-pub(crate) async fn keep_saved(control: Control, directory: PathBuf) {
+/// Keeps the file and the markers up to date. A slow engine does not delay the file.
+pub(crate) async fn keep_saved(control: Control, config: Config) {
     let own_data = VOLUME_DATA.under(control.node_id());
     let mut changes = control.reflector([LOCATIONS.range(), COPIES.range(), own_data.range()]);
-    loop {
-        if let Err(error) = save(&control, directory.join(FILE)).await {
-            tracing::warn!("cannot write `{FILE}`: {error:#}");
+    let (sender, reports) = watch::channel(Vec::new());
+    let keep_file = async {
+        loop {
+            if let Err(error) = save(&control, config.data.dir.join(FILE), &sender).await {
+                tracing::warn!("cannot write `{FILE}`: {error:#}");
+            }
+            tokio::time::sleep(MIN_INTERVAL).await;
+            changes.changed().await;
         }
-        tokio::time::sleep(MIN_INTERVAL).await;
-        changes.changed().await;
+    };
+    tokio::select! {
+        () = keep_file => {}
+        () = keep_marked(&control, &config, reports) => {}
     }
 }
 
-async fn save(control: &Control, path: PathBuf) -> Result<()> {
+async fn save(control: &Control, path: PathBuf, sender: &watch::Sender<Reports>) -> Result<()> {
     let node = control.node_id();
     let copies = control.scan(COPIES.query())?.kvs;
     let own_copies = COPIES.readable(&copies).filter(|((_, holder), ..)| *holder == node);
@@ -65,6 +76,7 @@ async fn save(control: &Control, path: PathBuf) -> Result<()> {
     rows.extend(copies);
     rows.extend(control.scan(VOLUME_DATA.under(node).query())?.kvs);
     let reports = DataReport::from_mirror(&rows, node);
+    sender.send_replace(reports.clone());
     if reports.is_empty() && !path.exists() {
         return Ok(());
     }
@@ -79,50 +91,44 @@ async fn save(control: &Control, path: PathBuf) -> Result<()> {
 }
 
 /// Keeps the markers on the engine up to date.
-pub(crate) async fn keep_marked(control: Control, config: Config) {
-    let mut changes = control.reflector([LOCATIONS.range()]);
+async fn keep_marked(control: &Control, config: &Config, mut reports: watch::Receiver<Reports>) {
     let mut marked = None;
-    loop {
-        match mark(&control, &config, marked.take()).await {
-            Ok(replicas) => {
-                marked = Some(replicas);
-                tokio::time::sleep(MIN_INTERVAL).await;
-                changes.changed().await;
+    while reports.changed().await.is_ok() {
+        let wanted: Vec<_> = reports.borrow_and_update().iter().filter_map(marker).collect();
+        let names: BTreeSet<_> = wanted.iter().map(|it| it.name.clone()).collect();
+        let replace = async {
+            let engine = engine(config, control, MARKER_OWNER)?;
+            for request in &wanted {
+                engine.ensure_volume(request).await?;
             }
-            Err(error) => {
-                tracing::debug!("cannot mark incomplete restores: {error:#}");
-                tokio::time::sleep(RETRY_INTERVAL).await;
+            for volume in engine.list_volumes().await? {
+                if volume.labels.contains_key(MARKER_LABEL) && !names.contains(&volume.name) {
+                    engine.remove_volume(&volume.name).await?;
+                }
             }
+            anyhow::Ok(())
+        };
+        if marked.take().as_ref() != Some(&names)
+            && let Err(error) = replace.await
+        {
+            tracing::debug!("cannot update the markers of volumes: {error:#}");
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            reports.mark_changed();
+        } else {
+            marked = Some(names.clone());
         }
     }
 }
 
-/// Returns the replicas that have a marker now.
-async fn mark(
-    control: &Control,
-    config: &Config,
-    marked: Option<Vec<ReplicaKey>>,
-) -> Result<Vec<ReplicaKey>> {
-    let mut locations = control.replica_volumes()?;
-    locations.retain(|_, known| {
-        known.volumes.iter().any(|it| it.node == control.node_id() && it.facts.is_incoming)
-    });
-    let replicas: Vec<_> = locations.into_keys().collect();
-    if marked.as_ref() == Some(&replicas) {
-        return Ok(replicas);
-    }
-    let engine = engine(config, control, MARKER_OWNER)?;
-    let mut stale = engine.list_volumes().await?;
-    for replica in &replicas {
-        let name = format!("smr-incomplete.{}.{}.{}", replica.group, replica.name, replica.index);
-        stale.retain(|volume| volume.name != name);
-        let labels = [(MARKER_LABEL.to_owned(), serde_json::to_string(replica)?)].into();
-        engine.ensure_volume(&VolumeRequest { name, labels, ..VolumeRequest::default() }).await?;
-    }
-    for volume in stale.iter().filter(|it| it.labels.contains_key(MARKER_LABEL)) {
-        engine.remove_volume(&volume.name).await?;
-    }
-    Ok(replicas)
+/// Labels cannot change, so the name has a hash of what matters in the report.
+fn marker(entry: &(ReplicaKey, DataReport)) -> Option<VolumeRequest> {
+    let (replica, report) = entry;
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(report.unusual_facts()?);
+    Some(VolumeRequest {
+        name: format!("smr-marker.{}.{hash:016x}", replica.generated_name()),
+        labels: [(MARKER_LABEL.to_owned(), serde_json::to_string(entry).ok()?)].into(),
+        ..VolumeRequest::default()
+    })
 }
 
 fn engine(config: &Config, control: &Control, owner_suffix: &str) -> Result<DockerEngine> {
@@ -136,11 +142,7 @@ fn engine(config: &Config, control: &Control, owner_suffix: &str) -> Result<Dock
 
 /// Adds to a restored state what this host still shows. No source may keep the node from starting.
 pub(crate) async fn adopt(config: &Config, control: &Control) {
-    let results = [
-        adopt_containers(config, control).await,
-        adopt_markers(config, control).await,
-        adopt_file(&config.data.dir, control).await,
-    ];
+    let results = [adopt_containers(config, control).await, adopt_reports(config, control).await];
     for error in results.into_iter().filter_map(Result::err) {
         tracing::warn!(
             "cannot tell what has happened to this node's volumes since the backup: {error:#}"
@@ -148,25 +150,24 @@ pub(crate) async fn adopt(config: &Config, control: &Control) {
     }
 }
 
-async fn adopt_file(directory: &Path, control: &Control) -> Result<()> {
-    let Some(text) = read_private(&directory.join(FILE))? else { return Ok(()) };
-    let SavedReports { cluster, node, reports } = serde_json::from_slice(&text)?;
-    if cluster != control.cluster_id()? || node != control.node_id() {
-        return Ok(());
-    }
+async fn adopt_reports(config: &Config, control: &Control) -> Result<()> {
+    let node = control.node_id();
+    let cluster = control.cluster_id()?;
+    let text = read_private(&config.data.dir.join(FILE)).ok().flatten();
+    let reports = match text.and_then(|text| serde_json::from_slice::<SavedReports>(&text).ok()) {
+        Some(saved) if saved.cluster == cluster && saved.node == node => saved.reports,
+        _ => {
+            let markers = engine(config, control, MARKER_OWNER)?.list_volumes().await?;
+            markers
+                .iter()
+                .filter_map(|it| serde_json::from_str(it.labels.get(MARKER_LABEL)?).ok())
+                .collect()
+        }
+    };
     for (replica, report) in &reports {
         for step in DataReport::steps(false) {
             control.store_decision("local data", |plan| step(report, plan, node, replica)).await?;
         }
-    }
-    Ok(())
-}
-
-async fn adopt_markers(config: &Config, control: &Control) -> Result<()> {
-    for volume in engine(config, control, MARKER_OWNER)?.list_volumes().await? {
-        let Some(label) = volume.labels.get(MARKER_LABEL) else { continue };
-        let replica = serde_json::from_str(label)?;
-        control.store_decision("local data", |plan| plan.set_incoming(&replica, true)).await?;
     }
     Ok(())
 }
@@ -178,6 +179,11 @@ async fn adopt_containers(config: &Config, control: &Control) -> Result<()> {
         let Some(ownership) = listed.ownership.filter(|it| it.role == Role::Main) else { continue };
         let Some(container) = engine.inspect(&listed.id).await? else { continue };
         let Some(started) = container.started_at else { continue };
+        control
+            .store_decision("local data", |plan| {
+                plan.adopt_finished_restore(&ownership.replica, started)
+            })
+            .await?;
         let sources =
             container.mounts.into_iter().filter(|it| !it.read_only).map(|it| it.source).collect();
         control

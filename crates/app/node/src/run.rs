@@ -446,8 +446,7 @@ async fn serve(
     } else {
         spawn(Box::pin(own.run_renewal(control.clone(), bound.clone(), stopped.clone())));
         spawn(Box::pin(swarm::follow_settings(control.clone(), config.store.snapshot_every)));
-        spawn(Box::pin(crate::local_data::keep_saved(control.clone(), config.data.dir.clone())));
-        spawn(Box::pin(crate::local_data::keep_marked(control.clone(), config.clone())));
+        spawn(Box::pin(crate::local_data::keep_saved(control.clone(), config.clone())));
         spawn(Box::pin(key_rotation::follow(control.clone(), peers)));
         if config.cluster.restricts_workers {
             spawn(Box::pin(key_rotation::restrict_workers(control.clone())));

@@ -160,6 +160,13 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
     let (info, workers) = (hooks.restore)(&args.file, &config, options).map_err(failed)?;
     settings.printer.line(summary(&args.file, &info))?;
     settings.printer.line(format_args!("restored to {}", data.display()))?;
+    let name = crate::local::recorded_name(&config);
+    if args.name.is_none() && !info.node.is_empty() && info.node != name {
+        settings.printer.note(format_args!(
+            "note: this node is named `{name}`; for the name of the backup's node, which placement rules may use, restore again with `--force --name {}`",
+            info.node
+        ));
+    }
     if workers.is_empty() {
         settings.printer.note(
             "when it starts, the node will be the only member of the cluster; previous members are removed and must \

@@ -35,7 +35,11 @@ pub(crate) async fn run(settings: &Settings, command: VolumeCommand) -> Outcome 
 
 async fn list(settings: &Settings, output: Output) -> Outcome {
     let client = settings.client()?;
-    let list = client.volumes().await?;
+    let mut list = client.volumes().await?;
+    if let Some(group) = &settings.only_group {
+        list.items.retain(|volume| volume.group == *group);
+        list.copies.retain(|copy| copy.group == *group);
+    }
     let printer = settings.printer;
     match output {
         Output::Json => printer.json(&list)?,

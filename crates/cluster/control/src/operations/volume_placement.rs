@@ -215,7 +215,7 @@ impl Control {
                 let node = names.get(&it.node).map_or("a removed node", String::as_str);
                 format!(
                     "a volume that a replica is waiting for; {replica} has its data on {node}, and `smrctl volume \
-                     forget {replica}` lets it start without that data"
+                     forget {replica}` lets it start without that data; to use the volume of another node, scale it to 0 first"
                 )
             }
             None => {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use smr_keyspace::{COPIES, LOCATIONS, REJOINING, VOLUME_DATA};
+use smr_keyspace::{COPIES, LOCATIONS, REJOINING, STATUSES, VOLUME_DATA};
 use smr_model::{CopyState, LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeCopy, VolumeData};
 use smr_state::KeyValue;
 
@@ -70,6 +70,21 @@ impl DataReport {
             }
         }
         reports.into_iter().collect()
+    }
+
+    /// Returns what a restored state must learn if the data has come, left, is doubted or is half restored. That
+    /// leaves out the times of backups and updates, which change constantly.
+    pub fn unusual_facts(&self) -> Option<String> {
+        let is_unusual = self.copy.is_some()
+            || self.locations.volumes.iter().any(|it| it.facts.is_incoming)
+            || self
+                .data
+                .values()
+                .any(|it| !it.arrival_proof.is_empty() || it.suspect_since().is_some());
+        let copy = self.copy.as_ref().map(|it| (it.state, it.as_of.is_some(), &it.owned));
+        let data: Vec<_> =
+            self.data.values().map(|it| (&it.id, &it.names, it.suspect_since())).collect();
+        is_unusual.then(|| format!("{:?}", (&self.locations, copy, data)))
     }
 
     /// Returns where a recorded volume has gone since.
@@ -244,6 +259,16 @@ impl DataReport {
 }
 
 impl Plan<'_> {
+    /// Ends a volume restore that the restored state has as incomplete, if the replica's container here was started
+    /// after it. Nothing starts on incomplete volumes.
+    pub fn adopt_finished_restore(&mut self, replica: &ReplicaKey, started: Timestamp) -> Result {
+        let status = self.read(&STATUSES.key((replica, self.records.node_id())))?;
+        if status.is_some_and(|it| it.since.max(it.started_at.unwrap_or_default()) < started) {
+            self.set_incoming(replica, false)?;
+        }
+        Ok(())
+    }
+
     /// Records that a replica's data has come to this manager after the restored state, if its container here says
     /// so. That was started at `started`, and writes to `sources`.
     pub fn adopt_local_writer(

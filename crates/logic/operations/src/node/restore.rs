@@ -149,7 +149,9 @@ impl Machine for Restore {
         let Some(command) = self.remaining.pop_front() else { return Ok(None) };
         let step = OperationStep::new(command);
         Ok(Some(match command {
-            RestoreCommand::CheckWritable => step.showing("waiting for a lock on the repository"),
+            RestoreCommand::CheckWritable => {
+                step.showing("locking the repository; a read-only one needs `--no-save`")
+            }
             RestoreCommand::Verify => step.showing("verifying the snapshot"),
             RestoreCommand::Download => step.showing("downloading the snapshot"),
             RestoreCommand::StopWriters => step.showing("stopping the replica"),
@@ -208,7 +210,7 @@ impl Plan<'_> {
     }
 
     /// Like [`mark_incomplete`](Self::mark_incomplete), for a replica that may have no data here.
-    pub fn set_incoming(
+    pub(crate) fn set_incoming(
         &mut self,
         replica: &ReplicaKey,
         is_incomplete: bool,
