@@ -191,3 +191,23 @@ fn a_pushed_image_runs_everywhere_and_a_newer_one_after_a_restart() {
     let web = items.iter().find(|it| it["image"] == "web:dev" && it["pushed"].is_string()).unwrap();
     assert_eq!(web["nodes"].as_array().unwrap().len(), 2, "{list}");
 }
+
+#[test]
+fn a_release_uses_the_login_of_its_path_and_moves_after_that_has_expired() -> anyhow::Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    // Each host has its own `localhost:5000`, and the second refuses the token.
+    let registries = [(1, "token"), (2, "newer")]
+        .map(|(host, token)| Registry::require(&rig[host], Some(("ci", token))));
+    let [Some(registry), Some(_refusing)] = &registries else { return Ok(()) };
+    let image = registry.push("shop/app:v1", "first")?;
+    let cluster = Cluster::form(&rig, "")?;
+    for (scope, token) in [("localhost:5000/shop", "token"), ("localhost:5000", "another")] {
+        let login =
+            ["registry", "login", scope, "--username", "ci", "--password-stdin", "--no-check"];
+        assert!(with_input(&cluster[1], &login, token).status.success());
+    }
+    cluster[1].apply(&definition("web", &image, "1", ""))?;
+    cluster[1].apply(&definition("web", &image, "2", ""))?;
+    assert_eq!(version(rig[2].docker(), "copy-web-1"), "first");
+    Ok(())
+}

@@ -3,7 +3,7 @@
 use std::thread;
 
 use anyhow::Result;
-use smr_integration::{Cluster, Rig, wait};
+use smr_integration::{Cluster, Lab, Node, Rig, wait};
 
 use super::{CLIENT, LIMIT, curl, wait_for_text};
 use crate::moves::docker;
@@ -59,5 +59,61 @@ fn a_site_answers_through_a_slow_start_a_release_on_loopback_and_a_drain() -> Re
         changes.join().unwrap()
     })?;
     wait_for_text("slow", page);
+    Ok(())
+}
+
+#[test]
+fn the_previous_container_does_not_answer_the_health_check_of_the_next() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    for (port, code) in [(80, 0), (81, 1)] {
+        let text = format!(
+            "name: shop\nservices: {{web: {{image: busybox, stop_signal: SIGKILL, command: httpd -f -p {port} -h /etc, \
+             healthcheck: {{test: 'wget -qO- http://web/hostname', interval: 3s}}}}}}"
+        );
+        let applied = node.smrctl(&["apply", &node.file("compose.yaml", &text)?, "--wait"])?;
+        assert_eq!((applied.code, &*applied.stdout), (code, ""), "{applied:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_replica_leaves_a_node_whose_firewall_was_flushed() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let cluster = Cluster::form(&rig, "")?;
+    let text =
+        "name: shop\nservices: {web: {image: busybox, stop_signal: SIGKILL, command: sleep 600}}";
+    cluster[1].ok(&["apply", &cluster[1].file("compose.yaml", text)?, "--wait"])?;
+    assert!(rig[2].command("nft").args(["flush", "ruleset"]).status()?.success());
+    cluster[1].ok(&["scale", "shop/web", "2"])?;
+    wait("the report", LIMIT, || {
+        let health = cluster[2].smrctl(&["health"]).unwrap();
+        if health.code != 0 && health.stderr.contains("restart docker") {
+            Ok(())
+        } else {
+            Err(health.stdout)
+        }
+    })?;
+    cluster.wait_running("both on n1", "shop-web", LIMIT, |found| {
+        found.iter().filter(|it| it.1 == 1).count() == 2
+    })?;
+    assert!(cluster[1].ok(&["events", "--past"])?.contains("could not start there"));
+    Ok(())
+}
+
+#[test]
+fn services_on_a_bridge_of_each_host_reach_each_other() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    for host in rig.hosts() {
+        docker(host, &["network", "create", "proxy"])?;
+    }
+    let cluster = Cluster::form(&rig, "")?;
+    let text = "name: shop\nnetworks: {proxy: {external: true}}\nservices:\n  \
+        web: &web {image: busybox, stop_signal: SIGKILL, command: httpd -f -h /etc, networks: [proxy]}\n  proxy: *web";
+    cluster[1].ok(&["apply", &cluster[1].file("compose.yaml", text)?, "--wait"])?;
+    assert_eq!(
+        docker(&rig[1], &["exec", "shop-proxy-1", "wget", "-qO-", "web/hostname"])?,
+        "shop-web-1"
+    );
     Ok(())
 }

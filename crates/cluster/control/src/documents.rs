@@ -37,7 +37,8 @@ impl Documents {
 
     fn from_parsed(parsed: Parsed, source: &str) -> Result<Self, Error> {
         let mut issues = parsed.issues;
-        for document in &parsed.documents {
+        let raw = templates::raw_resources(parsed.documents.iter().map(|it| &it.definition));
+        for document in parsed.documents.iter().filter(|it| !raw.contains(&it.definition.key())) {
             for problem in templates::find_issues(&document.definition) {
                 let (line, column) = document.position(&problem.path);
                 issues.push(Issue {

@@ -122,9 +122,8 @@ fn mounts(
 
 fn joins(spec: &ContainersSpec, wanted: &ObjectKey) -> bool {
     !matches!(spec.network_mode.as_str(), "host" | "none")
-        && spec
-            .networks
-            .iter()
-            .filter(|network| network.name != "bridge")
-            .any(|network| ObjectKey::new(Kind::Network, &network.group, &network.name) == *wanted)
+        && spec.networks.iter().filter(|network| network.name != "bridge").any(|network| {
+            network.name == wanted.name
+                && (network.group.is_empty() || network.group == wanted.group)
+        })
 }

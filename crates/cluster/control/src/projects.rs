@@ -9,13 +9,30 @@ mod names;
 
 use std::collections::BTreeSet;
 
-use smr_keyspace::{OBJECTS, PROJECTS};
+use smr_keyspace::{OBJECTS, PROJECT_NAMES, PROJECTS, ProjectName};
 use smr_model::{Kind, ObjectKey};
 
 pub use self::data::ProjectData;
 use crate::{Control, Error};
 
 impl Control {
+    /// Returns the Compose project that has a group, however it was deployed; it has no objects if there is none.
+    /// An object that was removed stays listed until the next apply.
+    pub fn project(&self, group: &str) -> Result<ProjectName, Error> {
+        let mut project = self.row(&PROJECT_NAMES.key(group))?.unwrap_or_default();
+        // Older versions wrote only this list.
+        project.objects.extend(self.row(&PROJECTS.key(group))?.unwrap_or_default());
+        if project.name.is_empty() {
+            group.clone_into(&mut project.name);
+        }
+        Ok(project)
+    }
+
+    /// Returns the keys of the rows that [`project`](Self::project) reads.
+    pub(crate) fn project_keys(group: &str) -> [String; 2] {
+        [PROJECT_NAMES.path(group), PROJECTS.path(group)]
+    }
+
     /// Records a project's objects, which must all be in one group. Returns the orphans: previous
     /// objects that still exist, except volumes. They stay on the list until they are deleted.
     pub(crate) async fn record_project(

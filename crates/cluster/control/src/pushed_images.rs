@@ -9,8 +9,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use smr_keyspace::{ImageName, RowKey, Table};
 use smr_model::{
-    Definition, ObjectKey, RegistryAuth, Spec, annotations, full_image_name, registry_login,
-    registry_of,
+    Definition, ObjectKey, RegistryAuth, Spec, annotations, full_image_name, registry_logins,
 };
 
 use crate::{
@@ -202,7 +201,9 @@ impl Control {
     /// Returns the stored credentials for an image's registry. Unreadable credentials yield `None`,
     /// so the registry is accessed anonymously.
     pub async fn registry_auth(&self, image: &str) -> Option<RegistryAuth> {
-        let key = registry_login(registry_of(image))?;
+        let key = registry_logins(image)
+            .into_iter()
+            .find(|it| self.has_row(&smr_keyspace::OBJECTS.key(it)).unwrap_or(true))?;
         let found = self.object(&key).await;
         let found = found.inspect_err(|error| tracing::warn!(%error, "`{key}` cannot be read"));
         let Spec::Httpauth(auth) = found.ok()??.definition.spec else { return None };

@@ -1,7 +1,12 @@
 //! Checks template syntax at apply time, so that errors reach the user instead of surfacing when a
 //! replica is rendered.
 
-use smr_model::{Definition, Kind, Spec, field_path, spec::ContainersSpec};
+use std::collections::BTreeSet;
+
+use smr_model::{
+    Definition, Kind, ObjectKey, Spec, field_path,
+    spec::{ContainersSpec, VolumeType},
+};
 use smr_template::{Delimiters, ErrorKind, check};
 
 /// A template that can never be rendered.
@@ -58,6 +63,32 @@ pub(crate) fn find_issues(definition: &Definition) -> Vec<TemplateIssue> {
         | Spec::Backuptarget(_) => {}
     }
     found.issues
+}
+
+/// Returns the resources that these definitions use, but never as templates, like the files of a Compose project.
+pub(crate) fn raw_resources<'a>(
+    definitions: impl Iterator<Item = &'a Definition>,
+) -> BTreeSet<ObjectKey> {
+    let mut raw = BTreeSet::new();
+    let mut rendered = BTreeSet::new();
+    for definition in definitions {
+        let Spec::Containers(spec, _) = &definition.spec else { continue };
+        for file in &spec.resources {
+            if file.raw { &mut raw } else { &mut rendered }.insert(ObjectKey::new(
+                Kind::Resource,
+                &file.group,
+                &file.name,
+            ));
+        }
+        let directories = spec
+            .volumes
+            .iter()
+            .map(|it| if it.kind == VolumeType::Files { &it.name } else { &it.seed });
+        raw.extend(
+            directories.map(|name| ObjectKey::new(Kind::Resource, &definition.meta.group, name)),
+        );
+    }
+    &raw - &rendered
 }
 
 fn check_containers(found: &mut TemplateFindings, root: &str, spec: &ContainersSpec) {

@@ -8,7 +8,7 @@ use smr_keyspace::{
 };
 use smr_model::{
     Feature, ObjectKey, ReplicaKey, Spec, VolumeClaim, confidential, full_image_name,
-    registry_login, registry_of,
+    registry_logins,
 };
 use smr_reconcile::{BackupTarget, NodeFacts};
 
@@ -85,7 +85,18 @@ impl Control {
         let mut keys = self.rendered_from(&object, replica.index, &node)?;
         for image in images(&object.definition) {
             keys.extend([IMAGES, PULLED_IMAGES].map(|it| it.path(full_image_name(&image))));
-            keys.extend(registry_login(registry_of(&image)).map(|it| OBJECTS.path(&it)));
+            for login in registry_logins(&image) {
+                keys.insert(OBJECTS.path(&login));
+                // A login for a shorter path may open the images of other projects.
+                if self.has_row(&OBJECTS.key(&login))? {
+                    break;
+                }
+            }
+        }
+        if matches!(&object.definition.spec, Spec::Containers(spec, _) if spec.volumes.iter().any(|it| it.movable))
+        {
+            // What that mark means depends on whether a Compose file has set it.
+            keys.extend(Self::project_keys(&replica.group));
         }
         let current = self.stored_object(&replica.object())?.map(|it| it.definition.spec);
         if let Some(Spec::Containers(spec, _)) = current

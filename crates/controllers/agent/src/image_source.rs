@@ -441,14 +441,14 @@ pub(crate) async fn local_name(
     Ok(None)
 }
 
-/// Returns whether other nodes may be asked for an image after this pull error. Copying must not
-/// bypass a registry's access denial, except for Docker Hub, which also denies access to images
-/// that do not exist.
+/// Returns whether other nodes may be asked for an image after this pull error. A denied tag is reported, so that
+/// a wrong login does not release a stale image; but Docker Hub also denies images that do not exist. A digest
+/// belongs to a release, which must fail over after its token has expired.
 fn may_copy_from_peers(image: &str, error: &Error) -> bool {
     match error {
         Error::PullFailed { failure, .. } => match failure {
             PullFailure::NotFound | PullFailure::Network | PullFailure::Busy => true,
-            PullFailure::Denied => registry_of(image) == "docker.io",
+            PullFailure::Denied => image.contains('@') || registry_of(image) == "docker.io",
             PullFailure::Untrusted | PullFailure::DiskFull => false,
         },
         _ => false,
@@ -477,7 +477,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_that_a_registry_denies_is_not_copied_from_another_node() {
+    fn a_tag_that_a_registry_denies_is_not_copied_from_another_node() {
         let failed = |image: &str, failure| {
             let source = "no".into();
             may_copy_from_peers(
@@ -489,6 +489,7 @@ mod tests {
         assert!(failed("r.io/app:1", PullFailure::Network));
         assert!(!failed("r.io/app:1", PullFailure::Denied));
         assert!(failed("web:dev", PullFailure::Denied), "that is how Docker Hub says it has none");
+        assert!(failed("r.io/app:1@sha256:0", PullFailure::Denied));
         assert!(!failed("web:dev", PullFailure::DiskFull));
     }
 }

@@ -10,10 +10,10 @@ use std::{
 use futures_util::future::join_all;
 use smr_control::Control;
 use smr_engine::{ContainerEngine, Error};
-use smr_keyspace::{HEALTH, LOCATIONS, PROJECT_NAMES, PROJECTS};
+use smr_keyspace::{HEALTH, LOCATIONS};
 use smr_model::{
-    EngineSpec, Health, LocatedVolume, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeFacts,
-    VolumeOrigin, VolumeScope, is_same_path,
+    EngineSpec, Health, LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeFacts, VolumeOrigin,
+    VolumeScope, is_same_path,
 };
 use smr_reconcile::{ActionError, ActionErrorKind, QUORUM_TIMEOUT, SHARE_MISSING};
 use smr_replicas::{Quorum, SoleWriter};
@@ -193,7 +193,8 @@ async fn examine(
         };
         let scope = found.map(|it| VolumeScope::classify(&it.driver, &it.options, it.is_global));
         facts.scope = Some(scope.unwrap_or(VolumeScope::Local));
-        facts.is_converted = is_in_project(control, &key.object());
+        facts.is_converted =
+            control.project(&key.group).is_ok_and(|it| it.objects.contains(&key.object()));
     }
     if facts.has_files == Some(false) {
         let container = engine.list().await?.into_iter().find(|it| {
@@ -209,14 +210,6 @@ async fn examine(
         }
     }
     Ok(facts)
-}
-
-/// Returns whether an object was converted from a Compose file.
-fn is_in_project(control: &Control, object: &ObjectKey) -> bool {
-    let applied = control.row(&PROJECTS.key(&object.group));
-    let named = control.row(&PROJECT_NAMES.key(&object.group));
-    applied.ok().flatten().is_some_and(|all| all.contains(object))
-        || named.ok().flatten().is_some_and(|it| it.objects.contains(object))
 }
 
 /// Completes the facts of a volume that is about to be claimed. Fails if it is not the shared storage

@@ -7,7 +7,7 @@ use std::{
 };
 
 use smr_dns::ClientContainer;
-use smr_endpoints::{CLUSTER, Links, LocalEndpoints};
+use smr_endpoints::{CLUSTER, Links, LocalEndpoints, OwnNames};
 
 /// The engine's default network, which is local to the node.
 const DEFAULT_BRIDGE: &str = "bridge";
@@ -16,19 +16,25 @@ const DEFAULT_BRIDGE: &str = "bridge";
 pub(crate) fn clients_by_address(
     local: &LocalEndpoints,
     links: &Links,
+    own_names: &OwnNames,
 ) -> HashMap<IpAddr, Arc<ClientContainer>> {
     let mut clients: HashMap<IpAddr, Arc<ClientContainer>> = HashMap::new();
     let mut ambiguous = HashSet::new();
     for (key, containers) in &local.containers {
         let links = links.get(&(key.group.clone(), key.name.clone()));
         for addresses in containers {
+            let networks = in_search_order(addresses.keys().map(String::as_str));
             // smr does not create such names; treat the container as unmanaged.
-            let Ok(client) = ClientContainer::new(
-                &key.group,
-                in_search_order(addresses.keys().map(String::as_str)),
-            ) else {
+            let Ok(mut client) = ClientContainer::new(&key.group, networks.iter().copied()) else {
                 continue;
             };
+            // The jobs and the previous container of the replica have other addresses.
+            if let Some((_, names)) =
+                own_names.get(key).filter(|(starting, _)| starting == addresses)
+                && let Some(address) = networks.iter().find_map(|it| addresses[*it].parse().ok())
+            {
+                client = client.with_own_names(names, address);
+            }
             let client =
                 Arc::new(client.with_links(links.into_iter().flatten().map(String::as_str)));
             for address in addresses.values().filter_map(|it| it.parse::<IpAddr>().ok()) {
@@ -80,7 +86,7 @@ mod tests {
             .into(),
             ..LocalEndpoints::default()
         };
-        let found = clients_by_address(&own, &Links::new());
+        let found = clients_by_address(&own, &Links::new(), &OwnNames::new());
         let of = |ip: &str| found.get(&ip.parse().unwrap()).map(|it| (**it).clone());
         let all = ClientContainer::new("shop", ["cluster", "back", "bridge"]).unwrap();
         assert_eq!(of("172.17.0.2"), Some(all.clone()));

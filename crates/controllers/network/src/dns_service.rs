@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use smr_agent::{Networks, Resolver, bridge_address};
 use smr_control::Reflector;
 use smr_dns::{CacheOptions, HostResolver, Options, Server, Zone};
-use smr_endpoints::{Endpoints, Links, LocalEndpoints};
+use smr_endpoints::{Endpoints, Links, LocalEndpoints, OwnNames};
 use smr_model::ReplicaKey;
 use tokio::sync::watch;
 
@@ -43,6 +43,7 @@ pub(crate) struct DnsService {
     pub(crate) containers: BTreeMap<ReplicaKey, Vec<BTreeMap<String, String>>>,
     /// The links that the server was given with them.
     pub(crate) links: Links,
+    pub(crate) own_names: OwnNames,
     pub(crate) diff: ZoneDiff,
     /// The host ports that replicas publish, which the resolver must avoid.
     pub(crate) published: watch::Receiver<smr_agent::HostPorts>,
@@ -155,9 +156,14 @@ impl DnsService {
                 self.context.shared.set_problems("names", vec![error.to_string()]);
             }
         }
-        if self.containers != local.containers || self.links != *endpoints.links() {
+        let own_names = endpoints.own_names(&local);
+        if self.containers != local.containers
+            || self.links != *endpoints.links()
+            || self.own_names != own_names
+        {
+            self.own_names = own_names;
             self.links.clone_from(endpoints.links());
-            server.set_clients(clients_by_address(&local, &self.links));
+            server.set_clients(clients_by_address(&local, &self.links, &self.own_names));
             self.containers.clone_from(&local.containers);
         }
         let cluster_only = endpoints.addresses_with_own_dns();

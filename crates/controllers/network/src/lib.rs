@@ -36,6 +36,7 @@ mod dead_nodes;
 mod dns_clients;
 mod dns_listener;
 mod dns_service;
+mod docker_rules;
 mod endpoint_drain;
 mod error_chain;
 mod etcd_api;

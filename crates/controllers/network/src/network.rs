@@ -188,6 +188,7 @@ impl Network {
                 routed: self.shared.routed_addresses(),
                 containers: BTreeMap::new(),
                 links: smr_endpoints::Links::new(),
+                own_names: smr_endpoints::OwnNames::new(),
                 diff: ZoneDiff::default(),
                 published,
                 listener: dns_listener::DnsListener::new(&self.config.overlay.interface),
@@ -197,6 +198,7 @@ impl Network {
             dns_listener::DnsListener::new(&self.config.overlay.interface).remove_leftovers();
         }
         self.tasks.push(tokio::spawn(host_input::run(context.clone(), agent.networks())));
+        self.tasks.push(tokio::spawn(crate::docker_rules::run(context.clone())));
         if self.config.etcd.enabled {
             self.tasks.push(tokio::spawn(etcd_api::run(context, agent.networks(), false)));
         }

@@ -62,9 +62,15 @@ impl ServicePlanner {
     pub(crate) fn plan(&self, interfaces: &HostInterfaces) -> ServiceRouting {
         let device = interfaces.device.clone();
         let mut plan = ServiceRouting { device, ..ServiceRouting::default() };
+        let in_use: BTreeSet<&String> =
+            self.local.containers.values().flatten().flat_map(BTreeMap::keys).collect();
         for ((group, name), services) in &self.objects {
             for (address, (network, replicas)) in services {
                 let bridge = interfaces.bridges.get(network);
+                // The rules would refuse the clients on another program's network. DNS gives them the replicas instead.
+                if bridge.is_none() && in_use.contains(network) {
+                    continue;
+                }
                 if let Some((name, bridge)) = bridge {
                     plan.bridges.entry(name.clone()).or_insert_with(|| bridge.clone());
                 }

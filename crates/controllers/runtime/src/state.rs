@@ -30,6 +30,8 @@ pub struct RunningNode {
     pub engine_info: watch::Receiver<EngineInfo>,
     /// The space on the engine's disk, if it is known.
     pub disk: watch::Receiver<Option<DiskSpace>>,
+    /// Returns what is wrong with the host's firewall.
+    pub firewall_problem: Box<dyn Fn() -> Option<&'static str> + Send + Sync>,
     /// The revision up to which the agent has processed all changes.
     pub settled: watch::Receiver<u64>,
 }
@@ -121,10 +123,20 @@ impl NodeState for RunningNode {
         };
         let checks = [("store", store), ("engine", engine)]
             .map(|(name, (ok, message))| HealthCheck { name: name.to_owned(), ok, message });
+        // Like the disk, it does not count for the node: its ports and routes still work.
+        let firewall = (self.firewall_problem)().map(|message| HealthCheck {
+            name: "firewall".to_owned(),
+            ok: false,
+            message: message.to_owned(),
+        });
         Health {
             notes: Vec::new(),
             ok: checks.iter().all(|check| check.ok),
-            checks: checks.into_iter().chain([disk_check(*self.disk.borrow())]).collect(),
+            checks: checks
+                .into_iter()
+                .chain([disk_check(*self.disk.borrow())])
+                .chain(firewall)
+                .collect(),
             store: StoreInfo {
                 revision: status.revision,
                 compacted: status.compacted,

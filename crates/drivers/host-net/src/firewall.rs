@@ -152,6 +152,15 @@ pub(crate) fn drop_counters(tag: &str) -> Result<Vec<DropCounter>, HostError> {
     Ok(found)
 }
 
+/// Returns whether Docker has its NAT rules in nftables. It has none there with `iptables-legacy`.
+pub fn has_docker_rules() -> Result<bool, HostError> {
+    let chains =
+        nft::chains(&mut open()?, Family::V4).map_err(|source| nft_error("list chains", source))?;
+    Ok(chains
+        .iter()
+        .any(|it| it.table == raw::DOCKER_TABLE || (it.table == "nat" && it.name == "DOCKER")))
+}
+
 const CHAINS: [Chain; 4] = [
     Chain { name: "prerouting", kind: "filter", hook: Hook::Prerouting, priority: -300 },
     Chain { name: "forward", kind: "filter", hook: Hook::Forward, priority: -150 },

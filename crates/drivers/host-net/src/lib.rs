@@ -50,7 +50,7 @@ use tokio::sync::Mutex;
 pub use closed_port::{ClosedPort, closed_port};
 pub use conntrack::has_busy_connections;
 pub use error::HostError;
-pub use firewall::{DropCounter, Warning};
+pub use firewall::{DropCounter, Warning, has_docker_rules};
 pub use input::{InputRule, Protocol, keep_input_rules};
 pub use ip::ROUTE_PROTOCOL;
 pub(crate) use ip::read_address;

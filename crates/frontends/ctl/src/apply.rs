@@ -49,6 +49,9 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
                 if !args.dry_run {
                     printer.note(format_args!("{}: {}", result.key, action_label(result.action)));
                 }
+                if input.body.is_project && !args.dry_run {
+                    continue;
+                }
                 printer.line(match (args.dry_run, settings.persona) {
                     (true, _) => {
                         format!("{}: would be {}", result.key, action_label(result.action))

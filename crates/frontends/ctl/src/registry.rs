@@ -11,7 +11,7 @@ use smr_cli_runtime::{
 use smr_model::{Kind, ObjectKey, REGISTRIES_GROUP, registry_login, registry_of_login};
 use smr_pki::ExposeSecret as _;
 use smr_registry::{Client, Credential, CredentialFiles, registry_name};
-use smr_wire::{ApplyQuery, ObjectQuery};
+use smr_wire::{ApplyAction, ApplyQuery, ObjectQuery};
 
 use super::{
     DONE, Outcome,
@@ -30,15 +30,23 @@ pub(crate) async fn run(settings: &Settings, command: RegistryCommand) -> Outcom
 
 /// Returns the normalised registry name and the key of the object that holds its credentials.
 fn credentials_key(host: &RegistryHost) -> Result<(String, ObjectKey), Error> {
-    let registry = registry_name(&host.host).map_err(reference_error)?;
-    match registry_login(&registry) {
+    let scope =
+        host.host.split_once("://").map_or(&*host.host, |(_, rest)| rest).trim_end_matches('/');
+    let (host, path) = scope.split_at(scope.find('/').unwrap_or(scope.len()));
+    let registry = registry_name(host).map_err(reference_error)?;
+    // Docker's configuration names registries by the URL of their API.
+    let path = if matches!(path, "/v1" | "/v2") { "" } else { path };
+    match registry_login(&format!("{registry}{path}")) {
         Some(key) => Ok((registry, key)),
         None => {
             let message = format!(
-                "cannot store credentials for `{registry}`: only host names of up to 63 characters are \
-                    supported"
+                "cannot store credentials for `{scope}`: it must be a host name and an optional path without a tag, of up to \
+                 63 characters; each `/` counts twice"
             );
-            Err(Error::usage(message, "give the registry a name in DNS or `/etc/hosts`"))
+            Err(Error::usage(
+                message,
+                "shorten the path, or give the registry a name in DNS or `/etc/hosts`",
+            ))
         }
     }
 }
@@ -63,10 +71,14 @@ async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
         "spec": {"username": credential.username, "password": credential.password.expose_secret()},
     });
     let query = ApplyQuery { source: Some("registry login".to_owned()), ..ApplyQuery::default() };
-    settings.client()?.apply(&query, definition.to_string()).await?;
-    settings
-        .printer
-        .line(format_args!("{registry}: all nodes pull as `{}`", credential.username))?;
+    let applied = settings.client()?.apply(&query, definition.to_string()).await?;
+    if applied.results.iter().any(|it| it.action == ApplyAction::Updated) {
+        settings.printer.note(format_args!(
+            "note: this replaces an earlier login; to keep several accounts, log in to `{registry}/PATH` with each"
+        ));
+    }
+    let scope = registry_of_login(&key.name);
+    settings.printer.line(format_args!("{scope}: all nodes pull as `{}`", credential.username))?;
     if let Some(warning) = credential.expiry_warning() {
         settings.printer.note(warning);
     }
@@ -97,13 +109,14 @@ async fn credential(
 }
 
 async fn logout(settings: &Settings, host: &RegistryHost) -> Outcome {
-    let (registry, key) = credentials_key(host)?;
+    let (_, key) = credentials_key(host)?;
+    let registry = registry_of_login(&key.name);
     let done = settings.client()?.delete(&key).await?;
     if done.deleted.is_empty() {
         let message = format!("no credentials found for `{registry}`");
         return Err(invalid_error(message, "`smrctl registry ls` lists the stored credentials"));
     }
-    settings.printer.line(format_args!("{registry}: all nodes now pull anonymously"))?;
+    settings.printer.line(format_args!("{registry}: the login is removed from all nodes"))?;
     Ok(DONE)
 }
 

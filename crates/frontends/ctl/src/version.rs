@@ -78,7 +78,16 @@ pub fn print(settings: &Settings, health: &Health, output: Output) -> Result<(),
         Output::Json => printer.json(health),
         Output::Yaml => printer.yaml(health),
         Output::Name => printer.line(if passes_all(health) { "ok" } else { "not ok" }),
-        Output::Table | Output::Wide => printer.table(&table(health)),
+        Output::Table | Output::Wide => {
+            let table = table(health);
+            printer.table(&table)?;
+            // The end of a message says what to do.
+            let truncated = table.truncated("MESSAGE");
+            for check in health.checks.iter().filter(|it| !it.ok && !truncated.is_empty()) {
+                printer.note(format_args!("{}: {}", check.name, check.message));
+            }
+            Ok(())
+        }
     }
 }
 

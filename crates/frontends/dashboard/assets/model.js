@@ -26,7 +26,7 @@ export const worst = (levels) => levels.reduce((one, other) => (ORDER[other] < O
 
 /** @param {Api.ReplicaStatus} status @param {number} now @returns {Level} */
 export function levelOf(status, now) {
-  if (TROUBLE.includes(status.state) || status.nodeDown || ["CrashLoop", "Unhealthy"].includes(status.reason?.code ?? "")) return "bad";
+  if (TROUBLE.includes(status.state) || status.nodeDown || ["CrashLoop", "Unhealthy", "NotListening"].includes(status.reason?.code ?? "")) return "bad";
   if (["completed", "stopped", "scheduled"].includes(status.state)) return "good";
   if (status.state === "running") return status.ready ? "good" : "busy";
   if ((status.restarts ?? 0) > 0 && (status.quickDeaths ?? 0) > 1) return "bad";

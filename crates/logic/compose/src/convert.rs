@@ -5,6 +5,7 @@ mod addresses;
 mod checks;
 mod content;
 mod directories;
+mod mount_options;
 mod mounts;
 mod network_mode;
 mod networks;

@@ -4,8 +4,9 @@
 //! mounts it, and on a node it mounts the directory itself. Renaming a service, or applying from
 //! another machine, would thus leave the data behind. The node that receives the definitions
 //! corrects that: `sources` finds each directory, `nodes` sends services to host directories, and
-//! `replicas` sends readers and further replicas to their volumes.
+//! `replicas` sends readers and further replicas to their volumes. `hosts` adds what else needs one node.
 
+mod hosts;
 mod nodes;
 mod replicas;
 mod sources;
@@ -17,6 +18,8 @@ use smr_model::{
     ProjectDirectories, Spec, VolumeOrigin,
     spec::{ContainersSpec, Volume, VolumeSpec, VolumeType},
 };
+
+pub use self::hosts::may_need_one_host;
 
 /// What the cluster has of one project.
 #[derive(Debug, Default)]
@@ -31,6 +34,10 @@ pub struct DeployedProject<'a> {
     pub volumes: BTreeMap<&'a str, &'a VolumeSpec>,
     /// What its services have written to, by the name of the service, which may have been removed.
     pub locations: Vec<(&'a str, &'a LocatedVolume)>,
+    /// The node of the first replica of each service.
+    pub assigned: BTreeMap<String, u64>,
+    /// The networks that were created on single engines, each with the nodes that have it.
+    pub host_networks: BTreeMap<String, BTreeSet<u64>>,
     /// The names of the members by id.
     pub nodes: BTreeMap<u64, String>,
     /// The node that receives the definitions.

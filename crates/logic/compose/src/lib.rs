@@ -39,7 +39,7 @@ pub use budget::{Budget, MAX_DEPTH, MAX_SERVICES};
 pub use collection::{Labels, List, Pairs, RawValue, Table};
 pub use command::Command;
 pub use convert::{ConvertOptions, Definition, convert, escape_template};
-pub use deployed::{DeployedProject, ReusedDirectories};
+pub use deployed::{DeployedProject, ReusedDirectories, may_need_one_host};
 pub use document::Line;
 pub use files::{Entry, Files, MemoryFiles, PrivatePermissions, resolve};
 pub use load::{DEFAULT_FILE_NAMES, Options, load, load_env, project_files};

@@ -208,6 +208,7 @@ fn apply_defaults(service: &mut Located<Service>) {
     let location = service.location.clone();
     // Unset variables leave empty strings behind.
     service.network_mode.take_if(|mode| mode.is_empty());
+    service.platform.take_if(|platform| platform.is_empty());
     if let Some(servers) = &mut service.dns {
         servers.0.retain(|server| !server.is_empty());
     }

@@ -35,6 +35,9 @@ pub struct Endpoint<'a> {
     pub address: IpAddr,
 }
 
+/// By replica, the addresses of a container and the names that lead to itself when it asks.
+pub type OwnNames = BTreeMap<ReplicaKey, (BTreeMap<String, String>, Vec<String>)>;
+
 /// By group and name, the links of the objects that have any, each `CONTAINER:ALIAS`.
 pub type Links = BTreeMap<(String, String), BTreeSet<String>>;
 
@@ -55,6 +58,8 @@ pub struct Endpoints {
     /// The network aliases of the objects that have any.
     network_aliases: BTreeMap<(String, String), NetworkAliases>,
     links: Links,
+    /// The objects with one replica.
+    singles: BTreeSet<(String, String)>,
     /// The virtual addresses of the objects that have any, by network.
     service_addresses: BTreeMap<(String, String), BTreeMap<String, Ipv4Addr>>,
     /// The objects whose containers have their own DNS servers.
@@ -183,6 +188,7 @@ impl Endpoints {
         self.network_aliases.remove(&key);
         self.with_dns.remove(&key);
         self.links.remove(&key);
+        self.singles.remove(&key);
         let definition = match row {
             Row::Present(object) => object.definition,
             Row::Deleted => return,
@@ -197,6 +203,7 @@ impl Endpoints {
         if !spec.aliases.is_empty() {
             self.aliases.insert(key.clone(), std::mem::take(&mut spec.aliases));
         }
+        self.singles.extend(spec.has_one_replica().then(|| key.clone()));
         let links = spec.links();
         if !links.is_empty() {
             self.links.insert(key.clone(), links);
@@ -389,6 +396,23 @@ impl Endpoints {
     /// Returns the group and name of each object that has virtual addresses.
     pub fn objects_with_vips(&self) -> impl Iterator<Item = (&str, &str)> {
         self.service_addresses.keys().map(|(group, name)| (group.as_str(), name.as_str()))
+    }
+
+    /// Returns the local containers that are yet to become ready, with the names of their services.
+    ///
+    /// A health check that asks such a name would otherwise reach the previous container. Services with several
+    /// replicas are left out, because those may find their peers by it.
+    pub fn own_names(&self, local: &LocalEndpoints) -> OwnNames {
+        let entry = |key: &ReplicaKey| {
+            let status = self
+                .statuses
+                .get(&(key.clone(), self.me))
+                .filter(|it| it.state.awaits_readiness())?;
+            self.singles.get(&(key.group.clone(), key.name.clone()))?;
+            let names = self.aliases(&key.group, &key.name).chain([key.name.as_str()]);
+            Some((key.clone(), (status.addresses.clone(), names.map(str::to_owned).collect())))
+        };
+        local.containers.keys().filter_map(entry).collect()
     }
 
     /// Returns the addresses of local containers that use their own DNS servers for names outside

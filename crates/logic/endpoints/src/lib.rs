@@ -19,7 +19,7 @@ mod rank;
 mod record;
 mod services;
 
-pub use endpoints::{Endpoint, EndpointChanges, Endpoints, Links};
+pub use endpoints::{Endpoint, EndpointChanges, Endpoints, Links, OwnNames};
 pub use local::{Condition, ExposedPorts, LocalEndpoints};
 pub use services::{AddressRange, ServiceChanges, Services};
 

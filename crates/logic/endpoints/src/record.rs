@@ -62,6 +62,8 @@ pub(crate) struct Spec {
     pub(crate) keep_container: bool,
     pub(crate) hostname: String,
     network_mode: String,
+    replicas: Option<u32>,
+    placement: Option<Placement>,
     pub(crate) dns: Vec<String>,
     links: Vec<String>,
     #[serde(rename = "networkOptions")]
@@ -87,7 +89,18 @@ struct NetworkOptions {
     links: Option<Vec<String>>,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Placement {
+    strategy: Option<String>,
+}
+
 impl Spec {
+    pub(crate) fn has_one_replica(&self) -> bool {
+        self.replicas.unwrap_or(1) == 1
+            && self.placement.as_ref().is_none_or(|it| it.strategy.as_deref() != Some("global"))
+    }
+
     /// Returns the links on the listed networks, each `CONTAINER:ALIAS`.
     pub(crate) fn links(&self) -> BTreeSet<String> {
         let own = |network: &NetworkRef| self.network_options.get(&network.name)?.links.as_ref();

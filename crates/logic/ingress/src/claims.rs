@@ -83,7 +83,7 @@ pub fn find_conflict<'a>(
 /// and Compose creates a successor before it removes the old one, so they share their routes.
 fn compose_service(definition: &Definition) -> Option<(&String, &String)> {
     let Spec::Containers(spec, _) = &definition.spec else { return None };
-    let project = spec.labels.get("com.docker.compose.project");
+    let project = spec.labels.get(smr_model::COMPOSE_PROJECT_LABEL);
     let service = project.zip(spec.labels.get("com.docker.compose.service"));
     service.filter(|_| definition.meta.annotations.contains_key(smr_model::annotations::DOCKER_ID))
 }

@@ -114,7 +114,7 @@ tables! {
     }
     /// By group, the objects of a Compose project at its last apply, and earlier ones that exist.
     PROJECTS[Text]: BTreeSet<ObjectKey> = "/smr/project/" {
-        writers: &[User], worker: Nothing, encrypted: &[],
+        writers: &[User], worker: Own, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// By group, what the relative directories of a Compose project have become. Older nodes ignore
@@ -125,7 +125,7 @@ tables! {
     }
     /// By group, the Compose project that has it.
     PROJECT_NAMES[Text]: ProjectName = "/smr/project-name/" {
-        writers: &[User], worker: Nothing, encrypted: &[],
+        writers: &[User], worker: Own, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
     /// The images behind tags that were pushed to the cluster.

@@ -21,6 +21,8 @@ pub struct MembershipState {
     pub removed: BTreeSet<u64>,
     /// Health records. A member without one counts as ready.
     pub health: BTreeMap<u64, NodeHealth>,
+    /// Members that are drained.
+    pub drained: BTreeSet<u64>,
     /// The current voters.
     pub voters: BTreeSet<u64>,
     /// The current learners.
@@ -47,7 +49,8 @@ pub enum Change {
 /// Removed members are dropped and new members become learners. Ready, caught-up members with role
 /// voter are promoted, up to the largest odd number that is configured and possible. Voters keep
 /// their vote unless they are removed, become workers, exceed that number, or stay down for long
-/// while another member is eligible. No change leaves the voters without a ready majority if they
+/// while another member is eligible; an only voter also gives it up when it is drained.
+/// No change leaves the voters without a ready majority if they
 /// had one before.
 #[must_use]
 pub fn voters(now: Timestamp, settings: &Settings, state: &MembershipState) -> Option<Change> {
@@ -136,6 +139,10 @@ impl MembershipState {
             .collect();
         ranked.sort_unstable();
         let count = round_down_to_odd(settings.voters.max(1).min(ranked.len()));
+        if count == 1 {
+            // A drain precedes a power-off, which would end the quorum.
+            ranked.sort_by_key(|(_, id)| self.drained.contains(id) || self.is_down(*id));
+        }
         ranked.truncate(count);
         ranked.into_iter().map(|(_, id)| id).collect()
     }

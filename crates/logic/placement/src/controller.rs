@@ -20,6 +20,7 @@ use crate::{
     nodes::Changed,
     object::{CurrentGeneration, DesiredState, Object, ObservedStatus, PreviousGeneration},
     port_conflicts::PortConflicts,
+    start_failures::StartFailures,
 };
 
 /// Decodes an object's record; returns `None` if it is unreadable.
@@ -58,6 +59,7 @@ pub struct Controller {
     pub(crate) rollout_wakeups: BTreeMap<GroupName, Timestamp>,
     /// Host port conflicts with other programs.
     pub(crate) port_conflicts: PortConflicts,
+    pub(crate) start_failures: StartFailures,
     /// The nodes of all known volumes.
     pub(crate) volumes: VolumeDirectory,
     /// Objects with a volume search in progress, and its next deadline.
@@ -96,6 +98,7 @@ impl Controller {
             nodes_changed: true,
             rollout_wakeups: BTreeMap::new(),
             port_conflicts: PortConflicts::default(),
+            start_failures: StartFailures::default(),
             volumes: VolumeDirectory::default(),
             searching: BTreeMap::new(),
             objects_creating_volumes: BTreeSet::new(),
@@ -242,6 +245,7 @@ impl Controller {
     /// Returns the next timer deadline.
     pub fn wake_at(&self) -> Option<Timestamp> {
         let others = self.scheduler.recheck().into_iter().chain(self.port_conflicts.wake_at());
+        let others = others.chain(self.start_failures.wake_at());
         let others = others.chain(self.searching.values().copied().flatten());
         self.rollout_wakeups.values().copied().chain(others).min()
     }
@@ -448,6 +452,10 @@ impl Controller {
             .is_some_and(|status| self.port_conflicts.observe(&name, node, status, now));
         let new =
             new.map(|status| ObservedStatus::new(&status, before.as_ref(), now, self.is_loading));
+        if new.as_ref().is_some_and(|observed| observed.has_started) {
+            object.has_run = true;
+            self.start_failures.forget(&name, |index| index == replica.index);
+        }
         let had_container = before.as_ref().is_some_and(|observed| observed.has_container);
         let has_container = new.as_ref().is_some_and(|observed| observed.has_container);
         let changed = before != new;

@@ -68,7 +68,9 @@ impl Controller {
         }
         let due = self.searching.iter().filter(|(_, at)| at.is_some_and(|at| at <= now));
         self.dirty.extend(due.map(|(object, _)| (object.clone(), Scope::Placement)));
-        for object in self.port_conflicts.expire(now) {
+        for object in
+            self.port_conflicts.expire(now).into_iter().chain(self.start_failures.take_due(now))
+        {
             self.dirty.insert(object, Scope::Placement);
         }
         self.nodes_changed = false;
@@ -128,10 +130,12 @@ impl Controller {
     /// Removes the assignments and rollout of a deleted object.
     fn remove(&mut self, name: &GroupName, batch: &mut AssignmentBatch) {
         self.scheduler.remove_workload(&name.0, &name.1);
+        self.start_failures.forget(name, |_| true);
         self.searching.remove(name);
         self.objects_creating_volumes.remove(name);
         let Some(object) = self.objects.get_mut(name) else { return };
         object.is_rolling = false;
+        object.has_run = false;
         if !object.assignments.is_empty() || object.rollout.is_some() {
             batch.require(&ObjectKey::new(Kind::Containers, &name.0, &name.1), 0);
         }
@@ -244,6 +248,11 @@ impl Controller {
             let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } =
                 results.record(*index, volumes);
             let status = object.assigned_status(*index);
+            let failing_on = assignment.node.filter(|it| object.cannot_start(*index, *it));
+            let has_run = assignment.generation == generation && object.is_known_to_run(generation);
+            let failed_on = failing_on
+                .filter(|_| has_run)
+                .map(|node| self.start_failures.observe(name, *index, node, now));
             replicas.push(Replica {
                 index: *index,
                 node: assignment.node.filter(|_| !is_elsewhere),
@@ -260,7 +269,8 @@ impl Controller {
                 kept: status.and_then(|it| it.kept),
                 image_platforms: own_platforms(generation),
                 starts_new_image: object.starts_new_image(*index, assignment, generation),
-                cannot_start: assignment.node.is_some_and(|it| object.cannot_start(*index, it)),
+                cannot_start: failing_on.is_some(),
+                failed_on: failed_on.unwrap_or_default(),
             });
         }
         // Replicas without an assignment are new, but may have existing data.
@@ -550,6 +560,8 @@ impl Controller {
                 && from != to
             {
                 let moved = kept.is_some_and(|it| it.generation != generation);
+                let has_failed = object.cannot_start(index, from) && !moved;
+                let why = if has_failed { "because it could not start there" } else { why };
                 let reason = move_reason(&self.nodes, from, moved, why);
                 let message = format!(
                     "moved from {} to {}, {reason}",

@@ -5,7 +5,7 @@
 //! assignments and statuses alone, so it holds across several drains and a change of leader.
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::Spec;
+use smr_model::{RolloutState, Spec};
 use smr_reconcile::is_job;
 
 use crate::{Controller, GroupName};
@@ -30,7 +30,14 @@ impl Controller {
         for (index, (assignment, _)) in &object.assignments {
             let can_start = |node| self.nodes.is_reachable(node) && !self.nodes.is_drained(node);
             let status = object.assigned_status(*index).map(|it| &it.rollout);
-            let is_settled = status.is_some_and(|it| it.ready || it.state.is_inactive());
+            // Waiting for a release that has failed would only delay the drain.
+            let has_failed = object.rollout.as_ref().is_some_and(|(it, _)| {
+                it.state == RolloutState::Paused
+                    && it.to == assignment.generation
+                    && it.failed.contains(index)
+            });
+            let is_settled =
+                has_failed || status.is_some_and(|it| it.ready || it.state.is_inactive());
             let deadline = assignment.since.checked_add(patience).unwrap_or(Timestamp::MAX);
             if assignment.node.is_some_and(can_start) && !is_settled && deadline > now {
                 deadlines.push(deadline);

@@ -30,6 +30,7 @@ mod object;
 mod port_conflicts;
 pub mod release;
 mod rollout;
+mod start_failures;
 mod volumes;
 
 pub use batch::{AssignmentBatch, ObjectTxn};

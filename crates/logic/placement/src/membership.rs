@@ -60,6 +60,7 @@ impl Nodes {
             members: self.members.clone(),
             removed: self.removed.clone(),
             health: health.map(|(id, (health, _))| (*id, health.clone())).collect(),
+            drained: self.members.keys().copied().filter(|id| self.is_drained(*id)).collect(),
             voters: raft.voters,
             learners: raft.learners,
             caught_up: raft.caught_up,

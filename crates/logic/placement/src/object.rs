@@ -61,6 +61,8 @@ const DEFAULT_HEALTHCHECK_RETRIES: u32 = 3;
 /// The state of one object, or of its leftovers after deletion.
 #[derive(Debug, Default)]
 pub(crate) struct Object {
+    /// Whether this leader has seen a status of a replica that has run.
+    pub(crate) has_run: bool,
     /// The desired state.
     pub(crate) desired: DesiredState,
     /// Assignments by index, with their revisions.

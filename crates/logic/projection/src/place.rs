@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use smr_keyspace::{
     ASSIGNMENTS, AUTHORITIES, COPIES, EVENTS, HISTORY, HOLDS, IMAGES, INSTANCES, INVENTORIES,
-    JOB_RUNS, KEPT_FILES, KEY_REQUESTS, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, PULLED_IMAGES,
-    RESTARTS, RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS, TRUST, Table, VOLUME_DATA,
-    VOLUMES, WorkerView, service_of, table_of,
+    JOB_RUNS, KEPT_FILES, KEY_REQUESTS, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, PROJECT_NAMES,
+    PROJECTS, PULLED_IMAGES, RESTARTS, RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS, TRUST,
+    Table, VOLUME_DATA, VOLUMES, WorkerView, service_of, table_of,
 };
 use smr_model::{Kind, ObjectKey, ReplicaKey};
 
@@ -88,8 +88,11 @@ impl Place {
             outline_of: ASSIGNMENTS.parse(key).map(service).or_else(outlined),
             part_of: replica().map(service).or_else(object),
             node: EVENTS.parse(key).map(|(node, _)| node).or_else(node),
-            referred_as: (IMAGES.contains(key) || PULLED_IMAGES.contains(key))
-                .then(|| key.to_owned()),
+            referred_as: (IMAGES.contains(key)
+                || PULLED_IMAGES.contains(key)
+                || PROJECTS.contains(key)
+                || PROJECT_NAMES.contains(key))
+            .then(|| key.to_owned()),
             is_edge: SITES.contains(key),
         }
     }

@@ -35,7 +35,7 @@ pub fn hold_name(group: &str, other: &ObjectKey) -> String {
 
 /// The container label that stands for `shared: true` in a stack file.
 const SHARED_LABEL: &str = "io.smr.shared-volumes";
-pub(crate) const STACK_LABEL: &str = "com.docker.stack.namespace";
+pub(crate) use smr_model::STACK_LABEL;
 
 /// The volumes and host directories that an object writes to.
 pub struct Writer<'a> {

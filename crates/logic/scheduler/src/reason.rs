@@ -25,6 +25,7 @@ pub(crate) enum Refusal {
     DiskFull,
     /// The disk is low, and the replica is leaving such a disk.
     DiskLow,
+    StartFailed,
     NoOverlay,
     /// The constraint at this index fails.
     Constraint(u16),
@@ -55,6 +56,7 @@ impl Refusal {
             Self::Removed | Self::Down => "health",
             Self::EngineDown => "engine",
             Self::NoOverlay => "network",
+            Self::StartFailed => "start",
             Self::DiskFull | Self::DiskLow => "disk",
             Self::Drained | Self::Paused => "availability",
             Self::NotAllowed => "spread",
@@ -147,6 +149,7 @@ impl RefusalFormatter<'_> {
             Refusal::Removed => format!("{is} no longer in the cluster"),
             Refusal::Down => format!("{is} down"),
             Refusal::DiskFull => format!("{has} a full disk"),
+            Refusal::StartFailed => format!("{has} failed to start it"),
             Refusal::DiskLow => format!("{has} little disk space"),
             Refusal::NoOverlay => {
                 format!("{has} no working overlay (see `smrctl net status` there)")

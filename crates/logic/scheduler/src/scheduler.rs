@@ -1,8 +1,8 @@
 //! The incremental scheduler and its state.
 
-mod disk_space;
 mod evaluator;
 mod explain;
+mod failing_nodes;
 mod image_platforms;
 mod load_index;
 mod nodes;

@@ -88,6 +88,8 @@ pub struct Replica {
     /// Whether the engine of its node fails to pull, create or start it. It then leaves a node that
     /// is short of disk space.
     pub cannot_start: bool,
+    /// The nodes, its own among them, that have failed to start it. It moves to another if one fits.
+    pub failed_on: Vec<u64>,
 }
 
 impl Workload {

@@ -12,7 +12,7 @@ use smr_model::{
 };
 
 /// The label with which `docker stack` marks everything that belongs to a stack.
-pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+pub use smr_model::STACK_LABEL;
 
 /// The key that holds the content of a secret or config that a Swarm client created.
 pub const DATA_KEY: &str = "data";

@@ -6,6 +6,11 @@ use serde_json::Value;
 
 use crate::{Definition, Kind, ObjectKey, annotations::DOCKER_REQUEST};
 
+/// The label with which `docker compose` names its project.
+pub const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
+/// The label with which `docker stack` names its stack.
+pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+
 /// How a project was deployed. Each variant has the project's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Deployment {
@@ -25,8 +30,8 @@ impl Deployment {
     pub fn from_request(request: &Value) -> Option<Self> {
         let label = |name: &str| request["Labels"][name].as_str().map(str::to_owned);
         let is_one_off = label("com.docker.compose.oneoff").is_some_and(|it| it == "True");
-        let project = label("com.docker.compose.project").filter(|_| !is_one_off);
-        label("com.docker.stack.namespace").map(Self::Stack).or(project.map(Self::Compose))
+        let project = label(COMPOSE_PROJECT_LABEL).filter(|_| !is_one_off);
+        label(STACK_LABEL).map(Self::Stack).or(project.map(Self::Compose))
     }
 
     /// Returns the stack or project for which a Docker client created a container, service or

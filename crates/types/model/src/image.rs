@@ -37,14 +37,25 @@ fn registry_name(host: &str) -> &str {
     }
 }
 
-/// Returns the key of the object that holds the credentials for registry `HOST[:PORT]`, or `None`
-/// if the host does not make a valid object name (such as an IPv6 literal).
-pub fn registry_login(host: &str) -> Option<ObjectKey> {
-    // Host names contain no underscores, so this is reversible.
-    let name = registry_name(host).to_ascii_lowercase().replace(':', "_");
+/// Returns the keys of the logins that could apply to an image, that of the longest path first.
+pub fn registry_logins(image: &str) -> Vec<ObjectKey> {
+    let name = full_image_name(image);
+    let ends = name.rfind(':').into_iter().chain(name.rmatch_indices('/').map(|(at, _)| at));
+    ends.filter(|end| *end <= 63).filter_map(|end| registry_login(&name[..end])).collect()
+}
+
+/// Returns the key of the object that holds the credentials for `HOST[:PORT][/PATH]`, or `None`
+/// if that does not make a valid object name (such as an IPv6 literal).
+pub fn registry_login(scope: &str) -> Option<ObjectKey> {
+    let (host, path) = scope.split_at(scope.find('/').unwrap_or(scope.len()));
+    // Host names contain no underscores, and no reference has two dots in a row, so this is reversible.
+    let name =
+        (registry_name(host).replace(':', "_") + &path.replace('/', "..")).to_ascii_lowercase();
     let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     let edge = |c: char| c.is_ascii_alphanumeric();
     let is_name = name.len() <= 63
+        && !scope.contains("..")
+        && !scope.contains("//")
         && name.chars().all(inner)
         && name.starts_with(edge)
         && name.ends_with(edge);
@@ -53,7 +64,8 @@ pub fn registry_login(host: &str) -> Option<ObjectKey> {
 
 /// Returns the registry, as written in references, for the name of a credentials object.
 pub fn registry_of_login(name: &str) -> String {
-    name.replace('_', ":")
+    let (host, path) = name.split_at(name.find("..").unwrap_or(name.len()));
+    host.replace('_', ":") + &path.replace("..", "/")
 }
 
 /// Returns the fully qualified reference without its digest, such as `docker.io/library/web:dev`.

@@ -67,6 +67,10 @@ pub struct Made {
 pub struct Inventory {
     /// Keyspace revision up to which the node has processed objects.
     pub revision: u64,
+    /// If later than `revision`: the revision up to which it has processed all but removals. The engine lists no
+    /// volumes while it deletes a large one.
+    #[serde(rename = "createdRevision", skip_serializing_if = "Option::is_none")]
+    pub created_revision: Option<u64>,
     /// Objects in any state other than ready.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<Made>,
@@ -83,7 +87,9 @@ impl Inventory {
     pub fn state_of(&self, object: &ObjectKey, revision: u64) -> (MadeState, &str) {
         let found = self.items.iter().find(|it| it.object == *object);
         match found.filter(|it| it.state != MadeState::Removing) {
-            _ if self.revision < revision => (MadeState::Making, ""),
+            _ if self.created_revision.unwrap_or(self.revision) < revision => {
+                (MadeState::Making, "")
+            }
             Some(it) => (it.state, &it.message),
             None => (MadeState::Ready, ""),
         }

@@ -17,6 +17,7 @@ mod disk;
 pub mod docker_names;
 mod explain;
 mod feature;
+mod host_need;
 mod image;
 mod inventory;
 mod issue;
@@ -59,15 +60,16 @@ pub use cluster::{
 };
 pub use container_facts::{ContainerFacts, MountedPath, PublishedPort};
 pub use definition::{Definition, InitContainer, Meta, Owner, Spec};
-pub use deployment::Deployment;
+pub use deployment::{COMPOSE_PROJECT_LABEL, Deployment, STACK_LABEL};
 pub use diff::{Change, ChangeOp, diff, is_scale_only};
 pub use digest::canonical_json;
 pub use disk::{DiskSpace, DiskState};
 pub use explain::{Explanation, FieldSummary, UnknownPath, explain, explainable_paths};
 pub use feature::{DEFINITIONS_VERSION, Feature, NodeFeatures, OlderNode, Support};
+pub use host_need::HostNeed;
 pub use image::{
     ImageOffer, ImageQuery, ImageRequest, REGISTRIES_GROUP, copied_digest, copy_name,
-    full_image_name, registry_login, registry_of, registry_of_login,
+    full_image_name, registry_login, registry_logins, registry_of, registry_of_login,
 };
 pub use inventory::{Inventory, Made, MadeState};
 pub use issue::{Issue, Problem, Severity, SourceName};

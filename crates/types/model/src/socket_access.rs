@@ -19,7 +19,7 @@ pub fn is_docker_socket(host_path: &str) -> bool {
     is_in_run(host_path, "/run/docker.sock") || is_node_socket(host_path)
 }
 
-fn is_node_socket(host_path: &str) -> bool {
+pub(crate) fn is_node_socket(host_path: &str) -> bool {
     is_in_run(host_path, "/run/smr/docker.sock")
 }
 

@@ -34,6 +34,7 @@ pub(super) fn assemble(
     let others = OtherNodes::new(control.clone(), move || own.credentials());
     let clients = others.clone();
     let clients = move |node| clients.client(node).map(|(client, member)| (client, member.name));
+    let network_state = network.shared();
     Ok(Runtime {
         usage: Arc::new(UsageSampler::new(Arc::clone(engine), others.clone())),
         alerts: Arc::new(LeadersReceivers { own: alerting.clone(), others: others.clone() }),
@@ -71,6 +72,7 @@ pub(super) fn assemble(
             engine_status: agent.engine_status(),
             engine_info,
             disk: agent.disk_space(),
+            firewall_problem: Box::new(move || network_state.docker_rules_problem()),
             settled: agent.settled(),
         }),
     })

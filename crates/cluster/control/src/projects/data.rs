@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_compose::DeployedProject;
-use smr_keyspace::{DIRECTORIES, PROJECT_NAMES, PROJECTS};
+use smr_compose::{DeployedProject, may_need_one_host};
+use smr_keyspace::{ASSIGNMENTS, DIRECTORIES, NODES};
 use smr_model::{
     Definition, DirectoryMount, ObjectKey, ProjectDirectories, ReplicaKey, ReplicaVolumes, Spec,
     VolumeScope,
@@ -36,8 +36,45 @@ fn remote_volumes(project: &DeployedProject<'_>, definitions: &[Definition]) -> 
 
 impl Control {
     /// Changes the Compose services among `definitions` so that they mount the data that their
-    /// projects have. `is_moving_here` is [`ApplyOptions::here`](crate::ApplyOptions::here).
+    /// projects have, and share a node where they must. `is_moving_here` is [`ApplyOptions::here`](crate::ApplyOptions::here).
     pub async fn fit_to_data(
+        &self,
+        definitions: &mut Vec<Definition>,
+        mounts: &[DirectoryMount],
+        is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
+        is_moving_here: bool,
+    ) -> Result<ProjectData, Error> {
+        let mut data = self.fit_mounts(definitions, mounts, is_service, is_moving_here).await?;
+        let is_concerned = |it: &&Definition| {
+            matches!(&it.spec, Spec::Containers(spec, _) if may_need_one_host(spec))
+                && is_service(&it.key())
+        };
+        let groups: BTreeSet<_> =
+            definitions.iter().filter(is_concerned).map(|it| it.meta.group.clone()).collect();
+        if groups.is_empty() {
+            return Ok(data);
+        }
+        self.barrier().await?;
+        let objects = self.objects().await?;
+        let no_locations = BTreeMap::new();
+        for group in groups {
+            let mut project = self.deployed_project(&group, &objects, &no_locations)?;
+            for name in project.services.keys() {
+                let first = self.row(&ASSIGNMENTS.key(ReplicaKey::new(&group, *name, 1)))?;
+                project.assigned.extend(first.and_then(|it| Some(((*name).to_owned(), it.node?))));
+            }
+            for (id, node, _) in NODES.readable(&self.scan(NODES.query())?.kvs) {
+                for network in node.external_networks {
+                    project.host_networks.entry(network).or_default().insert(id);
+                }
+            }
+            let warning = project.keep_on_one_host(definitions, is_moving_here);
+            data.warnings.extend(warning.map(|message| Warning { message }));
+        }
+        Ok(data)
+    }
+
+    async fn fit_mounts(
         &self,
         definitions: &mut Vec<Definition>,
         mounts: &[DirectoryMount],
@@ -104,10 +141,8 @@ impl Control {
         if patched.iter().all(|it| count(it) <= count(stored)) {
             return Ok(Vec::new());
         }
-        let group = &stored.meta.group;
-        let mut objects = self.row(&PROJECTS.key(group))?.unwrap_or_default();
-        objects.extend(self.row(&PROJECT_NAMES.key(group))?.unwrap_or_default().objects);
-        Ok(self.fit_to_data(patched, &[], &|key| objects.contains(key), false).await?.warnings)
+        let objects = self.project(&stored.meta.group)?.objects;
+        Ok(self.fit_mounts(patched, &[], &|key| objects.contains(key), false).await?.warnings)
     }
 
     /// Records the directories of definitions that have been stored. If the node fails before that,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use smr_keyspace::{PROJECT_NAMES, PROJECTS, ProjectName};
+use smr_keyspace::{PROJECT_NAMES, ProjectName};
 use smr_model::{
     Definition, Deployment, Kind, ObjectKey, Spec,
     annotations::{DOCKER_REQUEST, SWARM_ID},
@@ -146,13 +146,10 @@ impl Control {
     /// Returns the name of the Compose project that has services in the group that a project of this
     /// name would have, from the local copy.
     pub async fn project_in(&self, name: &str) -> Result<Option<String>, Error> {
-        let group = &group_of(name);
-        let holder = self.row(&PROJECT_NAMES.key(group))?.unwrap_or_default();
-        let listed = self.row(&PROJECTS.key(group))?.unwrap_or_default();
-        for key in holder.objects.union(&listed).filter(|it| it.kind == Kind::Containers) {
+        let project = self.project(&group_of(name))?;
+        for key in project.objects.iter().filter(|it| it.kind == Kind::Containers) {
             if self.object(key).await?.is_some_and(|it| !is_from_stack(&it.definition)) {
-                let name = if holder.name.is_empty() { group } else { &holder.name };
-                return Ok(Some(name.to_owned()));
+                return Ok(Some(project.name));
             }
         }
         Ok(None)

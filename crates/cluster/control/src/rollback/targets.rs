@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use smr_keyspace::{OBJECTS, PROJECTS};
+use smr_keyspace::OBJECTS;
 use smr_model::{
     DEFAULT_PREFIX, Kind, ObjectKey, Rollout, annotations::SWARM_ID, spec::EndpointMode,
 };
@@ -192,7 +192,7 @@ impl Control {
             });
         }
         // Orphans stay on the project's list until its next apply.
-        let listed = self.row(&PROJECTS.key(group))?.unwrap_or_default();
+        let listed = self.project(group)?.objects;
         for key in listed.iter().filter(|it| it.kind == Kind::Containers) {
             if !self.has_row(&OBJECTS.key(key))? {
                 notes.push(format!("`{key}` was removed, and is not restored; apply the earlier file to get it back"));

@@ -416,8 +416,10 @@ impl WorkQueue {
             .map(|(object, state, message)| Made { object, state, message })
             .collect();
         items.sort();
-        let revision = self.revision.min(self.networks.revision).min(self.volumes.revision);
+        let created = self.revision.min(self.networks.revision);
+        let revision = created.min(self.volumes.revision);
         Inventory {
+            created_revision: (created > revision).then_some(created),
             revision,
             items,
             recovery: self.kept_after.clone(),

@@ -7,10 +7,14 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
+    net::Ipv4Addr,
     sync::Arc,
 };
 
-use super::{NameLookup, SVC_LABEL, Zone, records::Node};
+use super::{
+    NameLookup, SVC_LABEL, Zone,
+    records::{Node, Records},
+};
 use crate::name::{self, MAX_NAME_LEN, NameError};
 
 /// The prefix label that selects an object's running replicas instead of its virtual address.
@@ -29,7 +33,21 @@ pub struct ClientContainer {
     networks: Box<[Labels]>,
     /// Names that only this container has for others, each with the other's name.
     links: Vec<(Labels, Labels)>,
+    /// Names that lead only this container to itself.
+    own_names: Option<(Vec<Labels>, OwnAddress)>,
 }
+
+/// A container's address, with its record.
+#[derive(Debug, Clone)]
+struct OwnAddress(Ipv4Addr, Arc<Node>);
+
+impl PartialEq for OwnAddress {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl Eq for OwnAddress {}
 
 /// A name or alias of an object, with its group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +65,20 @@ impl ClientContainer {
     ) -> Result<Self, NameError> {
         let labels = |text: &str| name::labels(text).map(Vec::into_boxed_slice);
         let networks: Result<Vec<_>, _> = networks.into_iter().map(labels).collect();
-        Ok(Self { group: labels(group)?, networks: networks?.into(), links: Vec::new() })
+        Ok(Self {
+            group: labels(group)?,
+            networks: networks?.into(),
+            links: Vec::new(),
+            own_names: None,
+        })
+    }
+
+    /// Answers the container's queries for these short names with its own address.
+    #[must_use]
+    pub fn with_own_names(self, names: &[String], address: Ipv4Addr) -> Self {
+        let names = names.iter().filter_map(|it| name::labels(it).ok()).map(Labels::from).collect();
+        let record = Records { v4: [address].into(), ..Records::default() }.encode(0, &[0]);
+        Self { own_names: Some((names, OwnAddress(address, Arc::new(record)))), ..self }
     }
 
     /// Adds links, each `CONTAINER:ALIAS`. Those that are not DNS names are skipped.
@@ -122,7 +153,10 @@ impl Zone {
         let Some(name) = name.strip_suffix(&[0]) else { return false };
         let is_name = |name: &[u8]| self.groups.by_name.contains_key(name);
         is_name(name)
-            || split_last(name).is_some_and(|(name, group)| self.groups.has(name, group))
+            || split_last(name).is_some_and(|(name, group)| {
+                self.groups.has(name, group) || (is_name(name) && group.contains(&b'_'))
+            })
+            || is_replica_name(name)
             || name.strip_prefix(TASKS_LABEL).is_some_and(is_name)
     }
 
@@ -141,8 +175,12 @@ impl Zone {
         is_missed.then_some((label, scope))
     }
 
-    /// Resolves the alias of one of a container's links, alone or in one of its search domains.
-    pub(crate) fn find_link(&self, name: &[u8], client: &ClientContainer) -> Option<&Node> {
+    /// Resolves one of a container's own names or links, alone or in one of its search domains.
+    pub(crate) fn find_link<'a>(
+        &'a self,
+        name: &[u8],
+        client: &'a ClientContainer,
+    ) -> Option<&'a Node> {
         let is_search_domain = |domain: &[u8]| {
             let scope = domain.strip_suffix(&**self.apexes.first()?)?;
             let scope =
@@ -150,10 +188,16 @@ impl Zone {
             let mut groups = client.networks.iter().filter_map(|it| scope.strip_suffix(&**it));
             Some(groups.any(|group| group.is_empty() || *group == *client.group))
         };
-        let (_, target) = client.links.iter().find(|(alias, _)| {
+        let is_asked = |alias: &Labels| {
             name.strip_prefix(&**alias)
                 .is_some_and(|rest| rest == [0] || is_search_domain(rest) == Some(true))
-        })?;
+        };
+        if let Some((_, address)) =
+            client.own_names.as_ref().filter(|(names, _)| names.iter().any(is_asked))
+        {
+            return Some(&address.1);
+        }
+        let (_, target) = client.links.iter().find(|(alias, _)| is_asked(alias))?;
         self.find_object(target, ALIAS_GROUP, client, Lookup::Service)
             .filter(|it| it.has_addresses())
     }
@@ -161,7 +205,11 @@ impl Zone {
     /// Resolves an absolute lowercase name for a container: a short name, or a
     /// [missed search](Self::missed_search) in one of its own search domains. Returns `None` if no
     /// object matches, or if objects in several other groups do.
-    pub(crate) fn find_short(&self, name: &[u8], client: &ClientContainer) -> Option<&Node> {
+    pub(crate) fn find_short<'a>(
+        &'a self,
+        name: &[u8],
+        client: &'a ClientContainer,
+    ) -> Option<&'a Node> {
         if let Some(node) = self.find_link(name, client) {
             return Some(node);
         }
@@ -178,7 +226,27 @@ impl Zone {
         // The name of a stopped container hides no object, but is not forwarded either.
         own.or(alias.filter(|node| node.has_addresses()))
             .or_else(|| self.find_elsewhere(name, client))
+            .or_else(|| self.find_compose_name(name, client))
             .or(alias)
+    }
+
+    /// Resolves the names that Compose adds: `PROJECT-SERVICE-1` and `SERVICE.NETWORK`.
+    fn find_compose_name(&self, name: &[u8], client: &ClientContainer) -> Option<&Node> {
+        let Some((service, network)) = split_last(name) else {
+            if !is_replica_name(name) {
+                return None;
+            }
+            let replica: Vec<u8> =
+                name.iter().map(|byte| if *byte == b'_' { b'-' } else { *byte }).collect();
+            let mut found =
+                client.networks.iter().filter_map(|network| self.node_at(&[network, &replica]));
+            return found.find(|node| node.has_addresses());
+        };
+        // A network such as `app` must not capture that top-level domain. Those of projects have an underscore.
+        let network = client.networks.iter().find(|it| ***it == *network && it.contains(&b'_'))?;
+        let client = &ClientContainer { networks: [network.clone()].into(), ..client.clone() };
+        self.find_object(service, &client.group, client, Lookup::Service)
+            .or_else(|| self.find_in_other_group(service, client, Lookup::Service))
     }
 
     /// Resolves a name that is neither an object of the client's group nor a network alias.
@@ -258,6 +326,13 @@ impl Zone {
         }
         self.names.get(&path[..end])
     }
+}
+
+/// Returns whether a name has the form `GROUP-NAME-INDEX`.
+fn is_replica_name(name: &[u8]) -> bool {
+    split_last(name).is_none()
+        && name.last().is_some_and(u8::is_ascii_digit)
+        && name.iter().filter(|byte| matches!(byte, b'-' | b'_')).count() > 1
 }
 
 /// Returns the number of labels in a name, excluding the root.

@@ -10,7 +10,7 @@ use super::{DockerEngine, convert::sorted, failure::OperationContext};
 use crate::error::{Conflict, Error};
 
 /// The label that assigns a resource to a Docker Compose project.
-pub const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+pub const COMPOSE_PROJECT: &str = smr_model::COMPOSE_PROJECT_LABEL;
 
 impl DockerEngine {
     /// Fails if a running Compose container writes to a mount that `spec` uses for the first time.

@@ -62,8 +62,8 @@ pub enum RegistryCommand {
 /// A registry host argument.
 #[derive(Debug, Args)]
 pub struct RegistryHost {
-    /// Registry; Docker Hub is docker.io
-    #[arg(value_name = "HOST[:PORT]")]
+    /// Registry; Docker Hub is docker.io. With a path, only the images below it
+    #[arg(value_name = "HOST[:PORT][/PATH]")]
     pub host: String,
 }
 

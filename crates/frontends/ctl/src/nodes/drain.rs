@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_client::Client;
-use smr_model::Availability;
+use smr_model::{Availability, Health, NodeRole};
 use smr_wire::{Code, NodePatch, NodeView, ReplicaQuery};
 
 use super::evacuation::Evacuation;
@@ -38,6 +38,7 @@ pub async fn drain(
         }
     }
     let Some(timeout) = wait else { return Ok((view, None)) };
+    wait_for_handover(settings, client, id).await;
     let mut evacuation = Evacuation::new(id, before);
     waiting::evacuated(settings, client, &mut evacuation, timeout).await?;
     for replica in client.replicas(&query).await?.items {
@@ -50,6 +51,32 @@ pub async fn drain(
         settings.printer.note(format_args!("warning: {line}"));
     }
     Ok((view, Some(evacuation)))
+}
+
+/// Waits until a drained node that was the only voter has handed its vote over, if another node can take it.
+async fn wait_for_handover(settings: &Settings, client: &Client, id: u64) {
+    const TIMEOUT: Duration = Duration::from_secs(30);
+    const POLL_INTERVAL: Duration = Duration::from_millis(200);
+    let may_vote = |node: &NodeView| {
+        node.availability != Availability::Drain
+            && node.member.as_ref().is_some_and(|it| it.role == NodeRole::Voter && !it.restricted)
+            && node.health.as_ref().is_none_or(|it| it.state != Health::Down)
+    };
+    let is_pending = async || {
+        let voters = client.cluster().await?.voters;
+        let is_needed = voters.len() < 3 && voters.contains(&id);
+        Ok::<_, smr_client::Error>(is_needed && client.nodes().await?.items.iter().any(may_vote))
+    };
+    let handover = async {
+        while is_pending().await.unwrap_or_else(|error| error.is_transient()) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    if tokio::time::timeout(TIMEOUT, handover).await.is_err() {
+        settings.printer.note(
+            "warning: the cluster takes no changes while this node is off; `smrctl node demote` hands its vote over",
+        );
+    }
 }
 
 /// Returns whether the error means that the node did not understand the request.

@@ -143,6 +143,12 @@ impl Converter<'_> {
             } else if test.len() > 1 {
                 spec.put("healthcheck", healthcheck(check, test), &check.location);
                 checked = Some(check.location.clone());
+                let has_peers = explicit_replicas(service).is_some_and(|it| it.0 > 1);
+                if has_peers && names_host(test, name) {
+                    let message =
+                        format!("asks `{name}`, so another replica may answer for a broken one");
+                    self.warning(name, "healthcheck", &check.location, &message, "ask `localhost`");
+                }
             } else if !healthcheck(check, &[]).is_empty() {
                 let message = "cannot override the image's health check without a `test` command";
                 let hint =
@@ -169,6 +175,13 @@ impl Converter<'_> {
             spec.put("readiness", vec![(Yaml::Map(check), None)], &location);
         }
     }
+}
+
+/// Returns whether a command has `host` in a URL, before a port, or after `-h`.
+fn names_host(command: &[String], host: &str) -> bool {
+    let line = command.join(" ").replace(['"', '\''], " ") + " ";
+    let forms = [("//", '/'), ("//", ':'), ("//", ' '), (" ", ':'), ("-h ", ' ')];
+    forms.iter().any(|(before, after)| line.contains(&format!("{before}{host}{after}")))
 }
 
 fn healthcheck(check: &Located<Healthcheck>, test: &[String]) -> Map {

@@ -8,8 +8,9 @@ use std::{
 use smr_model::{VolumeScope, is_system_path};
 
 use super::{
-    Converter, content, content::Directories, escape_template, fit_object_name, object_name,
-    objects::volume_scope, placement::is_absolute, sanitized_name,
+    Converter, content, content::Directories, escape_template, fit_object_name,
+    mount_options::tmpfs_options, object_name, objects::volume_scope, placement::is_absolute,
+    sanitized_name,
 };
 use crate::{
     collection::Item as _,
@@ -113,7 +114,8 @@ pub(super) fn destination(
         },
         Entry::Missing => {
             let last = path.written.rsplit('/').next().unwrap_or_default();
-            let is_file = last.trim_start_matches('.').contains('.');
+            let is_file =
+                last.trim_start_matches('.').rsplit_once('.').is_some_and(|(_, end)| end != "d");
             if is_file {
                 let why = format!("`{name}` does not exist");
                 let hint = "create it; Compose would create an empty directory with this name";
@@ -168,11 +170,9 @@ impl Converter<'_> {
     pub(super) fn mounts(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let mut fields = Fields::default();
         for mount in service.volumes.iter().flat_map(|it| &it.0) {
-            self.mount(name, mount, &mut fields);
+            self.mount(name, name, mount, &mut fields);
         }
-        for from in service.volumes_from.iter().flat_map(|it| &it.0) {
-            self.volumes_from(name, from, &mut fields);
-        }
+        self.volumes_from(name, service, &mut fields);
         for tmpfs in service.tmpfs.iter().flat_map(|it| &it.0) {
             let (path, options) = tmpfs.split_once(':').unwrap_or((tmpfs, ""));
             fields.tmpfs.put(path, options, &tmpfs.location);
@@ -205,43 +205,69 @@ impl Converter<'_> {
         }
     }
 
-    /// Adds the mounts of another service, for `volumes_from`.
-    fn volumes_from(&mut self, name: &str, from: &Located<String>, fields: &mut Fields) {
-        let (other, access) = from.split_once(':').unwrap_or((from, ""));
-        let Some(service) = self.project.services.get(other) else {
-            let message = format!("service `{other}` is not defined");
-            let hint = "list the volumes in `volumes` instead";
-            return self.error(name, "volumes_from", &from.location, &message, hint);
-        };
-        for mount in service.volumes.iter().flat_map(|it| &it.0) {
-            if !self.report.charge(&from.location, 2 * (size_of::<Located<Mount>>() + mount.size()))
-            {
+    /// Adds the mounts that `volumes_from` brings, also through further services. As in Docker, a service's own
+    /// mount of a path comes first, and then that of its last entry.
+    fn volumes_from(&mut self, name: &str, service: &Service, fields: &mut Fields) {
+        let project = self.project;
+        let mut targets: BTreeSet<&str> =
+            service.volumes.iter().flat_map(|it| &it.0).map(|it| it.target()).collect();
+        let mut visited = BTreeSet::new();
+        let mut inherited = Vec::new();
+        let entries = service.volumes_from.iter().flat_map(|it| &it.0);
+        let mut pending: Vec<_> = entries.map(|from| (from, false)).collect();
+        while let Some((from, is_read_only)) = pending.pop() {
+            let (other, access) = from.split_once(':').unwrap_or((from, ""));
+            let Some(source) = project.services.get(other) else {
+                let message = format!("service `{other}` is not defined");
+                let hint = "list the volumes in `volumes` instead";
+                return self.error(name, "volumes_from", &from.location, &message, hint);
+            };
+            if !self.report.charge(&from.location, size_of::<Located<Mount>>()) {
                 return;
             }
-            let mut mount = mount.clone();
-            mount.location = from.location.clone();
-            if access == "ro" {
-                mount.value.read_only = Some(from.with(true));
+            if visited.insert(other) {
+                let is_read_only = is_read_only || access == "ro";
+                pending.extend(
+                    source.volumes_from.iter().flat_map(|it| &it.0).map(|it| (it, is_read_only)),
+                );
+                for mount in source.volumes.iter().flat_map(|it| &it.0).rev() {
+                    if !self
+                        .report
+                        .charge(&from.location, 2 * (size_of::<Located<Mount>>() + mount.size()))
+                    {
+                        return;
+                    }
+                    let mut copy = from.with(mount.value.clone());
+                    copy.value.read_only = Some(from.with(is_read_only || mount.is_read_only()));
+                    inherited.extend(targets.insert(mount.target()).then_some((other, copy)));
+                }
             }
-            self.mount(name, &mount, fields);
+        }
+        for (owner, mount) in inherited.iter().rev() {
+            self.mount(name, owner, mount, fields);
+        }
+        if let Some(from) = service.volumes_from.as_ref().filter(|it| !it.0.is_empty()) {
+            let message =
+                "does not share secrets, configs, or a volume that only an image declares";
+            self.warning(
+                name,
+                "volumes_from",
+                &from.location,
+                message,
+                "list those in both services",
+            );
         }
     }
 
-    fn mount(&mut self, name: &str, mount: &Located<Mount>, fields: &mut Fields) {
+    /// Adds a mount that the service `owner` declares.
+    fn mount(&mut self, name: &str, owner: &str, mount: &Located<Mount>, fields: &mut Fields) {
         let target = mount.target();
+        let mut is_host_path = false;
         let mut map = Map::default();
         match mount.kind() {
-            "tmpfs" => {
-                let options = mount.tmpfs.as_ref();
-                let size =
-                    options.and_then(|it| it.size.as_ref()).map(|it| format!("size={}", it.0));
-                let mode =
-                    options.and_then(|it| it.mode.as_ref()).map(|it| format!("mode={:o}", it.0));
-                let options: Vec<String> = size.into_iter().chain(mode).collect();
-                return fields.tmpfs.put(target, options.join(","), &mount.location);
-            }
+            "tmpfs" => return fields.tmpfs.put(target, tmpfs_options(mount), &mount.location),
             "volume" => {
-                map = self.volume(name, mount, map);
+                map = self.volume(name, owner, mount, map);
             }
             "bind" => {
                 let Some(path) = mount.path().cloned() else { return };
@@ -267,11 +293,7 @@ impl Converter<'_> {
                         if mount.is_read_only() {
                             map = map.with("readOnly", true);
                         }
-                        let creates =
-                            mount.bind.as_ref().and_then(|it| it.create_host_path.as_ref());
-                        if creates.is_some_and(|it| !it.value) {
-                            map = map.with("noCreate", true);
-                        }
+                        is_host_path = true;
                         if !is_data {
                             map = map.with("movable", true);
                         }
@@ -332,18 +354,7 @@ impl Converter<'_> {
                 return self.error(name, "volumes", &mount.location, &message, hint);
             }
         }
-        if let Some(bind) = &mount.bind {
-            if let Some(label) = &bind.selinux {
-                map = map.with("selinux", label.as_str());
-            }
-            if let Some(propagation) =
-                bind.propagation.as_ref().filter(|it| it.as_str() != "rprivate")
-            {
-                let message = format!("`{}` has no effect", propagation.value);
-                let hint = "later mounts on the host are not visible in the container";
-                self.warning(name, "volumes", &propagation.location, &message, hint);
-            }
-        }
+        let map = self.bind_options(name, mount, is_host_path, map);
         fields.volumes.push((map.into(), Some(mount.location.clone())));
     }
 
@@ -408,25 +419,15 @@ impl Converter<'_> {
         map
     }
 
-    fn volume(&mut self, name: &str, mount: &Located<Mount>, map: Map) -> Map {
+    fn volume(&mut self, name: &str, owner: &str, mount: &Located<Mount>, map: Map) -> Map {
         let target = mount.target();
-        if let Some(path) = mount.volume.as_ref().and_then(|it| it.subpath.as_ref()) {
-            let message = format!("mounting the volume subpath `{}` is not supported", path.value);
-            let hint = "use a separate volume";
-            self.error(name, "volumes", &path.location, &message, hint);
-        }
-        if let Some(nocopy) = mount.volume.as_ref().and_then(|it| it.nocopy.as_ref())
-            && nocopy.value
-        {
-            let message = "`nocopy` has no effect: a new volume is populated from the image";
-            self.warning(name, "volumes", &nocopy.location, message, "");
-        }
         let mut map = map.with("type", "volume");
         match mount.volume_name() {
             None => {
                 let path = target.trim_matches('/').replace('/', "-");
-                let own = format!("{}-{}-{path}", self.group, object_name(name));
-                map = map.with("name", format!("{}-(( .index ))", sanitized_name(&own)));
+                let own = format!("{}-{}-{path}", self.group, object_name(owner));
+                let index = if owner == name { "(( .index ))" } else { "1" };
+                map = map.with("name", format!("{}-{index}", sanitized_name(&own)));
             }
             Some(key) => {
                 let volume = self.project.volumes.get(key);
@@ -455,7 +456,7 @@ impl Converter<'_> {
                 }
             }
         }
-        map = map.with("mountPoint", target);
+        map = self.volume_options(name, mount, map.with("mountPoint", target));
         if mount.is_read_only() { map.with("readOnly", true) } else { map }
     }
 

@@ -27,10 +27,8 @@ impl Names {
         let mut names = Self { services, ..Self::default() };
         for (_, service) in &project.services.entries {
             for link in service.links.iter().flat_map(|it| &it.0) {
-                if let Some((target, alias)) = link.split_once(':') {
-                    let alias = link.with(alias.to_owned());
-                    names.links.entry(target.to_owned()).or_default().push(alias);
-                }
+                let (target, alias) = link.split_once(':').unwrap_or((link, ""));
+                names.links.entry(target.to_owned()).or_default().push(link.with(alias.to_owned()));
             }
         }
         names
@@ -115,7 +113,11 @@ impl Converter<'_> {
                 aliases.push((alias, location.clone()));
             }
         };
-        if service.network_mode.is_some() {
+        // On the default bridge, only a link gives a container a name.
+        let is_linked = |mode: &str| {
+            matches!(mode, "bridge" | "default") && self.names.links.contains_key(name)
+        };
+        if service.network_mode.as_ref().is_some_and(|mode| !is_linked(mode)) {
             return Vec::new();
         }
         if name.len() <= LONGEST_NAME {
@@ -126,9 +128,8 @@ impl Converter<'_> {
                 add(alias, &alias.location);
             }
         }
-        // An alias is the same for all replicas, and cannot be a template.
-        let hostname =
-            service.hostname.as_ref().filter(|it| self.swarm_template(name, it).is_none());
+        // The engine takes any text, such as a name with a port. An alias cannot be that, nor a template.
+        let hostname = service.hostname.as_ref().filter(|it| smr_model::is_host_name(it));
         for explicit in service.container_name.iter().chain(hostname) {
             add(explicit, &explicit.location);
         }

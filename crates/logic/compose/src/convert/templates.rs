@@ -8,7 +8,7 @@ use smr_model::docker_names::swarm_id;
 use super::{Converter, escape_template, service_object_name};
 
 /// The label with which `docker stack` marks the services of a stack.
-const STACK_LABEL: &str = "com.docker.stack.namespace";
+use smr_model::STACK_LABEL;
 
 /// Literal text, followed by a template that the node renders. Either may be empty.
 type Replacement = (String, &'static str);

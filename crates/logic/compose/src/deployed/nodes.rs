@@ -127,13 +127,14 @@ impl DeployedProject<'_> {
 }
 
 /// Returns the service that determines the node of this one.
-fn leader_of<'a>(name: &'a str, spec: &'a ContainersSpec) -> &'a str {
-    let affinity = spec.placement.as_ref().and_then(|it| it.affinity.first());
+pub(super) fn leader_of<'a>(name: &'a str, spec: &'a ContainersSpec) -> &'a str {
+    let affinity =
+        spec.placement.as_ref().and_then(|it| it.affinity.iter().find(|it| !it.starts_with('~')));
     affinity.and_then(|it| it.rsplit('/').next()).unwrap_or(name)
 }
 
 /// Returns whether a placement has more than the conversion gives every service.
-fn has_written_rules(placement: &Placement) -> bool {
+pub(super) fn has_written_rules(placement: &Placement) -> bool {
     placement.strategy == Some(Strategy::Global)
         || !placement.constraints.is_empty()
         || !placement.spread_over.is_empty()

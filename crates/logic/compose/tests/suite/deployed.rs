@@ -37,7 +37,9 @@ impl Cluster {
 
     /// Applies services, and returns the warnings or the refusal.
     fn apply(&mut self, (dir, node): Site, services: &str) -> String {
-        let text = format!("name: shop\nservices: {{{services}}}\nvolumes: {{files: }}\n");
+        let text = format!(
+            "name: shop\nservices: {{{services}}}\nvolumes: {{files: }}\nnetworks: {{lan: {{external: true}}}}\n"
+        );
         let files = [("compose.yaml", text.as_str()), ("conf/a", "a")];
         let files = files.map(|(name, text)| (format!("{dir}/{name}").into(), text.into()));
         let files = MemoryFiles(files.into());
@@ -62,6 +64,7 @@ impl Cluster {
             let has_host_ports = spec.ports.iter().any(|it| !it.is_ingress());
             done.warnings.extend(deployed.share_volumes(&meta.name, spec, has_host_ports, &[]));
         }
+        done.warnings.extend(deployed.keep_on_one_host(&mut definitions, self.is_moving_here));
         self.directories.get_or_insert_default().extend(done.directories);
         for it in definitions {
             let home = self.objects.get(&it.key()).map_or(node, |(_, home)| *home);
@@ -77,6 +80,7 @@ impl Cluster {
             locations: self.locations.iter().map(|(name, it)| (&**name, it)).collect(),
             nodes: [1, 2].map(|id| (id, format!("n{id}"))).into(),
             this_node,
+            host_networks: [("lan".to_owned(), [1].into())].into(),
             ..DeployedProject::default()
         };
         for (key, (it, home)) in &self.objects {
@@ -251,4 +255,34 @@ fn running_replicas_are_left_alone() {
     let before = it.objects.clone();
     assert!(it.apply(LAPTOP, &web("deploy: {replicas: 2}")).contains("have separate volumes"));
     assert_eq!(it.objects, before);
+}
+
+#[test]
+fn what_assumes_one_host_prefers_one_node_wherever_it_is_applied_next() {
+    const SOCKET: &str = "volumes: ['/var/run/docker.sock:/s']";
+    const RULE: &str = "deploy: {placement: {constraints: [node.name==n1]}}";
+    let file =
+        |first: &str, second: &str| format!("a: {{image: a, {first}}}, b: {{image: a, {second}}}");
+    for (first, second, expected) in [
+        (SOCKET, "", ["node.id==~2"; 2]),
+        (SOCKET, RULE, ["node.name==~n1", "node.name==n1"]),
+        (&format!("{SOCKET}, labels: [io.smr.docker-socket=viewer]"), "", [""; 2]),
+        ("devices: [/dev/ttyUSB0]", "", ["node.id==~2", ""]),
+        ("ports: ['127.0.0.1:80:80']", "network_mode: host", ["node.id==~2"; 2]),
+        ("ports: ['10.0.0.5:80:80']", "network_mode: host", ["node.ip==~10.0.0.5", ""]),
+        ("networks: [lan]", "networks: [lan]", ["node.id==~1"; 2]),
+        ("network_mode: bridge", "network_mode: bridge, links: [a]", ["node.id==~2"; 2]),
+    ] {
+        let mut cluster = Cluster::with(LAPTOP, &file(first, second));
+        assert_eq!(
+            ["a", "b"].map(|name| cluster.constraints(name).concat().replace(' ', "")),
+            expected,
+            "{first}"
+        );
+        let before = cluster.objects.clone();
+        assert!(!cluster.apply(NODE, &file(first, second)).contains("may not find"));
+        assert_eq!(cluster.objects, before, "{first}");
+    }
+    let apart = file(&format!("{SOCKET}, {RULE}"), &RULE.replace("n1", "n2"));
+    assert!(Cluster::default().apply(NODE, &apart).contains("may not find each other"));
 }

@@ -230,3 +230,70 @@ fn a_directory_that_is_named_like_a_placeholder_stays_in_use() {
         "it cannot be seen from afar"
     );
 }
+
+#[test]
+fn the_options_of_mounts_are_obeyed() {
+    let mounts = &web(
+        "volumes: [{type: bind, source: /mnt, target: /a, bind: {create_host_path: false, propagation: rslave}}, \
+        {type: volume, source: data, target: /b, volume: {nocopy: true, subpath: inner}}]",
+    )["volumes"];
+    assert_eq!(
+        json!([
+            mounts[0]["noCreate"],
+            mounts[0]["propagation"],
+            mounts[1]["noCopy"],
+            mounts[1]["subdirectory"]
+        ]),
+        json!([true, "rslave", true, "inner"])
+    );
+}
+
+#[test]
+fn odd_values_that_compose_accepts_are_accepted() {
+    let spec = web(
+        "platform: '', hostname: 'git.example.com:8929', volumes: ['./dnsmasq.d:/etc/dnsmasq.d']",
+    );
+    assert_eq!(spec["hostname"], "git.example.com:8929");
+}
+
+/// A field that is parsed and then dropped changes the meaning of a file in silence.
+#[test]
+fn every_field_changes_the_definition_or_gets_a_message() {
+    const VALUES: [&str; 14] = [
+        "true",
+        "2",
+        "2s",
+        "host",
+        "always",
+        "[a]",
+        "[a=b]",
+        "[/a]",
+        "['80']",
+        "{a: 1}",
+        "{driver: a}",
+        "{replicas: 2}",
+        "{test: a}",
+        "[a.example.com]",
+    ];
+    let outcome = |line: String| {
+        let text = format!(
+            "services:\n  a: {{image: a}}\n  web:\n    <<: {{image: a}}\n    {line}\nnetworks: {{a: }}\n\
+            configs: {{a: {{file: a}}}}\nsecrets: {{a: {{file: a}}}}"
+        );
+        let files =
+            MemoryFiles([("compose.yaml".into(), text.into()), ("a".into(), "A=1".into())].into());
+        let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
+        let (project, mut report) = load(&["compose.yaml".into()], &options, &files);
+        (!report.has_errors()).then(|| {
+            let definitions = convert(&project, ConvertOptions::default(), &files, &mut report);
+            let lines = definitions.into_iter().flat_map(|it| it.lines);
+            (lines.map(|it| it.text).collect::<String>(), report.issues.len())
+        })
+    };
+    let plain = outcome(String::new()).unwrap();
+    let is_silent = |field: &&str| {
+        VALUES.iter().filter_map(|value| outcome(format!("{field}: {value}"))).all(|it| it == plain)
+    };
+    let silent: Vec<_> = smr_compose::Service::FIELDS.iter().copied().filter(is_silent).collect();
+    assert_eq!(silent, ["attach"]);
+}

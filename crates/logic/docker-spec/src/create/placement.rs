@@ -3,17 +3,14 @@
 //! `docker run` has no flag for placement, so rules are passed as environment variables
 //! (`-e constraint:disk==ssd`) or as labels.
 
-use std::net::IpAddr;
-
 use smr_model::{
+    COMPOSE_PROJECT_LABEL, HostNeed,
     constraint::{Affinity, Attribute, Constraint},
     spec::{ContainersSpec, Placement, Reschedule, Strategy, VolumeType},
 };
 
 use super::{ContainerRequest, Neighbor, Purpose, Reference, Result, invalid};
 use crate::InvalidRequest;
-
-const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 
 /// The kinds of rules, each with the label that holds a JSON list of them.
 const KINDS: [(&str, &str); 4] = [
@@ -221,7 +218,7 @@ impl ContainerRequest {
     }
 
     pub(super) fn compose_project(&self) -> Option<&str> {
-        self.spec.labels.get(COMPOSE_PROJECT).map(String::as_str)
+        self.spec.labels.get(COMPOSE_PROJECT_LABEL).map(String::as_str)
     }
 
     /// Returns whether the engine chooses the number of a published port.
@@ -252,32 +249,25 @@ impl ContainerRequest {
             placement.strategy = Some(Strategy::Spread);
         }
         let project =
-            self.compose_project().map(|name| format!("~label.{COMPOSE_PROJECT}=={name}"));
+            self.compose_project().map(|name| format!("~label.{COMPOSE_PROJECT_LABEL}=={name}"));
         let project = project.filter(|rule| rule.parse::<Affinity>().is_ok());
         placement.affinity.extend(project.filter(|_| !self.follows_client()));
-        let bound = smr_model::port_ranges(&spec.ports).map(|(_, range)| range);
-        let mut bound = bound.filter_map(|port| port.host_ip.parse::<IpAddr>().ok());
-        let address = bound.find(|address| !address.is_unspecified());
-        let needs_client_node =
-            spec.volumes.iter().any(|it| it.kind == VolumeType::Bind && spec.is_pinned_by(it))
-                || !spec.devices.is_empty()
-                || spec.engine.host_config.contains_key("DeviceRequests");
+        let need = spec.host_need();
+        let needs_client_node = need == Some(HostNeed::Device)
+            || spec.volumes.iter().any(|it| it.kind == VolumeType::Bind && spec.is_pinned_by(it));
         if self.has_required_node {
             return placement;
         }
-        match address {
+        match need {
             _ if needs_client_node => placement.constraints.push(format!("node.id=={client_node}")),
             // Only a preference, because a node may have addresses that it does not report.
-            Some(address) if !address.is_loopback() => {
+            Some(HostNeed::Address(address)) => {
                 placement.constraints.push(format!("node.ip==~{address}"));
             }
             // Every node has a loopback address, a system path and free ports, but the user means
             // those of this one. A preference, because the container may have to run where its
             // volumes are.
-            _ if address.is_some()
-                || host_paths(spec).next().is_some()
-                || self.follows_client() =>
-            {
+            _ if need.is_some() || host_paths(spec).next().is_some() || self.follows_client() => {
                 placement.constraints.push(format!("node.id==~{client_node}"));
             }
             _ => {}

@@ -96,6 +96,24 @@ fn the_number_of_voters_is_odd_and_limited() {
 }
 
 #[test]
+fn only_a_single_voter_hands_over_when_it_is_drained() {
+    let drained = |count, voters: &[u64]| MembershipState {
+        drained: [1].into(),
+        ..electorate(count, voters)
+    };
+    let mut it = drained(2, &[1]);
+    for change in [set(&[1, 2]), Some(Change::Transfer(2)), set(&[2])] {
+        check(&it, change.clone());
+        carry_out(&mut it, &change.unwrap());
+    }
+    it.drained.insert(2);
+    check(&it, None);
+    check(&drained(4, &[1, 2, 3]), None);
+    let health = [(2, health(Health::Down, 0))].into();
+    check(&MembershipState { health, ..drained(2, &[1]) }, None);
+}
+
+#[test]
 fn workers_do_not_vote() {
     let mut it = electorate(4, &[1]);
     it.members.insert(2, member(2, NodeRole::Worker));

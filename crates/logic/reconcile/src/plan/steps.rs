@@ -474,7 +474,7 @@ impl<'a> Planner<'a> {
         if target.rendered.restart_window.is_some_and(|window| ran >= to_signed(window)) {
             self.replica.status.restart_attempts = None;
         }
-        // Otherwise a few reboots of its host would end a healthy service for good.
+        // Otherwise a few reboots of its host would delay a healthy service, or end it for good.
         let is_counted = !self.replica.status.interrupted;
         if let Some(limit) = target.rendered.restart_attempts.filter(|_| is_counted) {
             let attempts = self.replica.status.restart_attempts.get_or_insert(0);
@@ -486,7 +486,8 @@ impl<'a> Planner<'a> {
             *attempts += 1;
         }
         let status = &mut self.replica.status;
-        status.quick_deaths = if ran < HEALTHY_RUN_TIME { status.quick_deaths + 1 } else { 1 };
+        status.quick_deaths =
+            if is_counted && ran < HEALTHY_RUN_TIME { status.quick_deaths + 1 } else { 1 };
         let deaths = status.quick_deaths;
         let backoff = crash_delay(deaths, &status.key.generated_name());
         let delay = target

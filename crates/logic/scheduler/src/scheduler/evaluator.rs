@@ -358,7 +358,7 @@ impl NodeEvaluator {
         {
             refuse(refusal)?;
         }
-        if let Some(refusal) = nodes.disk_refusal(node, item, staying) {
+        if let Some(refusal) = nodes.failure_refusal(node, item, staying) {
             refuse(refusal)?;
         }
         if !staying && nodes.lacks_overlay_for(node, &entry.workload.networks) {
@@ -409,7 +409,7 @@ impl NodeEvaluator {
         match &entry.workload.rules.mode {
             // The data location, which has its own filter, overrides the home node.
             Mode::Home => {
-                item.data_on.is_some() || item.needs_space || home().is_none_or(|home| home == at)
+                item.data_on.is_some() || item.is_leaving || home().is_none_or(|home| home == at)
             }
             Mode::Specific(agents) => agents.binary_search(&nodes.id(at)).is_ok(),
             Mode::Ranked(Strategy::Global) => nodes.id(at) == u64::from(item.index),
@@ -463,7 +463,7 @@ impl NodeEvaluator {
             return nodes.find(data_node).filter(fits);
         }
         if let Some(home) =
-            entry.home_for_image(nodes, item, self.home).filter(|_| !item.needs_space)
+            entry.home_for_image(nodes, item, self.home).filter(|_| !item.is_leaving)
         {
             return Some(home).filter(fits);
         }

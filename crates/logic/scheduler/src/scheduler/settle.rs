@@ -32,7 +32,7 @@ struct Pass {
     current_nodes: BTreeMap<ReplicaRef, u32>,
     /// The drained nodes on which queued replicas are ready. They wait there for their turn to move.
     drained_nodes: BTreeMap<ReplicaRef, u32>,
-    /// The workloads and former nodes of the replicas that have followed their data.
+    /// The workloads and former nodes of the replicas that have followed their data, or could not start.
     departures: Vec<(u32, u32)>,
 }
 
@@ -114,7 +114,7 @@ impl Scheduler {
             self.timers.retain(|(_, entry)| *entry != at);
         }
         self.resize(at, pass);
-        self.mark_needing_space(at);
+        self.mark_leaving(at);
         let Some(entry) = self.workloads.get(at) else { return Vec::new() };
         let mut verdicts = Vec::with_capacity(entry.items.len());
         for item in &entry.items {
@@ -239,7 +239,9 @@ impl Scheduler {
                 }),
                 _ => None,
             };
-            if outcome.as_ref().is_some_and(|(to, _)| *to != node) && item.data_on.is_some() {
+            if outcome.as_ref().is_some_and(|(to, _)| *to != node)
+                && (item.data_on.is_some() || item.is_leaving)
+            {
                 pass.departures.push((at, node));
             }
             match outcome {
@@ -292,7 +294,7 @@ impl Scheduler {
     }
 
     fn stay_unfit(&self, entry: &WorkloadEntry, node: u32, refusal: Refusal) -> Decision {
-        if refusal == Refusal::DiskLow {
+        if matches!(refusal, Refusal::DiskLow | Refusal::StartFailed) {
             // The replica may be failing for another reason, which its status names.
             return Decision::Node(self.nodes.id(node));
         }

@@ -83,7 +83,7 @@ pub(super) fn verdict(
         };
         return (verdict, None);
     }
-    let verdict = if item.needs_space {
+    let verdict = if item.is_leaving {
         Verdict::Improve
     } else if follows_data {
         // It moved here under a definition without the volumes, and now has one with them.

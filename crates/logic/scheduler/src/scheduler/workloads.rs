@@ -40,8 +40,9 @@ pub(super) struct ReplicaEntry {
     pub(super) image_platforms: Option<Vec<String>>,
     pub(super) starts_new_image: bool,
     pub(super) cannot_start: bool,
-    /// Whether it is looking for a node with more disk space than its own.
-    pub(super) needs_space: bool,
+    pub(super) failed_on: Vec<u64>,
+    /// Whether it is looking for another node, because its own cannot start it.
+    pub(super) is_leaving: bool,
     /// The last decision.
     pub(super) decision: Option<Decision>,
 }
@@ -74,6 +75,7 @@ impl ReplicaEntry {
             image_platforms,
             starts_new_image,
             cannot_start,
+            failed_on,
         } = replica;
         let item = Self {
             index,
@@ -90,7 +92,8 @@ impl ReplicaEntry {
             image_platforms,
             starts_new_image,
             cannot_start,
-            needs_space: false,
+            failed_on,
+            is_leaving: false,
             decision: None,
         };
         (item, node)

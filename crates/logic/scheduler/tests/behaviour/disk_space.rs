@@ -39,3 +39,15 @@ fn a_replica_that_cannot_start_moves_to_a_node_with_space_unless_it_is_pinned() 
     let never = ContainersSpec { reschedule: Reschedule::Never, ..plain() };
     assert_eq!(with_disks(&[Full, Enough], &never, vec![failing()]), "web-1 1");
 }
+
+#[test]
+fn a_replica_leaves_the_nodes_that_have_failed_to_start_it() {
+    let placed = |failed_on: &[u64], data_on| {
+        let replica =
+            Replica { cannot_start: true, failed_on: failed_on.to_vec(), data_on, ..on(1, 1) };
+        with_disks(&[Enough; 3], &plain(), vec![replica])
+    };
+    assert_eq!(placed(&[2, 1], None), "web-1 3");
+    assert_eq!(placed(&[2, 3, 1], None), "web-1 1");
+    assert_eq!(placed(&[1], Some(1)), "web-1 1");
+}

@@ -23,8 +23,16 @@ fn credentials_of_a_registry_have_one_key() {
     assert_eq!(registry_of_login("r.io_5000"), "r.io:5000");
     assert_eq!(name("R.io"), name("r.io"));
     assert_eq!(name("[::1]:5000"), None);
-    assert_eq!(name("a/b"), None);
-    let definition = "kind: httpauth\nmeta: {group: registries, name: r.io_5000}\n\
+    let scopes = |image| {
+        smr_model::registry_logins(image)
+            .iter()
+            .map(|it| registry_of_login(&it.name))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(scopes("r.io:5/a_b/web:1@sha256:0"), ["r.io:5/a_b/web", "r.io:5/a_b", "r.io:5"]);
+    assert_eq!(scopes("team/web"), ["docker.io/team/web", "docker.io/team", "docker.io"]);
+    assert_eq!(scopes("r.io..team/web"), [""; 0], "another host must not get the login of a path");
+    let definition = "kind: httpauth\nmeta: {group: registries, name: r.io_5000..team}\n\
                           spec: {username: a, password: b}\n";
     let parsed = parse(definition, &SourceName::new("test"));
     assert!(parsed.issues.is_empty(), "{:?}", parsed.issues);
