@@ -8,14 +8,15 @@ write)
   mkdir -p /data && echo row >>/data/rows && wc -l </data/rows
   ;;
 health)
-  [ "$BEHAVIOUR" = good ] && [ -e /www/index.html ] && echo healthy
+  [ "$BEHAVIOUR" != unhealthy ] && [ -e /www/index.html ] && echo healthy
   ;;
 serve)
   [ "$BEHAVIOUR" != crashing ] || exit 1
   trap 'sleep "$FLUSH"; exit 0' TERM
   mkdir -p /www
   /app answer >/www/answer
-  httpd -p 80 -h /www
+  [ "$BEHAVIOUR" != loopback ] || address=127.0.0.1:
+  httpd -p "${address:-}80" -h /www
   mv /www/answer /www/index.html
   sleep 86400 &
   wait

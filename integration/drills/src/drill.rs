@@ -11,6 +11,7 @@ use crate::{
     operator::{Operator, check_success},
     project::{Project, Release, Service},
     registry::Registry,
+    setup::Setup,
     swarm,
     ways::Way,
 };
@@ -23,6 +24,7 @@ pub(crate) struct Drill<'a> {
     pub(crate) operator: &'a Operator<'a>,
     pub(crate) judge: &'a Judge<'a>,
     pub(crate) registry: &'a Registry,
+    pub(crate) setup: Vec<Setup>,
     pub(crate) projects: Vec<Project>,
     pub(crate) expectation: Expectation,
     /// Set while an operation on a node runs at the same time. Its sender is dropped when that ends.
@@ -86,6 +88,7 @@ impl Drill<'_> {
         self.projects.push(Project {
             name: name.to_owned(),
             way,
+            setup: self.setup.clone(),
             home: self.operator.entry(),
             port,
             predates_upgrade: self.judge.knowledge().is_before_upgrade,
@@ -97,6 +100,9 @@ impl Drill<'_> {
         });
         for service in 0..applications.len() {
             let target = Target { project, service, variant: 0 };
+            if self.project(target).omits(Setup::NoReplicas) {
+                self.service(target).release.replicas = 1;
+            }
             let image = self.service(target).release.image;
             self.publish(target, image, "good")?;
         }
@@ -136,7 +142,8 @@ impl Drill<'_> {
         // Docker's clients look up the tag in every deploy; smr does for a new object.
         let resolves = !project.is_deployed || matches!(project.way, Way::Stack | Way::ComposeUp);
         for service in &mut project.services {
-            service.may_resolve |= resolves;
+            // The tag of the good release is new again after another one.
+            service.may_resolve |= std::mem::take(&mut service.has_failed_release) || resolves;
             service.former_routes.insert(service.release.route);
             // A rollback succeeds as a no-op only directly after an automatic one.
             service.previous.take_if(|it| *it == service.release);

@@ -7,11 +7,12 @@ use crate::{
     coverage::{Combination, combinations},
     hosts::HOSTS,
     operations::{
-        OPERATIONS, Operation, UPGRADE,
+        BROKEN_RELEASES, OPERATIONS, Operation, UPGRADE,
         data::{self, DATA_OPERATIONS},
         release_of, was_deployable,
     },
     sequence::{ProjectPlan, Sequence, Step},
+    setup::Setup,
     ways::Way,
 };
 
@@ -46,7 +47,7 @@ impl Sequence {
         }
         let mut sequence = Self {
             seed: Some(seed),
-            has_workers: seed % WORKERS_EVERY == 1,
+            setup: Vec::from_iter((seed % WORKERS_EVERY == 1).then_some(Setup::Workers)),
             projects,
             steps: Vec::new(),
         };
@@ -64,7 +65,33 @@ impl Sequence {
             }
             sequence.steps.push(step);
         }
+        // Earlier releases fail with some of these.
+        if sequence.release().is_none() {
+            sequence.vary_setup(&mut random);
+        }
         sequence
+    }
+
+    fn vary_setup(&mut self, random: &mut Random) {
+        // Neither the only voter nor the machine of `docker compose` may be lost, which leaves no other.
+        let needs_three =
+            !self.setup.is_empty() || self.projects.iter().any(|it| it.way == Way::ComposeUp);
+        let is_possible =
+            |it: &Setup| *it != Setup::Workers && !(*it == Setup::TwoServers && needs_three);
+        self.setup.extend(Setup::ALL.into_iter().filter(is_possible).filter(|_| random.chance(45)));
+        // Chance alone would rarely leave a failed release for a step on a node.
+        let mut projects = self.projects.iter().filter(|it| it.way.is_native());
+        let target = projects.find_map(|it| {
+            Some((it.name.clone(), *it.applications.iter().find(|own| own.is_served)?))
+        });
+        let place = self.steps.iter().position(|it| it.target.is_none());
+        if let Some(place) =
+            place.filter(|_| target.is_some() && self.setup.contains(&Setup::NoUpdate))
+        {
+            let operation = *random.pick(&BROKEN_RELEASES);
+            let step = Step { operation, target, ..self.steps[place].clone() };
+            self.steps.insert(place, step);
+        }
     }
 
     /// Returns the sequence of a seed for real hosts, where two of its steps work on a database's data.

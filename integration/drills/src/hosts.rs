@@ -18,6 +18,7 @@ use crate::{
     operations::FIRST_WITH_ALL_WAYS,
     operator::Operator,
     registry::{ADDRESS, Registry},
+    setup::Setup,
     soak::TELEMETRY,
 };
 
@@ -41,8 +42,7 @@ pub(crate) struct Hosts<'a> {
     pub(crate) operator: &'a Operator<'a>,
     /// The binary under test.
     pub(crate) binary: &'a Path,
-    /// Whether all nodes but the first are workers.
-    pub(crate) has_workers: bool,
+    pub(crate) setup: Vec<Setup>,
     /// The host that no step disturbs, if any.
     pub(crate) spared: Option<u32>,
     /// The members of the cluster, by host number.
@@ -70,7 +70,7 @@ impl<'a> Hosts<'a> {
             rig,
             operator,
             binary,
-            has_workers: false,
+            setup: Vec::new(),
             spared: None,
             nodes: BTreeMap::new(),
             engines,
@@ -95,13 +95,14 @@ impl<'a> Hosts<'a> {
         if binary == self.binary {
             self.restrict_workers()?;
         }
-        (2..HOSTS).try_for_each(|host| self.add(host, binary))?;
+        let count = if self.setup.contains(&Setup::TwoServers) { 2 } else { HOSTS - 1 };
+        (2..=count).try_for_each(|host| self.add(host, binary))?;
         self.wait_voters()
     }
 
     /// Restricts the workers, if the cluster is to have any, and waits until they are converted.
     pub(crate) fn restrict_workers(&self) -> Result<()> {
-        if !self.has_workers {
+        if !self.has_workers() {
             return Ok(());
         }
         self.operator.move_to(1);
@@ -118,12 +119,12 @@ impl<'a> Hosts<'a> {
         self.wait_ready()
     }
 
-    /// Waits until the cluster can lose any node without losing its quorum.
+    /// Waits until the cluster has as many voters as it can.
     pub(crate) fn wait_voters(&self) -> Result<()> {
         wait("the voters", LIMIT, || {
             let status = self.json("smrctl cluster status -o json")?;
             let count = status["voters"].as_array().map_or(0, Vec::len);
-            if count == if self.has_workers { 1 } else { 3 } {
+            if count == if self.has_workers() || self.nodes.len() < 3 { 1 } else { 3 } {
                 Ok(())
             } else {
                 Err(status.to_string())
@@ -145,7 +146,7 @@ impl<'a> Hosts<'a> {
             config += "heartbeat = \"500ms\"\nelection_timeout = \"1500ms\"\n";
         }
         if !self.nodes.is_empty() {
-            let role = if self.has_workers { "worker" } else { "voter" };
+            let role = if self.has_workers() { "worker" } else { "voter" };
             let token =
                 self.operator.look(&format!("smrctl token create --quiet --role {role}"))?;
             ensure!(token.code == 0, "cannot create a token: {}", token.stderr);
@@ -160,7 +161,26 @@ impl<'a> Hosts<'a> {
         if RELEASES[FIRST_WITH_ALL_WAYS..].iter().any(|release| binary == release.binary_path()) {
             give_own_socket(&node)?;
         }
-        self.nodes.entry(number).or_insert(node).restart()
+        self.nodes.entry(number).or_insert(node).restart()?;
+        if self.setup.contains(&Setup::Laptop) && (number == 1 || !self.has_workers()) {
+            self.operator.connect_laptop(number)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_workers(&self) -> bool {
+        self.setup.contains(&Setup::Workers)
+    }
+
+    /// Returns the host of the leader.
+    pub(crate) fn leader(&self) -> Result<u32> {
+        wait("a leader", LIMIT, || {
+            let list = self.json("smrctl node ls -o json")?;
+            let mut nodes = list["items"].as_array().or(list.as_array()).into_iter().flatten();
+            let name =
+                nodes.find(|node| node["leader"] == true).and_then(|node| node["name"].as_str());
+            name.and_then(|it| it[1..].parse().ok()).ok_or_else(|| list.to_string())
+        })
     }
 
     /// Stops a node for good, and erases its state.

@@ -153,6 +153,10 @@ impl<'a> Judge<'a> {
         self.knowledge.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn sees_traffic(&self) -> bool {
+        self.outside.is_some()
+    }
+
     /// Returns the first violation that the watch has seen.
     pub(crate) fn verdict(&self) -> Result<(), Violation> {
         self.knowledge().violation.clone().map_or(Ok(()), Err)

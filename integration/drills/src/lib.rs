@@ -21,6 +21,7 @@ mod project;
 mod registry;
 mod run;
 mod sequence;
+mod setup;
 mod shrink;
 mod soak;
 mod swarm;

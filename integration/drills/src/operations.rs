@@ -19,6 +19,7 @@ mod upgrade;
 
 use anyhow::Result;
 
+pub(crate) use self::broken_release::BROKEN_RELEASES;
 pub(crate) use self::upgrade::{FIRST_WITH_ALL_WAYS, UPGRADE, release_of, was_deployable};
 use crate::{
     applications::Application,
@@ -35,6 +36,7 @@ pub(crate) const OPERATIONS: &[&Operation] = &[
     &broken_release::CRASHING,
     &broken_release::UNHEALTHY,
     &broken_release::UNPULLABLE,
+    &broken_release::LOOPBACK,
     &moved_tag::MOVED_TAG,
     &rollback::ROLLBACK,
     &rollback::UNDO,
@@ -98,6 +100,11 @@ pub(crate) struct NodeStep<'step, 'rig> {
 impl Operation {
     pub(crate) fn is_on_node(&self) -> bool {
         matches!(self.action, Action::OnNode(_))
+    }
+
+    /// Returns whether it begins with a drain, which lets an only voter hand its vote over.
+    pub(crate) fn is_planned(&self) -> bool {
+        [&drain::DRAIN, &drain::REBOOT, &membership::REMOVAL].contains(&self)
     }
 
     pub(crate) fn applies_to(&self, way: Way, application: &Application) -> bool {

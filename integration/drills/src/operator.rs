@@ -125,7 +125,24 @@ impl<'rig> Operator<'rig> {
 
     /// Runs a shell line that changes nothing, and leaves it out of the script.
     pub(crate) fn look(&self, line: &str) -> Result<Output> {
-        let host = &self.rig[self.entry()];
+        self.look_on(self.entry(), line)
+    }
+
+    /// Makes `smrctl` reach this host's node by its public address, as from another machine.
+    pub(crate) fn connect_laptop(&self, number: u32) -> Result<()> {
+        let host = &self.rig[number];
+        self.by_hand(&format!("Give the laptop a context for n{number}"));
+        let line = format!(
+            "smr user create laptop --role admin --api {}:1443 --config {}/node/smr.toml | \
+             smrctl --home $HOME/laptop context import -y --name laptop",
+            host.address(),
+            host.dir().display()
+        );
+        check_success(&line, &self.look_on(number, &line)?)
+    }
+
+    fn look_on(&self, number: u32, line: &str) -> Result<Output> {
+        let host = &self.rig[number];
         let node = host.dir().join("node");
         let mut command = host.command("timeout");
         command.env("PATH", env::var_os("PATH").unwrap_or_default());
@@ -135,6 +152,8 @@ impl<'rig> Operator<'rig> {
         for name in ["SUDO_USER", "SMR_CONFIG", "SMR_CONTEXT", "SMR_HOME", "DOCKER_CONTEXT"] {
             command.env_remove(name);
         }
+        command
+            .envs(Some(("SMR_HOME", node.join("home/laptop"))).filter(|(_, home)| home.exists()));
         for role in ["AUTHOR", "COMMITTER"] {
             command
                 .env(format!("GIT_{role}_NAME"), "drill")

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     applications::{Application, Replicas, Storage},
+    setup::Setup,
     ways::Way,
 };
 
@@ -15,6 +16,7 @@ pub(crate) const APPLICATION_LABEL: &str = "drill.application";
 pub(crate) struct Project {
     pub(crate) name: String,
     pub(crate) way: Way,
+    pub(crate) setup: Vec<Setup>,
     /// The host on which it was first deployed.
     pub(crate) home: u32,
     /// The published port of its served application.
@@ -47,6 +49,8 @@ pub(crate) struct Service {
     pub(crate) previous: Option<Release>,
     /// Whether `previous` is also the generation directly before the current one.
     pub(crate) is_previous_adjacent: bool,
+    /// Whether a later release has failed, and was not rolled back.
+    pub(crate) has_failed_release: bool,
     /// The routes that it had earlier.
     pub(crate) former_routes: BTreeSet<u32>,
 }
@@ -82,6 +86,7 @@ impl Service {
             release,
             published: BTreeMap::new(),
             may_resolve: false,
+            has_failed_release: false,
             previous: None,
             is_previous_adjacent: false,
             former_routes: BTreeSet::new(),
@@ -107,6 +112,11 @@ impl Service {
 }
 
 impl Project {
+    /// Returns whether its files leave a setting out. With the defaults of Docker's clients, requests are lost.
+    pub(crate) fn omits(&self, setting: Setup) -> bool {
+        self.way.is_native() && self.setup.contains(&setting)
+    }
+
     /// Returns whether its readiness is a command, because the first release could not wait for
     /// Docker's health check.
     pub(crate) fn has_own_probes(&self) -> bool {

@@ -22,9 +22,10 @@ use crate::{
     project::Project,
     registry::{OUTSIDE, Registry, Server},
     sequence::{Sequence, Step},
+    setup::Setup,
     soak::{SPARED, soak},
     swarm,
-    ways::{LOGIN, Way},
+    ways::{LOGIN, SHARED_NETWORK, Way},
 };
 
 /// How long a node is away while another operation runs, by variant: too short to be missed, and
@@ -123,6 +124,7 @@ fn with_hosts(
         operator: &operator,
         judge: &judge,
         registry: &registry,
+        setup: Vec::new(),
         projects: Vec::new(),
         expectation: Expectation { members: (1..HOSTS).collect(), absent: None },
         overlap: None,
@@ -154,7 +156,10 @@ fn play(
     drill: &mut Drill,
     begun: &mut usize,
 ) -> Result<()> {
-    hosts.has_workers = sequence.has_workers && !drill.operator.is_on_swarm();
+    if !drill.operator.is_on_swarm() {
+        hosts.setup.clone_from(&sequence.setup);
+        drill.setup.clone_from(&sequence.setup);
+    }
     let release = sequence.release();
     if let Some(release) = release {
         let name = release.name();
@@ -171,6 +176,12 @@ fn play(
             .form(&release.map_or_else(|| hosts.binary.to_owned(), ReleasedCommit::binary_path))?;
         drill.operator.write("login.yaml", LOGIN)?;
         drill.operator.must("smrctl apply login.yaml")?;
+    }
+    drill.expectation.members = hosts.members();
+    if drill.setup.contains(&Setup::SharedNetwork) {
+        drill
+            .operator
+            .must(&format!("docker network create -d overlay --attachable {SHARED_NETWORK}"))?;
     }
     if sequence.works_on_data() {
         drill.protects_data = true;
@@ -209,13 +220,22 @@ fn take(step: &Step, hosts: &mut Hosts, drill: &mut Drill) -> Result<()> {
         drill.projects.iter().find(|it| own == Some(&it.name) && it.way == Way::ComposeUp);
     let home = project.map(|it| it.home).filter(|home| members.contains(home));
     // Only a manager takes commands.
-    let home = if hosts.has_workers { Some(1) } else { home };
+    let home = if hosts.has_workers() { Some(1) } else { home };
+    let on_node = step.during.or(Some(step.operation).filter(|it| it.is_on_node()));
+    // Nothing works while the only voter is lost.
+    let spares_voter = members.len() == 2 && on_node.is_some_and(|it| !it.is_planned());
+    let home = if spares_voter { Some(hosts.leader()?) } else { home };
     let host = in_turn.find(|it| Some(*it) != home && Some(*it) != hosts.spared);
     let (host, entry) = host.zip(home.or(in_turn.next())).context("the cluster has members")?;
     drill.operator.move_to(entry);
     drill.operator.note(&format!("\n# {step}, through n{entry}"));
 
-    let on_node = step.during.or(Some(step.operation).filter(|it| it.is_on_node()));
+    let is_broken =
+        |it: &Project| own == Some(&it.name) && it.services.iter().any(|it| it.has_failed_release);
+    if let Some(project) = drill.projects.iter().position(is_broken) {
+        drill.deploy(project)?;
+        drill.settle()?;
+    }
     let impact = |project: &str| {
         let on_service = own.filter(|own| *own == project).map(|_| step.operation.impact);
         on_service.max(on_node.map(|it| it.impact)).unwrap_or(Impact::None)

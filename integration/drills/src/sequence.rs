@@ -9,10 +9,9 @@ use smr_integration::ReleasedCommit;
 use crate::{
     applications::{APPLICATIONS, Application},
     operations::{OPERATIONS, Operation, UPGRADE, data::DATA_OPERATIONS, release_of},
+    setup::Setup,
     ways::Way,
 };
-
-const WORKERS: &str = "workers ";
 
 /// Projects to deploy and steps to take, written like
 /// `shop=stack:web,database; release shop/web n1 v0; scale shop/web during drain n2 v1`.
@@ -20,8 +19,7 @@ const WORKERS: &str = "workers ";
 pub struct Sequence {
     /// The seed that generated it.
     pub(crate) seed: Option<u64>,
-    /// Whether all nodes but the first are restricted workers. The text then starts with `workers`.
-    pub(crate) has_workers: bool,
+    pub(crate) setup: Vec<Setup>,
     pub(crate) projects: Vec<ProjectPlan>,
     pub(crate) steps: Vec<Step>,
 }
@@ -128,7 +126,7 @@ impl fmt::Display for Step {
 impl fmt::Display for Sequence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let projects: Vec<String> = self.projects.iter().map(ToString::to_string).collect();
-        f.write_str(if self.has_workers { WORKERS } else { "" })?;
+        self.setup.iter().try_for_each(|it| write!(f, "{} ", it.name()))?;
         f.write_str(&projects.join(" "))?;
         self.steps.iter().try_for_each(|step| write!(f, "; {step}"))
     }
@@ -207,13 +205,16 @@ impl FromStr for Sequence {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let rest = text.strip_prefix(WORKERS);
-        let mut parts = rest.unwrap_or(text).split(';');
-        let projects = parts.next().unwrap_or_default().split_whitespace().map(project);
+        let mut parts = text.split(';');
+        let words = parts.next().unwrap_or_default().split_whitespace();
+        let (projects, setup): (Vec<_>, Vec<_>) = words.partition(|word| word.contains('='));
         let sequence = Self {
             seed: None,
-            has_workers: rest.is_some(),
-            projects: projects.collect::<Result<_>>()?,
+            setup: setup
+                .into_iter()
+                .map(|word| named("setup", word, Setup::ALL, Setup::name))
+                .collect::<Result<_>>()?,
+            projects: projects.into_iter().map(project).collect::<Result<_>>()?,
             steps: parts.map(step).collect::<Result<_>>()?,
         };
         sequence.check()?;

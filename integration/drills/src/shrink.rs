@@ -10,8 +10,11 @@ impl Sequence {
             let mut changed = Self { seed: None, ..self.clone() };
             change(&mut changed);
             changed.projects.retain(|it| !it.applications.is_empty());
-            let is_same =
-                |other: &Self| other.projects == changed.projects && other.steps == changed.steps;
+            let is_same = |other: &Self| {
+                other.setup == changed.setup
+                    && other.projects == changed.projects
+                    && other.steps == changed.steps
+            };
             if changed.check().is_ok()
                 && !changed.projects.is_empty()
                 && !is_same(self)
@@ -29,6 +32,9 @@ impl Sequence {
             add(&|it| drop(it.steps.drain(..it.steps.len().saturating_sub(kept))));
         }
         add(&Self::keep_only_targets);
+        for setup in 0..self.setup.len() {
+            add(&|it| _ = it.setup.remove(setup));
+        }
         for step in 0..self.steps.len() {
             add(&|it| drop(it.steps.remove(step)));
             add(&|it| it.steps[step].during = None);
@@ -54,6 +60,7 @@ impl Sequence {
 
     pub(crate) fn size(&self) -> usize {
         let steps = self.steps.iter().map(|step| 2 + usize::from(step.during.is_some()));
-        steps.chain(self.projects.iter().map(|it| it.applications.len())).sum()
+        steps.chain(self.projects.iter().map(|it| it.applications.len())).sum::<usize>()
+            + self.setup.len()
     }
 }

@@ -41,7 +41,7 @@ impl Sequence {
         let ways = [("shop", Way::Definitions), ("blog", Way::Stack), ("wiki", Way::GitOps)];
         Self {
             seed: Some(seed),
-            has_workers: false,
+            setup: Vec::new(),
             projects: ways.map(plan).into(),
             steps: Vec::new(),
         }

@@ -89,6 +89,10 @@ const FOUND: &[&str] = &[
     "workers shop=stack:cache; rename shop/cache",
     // A release that ran only on restricted workers had no digest.
     "workers shop=compose:web; drain n1; moved-tag shop/web; partition n2",
+    // The only voter kept its vote through a drain, and a failed release followed that.
+    "two-servers laptop shared-network no-update no-replicas shop=compose:web; unhealthy-release shop/web; reboot n1",
+    // A drain waited for the failed replica on another node.
+    "no-update shop=compose:web; unhealthy-release shop/web; drain n2",
 ];
 
 /// Returns generated sequences that need no binary of a release.

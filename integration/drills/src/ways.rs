@@ -8,10 +8,13 @@ use crate::{
     applications::{Application, Replicas, Storage},
     project::{APPLICATION_LABEL, PROJECT_LABEL, Project, Service},
     registry::REPOSITORY,
+    setup::Setup,
 };
 
 /// The options of every `smrctl` command that waits.
 pub(crate) const WAIT: &str = "--wait --timeout 60s";
+
+pub(crate) const SHARED_NETWORK: &str = "common";
 
 /// The user and password of all routes.
 pub(crate) const LOGIN: &str = "kind: httpauth\nmeta: {group: drill, name: staff}\nspec: {username: staff, password: s3cret}\n";
@@ -46,6 +49,11 @@ impl Way {
         let is_global = application.replicas == Replicas::OnEveryNode;
         (self == Self::Run) == (application.storage == Storage::Container)
             && !(self == Self::ComposeUp && is_global)
+    }
+
+    /// Returns whether it is deployed with `smrctl`.
+    pub(crate) fn is_native(self) -> bool {
+        matches!(self, Self::Definitions | Self::Compose | Self::GitOps)
     }
 
     /// Returns whether the cluster rolls releases out and back, instead of the client.
@@ -146,7 +154,10 @@ impl Project {
 
     fn route(&self, service: &Service) -> serde_json::Value {
         let host = self.host_name(service.release.route);
-        let mut route = serde_json::json!({"host": host, "port": 80, "tls": "off"});
+        let mut route = serde_json::json!({"host": host, "tls": "off"});
+        if !self.omits(Setup::NoPort) {
+            route["port"] = 80.into();
+        }
         if service.release.has_password {
             route["auth"] = serde_json::json!({"group": "drill", "name": "staff"});
         }

@@ -70,6 +70,16 @@ impl Judge<'_> {
     ) -> Result<Vec<Option<u32>>, Violation> {
         let mut running = self.containers();
         running.retain(|it| it.is_running && Some(it.host) != expectation.absent);
+        for project in projects {
+            // The containers of a failed release come and go beside the good ones.
+            for service in project.services.iter().filter(|it| it.has_failed_release) {
+                let key = service_key(&project.name, service.application.name);
+                let is_good = |it: &Seen| {
+                    self.ask(it, "answer").is_some_and(|it| service.answers().contains_key(&it))
+                };
+                running.retain(|it| it.service != key || is_good(it));
+            }
+        }
         let mut expected = Vec::new();
         for (project, service) in
             projects.iter().flat_map(|it| it.services.iter().map(move |own| (it, own)))

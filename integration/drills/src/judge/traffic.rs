@@ -80,7 +80,11 @@ impl Judge<'_> {
             let current = service.release.route;
             check(80, &project.host_name(current), PASSWORD, 200)?;
             check(80, &project.host_name(current), "", 401)?;
-            for route in service.former_routes.iter().filter(|it| **it != current) {
+            // The route of a failed release exists, without a backend.
+            let is_gone = |route: &&u32| {
+                **route < current || (**route > current && !service.has_failed_release)
+            };
+            for route in service.former_routes.iter().filter(is_gone) {
                 check(80, &project.host_name(*route), PASSWORD, 404)?;
             }
             if project.way.has_rollouts() { check(project.port, "port", "", 200) } else { Ok(()) }

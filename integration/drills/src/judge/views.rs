@@ -32,7 +32,28 @@ impl Judge<'_> {
             serde_json::from_str(&self.output("smrctl ps -o json")?).unwrap_or_default();
         let replicas: Vec<Value> =
             elements(&list["items"]).chain(elements(&list)).cloned().collect();
-        check_replicas("`ps`", &replicas, running, expectation.absent)?;
+        // A replica shows the container of a failed release, not the one that serves.
+        let failed: Vec<_> = projects
+            .iter()
+            .flat_map(|project| {
+                project
+                    .services
+                    .iter()
+                    .filter(|it| it.has_failed_release)
+                    .map(move |it| (&project.name, it))
+            })
+            .collect();
+        let check = |source: &str, mut replicas: Vec<Value>| {
+            let mut running = running.to_vec();
+            for (project, service) in &failed {
+                replicas.retain(|it| {
+                    it["key"]["group"] != **project || it["key"]["name"] != service.name
+                });
+                running.retain(|it| it.service != service_key(project, service.application.name));
+            }
+            check_replicas(source, &replicas, &running, expectation.absent)
+        };
+        check("`ps`", replicas)?;
         if expectation.absent.is_some() {
             return Ok(());
         }
@@ -46,7 +67,7 @@ impl Judge<'_> {
         let shown = shown.map_err(|error| {
             Violation::new(Rule::WrongView, format!("the dashboard: {error:#}"))
         })?;
-        check_replicas("the dashboard", &shown, running, None)
+        check("the dashboard", shown)
     }
 
     /// Reads the dashboard. One that fails, as after the removal of its node, is started anew next time.

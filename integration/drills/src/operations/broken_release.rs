@@ -7,6 +7,7 @@ use crate::{
     drill::{Drill, Target},
     judge::{Rule, Violation},
     project::Release,
+    setup::Setup,
     ways::Way,
 };
 
@@ -39,6 +40,22 @@ pub(super) const UNPULLABLE: Operation = Operation {
     impact: Impact::Replaces,
     may_overlap: false,
 };
+
+pub(super) const LOOPBACK: Operation = Operation {
+    name: "loopback-release",
+    action: Action::OnService {
+        applies: |way, it| it.is_served && way.has_rollouts(),
+        run: |drill, target| {
+            // Without a real server behind a route, only its health check can fail.
+            let behaviour = if drill.judge.sees_traffic() { "loopback" } else { "unhealthy" };
+            release(drill, target, Some(behaviour))
+        },
+    },
+    impact: Impact::Replaces,
+    may_overlap: false,
+};
+
+pub(crate) const BROKEN_RELEASES: [&Operation; 4] = [&CRASHING, &UNHEALTHY, &UNPULLABLE, &LOOPBACK];
 
 /// Releases an image with this behaviour, or a tag that nobody has pushed.
 fn release(drill: &mut Drill, target: Target, behaviour: Option<&str>) -> Result<()> {
@@ -76,9 +93,15 @@ fn release(drill: &mut Drill, target: Target, behaviour: Option<&str>) -> Result
     if behaviour.is_none() {
         drill.judge.check_untouched(&before)?;
     }
+    let is_paused = drill.project(target).omits(Setup::NoUpdate);
     // The operator reverts the files, and applies them only where nothing rolls back.
     let service = drill.service(target);
     service.release = good;
+    if is_paused {
+        service.previous = None;
+        service.has_failed_release = true;
+        return if service.application.is_served { Ok(()) } else { drill.deploy(target.project) };
+    }
     // Directly after an automatic rollback, `smrctl` has nothing to roll back.
     (service.previous, service.is_previous_adjacent) = ((way != Way::Stack).then_some(good), true);
     if way.has_rollouts() { Ok(()) } else { drill.deploy(target.project) }

@@ -1,4 +1,4 @@
-//! A node joins or is removed. The cluster keeps three or four members, so it can always lose one.
+//! A node joins or is removed. The cluster never has fewer members than it began with.
 
 use anyhow::Result;
 
@@ -27,7 +27,7 @@ fn join(step: &mut NodeStep) -> Result<()> {
     let Some(host) = (1..=HOSTS).find(|host| !members.contains(host)) else { return Ok(()) };
     step.hosts.operator.by_hand(&format!("Join a new node as n{host}"));
     step.hosts.add(host, step.hosts.binary)?;
-    step.hosts.wait_ready()
+    step.hosts.wait_voters()
 }
 
 /// Removes a node without data; the step's own, if possible.
@@ -39,7 +39,9 @@ fn remove(step: &mut NodeStep) -> Result<()> {
     let is_free = |host: &u32| {
         !step.pinned.contains(host) && *host != operator.entry() && Some(*host) != step.hosts.spared
     };
-    let Some(host) = [step.host].into_iter().chain(1..=HOSTS).find(is_free) else { return Ok(()) };
+    let Some(host) = [step.host].into_iter().chain(step.hosts.members()).find(is_free) else {
+        return Ok(());
+    };
     operator.must(&format!("smrctl node drain n{host} --stop {WAIT}"))?;
     operator.by_hand(&format!("Stop smr on n{host}, and erase its data directory"));
     step.hosts.erase(host)?;

@@ -23,7 +23,7 @@ fn run(drill: &mut Drill, target: Target) -> Result<()> {
     let (way, service) = (drill.project(target).way, drill.service(target));
     let Replicas::Scalable(least) = service.application.replicas else { return Ok(()) };
     // One of the two other counts from `least` to `least + 2`.
-    let count = least + (service.release.replicas - least + 1 + target.variant % 2) % 3;
+    let count = least + (service.release.replicas + 4 - least + target.variant % 2) % 3;
     // After a scale, a rollback looks for an earlier release, also where one has just happened.
     service.previous.take_if(|previous| *previous == service.release);
     service.release.replicas = count;

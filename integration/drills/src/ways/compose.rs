@@ -2,12 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::Way;
+use super::{SHARED_NETWORK, Way};
 use crate::{
     applications::{CONFIG_PATH, DATA_PATH, Replicas, Storage},
     operations::data,
     project::{Project, Release, Service},
     registry::REPOSITORY,
+    setup::Setup,
 };
 
 const ROUTES_LABEL: &str = "io.smr.routes";
@@ -41,6 +42,9 @@ pub(super) fn files(project: &Project) -> Vec<(String, String)> {
             rest["volumes"][name] = json!({});
         }
     }
+    if project.setup.contains(&Setup::SharedNetwork) {
+        rest["networks"][SHARED_NETWORK] = json!({"external": true});
+    }
     for (section, content) in rest.as_object().into_iter().flatten() {
         text += &format!("{section}: {content}\n");
     }
@@ -54,15 +58,19 @@ fn service(project: &Project, service: &Service) -> Value {
         "image": format!("{REPOSITORY}:{}", service.tag()),
         "environment": {"VARIABLE": service.release.variable.to_string()},
         "labels": project.labels(service),
-        "deploy": match application.replicas {
-            Replicas::OnEveryNode => json!({"mode": "global"}),
-            _ => json!({"replicas": service.release.replicas}),
-        },
     });
-    if way.has_rollouts() {
+    match (application.replicas, service.release.replicas) {
+        (Replicas::OnEveryNode, _) => shown["deploy"]["mode"] = "global".into(),
+        (_, 1) if project.omits(Setup::NoReplicas) => {}
+        (_, count) => shown["deploy"]["replicas"] = count.into(),
+    }
+    if project.setup.contains(&Setup::SharedNetwork) {
+        shown["networks"] = json!(["default", SHARED_NETWORK]);
+    }
+    if way.has_rollouts() && !project.omits(Setup::NoUpdate) {
         shown["deploy"]["update_config"] = json!({"failure_action": "rollback", "monitor": "1s"});
     }
-    if way != Way::Stack {
+    if way != Way::Stack && !project.omits(Setup::NoRestart) {
         shown["restart"] = "unless-stopped".into();
     }
     if way == Way::ComposeUp {

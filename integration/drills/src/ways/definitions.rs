@@ -7,6 +7,7 @@ use crate::{
     operations::data,
     project::{Project, Service},
     registry::REPOSITORY,
+    setup::Setup,
 };
 
 fn document(kind: &str, group: &str, name: &str, spec: Value) -> String {
@@ -55,13 +56,17 @@ fn spec(project: &Project, service: &Service) -> Value {
         "envs": [format!("VARIABLE={}", service.release.variable)],
         "labels": project.labels(service),
         "networks": [{"group": "internal", "name": "cluster"}],
-        "update": {"onFailure": "rollback", "monitor": "1s"},
     });
+    if !project.omits(Setup::NoUpdate) {
+        spec["update"] = json!({"onFailure": "rollback", "monitor": "1s"});
+    }
     if application.replicas == Replicas::OnEveryNode {
         spec["placement"] = json!({"strategy": "global"});
     } else {
         spec["placement"] = json!({"strategy": "spread"});
-        spec["replicas"] = service.release.replicas.into();
+        if service.release.replicas != 1 || !project.omits(Setup::NoReplicas) {
+            spec["replicas"] = service.release.replicas.into();
+        }
     }
     let name = application.name;
     if application.has_config {
