@@ -125,7 +125,9 @@ fn requests(admin: &User, route: &Route, names: &Names) -> Vec<Request> {
         let request = |label: String, body| Request { label, target: target.clone(), body };
         all.extend(documents().into_iter().map(|it| request(format!("{:?}", &it[..12]), it)));
         for (base, ways) in shapes(admin, route, names) {
-            for way in ways {
+            // All fields take ten minutes of CPU time, so each seed has a part of them.
+            let parts = smr_testkit::size(5, 1);
+            for way in ways.into_iter().skip(smr_testkit::seed() as usize % parts).step_by(parts) {
                 all.extend(
                     bodies(&base, &way).into_iter().map(|it| request(format!("{way:?}"), it)),
                 );
