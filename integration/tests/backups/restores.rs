@@ -201,3 +201,18 @@ fn an_append_only_target_works_also_while_another_host_has_a_lock() -> Result<()
     assert_eq!(sh(&node, REPLICA, "cat /data/row")?, "saved\n");
     Ok(())
 }
+
+#[test]
+fn a_volume_that_is_mounted_twice_is_restored() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (node, _server) = start(&lab)?;
+    node.apply(
+        &files("").replace("/data}]", "/data}, {type: volume, name: data, mountPoint: /other}]"),
+    )?;
+    sh(&node, REPLICA, "echo saved >/data/row")?;
+    operate(&node, "backup", "shop/files", &[])?;
+    sh(&node, REPLICA, "echo later >/other/row")?;
+    operate(&node, "restore", "shop/files", &["--yes"])?;
+    assert_eq!(sh(&node, REPLICA, "cat /data/row /other/row")?, "saved\nsaved\n");
+    Ok(())
+}

@@ -51,6 +51,7 @@ fn workers_keep_their_containers_and_newer_data_through_a_restore() -> Result<()
         operate(&cluster[1], "move", &format!("{name}/db"), &[node])?;
         add_row(&cluster[1], name, "second")?;
     }
+    cluster[1].ok(&["volume", "discard", "signed-data", "n1", "--yes"])?;
     cluster[1].ok(&["scale", "idle/db", "0", "--wait"])?;
     database(&cluster[1], "later", 3)?;
     database(&cluster[1], "local", 1)?;
@@ -64,6 +65,8 @@ fn workers_keep_their_containers_and_newer_data_through_a_restore() -> Result<()
     for name in ["moved", "signed", "home", "idle"] {
         assert_eq!(rows(&cluster[1], name)?, "first\nsecond\n", "{name}");
     }
+    assert_ne!(cluster[1].smrctl(&["volume", "place", "signed-data", "n1"])?.code, 0);
+    assert!(rig[1].docker().call("GET", "/volumes/signed-data", None).is_err());
 
     for node in [1, 2, 3] {
         cluster.node(node).restart()?;

@@ -17,7 +17,7 @@ use smr_config::Config;
 use smr_control::Control;
 use smr_engine::{ContainerEngine as _, DockerEngine, Owner, Role, VolumeRequest};
 use smr_keyspace::{COPIES, LOCATIONS, VOLUME_DATA};
-use smr_model::ReplicaKey;
+use smr_model::{ReplicaKey, VolumeContents, VolumeOrigin, VolumeScope};
 use smr_operations::DataReport;
 use smr_pki::{read_private, write_private};
 use tokio::sync::watch;
@@ -142,7 +142,11 @@ fn engine(config: &Config, control: &Control, owner_suffix: &str) -> Result<Dock
 
 /// Adds to a restored state what this host still shows. No source may keep the node from starting.
 pub(crate) async fn adopt(config: &Config, control: &Control) {
-    let results = [adopt_containers(config, control).await, adopt_reports(config, control).await];
+    let results = [
+        adopt_containers(config, control).await,
+        adopt_reports(config, control).await,
+        adopt_absences(config, control).await,
+    ];
     for error in results.into_iter().filter_map(Result::err) {
         tracing::warn!(
             "cannot tell what has happened to this node's volumes since the backup: {error:#}"
@@ -167,6 +171,27 @@ async fn adopt_reports(config: &Config, control: &Control) -> Result<()> {
     for (replica, report) in &reports {
         for step in DataReport::steps(false) {
             control.store_decision("local data", |plan| step(report, plan, node, replica)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Records which volumes are gone. If a worker then proves that it has their data, they are not offered as copies.
+async fn adopt_absences(config: &Config, control: &Control) -> Result<()> {
+    let engine = engine(config, control, "")?;
+    for volume in control.replica_volumes()?.into_values().flat_map(|known| known.volumes) {
+        let is_plain =
+            volume.kind == VolumeOrigin::Volume && volume.facts.scope == Some(VolumeScope::Local);
+        if volume.node == control.node_id()
+            && is_plain
+            && !engine.volume_exists(&volume.source).await?
+        {
+            let now = jiff::Timestamp::now();
+            control
+                .store_decision("local data", |plan| {
+                    plan.record_contents(&volume.source, VolumeContents::Missing, now, false)
+                })
+                .await?;
         }
     }
     Ok(())

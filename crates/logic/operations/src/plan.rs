@@ -203,7 +203,11 @@ impl<'a> Plan<'a> {
     }
 
     pub(crate) fn put<V: Serialize>(&mut self, key: &RowKey<V>, value: &V) {
-        self.changes.txn.then.push(key.put(value));
+        // A volume that is mounted twice is decided on twice, and the store refuses a second write of a key.
+        let write = key.put(value);
+        if !self.changes.txn.then.contains(&write) {
+            self.changes.txn.then.push(write);
+        }
     }
 
     pub(crate) fn delete<V>(&mut self, key: &RowKey<V>) {

@@ -268,8 +268,8 @@ impl Provisioner<'_> {
     /// another node could be mistaken for the data.
     async fn ensure_volume(self, request: &VolumeRequest, is_used: bool) -> Outcome {
         let held_data = || {
-            let holders = self.control.data_plan().holders(self.control.node_id(), &request.name);
-            crate::volume_checks::is_plain(request) && !holders.is_ok_and(|all| all.is_empty())
+            crate::volume_checks::is_plain(request)
+                && self.control.data_plan().is_recorded_here(&request.name).unwrap_or(true)
         };
         match self.engine.volume_exists(&request.name).await {
             Ok(false) if !is_used => return Outcome::new(MadeState::Unused, ""),

@@ -36,6 +36,13 @@ impl Plan<'_> {
         Ok(())
     }
 
+    /// Returns whether a volume of this node is recorded as data, or as a copy.
+    pub fn is_recorded_here(&self, source: &str) -> Result<bool> {
+        let node = self.records.node_id();
+        Ok(!self.holders(node, source)?.is_empty()
+            || self.copies()?.iter().any(|it| it.node == node && it.copy.set.has_source(source)))
+    }
+
     /// Records what was in a volume at `time`; see [`VolumeData::observe`].
     pub fn record_contents(
         &mut self,
