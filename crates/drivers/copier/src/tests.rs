@@ -333,13 +333,24 @@ fn a_faulty_sender_changes_nothing_outside_the_tree() {
 
 #[test]
 fn a_write_through_mmap_between_two_passes_is_copied() {
+    write_through_mmap("0", Some("1"));
+}
+
+/// Only the first pass's `syncfs` makes this one visible.
+#[test]
+fn a_write_through_mmap_to_a_page_that_is_long_dirty_is_copied() {
+    write_through_mmap("3.1", None);
+}
+
+/// The first write is `age` seconds older than the first pass.
+fn write_through_mmap(age: &str, first_update: Option<&str>) {
     if !smr_testkit::require_programs(&["/usr/bin/python3"]) {
         return;
     }
     // The first write makes the page dirty, so the second changes no timestamp.
-    const WRITER: &str = "import mmap, sys
+    const WRITER: &str = "import mmap, sys, time
 file = open(sys.argv[1], 'r+b'); pages = mmap.mmap(file.fileno(), 0)
-for at, line in enumerate(sys.stdin): pages[at] = 65 + at; print(flush=True)";
+for at, line in enumerate(sys.stdin): pages[at] = 65 + at; time.sleep(0 if at else float(sys.argv[2])); print(flush=True)";
     use std::{
         io::{BufRead as _, Write as _},
         process::Stdio,
@@ -350,6 +361,7 @@ for at, line in enumerate(sys.stdin): pages[at] = 65 + at; print(flush=True)";
     writer
         .args(["-c", WRITER])
         .arg(from.tree().join("mapped"))
+        .arg(age)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
     let mut writer = writer.spawn().unwrap();
@@ -360,7 +372,7 @@ for at, line in enumerate(sys.stdin): pages[at] = 65 + at; print(flush=True)";
         lines.next().unwrap().unwrap();
     };
     write();
-    let first_pass = from.pass(Some("1"));
+    let first_pass = from.pass(first_update);
     // The page is dirty only until the receiver syncs the file system, which both share here.
     write();
     to.run(Command::Receive { journals: false }, &first_pass).unwrap();
