@@ -574,3 +574,23 @@ fn another_leader_finishes_what_one_has_begun() {
         objects.as_array().unwrap().iter().filter_map(|it| it["generation"].as_u64()).collect();
     assert_eq!(generations, [2; 60], "something was applied twice, or not at all");
 }
+
+#[test]
+fn waiting_for_a_repository_reports_its_errors_warnings_and_failed_releases() {
+    with_server(|_, node, _, repository| {
+        let address = format!("file://{}", repository.bare().display());
+        let file =
+            node.file("git.yaml", &gitops("shop", &address, "  automaticSync: true\n")).unwrap();
+        for (fields, code, expected) in [
+            ("imag: busybox", 1, "imag"),
+            ("image: busybox, init: true, command: 'sleep 600 ${UNSET}'", 0, "UNSET"),
+            ("image: busybox, command: 'false'", 1, "shop/web"),
+        ] {
+            let text = format!("name: shop\nservices: {{web: {{{fields}}}}}");
+            repository.commit("Change", &[("compose.yaml", &text)]).unwrap();
+            let applied = node.smrctl(&["apply", &file, "--wait"]).unwrap();
+            assert!(applied.code == code && applied.stderr.contains(expected), "{applied:?}");
+        }
+        assert!(node.ok(&["gitops", "-o", "json"]).unwrap().contains("ReleaseFailed"));
+    });
+}

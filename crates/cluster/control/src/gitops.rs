@@ -77,12 +77,21 @@ impl Control {
         running: &ReplicaCounts,
     ) -> Result<GitopsView, Error> {
         let disclosure = self.disclosure(false);
-        let status = self.stored_gitops(&key.group, &key.name, disclosure)?.unwrap_or_default();
+        let mut status = self.stored_gitops(&key.group, &key.name, disclosure)?.unwrap_or_default();
         let (mut ready, mut replicas) = (0, 0);
         for object in status.objects.iter().filter(|it| it.key.kind == Kind::Containers) {
             let name = (object.key.group.clone(), object.key.name.clone());
             let found = running.get(&name).copied().unwrap_or_default();
             (ready, replicas) = (ready + found.0, replicas + found.1);
+            // The objects equal the commit even if its release has failed.
+            if let Ok(Some(rollout)) = self.row(&smr_keyspace::ROLLOUTS.key((&name.0, &name.1)))
+                && rollout.state == smr_model::RolloutState::Paused
+                && !rollout.failed.is_empty()
+            {
+                let message =
+                    format!("the release of {} has failed: {}", object.key, rollout.message);
+                status.reason.get_or_insert(smr_model::Reason::new("ReleaseFailed", message));
+            }
         }
         let requests = self.gitops_requests(&key.group, &key.name)?;
         Ok(GitopsView {

@@ -55,6 +55,9 @@ pub(crate) fn action_error(error: &Error) -> ActionError {
         ErrorClass::Other => (ActionErrorKind::Refused, "EngineFailed"),
     };
     let mut problem = ActionError { kind, code: code.to_owned(), message: error_chain(error) };
+    if matches!(error, Error::PullFailed { failure: smr_engine::PullFailure::Denied, .. }) {
+        problem.message.push_str("; `smrctl registry login` stores credentials for all nodes");
+    }
     if matches!(error, Error::Secrets { .. }) {
         "SecretsUnavailable".clone_into(&mut problem.code);
     }

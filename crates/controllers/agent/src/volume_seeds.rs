@@ -191,7 +191,12 @@ impl Volume<'_> {
         }
         let found = self.engine.volume_files(self.name, self.image, &paths).await?;
         let Changes { write, remove, kept } = last.changes(seed, &paths, &found);
+        // A clean checkout has only such files where Git ignores the data. That is no request to delete it.
+        let is_placeholder = |file: &ContainerFile| {
+            matches!(file.path.rsplit('/').next(), Some(".gitkeep" | ".keep" | ".gitignore"))
+        };
         if !remove.is_empty()
+            && (seed.files.is_empty() || !seed.files.iter().all(is_placeholder))
             && let Err(error) =
                 self.engine.delete_volume_files(self.name, self.image, &remove).await
         {

@@ -14,7 +14,7 @@ use crate::{
     failure::Failure,
 };
 
-/// A mounted directory that lacks the files of a submodule.
+/// A mounted directory that lacks the files of a submodule, or of a symlink to a directory.
 #[derive(Debug)]
 pub(crate) struct SubmoduleMount {
     mount: DirectoryMount,
@@ -28,7 +28,7 @@ pub(crate) fn submodule_mounts(tree: &Tree, service: &SourceText) -> Vec<Submodu
     let project = Path::new(&service.file).parent().unwrap_or(Path::new(""));
     let overlap = |mount: &DirectoryMount| {
         let mounted = smr_pack::resolve_path(project, &mount.path);
-        let mut all = tree.submodules.iter().map(|it| Path::new(&tree.directory).join(it));
+        let mut all = tree.unread.iter().map(|it| Path::new(&tree.directory).join(it));
         let found = all.find(|it| mounted.starts_with(it) || it.starts_with(&mounted))?;
         let (submodule, is_partial) = (found.display().to_string(), !mounted.starts_with(&found));
         Some(SubmoduleMount { mount: mount.clone(), submodule, is_partial })
@@ -73,8 +73,8 @@ impl SubmoduleMount {
     async fn check(&self, control: &Control) -> Result<Warning, Failure> {
         let Self { mount, submodule, is_partial } = self;
         let message = format!(
-            "{}: `{}` lacks the files of `{submodule}`, because Git submodules are not fetched; commit the files to \
-             this repository, or put them in the image",
+            "{}: `{}` lacks the files of `{submodule}`, because Git submodules and symlinks to directories are not \
+             followed; commit the files there, or put them in the image",
             mount.position, mount.written
         );
         let key = ObjectKey::new(Kind::Containers, &mount.group, &mount.service);

@@ -40,8 +40,8 @@ pub struct Tree {
     pub directory: String,
     /// Its files, in byte order of their paths.
     pub files: Vec<File>,
-    /// The paths of its submodules, whose files are not read.
-    pub submodules: Vec<String>,
+    /// The paths of its submodules and of symlinks to directories, whose files are not read.
+    pub unread: Vec<String>,
 }
 
 impl Repository {
@@ -72,7 +72,7 @@ impl Repository {
             entries: 0,
             bytes: 0,
             files: Vec::new(),
-            submodules: Vec::new(),
+            unread: Vec::new(),
         };
         let top = match reader.find(&path)? {
             Some(Entry { id, kind: Some(ObjectType::Tree), .. }) => id,
@@ -82,7 +82,7 @@ impl Repository {
         reader.walk(top, "", depth, wanted)?;
         let mut files = reader.files;
         files.sort_by(|one, other| one.path.cmp(&other.path));
-        Ok(Tree { directory: path, files, submodules: reader.submodules })
+        Ok(Tree { directory: path, files, unread: reader.unread })
     }
 }
 
@@ -95,7 +95,7 @@ struct Reader<'r> {
     entries: usize,
     bytes: usize,
     files: Vec<File>,
-    submodules: Vec<String>,
+    unread: Vec<String>,
 }
 
 /// A tree entry.
@@ -144,7 +144,7 @@ impl Reader<'_> {
                         self.add_file(path, entry.id(), entry.filemode())?;
                     }
                 }
-                Some(ObjectType::Commit) => self.submodules.push(path),
+                Some(ObjectType::Commit) => self.unread.push(path),
                 _ => {}
             }
         }
@@ -166,7 +166,10 @@ impl Reader<'_> {
         match entry.filter(|entry| entry.mode != MODE_SYMLINK) {
             None => Err(Error::SymlinkEscapes { path, target }),
             Some(Entry { id, kind: Some(ObjectType::Blob), mode }) => self.add_file(path, id, mode),
-            Some(_) => Ok(()),
+            Some(_) => {
+                self.unread.push(path);
+                Ok(())
+            }
         }
     }
 

@@ -83,6 +83,13 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             ReadinessWait::new(wanted).monitoring(written, args.waiting.monitor.map(|it| it.0));
         let ready = waiting::ready(settings, &client, wanted, &changed, timeout).await;
         ready.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
+        for key in response.results.iter().map(|it| &it.key).filter(|it| it.kind == Kind::Gitops) {
+            let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
+            let monitor = args.waiting.monitor.map(|it| it.0);
+            let deployed =
+                crate::gitops::wait_until_deployed(settings, &client, key, monitor, timeout).await;
+            deployed.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
+        }
         for warning in replica_warnings(&client, &response).await? {
             printer.note(format_args!("warning: {warning}"));
         }

@@ -201,15 +201,48 @@ pub(crate) async fn request_action(
         "proposed for action: {prefix}/event/gitops/{}/{}",
         key.group, key.name
     ))?;
-    let (started, timeout) = (Instant::now(), args.timeout.0);
     if args.wait {
-        let done = wait(&client, &key, timeout);
-        with_progress_note(settings, &format!("waiting for {key}"), done).await?;
+        let before = awaits_replicas.then_some(before);
+        wait_for_sync(settings, &client, &key, before, args.monitor.map(|it| it.0), args.timeout.0)
+            .await?;
     }
-    if awaits_replicas {
-        let after = workloads(&client, &key).await?;
+    Ok(DONE)
+}
+
+/// Waits until a repository that syncs automatically has deployed what was just applied.
+pub(crate) async fn wait_until_deployed(
+    settings: &Settings,
+    client: &Client,
+    key: &ObjectKey,
+    monitor: Option<Duration>,
+    timeout: Duration,
+) -> Result<(), Error> {
+    if !client.gitops_of(&key.group, &key.name).await?.automatic_sync {
+        return Ok(());
+    }
+    let before = workloads(client, key).await?;
+    // The request is listed until the leader has read the repository with the new settings.
+    client.request_gitops(&key.group, &key.name, GitopsAction::Refresh).await?;
+    wait_for_sync(settings, client, key, Some(before), monitor, timeout).await
+}
+
+/// Waits for a repository's requests, and for its replicas if their generations `before` are given.
+async fn wait_for_sync(
+    settings: &Settings,
+    client: &Client,
+    key: &ObjectKey,
+    before: Option<BTreeMap<ObjectKey, u64>>,
+    monitor: Option<Duration>,
+    timeout: Duration,
+) -> Result<(), Error> {
+    let started = Instant::now();
+    let done = wait(client, key, timeout);
+    for note in with_progress_note(settings, &format!("waiting for {key}"), done).await? {
+        settings.printer.note(format_args!("note: {note}"));
+    }
+    if let Some(before) = before {
+        let after = workloads(client, key).await?;
         let written = after.iter().filter(|(key, now)| before.get(*key) != Some(*now));
-        let monitor = args.monitor.map(|it| it.0);
         let wanted = ReadinessWait::new(after.clone()).monitoring(written.map(|it| it.0), monitor);
         // The generation that the sync stored. A rollback may already have stored the one after it.
         let synced = before
@@ -217,10 +250,10 @@ pub(crate) async fn request_action(
             .filter_map(|(key, old)| after.get(key).map(|now| (key.clone(), (old + 1).min(*now))));
         let (synced, rest) =
             (synced.collect::<Vec<_>>(), timeout.saturating_sub(started.elapsed()));
-        let ready = waiting::ready(settings, &client, wanted, &synced, rest).await;
+        let ready = waiting::ready(settings, client, wanted, &synced, rest).await;
         ready.map_err(|err| waiting::with_total_timeout(err, timeout))?;
     }
-    Ok(DONE)
+    Ok(())
 }
 
 /// Returns the objects that a repository owns, of one kind or of all.
@@ -249,8 +282,8 @@ async fn workloads(client: &Client, key: &ObjectKey) -> Result<BTreeMap<ObjectKe
     Ok(owned.into_iter().map(|object| (object.key, object.generation)).collect())
 }
 
-/// Waits until the requested action is done.
-async fn wait(client: &Client, key: &ObjectKey, timeout: Duration) -> Result<(), Error> {
+/// Waits until the requested action is done, and returns the warnings about the files.
+async fn wait(client: &Client, key: &ObjectKey, timeout: Duration) -> Result<Vec<String>, Error> {
     let deadline = Instant::now() + timeout;
     loop {
         let view = client.gitops_of(&key.group, &key.name).await?;
@@ -264,7 +297,7 @@ async fn wait(client: &Client, key: &ObjectKey, timeout: Duration) -> Result<(),
             });
         }
         if is_done {
-            return Ok(());
+            return Ok(view.status.notes);
         }
         if Instant::now() >= deadline {
             let missing = format!("{key} is {}", status.state.as_str());

@@ -410,6 +410,7 @@ declare namespace Api {
   }
   type ImageState = "idle" | "pulling" | "pulled" | "failed";
   interface Inventory {
+    createdRevision?: number | null;
     items?: Array<Made>;
     kept?: Array<string>;
     recovery?: string;

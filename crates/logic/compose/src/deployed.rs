@@ -6,6 +6,7 @@
 //! corrects that: `sources` finds each directory, `nodes` sends services to host directories, and
 //! `replicas` sends readers and further replicas to their volumes. `hosts` adds what else needs one node.
 
+mod addresses;
 mod hosts;
 mod nodes;
 mod replicas;

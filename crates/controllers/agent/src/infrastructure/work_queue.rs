@@ -570,4 +570,13 @@ mod tests {
         queue.set_desired(&Desired { engine_epoch: 2, ..up }, now);
         assert_eq!(start_due(&mut queue, now), ["make data", "list 5"]);
     }
+
+    #[test]
+    fn a_slow_list_of_volumes_delays_only_removals() {
+        let mut queue = WorkQueue { revision: 7, ..WorkQueue::default() };
+        queue.record_listing(Kind::Network, 7, Some(Vec::new()), Instant::now());
+        let network = ObjectKey::new(Kind::Network, "shop", "front");
+        assert_eq!(queue.inventory().state_of(&network, 7).0, MadeState::Ready);
+        assert!(queue.inventory().leftover_reason(&volume("data").0, 7).is_some());
+    }
 }

@@ -44,6 +44,10 @@ async fn seeded_volume_files_follow_their_resource_across_a_restart() {
     until(&node, "index", Some("three")).await;
     assert_eq!(node.engine.volume_text("site", "settings").unwrap(), "mine");
     assert_eq!(node.id("shop-web-1"), id, "the container keeps running");
+
+    node.apply(&pages(".gitkeep: only")).await;
+    until(&node, ".gitkeep", Some("only")).await;
+    assert_eq!(node.engine.volume_text("site", "index").unwrap(), "three");
 }
 
 #[tokio::test]

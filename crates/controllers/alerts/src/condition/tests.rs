@@ -342,3 +342,11 @@ fn a_run_hangs_beyond_its_timeout_or_else_after_three_skipped_runs() {
     assert!(!is_alerted(None, 3) && is_alerted(None, 4));
     assert!(!is_alerted(Some("1h"), 10) && is_alerted(Some("5m"), 1));
 }
+
+#[test]
+fn a_ready_replica_that_refuses_its_route_is_detected() {
+    let reason = Some(Reason::new(Reason::NOT_LISTENING, "port 80"));
+    let replica = ReplicaStatus { ready: true, reason, ..status(1, 1, ReplicaState::Running) };
+    let view = ClusterView { replicas: vec![replica], ..ClusterView::default() };
+    assert_eq!(objects(&view), ["containers/shop/shop-web-1 not listening"]);
+}

@@ -319,3 +319,14 @@ async fn a_mount_that_becomes_a_submodule_is_refused() {
     assert!(refusal.contains("shop/compose.yaml:1:37: `./seeded` lacks the files"), "{refusal}");
     assert_eq!(project.start("db").await[0].0.kind, VolumeType::Files);
 }
+
+#[tokio::test]
+async fn a_mount_of_a_symlink_to_a_directory_is_refused() {
+    let Some(it) = Fixture::new().await else { return };
+    let project = Project::new(&it, "shop");
+    project.apply(Way::Git, DB).await.unwrap();
+    std::os::unix::fs::symlink("seeded", project.repository.work().join("shop/latest")).unwrap();
+    let refusal =
+        project.apply(Way::Git, &DB.replace("./data:/data", "./latest:/www:ro")).await.unwrap_err();
+    assert!(refusal.contains("`./latest` lacks the files"), "{refusal}");
+}

@@ -65,6 +65,7 @@ impl Cluster {
             done.warnings.extend(deployed.share_volumes(&meta.name, spec, has_host_ports, &[]));
         }
         done.warnings.extend(deployed.keep_on_one_host(&mut definitions, self.is_moving_here));
+        done.warnings.extend(deployed.address_warnings(&definitions));
         self.directories.get_or_insert_default().extend(done.directories);
         for it in definitions {
             let home = self.objects.get(&it.key()).map_or(node, |(_, home)| *home);
@@ -285,4 +286,12 @@ fn what_assumes_one_host_prefers_one_node_wherever_it_is_applied_next() {
     }
     let apart = file(&format!("{SOCKET}, {RULE}"), &RULE.replace("n1", "n2"));
     assert!(Cluster::default().apply(NODE, &apart).contains("may not find each other"));
+}
+
+#[test]
+fn a_name_that_gets_another_address_is_reported() {
+    let mut cluster = Cluster::with(NODE, "api: {image: a, container_name: backend}");
+    let renamed = "app: {image: a, container_name: backend, networks: [lan]}";
+    assert!(cluster.apply(NODE, renamed).contains("`backend` now leads to `app`"));
+    assert!(cluster.apply(NODE, renamed).contains("another address on `lan`"));
 }

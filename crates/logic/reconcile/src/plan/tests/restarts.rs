@@ -51,6 +51,7 @@ fn a_reboot_is_no_restart_attempt() {
         story.run();
         story.check(ReplicaState::Running);
     }
+    assert_eq!(story.replica.status.quick_deaths, 1);
     assert_eq!(story.replica.status.restart_attempts, None);
 }
 
