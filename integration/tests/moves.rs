@@ -244,7 +244,11 @@ fn replicas_that_share_a_volume_move_with_an_exact_copy_and_back() -> Result<()>
     client.ok(&["volume", "discard", "data", "n2", "--yes", "--wait"])?;
     wait("the helpers and their volumes to go", LIMIT, || {
         let list = |host: u32, what: &str| {
-            docker(&rig[host], &what.split(' ').collect::<Vec<_>>()).unwrap()
+            let text = docker(&rig[host], &what.split(' ').collect::<Vec<_>>()).unwrap();
+            // The node that has the data keeps markers of its arrival.
+            text.lines()
+                .filter(|it| host != 1 || !it.starts_with("smr-marker."))
+                .collect::<String>()
         };
         let left = [list(1, "volume ls -q"), list(2, "volume ls -q"), list(2, "ps -aq")];
         if left == ["data", "", ""] { Ok(()) } else { Err(format!("{left:?}")) }

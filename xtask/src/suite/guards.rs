@@ -6,12 +6,12 @@ use anyhow::Result;
 use crate::{paths::root, tidy::documents::guards};
 
 /// Modules and tests of `integration/tests` that cover much for their time.
-const PATHS: &str = "access alerts backup backups::coverage backups::identity \
-    backups::recipes::everything_is_lost backups::recipes::postgres_is_restored_from_a_dump \
+const PATHS: &str = "access alerts backup backups::coverage backups::recipes::everything_is_lost \
     backups::restores::a_load_that_fails_or_is_cancelled_leaves_the_data_as_it_was \
-    bad_input project_files compose dependencies dns_queries docker::story etcd examples \
-    gitops image_copies images jobs lab moves::identity moves::standby network nix overlay::inside pull released rig rollbacks \
-    seeds shop swarm::import swarm::tasks usage vm_unit workers ingress::acme ingress::releases \
+    backups::restores::a_volume_that_is_mounted_twice_is_restored \
+    bad_input project_files compose dependencies dns_queries etcd examples \
+    gitops image_copies images lab network nix released rig rollbacks \
+    shop swarm::import swarm::tasks usage workers::recovery ingress::acme ingress::releases \
     ingress::ports::every_node_answers_with_the_clients_address_behind_firewalls";
 
 /// Parts of test names, in any module.

@@ -259,7 +259,9 @@ fn odd_values_that_compose_accepts_are_accepted() {
 /// A field that is parsed and then dropped changes the meaning of a file in silence.
 #[test]
 fn every_field_changes_the_definition_or_gets_a_message() {
-    const VALUES: [&str; 14] = [
+    const VALUES: [&str; 16] = [
+        "all",
+        "{service: a}",
         "true",
         "2",
         "2s",
@@ -277,7 +279,7 @@ fn every_field_changes_the_definition_or_gets_a_message() {
     ];
     let outcome = |line: String| {
         let text = format!(
-            "services:\n  a: {{image: a}}\n  web:\n    <<: {{image: a}}\n    {line}\nnetworks: {{a: }}\n\
+            "services:\n  a: {{image: a, user: a}}\n  web:\n    <<: {{image: a}}\n    {line}\nnetworks: {{a: }}\n\
             configs: {{a: {{file: a}}}}\nsecrets: {{a: {{file: a}}}}"
         );
         let files =
@@ -295,5 +297,6 @@ fn every_field_changes_the_definition_or_gets_a_message() {
         VALUES.iter().filter_map(|value| outcome(format!("{field}: {value}"))).all(|it| it == plain)
     };
     let silent: Vec<_> = smr_compose::Service::FIELDS.iter().copied().filter(is_silent).collect();
-    assert_eq!(silent, ["attach"]);
+    // One is for the client's terminal, and the other means nothing without `cpu_quota`.
+    assert_eq!(silent, ["attach", "cpu_period"]);
 }
