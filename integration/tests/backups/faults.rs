@@ -120,6 +120,14 @@ fn a_restore_that_is_killed_halfway_starts_nothing_until_it_is_repeated() -> Res
     node.restart()?;
     wait_output(&node, &["alerts", "-o", "json"], "smr restarted", true)?;
     smr(&node, &["backup", "create", "halfway", "--no-passphrase"])?;
+    let markers = || crate::moves::docker(&lab, &["volume", "ls", "-qf", "name=smr-marker"]);
+    crate::moves::docker(
+        &lab,
+        &["volume", "prune", "-af", "--filter", "label=io.smr.data-report"],
+    )?;
+    wait("the marker", LIMIT, || {
+        markers().ok().filter(|it| !it.is_empty()).ok_or_else(String::new)
+    })?;
     // Only the engine still knows about the restore after this.
     let restore_cluster = |node: &mut Node, backup| {
         node.stop()?;

@@ -27,7 +27,7 @@ const FILE: &str = "volumes.json";
 const MARKER_LABEL: &str = "io.smr.data-report";
 /// Markers have an owner of their own, because the agent removes its volumes that lack an object.
 const MARKER_OWNER: &str = "-markers";
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const MARKER_INTERVAL: Duration = Duration::from_secs(10);
 /// Each update reads all locations, so a burst of changes gets one.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -90,34 +90,44 @@ async fn save(control: &Control, path: PathBuf, sender: &watch::Sender<Reports>)
     .await?
 }
 
-/// Keeps the markers on the engine up to date.
+/// Keeps the markers on the engine up to date, also after `docker volume prune -a`.
 async fn keep_marked(control: &Control, config: &Config, mut reports: watch::Receiver<Reports>) {
-    let mut marked = None;
-    while reports.changed().await.is_ok() {
+    let mut may_have_markers = true;
+    // Before the first reports, every marker would look outdated.
+    let _ = reports.changed().await;
+    loop {
         let wanted: Vec<_> = reports.borrow_and_update().iter().filter_map(marker).collect();
-        let names: BTreeSet<_> = wanted.iter().map(|it| it.name.clone()).collect();
-        let replace = async {
-            let engine = engine(config, control, MARKER_OWNER)?;
-            for request in &wanted {
-                engine.ensure_volume(request).await?;
+        if may_have_markers || !wanted.is_empty() {
+            let result = replace_markers(control, config, &wanted).await;
+            may_have_markers = result.is_err() || !wanted.is_empty();
+            if let Err(error) = result {
+                tracing::debug!("cannot update the markers of volumes: {error:#}");
             }
-            for volume in engine.list_volumes().await? {
-                if volume.labels.contains_key(MARKER_LABEL) && !names.contains(&volume.name) {
-                    engine.remove_volume(&volume.name).await?;
-                }
-            }
-            anyhow::Ok(())
-        };
-        if marked.take().as_ref() != Some(&names)
-            && let Err(error) = replace.await
-        {
-            tracing::debug!("cannot update the markers of volumes: {error:#}");
-            tokio::time::sleep(RETRY_INTERVAL).await;
-            reports.mark_changed();
-        } else {
-            marked = Some(names.clone());
+        }
+        if let Ok(Err(_)) = tokio::time::timeout(MARKER_INTERVAL, reports.changed()).await {
+            return;
         }
     }
+}
+
+async fn replace_markers(
+    control: &Control,
+    config: &Config,
+    wanted: &[VolumeRequest],
+) -> Result<()> {
+    let engine = engine(config, control, MARKER_OWNER)?;
+    let volumes = engine.list_volumes().await?.into_iter();
+    let mut outdated: BTreeSet<_> =
+        volumes.filter(|it| it.labels.contains_key(MARKER_LABEL)).map(|it| it.name).collect();
+    for request in wanted {
+        if !outdated.remove(&request.name) {
+            engine.ensure_volume(request).await?;
+        }
+    }
+    for name in outdated {
+        engine.remove_volume(&name).await?;
+    }
+    Ok(())
 }
 
 /// Labels cannot change, so the name has a hash of what matters in the report.
