@@ -588,9 +588,13 @@ fn waiting_for_a_repository_reports_its_errors_warnings_and_failed_releases() {
         ] {
             let text = format!("name: shop\nservices: {{web: {{{fields}}}}}");
             repository.commit("Change", &[("compose.yaml", &text)]).unwrap();
-            let applied = node.smrctl(&["apply", &file, "--wait"]).unwrap();
+            let applied = node.smrctl(&["apply", &file, "--wait", "--monitor=5s"]).unwrap();
             assert!(applied.code == code && applied.stderr.contains(expected), "{applied:?}");
         }
-        assert!(node.ok(&["gitops", "-o", "json"]).unwrap().contains("ReleaseFailed"));
+        wait("the failure in the status", Duration::from_mins(1), || {
+            let status = node.ok(&["gitops", "-o", "json"]).unwrap();
+            if status.contains("ReleaseFailed") { Ok(()) } else { Err(status) }
+        })
+        .unwrap();
     });
 }

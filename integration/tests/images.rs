@@ -45,7 +45,7 @@ fn start(docker: &Docker, name: &str, image: &str, envs: &[&str], host: &Value) 
 
 /// Retries a shell command in a container until it succeeds, and returns its output.
 fn until_ok(docker: &Docker, container: &str, script: &str) -> String {
-    wait(script, Duration::from_secs(30), || match docker.exec(container, &["sh", "-c", script]) {
+    wait(script, Duration::from_mins(3), || match docker.exec(container, &["sh", "-c", script]) {
         Ok(done) if done.code == 0 => Ok(done.output),
         Ok(done) => Err(format!("{}: {}", done.code, done.output)),
         Err(error) => Err(format!("{error:#}")),

@@ -26,6 +26,7 @@ pub(crate) struct ReadinessWait {
     monitor: Option<Duration>,
     /// The dependencies of these objects with the condition `completed`.
     awaited_jobs: Vec<Dependency>,
+    started: jiff::Timestamp,
     synced: bool,
 }
 
@@ -77,7 +78,7 @@ impl ReadinessWait {
                 )
             },
         );
-        Self { wanted: wanted.collect(), ..Self::default() }
+        Self { wanted: wanted.collect(), started: jiff::Timestamp::now(), ..Self::default() }
     }
 
     /// Also waits until replicas of these objects have stayed up for their monitor time, or for `monitor`. Without a
@@ -95,6 +96,11 @@ impl ReadinessWait {
         Self { monitor, ..self }
     }
 
+    /// Returns whether the user has chosen another monitor time than the leader applies.
+    pub(crate) fn overrides_monitor(&self) -> bool {
+        self.monitor.is_some()
+    }
+
     /// Restricts the wait to these replicas of one object.
     pub(crate) fn only(self, replicas: &[ReplicaKey]) -> Self {
         Self { only: Some(replicas.to_vec()), ..self }
@@ -105,7 +111,10 @@ impl ReadinessWait {
         let until = |(id, since): (&(String, String), &Instant)| {
             let replica = self.seen.get(id)?;
             let wanted = self.wanted(replica)?;
-            let needs_monitoring = wanted.is_changed || replica.is_crash_looping();
+            // A webhook or another command may have stored the release a moment before this wait.
+            let age = self.started.duration_since(replica.since);
+            let is_young = Duration::try_from(age).unwrap_or_default() < wanted.monitor;
+            let needs_monitoring = wanted.is_changed || is_young || replica.is_crash_looping();
             since.checked_add(wanted.monitor).filter(|_| needs_monitoring)
         };
         self.ready_since.iter().filter_map(until).max()
@@ -203,6 +212,14 @@ impl ReadinessWait {
         }
         let code = replica.reason.as_ref().map(|reason| reason.code.clone()).unwrap_or_default();
         messages.states.insert((replica.state.as_str(), code)).then_some(replica)
+    }
+
+    /// Replaces the statuses of the replicas that were seen.
+    pub(crate) fn refresh(&mut self, statuses: impl Iterator<Item = ReplicaStatus>) {
+        for status in statuses {
+            let id = (status.key.group.clone(), status.key.generated_name());
+            self.seen.entry(id).and_modify(|seen| *seen = status);
+        }
     }
 
     fn wanted(&self, replica: &ReplicaStatus) -> Option<&ObjectTarget> {

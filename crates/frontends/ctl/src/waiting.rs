@@ -17,8 +17,8 @@ use smr_cli_runtime::{
     settings::{Settings, stderr_is_terminal},
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus};
-use smr_wire::{LogQuery, StreamItem, WatchEvent, WatchKind, WatchQuery};
+use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState};
+use smr_wire::{LogQuery, ReplicaQuery, StreamItem, WatchEvent, WatchKind, WatchQuery};
 use tokio::time::Instant;
 
 use super::{nodes::Evacuation, rollout};
@@ -39,6 +39,9 @@ pub(crate) fn with_total_timeout(err: Error, total: Duration) -> Error {
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Poll interval for rollouts, which watches do not report.
 const ROLLOUT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long ready replicas wait for the leader's verdict, because `update.monitor` can be hours.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(10);
+const VERDICT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Poll interval for checking whether a node is drained.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of progress lines drawn at a time.
@@ -59,7 +62,7 @@ pub(super) async fn ready(
     if ready.is_empty() {
         return Ok(());
     }
-    let started = Timestamp::now();
+    let (started, deadline) = (Timestamp::now(), tokio::time::sleep(timeout).deadline());
     let mut screen = Screen::new(settings.printer);
     let rollouts = async {
         match rollouts(client, changed).await {
@@ -114,13 +117,22 @@ pub(super) async fn ready(
     };
     let outcome = tokio::time::timeout(timeout, race).await;
     screen.clear();
-    let outcome = outcome.unwrap_or_else(|_| {
+    let mut outcome = outcome.unwrap_or_else(|_| {
         Err(Error::WaitTimeout {
             what: "ready".to_owned(),
             seconds: timeout.as_secs(),
             missing: ready.missing(),
         })
     });
+    if matches!(outcome, Ok(WaitOutcome::Ready(_))) && !ready.overrides_monitor() {
+        let rest = deadline.saturating_duration_since(Instant::now()).min(VERDICT_TIMEOUT);
+        match tokio::time::timeout(rest, verdict(client, changed, &mut ready)).await {
+            Ok(verdict) => outcome = verdict.and(outcome),
+            Err(_) => settings.printer.note(
+                "note: the release is still being monitored; `smrctl rollout status` shows how it ends",
+            ),
+        }
+    }
     if let Some(replica) = ready.first_failing().filter(|_| outcome.is_err()) {
         let _ =
             tokio::time::timeout(LOG_TIMEOUT, print_last_lines(settings.printer, client, replica))
@@ -144,6 +156,35 @@ pub(super) async fn ready(
              rollout undo {key}` to roll back"
         ),
     });
+    Ok(())
+}
+
+/// Waits for the leader to end these rollouts. It may yet fail one whose replicas were all ready.
+async fn verdict(
+    client: &Client,
+    changed: &[(ObjectKey, u64)],
+    ready: &mut ReadinessWait,
+) -> Result<(), Error> {
+    for (key, generation) in changed.iter().filter(|(key, _)| key.kind == Kind::Containers) {
+        loop {
+            match client.rollout(&key.group, &key.name).await {
+                Ok(view) => {
+                    if let Some(err) = rollout::stop_error(&view, *generation) {
+                        let statuses = client.replicas(&ReplicaQuery::default()).await;
+                        ready.refresh(statuses.into_iter().flat_map(|it| it.items));
+                        return Err(err);
+                    }
+                    if view.rollout.is_none_or(|it| it.state != RolloutState::Updating) {
+                        break;
+                    }
+                }
+                Err(err) if err.is_transient() => {}
+                // The object was removed, which also ends the wait for its replicas.
+                Err(_) => break,
+            }
+            tokio::time::sleep(VERDICT_POLL_INTERVAL).await;
+        }
+    }
     Ok(())
 }
 
