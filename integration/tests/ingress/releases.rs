@@ -102,18 +102,51 @@ fn a_replica_leaves_a_node_whose_firewall_was_flushed() -> Result<()> {
 }
 
 #[test]
-fn services_on_a_bridge_of_each_host_reach_each_other() -> Result<()> {
+fn an_address_on_a_bridge_of_the_host_survives_a_rename() -> Result<()> {
     let Some(rig) = Rig::require(2) else { return Ok(()) };
     for host in rig.hosts() {
         docker(host, &["network", "create", "proxy"])?;
     }
     let cluster = Cluster::form(&rig, "")?;
     let text = "name: shop\nnetworks: {proxy: {external: true}}\nservices:\n  \
-        web: &web {image: busybox, stop_signal: SIGKILL, command: httpd -f -h /etc, networks: [proxy]}\n  proxy: *web";
+        proxy: &all {image: busybox, stop_signal: SIGKILL, command: httpd -f -h /etc, networks: [proxy]}\n  \
+        web: {<<: *all, networks: {proxy: {aliases: [backend]}}}";
     cluster[1].ok(&["apply", &cluster[1].file("compose.yaml", text)?, "--wait"])?;
-    assert_eq!(
-        docker(&rig[1], &["exec", "shop-proxy-1", "wget", "-qO-", "web/hostname"])?,
-        "shop-web-1"
-    );
+    let in_proxy = |script: &str| docker(&rig[1], &["exec", "shop-proxy-1", "sh", "-c", script]);
+    assert_eq!(in_proxy("wget -qO- web/hostname")?, "shop-web-1");
+    let cached = in_proxy("ping -c 1 backend | head -1 | tr '()' '  ' | awk '{print $3}'")?;
+    let renamed = cluster[1].file("compose.yaml", &text.replace("web:", "app:"))?;
+    cluster[1].ok(&["apply", &renamed, "--wait", "--remove-orphans"])?;
+    wait_for_text("shop-app-1", || {
+        in_proxy(&format!("wget -T 2 -qO- {cached}/hostname")).map_err(|it| it.to_string())
+    });
+    Ok(())
+}
+
+#[test]
+fn a_crash_soon_after_the_health_check_fails_the_wait_and_a_synced_file_repairs_it() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let release = |tag: u32, script: &str| {
+        let text = format!(
+            "kind: resource\nmeta: {{group: shop, name: files}}\nspec: {{data: {{run: '{script}'}}}}\n---\n\
+             kind: containers\nmeta: {{group: shop, name: web}}\nspec:\n  image: busybox\n  stopSignal: SIGKILL\n  \
+             args: [sh, /files/run, '{tag}']\n  readiness: [{{name: up, command: ['true']}}]\n  update: {{monitor: 8s}}\n  \
+             volumes: [{{type: volume, name: files, mountPoint: /files, seed: files, syncSeed: true}}]\n"
+        );
+        let file = node.file("web.yaml", &text)?;
+        anyhow::Ok(
+            node.program("smrctl")
+                .args(["apply", &file, "--wait"])
+                .env_remove("SMR_MONITOR")
+                .output()?,
+        )
+    };
+    assert!(release(1, "sleep 600")?.status.success());
+    let failed = release(2, "cd /files; [ -e ran ] || sleep 2; touch ran; false")?;
+    assert_eq!(failed.status.code(), Some(1), "{failed:?}");
+    wait_for_text("backoff", || node.ok(&["ps"]).map_err(|it| it.to_string()));
+    let repaired = release(2, "sleep 600")?;
+    assert!(repaired.status.success(), "{repaired:?}");
     Ok(())
 }

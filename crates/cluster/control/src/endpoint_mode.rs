@@ -72,7 +72,11 @@ impl Control {
         step.compares.extend([current.unchanged(revision), former.unchanged(seen)]);
         step.ops.extend([
             current.delete(),
-            former.put(&FormerServiceAddresses { addresses, since: now() }),
+            former.put(&FormerServiceAddresses {
+                addresses,
+                aliases: released.aliases,
+                since: now(),
+            }),
         ]);
         Ok(())
     }

@@ -149,7 +149,7 @@ impl Network {
         let services = services::Services {
             context: context.clone(),
             local: agent.local_endpoints(),
-            networks: agent.networks(),
+            networks: agent.all_networks(),
             applied: self.applied.clone(),
         };
         self.tasks.push(tokio::spawn(services.run()));

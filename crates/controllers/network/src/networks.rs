@@ -192,11 +192,11 @@ fn blocks(
     config: &NetworkConfig,
     services: &BTreeMap<(String, String), ServiceAddresses>,
 ) -> BTreeSet<(String, IpNet)> {
-    let addresses = services.values().flat_map(|it| &it.addresses);
+    let addresses = services.values().flat_map(ServiceAddresses::routed);
     // The `cluster` network already has a route for the whole range.
-    let addresses = addresses.filter(|(network, _)| network.as_str() != CLUSTER);
+    let addresses = addresses.filter(|(network, _)| *network != CLUSTER);
     addresses
-        .map(|(network, address)| (network.clone(), service_block(config, *address).into()))
+        .map(|(network, address)| (network.to_owned(), service_block(config, address).into()))
         .collect()
 }
 

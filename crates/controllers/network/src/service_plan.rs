@@ -67,7 +67,7 @@ impl ServicePlanner {
         for ((group, name), services) in &self.objects {
             for (address, (network, replicas)) in services {
                 let bridge = interfaces.bridges.get(network);
-                // The rules would refuse the clients on another program's network. DNS gives them the replicas instead.
+                // The rules would refuse the clients on a network without a bridge, such as macvlan. DNS gives them the replicas instead.
                 if bridge.is_none() && in_use.contains(network) {
                     continue;
                 }
@@ -91,7 +91,7 @@ fn services(
     local: &LocalEndpoints,
     (group, name): &ObjectName,
 ) -> BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)> {
-    let addresses = endpoints.service_addresses(group, name);
+    let addresses = endpoints.routed_addresses(group, name);
     let service = |(network, address): (&str, Ipv4Addr)| {
         let on_network =
             endpoints.for_object(local, group, name).filter(|it| it.network == network);

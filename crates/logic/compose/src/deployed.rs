@@ -6,10 +6,10 @@
 //! corrects that: `sources` finds each directory, `nodes` sends services to host directories, and
 //! `replicas` sends readers and further replicas to their volumes. `hosts` adds what else needs one node.
 
-mod addresses;
 mod hosts;
 mod nodes;
 mod replicas;
+mod seeds;
 mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use smr_model::{
     DEFAULT_PREFIX, Definition, DirectoryMount, DirectorySource, Kind, LocatedVolume, Meta,
     ProjectDirectories, Spec, VolumeOrigin,
-    spec::{ContainersSpec, Volume, VolumeSpec, VolumeType},
+    spec::{ContainersSpec, DataSpec, Volume, VolumeSpec, VolumeType},
 };
 
 pub use self::hosts::may_need_one_host;
@@ -33,6 +33,8 @@ pub struct DeployedProject<'a> {
     pub services: BTreeMap<&'a str, (&'a ContainersSpec, u64)>,
     /// Its stored `volume` objects by name.
     pub volumes: BTreeMap<&'a str, &'a VolumeSpec>,
+    /// Its stored `resource` objects by name.
+    pub resources: BTreeMap<&'a str, &'a DataSpec>,
     /// What its services have written to, by the name of the service, which may have been removed.
     pub locations: Vec<(&'a str, &'a LocatedVolume)>,
     /// The node of the first replica of each service.
@@ -88,6 +90,7 @@ impl DeployedProject<'_> {
         }
         self.send_to_directories(&mut services, &converted, &known, &mut result);
         self.replace_volume_objects(definitions, &converted, &mut result);
+        result.warnings.extend(self.review_seeds(definitions, mounts));
         result
     }
 

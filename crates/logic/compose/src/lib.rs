@@ -21,6 +21,7 @@ mod document;
 mod dotenv;
 mod extend;
 mod files;
+mod git_ignore;
 mod load;
 mod location;
 mod model;

@@ -12,7 +12,7 @@ use smr_keyspace::{
     STATUSES, SUBNETS, service_of,
 };
 use smr_mesh::{Lease, NetworkConfig};
-use smr_model::{Health, Member, PortMapping, ReplicaKey};
+use smr_model::{Health, Member, PortMapping, ReplicaKey, ServiceAddresses};
 use smr_state::{Cache, Event, KeyValue, Revision};
 
 use crate::{
@@ -60,8 +60,8 @@ pub struct Endpoints {
     links: Links,
     /// The objects with one replica.
     singles: BTreeSet<(String, String)>,
-    /// The virtual addresses of the objects that have any, by network.
-    service_addresses: BTreeMap<(String, String), BTreeMap<String, Ipv4Addr>>,
+    /// The virtual addresses of the objects that have any.
+    service_addresses: BTreeMap<(String, String), ServiceAddresses>,
     /// The objects whose containers have their own DNS servers.
     with_dns: BTreeSet<(String, String)>,
     /// The overlay's ranges. An address within them is reachable from all nodes.
@@ -161,7 +161,7 @@ impl Endpoints {
         } else if let Some((object, row)) = change.row(&SERVICE_ADDRESSES) {
             // For an unreadable record, the name resolves to the replicas directly.
             match row.readable() {
-                Some(record) => self.service_addresses.insert(object.clone(), record.addresses),
+                Some(record) => self.service_addresses.insert(object.clone(), record),
                 None => self.service_addresses.remove(&object),
             };
             self.changed.objects.insert(object);
@@ -389,8 +389,18 @@ impl Endpoints {
         name: &str,
     ) -> impl Iterator<Item = (&str, Ipv4Addr)> {
         let key = (group.to_owned(), name.to_owned());
-        let addresses = self.service_addresses.get(&key).into_iter().flatten();
+        let addresses = self.service_addresses.get(&key).into_iter().flat_map(|it| &it.addresses);
         addresses.map(|(network, address)| (network.as_str(), *address))
+    }
+
+    /// Like `service_addresses`, with those that it has inherited.
+    pub fn routed_addresses(
+        &self,
+        group: &str,
+        name: &str,
+    ) -> impl Iterator<Item = (&str, Ipv4Addr)> {
+        let key = (group.to_owned(), name.to_owned());
+        self.service_addresses.get(&key).into_iter().flat_map(ServiceAddresses::routed)
     }
 
     /// Returns the group and name of each object that has virtual addresses.

@@ -54,6 +54,7 @@ pub struct Services {
 struct ObjectInfo {
     is_readable: bool,
     networks: BTreeSet<String>,
+    aliases: BTreeSet<String>,
     /// Whether the network mode is the engine's default, which isolated networks replace.
     is_default_mode: bool,
     /// The `endpoint` field: `vip`, `dns`, or empty.
@@ -139,9 +140,7 @@ impl Services {
                 Row::Deleted => self.former.remove(&service),
                 // No object uses these addresses, so the reservation may as well expire.
                 Row::Unreadable(_) => {
-                    let (addresses, since) = (Addresses::new(), Timestamp::UNIX_EPOCH);
-                    self.former
-                        .insert(service, (FormerServiceAddresses { addresses, since }, revision))
+                    self.former.insert(service, (FormerServiceAddresses::default(), revision))
                 }
             };
             true
@@ -210,15 +209,42 @@ impl Services {
         networks
     }
 
+    /// Returns, for each of these objects, the removed ones of its group that shared a name or an alias with it.
+    fn predecessors<'a>(
+        &'a self,
+        services: &'a BTreeMap<Service, BTreeSet<String>>,
+    ) -> BTreeMap<&'a Service, Vec<&'a Service>> {
+        let mut owners = BTreeMap::new();
+        for service in services.keys() {
+            let names = self.objects[service].aliases.iter().chain([&service.1]);
+            owners.extend(names.map(|name| ((&service.0, name), service)));
+        }
+        let mut found = BTreeMap::<_, Vec<_>>::new();
+        for (removed, (former, _)) in
+            self.former.iter().filter(|it| !self.objects.contains_key(it.0))
+        {
+            let mut names = [&removed.1].into_iter().chain(&former.aliases);
+            if let Some(successor) = names.find_map(|name| owners.get(&(&removed.0, name))) {
+                found.entry(*successor).or_default().push(removed);
+            }
+        }
+        found
+    }
+
     /// Returns the transactions that bring the stored addresses up to date.
     pub fn decide(&self, range: &AddressRange<'_>, now: Timestamp) -> ServiceChanges {
         let services = self.wanted();
-        let age = |since: Timestamp| now.duration_since(since);
+        let predecessors = self.predecessors(&services);
+        let inherited: BTreeSet<&Service> = predecessors.values().flatten().copied().collect();
+        let is_older = |service: &Service, period| {
+            !inherited.contains(service)
+                && now.duration_since(self.former[service].0.since) >= period
+        };
         let plan = range.config.map(|config| {
             let present = self.current.iter();
             let present = present.map(|(service, (it, _))| (service.clone(), it.addresses.clone()));
             let former = self.former.iter().map(|(service, (it, _))| {
-                let (addresses, is_old) = (it.addresses.clone(), age(it.since) >= REUSE_AFTER);
+                let (addresses, is_old) = (it.addresses.clone(), is_older(service, REUSE_AFTER));
                 (service.clone(), FormerAddresses { addresses, is_old })
             });
             allocate_addresses(&ServiceView {
@@ -241,19 +267,30 @@ impl Services {
         let mut changes = ServiceChanges::default();
         changes.txns.extend((!lease.is_empty()).then(|| lease_subnets_txn(&lease)));
         let mut records = Vec::new();
+        let taken: BTreeSet<_> = addresses.values().flat_map(Addresses::values).copied().collect();
         for (service, networks) in services.iter().filter(|(it, _)| !self.is_unreadable(it)) {
             let addresses = addresses.remove(service).unwrap_or_default();
             let is_incomplete = networks.iter().any(|name| !addresses.contains_key(name));
             let problem = if is_incomplete { problem.clone() } else { String::new() };
-            records.extend(self.store_txn(service, ServiceAddresses { addresses, problem }, now));
+            let former = predecessors.get(service).into_iter().flatten();
+            let inherited = former
+                .flat_map(|it| &self.former[*it].0.addresses)
+                .filter(|(network, address)| {
+                    networks.contains(*network) && !taken.contains(*address)
+                })
+                .map(|(network, address)| (*address, network.clone()))
+                .collect();
+            let aliases = self.objects[service].aliases.clone();
+            let record = ServiceAddresses { addresses, aliases, inherited, problem };
+            records.extend(self.store_txn(service, record, now));
         }
         let removed = self.current.keys().filter(|service| !services.contains_key(*service));
         records.extend(removed.map(|service| self.release_txn(service, now)));
         changes.count = records.len();
         if records.is_empty() {
-            records.extend(self.former.iter().filter_map(|(service, (former, revision))| {
+            records.extend(self.former.iter().filter_map(|(service, (_, revision))| {
                 let key = FORMER_SERVICE_ADDRESSES.key(service);
-                let is_expired = age(former.since) >= RESERVATION_PERIOD;
+                let is_expired = is_older(service, RESERVATION_PERIOD);
                 is_expired.then(|| Txn::new().when(key.unchanged(*revision)).then(key.delete()))
             }));
         }
@@ -325,7 +362,8 @@ impl Services {
         if reserved.is_empty() {
             return txn.then(key.delete());
         }
-        let record = FormerServiceAddresses { addresses: reserved, since: now };
+        let aliases = self.current.get(service).map(|it| it.0.aliases.clone()).unwrap_or_default();
+        let record = FormerServiceAddresses { addresses: reserved, aliases, since: now };
         txn.then(key.put(&record))
     }
 }
@@ -335,7 +373,13 @@ impl ObjectInfo {
     fn new(spec: Option<Spec>) -> Self {
         let (is_readable, spec) = (spec.is_some(), spec.unwrap_or_default());
         let (is_default_mode, endpoint) = (spec.is_default_mode(), spec.endpoint.clone());
-        Self { is_readable, networks: spec.networks(), is_default_mode, endpoint }
+        Self {
+            is_readable,
+            aliases: spec.aliases.clone(),
+            networks: spec.networks(),
+            is_default_mode,
+            endpoint,
+        }
     }
 }
 

@@ -38,6 +38,9 @@ pub struct DirectoryMount {
     pub written: String,
     /// `FILE:LINE:COLUMN` of the mount, for messages.
     pub position: String,
+    /// The patterns of the `.gitignore` files above it, in order, rewritten to begin at it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ignored: Vec<String>,
 }
 
 /// Older nodes refuse unknown fields in a definition, and a URL is too short for a large project.

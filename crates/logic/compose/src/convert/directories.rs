@@ -10,12 +10,17 @@ use smr_model::DirectoryMount;
 use super::{Converter, Object, fit_object_name, object_name, sanitized_name, service_object_name};
 use crate::{
     document::{Map, Yaml},
-    files::resolve,
-    location::Located,
+    files::{Entry, resolve},
+    git_ignore,
+    location::{Located, SourceLocation},
     model::Project,
     mount::Mount,
     scalar::FilePath,
 };
+
+/// How many directories above a mount are searched for a `.gitignore`, and its largest size.
+const MAX_IGNORE_DEPTH: usize = 8;
+const MAX_IGNORE_BYTES: u64 = 64 << 10;
 
 /// Returns the name of the volume for a directory that `service` is the first to mount. Volumes of
 /// earlier releases are recognized by it, so it must never change.
@@ -46,6 +51,7 @@ impl Converter<'_> {
     /// Notes which directory a mount stands for.
     pub(super) fn track_directory(&mut self, name: &str, mount: &Located<Mount>, path: &FilePath) {
         let (at, service) = (&mount.location, service_object_name(&self.group, name));
+        let ignored = self.ignore_rules(&path.path, at);
         self.directory_mounts.entry(service.clone()).or_default().push(DirectoryMount {
             group: self.group.clone(),
             service,
@@ -53,7 +59,30 @@ impl Converter<'_> {
             path: normalized(path, &self.project.directory),
             written: path.written.clone(),
             position: format!("{}:{}:{}", at.source.name, at.line, at.column),
+            ignored,
         });
+    }
+
+    /// Returns the rules of the `.gitignore` files above a directory. Those in it are among its files.
+    fn ignore_rules(&mut self, directory: &Path, at: &SourceLocation) -> Vec<String> {
+        let mut rules = Vec::new();
+        let below_root = directory.ancestors().take(MAX_IGNORE_DEPTH);
+        let below_root = below_root
+            .take_while(|it| !matches!(self.files.entry(&it.join(".git")), Entry::Directory(_)));
+        for inner in below_root.collect::<Vec<_>>().into_iter().rev() {
+            let file = inner.with_file_name(".gitignore");
+            if matches!(self.files.entry(&file), Entry::File { size, .. } if size <= MAX_IGNORE_BYTES)
+                && let Ok(Some(bytes)) = self.files.read(&file)
+                && self.report.charge(at, 2 * bytes.len())
+            {
+                rules.extend(git_ignore::rules(&String::from_utf8_lossy(&bytes), ""));
+            }
+            rules = git_ignore::descend(
+                &rules,
+                &inner.file_name().unwrap_or_default().to_string_lossy(),
+            );
+        }
+        rules
     }
 
     /// Mounts the volume for a directory, seeded with its files.

@@ -26,6 +26,7 @@ struct Cluster {
     locations: Vec<(String, LocatedVolume)>,
     directories: Option<ProjectDirectories>,
     is_moving_here: bool,
+    files: Vec<(&'static str, &'static str)>,
 }
 
 impl Cluster {
@@ -41,8 +42,11 @@ impl Cluster {
             "name: shop\nservices: {{{services}}}\nvolumes: {{files: }}\nnetworks: {{lan: {{external: true}}}}\n"
         );
         let files = [("compose.yaml", text.as_str()), ("conf/a", "a")];
-        let files = files.map(|(name, text)| (format!("{dir}/{name}").into(), text.into()));
-        let files = MemoryFiles(files.into());
+        let files = files
+            .into_iter()
+            .chain(self.files.clone())
+            .map(|(name, text)| (format!("{dir}/{name}").into(), text.into()));
+        let files = MemoryFiles(files.collect());
         let paths = [format!("{dir}/compose.yaml").into()];
         let (project, mut report) = load(&paths, &Options::default(), &files);
         let options = ConvertOptions { local: dir.starts_with("/srv"), ..Default::default() };
@@ -65,7 +69,6 @@ impl Cluster {
             done.warnings.extend(deployed.share_volumes(&meta.name, spec, has_host_ports, &[]));
         }
         done.warnings.extend(deployed.keep_on_one_host(&mut definitions, self.is_moving_here));
-        done.warnings.extend(deployed.address_warnings(&definitions));
         self.directories.get_or_insert_default().extend(done.directories);
         for it in definitions {
             let home = self.objects.get(&it.key()).map_or(node, |(_, home)| *home);
@@ -88,6 +91,7 @@ impl Cluster {
             match &it.spec {
                 Spec::Containers(it, _) => drop(project.services.insert(&key.name, (it, *home))),
                 Spec::Volume(it) => drop(project.volumes.insert(&key.name, it)),
+                Spec::Resource(it) => drop(project.resources.insert(&key.name, it)),
                 _ => {}
             }
         }
@@ -289,9 +293,17 @@ fn what_assumes_one_host_prefers_one_node_wherever_it_is_applied_next() {
 }
 
 #[test]
-fn a_name_that_gets_another_address_is_reported() {
-    let mut cluster = Cluster::with(NODE, "api: {image: a, container_name: backend}");
-    let renamed = "app: {image: a, container_name: backend, networks: [lan]}";
-    assert!(cluster.apply(NODE, renamed).contains("`backend` now leads to `app`"));
-    assert!(cluster.apply(NODE, renamed).contains("another address on `lan`"));
+fn a_clean_checkout_deletes_only_what_git_tracks() {
+    let mut cluster = Cluster::default();
+    let mut apply = |names: &[&'static str]| {
+        cluster.files = names.iter().chain(&[".gitignore"]).map(|it| (*it, "*.db")).collect();
+        let warnings = cluster.apply(LAPTOP, "web: {image: a, volumes: ['./conf:/conf']}");
+        let files: Vec<_> = cluster.deployed(1).resources["conf"].data.keys().cloned().collect();
+        (files.join(" "), warnings)
+    };
+    apply(&["conf/page", "conf/rows.db"]);
+    let (files, warnings) = apply(&[]);
+    assert_eq!(files, "a rows.db");
+    assert!(warnings.contains("lacks `rows.db`") && warnings.contains("no longer has `page`"));
+    assert_eq!(apply(&["conf/built.db"]).0, "a built.db");
 }

@@ -250,3 +250,25 @@ fn an_unreadable_object_keeps_its_addresses() {
     cluster.object("a", &json!({"networks": 1}));
     assert_eq!((cluster.settle(), cluster.addresses("a").unwrap().len()), (0, 2));
 }
+
+#[test]
+fn the_address_of_a_removed_object_follows_its_alias_until_it_returns() {
+    let mut cluster = Cluster::new();
+    let spec = json!({"endpoint": "vip", "aliases": ["backend"]});
+    cluster.object("api", &spec);
+    cluster.object("app", &spec);
+    let inherited = |cluster: &mut Cluster| -> Vec<Ipv4Addr> {
+        cluster.settle();
+        cluster.services.current.values().flat_map(|it| it.0.inherited.keys()).copied().collect()
+    };
+    assert!(inherited(&mut cluster).is_empty());
+    let cached = cluster.on_bridge("api").unwrap();
+    cluster.remove("api");
+    assert_eq!(inherited(&mut cluster), [cached]);
+    cluster.now += RESERVATION_PERIOD * 2;
+    cluster.object("other", &json!({"endpoint": "vip"}));
+    assert_eq!(inherited(&mut cluster), [cached]);
+    cluster.object("api", &spec);
+    assert!(inherited(&mut cluster).is_empty());
+    assert_eq!(cluster.on_bridge("api"), Some(cached));
+}

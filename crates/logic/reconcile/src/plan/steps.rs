@@ -50,11 +50,13 @@ pub(super) struct Planner<'a> {
     pub(super) now: Timestamp,
     pub(super) replica: &'a mut Replica,
     pub(super) plan: Plan,
+    /// The generation in the status before this step.
+    reported_generation: u64,
 }
 
 impl<'a> Planner<'a> {
     pub(super) fn new(now: Timestamp, replica: &'a mut Replica) -> Self {
-        Self { now, replica, plan: Plan::default() }
+        Self { now, reported_generation: replica.status.generation, replica, plan: Plan::default() }
     }
 
     pub(super) fn finish(self) -> Plan {
@@ -419,6 +421,14 @@ impl<'a> Planner<'a> {
         }
         if matches!(self.replica.status.state, ReplicaState::Completed | ReplicaState::Failed) {
             return;
+        }
+        // Synced files are not in the digest, but a release that changes them may be the repair.
+        let Replica { status, wanted, .. } = &mut *self.replica;
+        if target.rendered.main.seeds.iter().any(|it| it.is_synced)
+            && wanted.as_ref().is_some_and(|it| it.generation != self.reported_generation)
+        {
+            (status.quick_deaths, status.retry_at) = (0, None);
+            return self.remove_all(true);
         }
         if self.waits_for_retry() {
             return;
