@@ -13,20 +13,21 @@ dockerTools.buildLayeredImage {
   tag = smr.version;
   contents = [ smr ];
   extraCommands = ''
+    ln -s bin/smr bin/smrctl bin/smrmgr .
     mkdir -m 1777 tmp
     mkdir -p etc/smr var/lib
     mkdir -m 0700 var/lib/smr
   '';
   config = {
-    Env = [ "PATH=/bin" ];
-    Entrypoint = [ "/bin/smr" ];
+    Env = [ "PATH=/" ];
+    Entrypoint = [ "/smr" ];
     Cmd = [ "start" ];
     ExposedPorts = lib.genAttrs [ "1443/tcp" "9212/tcp" "51820/udp" ] (_: { });
     StopSignal = "SIGTERM";
     Healthcheck = {
       Test = [
         "CMD"
-        "/bin/smr"
+        "/smr"
         "status"
       ];
       Interval = 30 * second;

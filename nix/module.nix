@@ -70,6 +70,23 @@ let
 
   inStore = path: builtins.isPath path || lib.hasPrefix builtins.storeDir (toString path);
 
+  isHidden = key: file: {
+    assertion = !inStore file;
+    message = ''
+      services.smr.settings.${key} puts a secret into the Nix store, where every user of this machine
+      can read it. Keep the file elsewhere and name it by a string, e.g. "/run/secrets/smr".'';
+  };
+  ofReceiver =
+    name: receiver:
+    lib.mapAttrsToList (key: isHidden "alerts.receivers.${name}.${key}") (
+      lib.filterAttrs (key: _: lib.hasSuffix "_file" key && key != "ca_file") receiver
+    );
+  secretsAreHidden =
+    map (key: isHidden key (value key)) (keys.marked "secret")
+    ++ builtins.concatLists (
+      lib.mapAttrsToList ofReceiver ((written cfg.settings).alerts.receivers or { })
+    );
+
   unit = import ./unit.nix { inherit lib; } ../packaging/smr.service;
   words = section: key: builtins.concatMap (lib.splitString " ") (unit.${section}.${key} or [ ]);
   bin = "${cfg.package}/bin/";
@@ -104,8 +121,8 @@ in
       type = types.bool;
       default = true;
       description = ''
-        Whether the firewall lets other machines reach what the node listens on for them: the TCP ports of `api.listen`,
-        `cluster.listen` and `dashboard.listen`, and the UDP port of the network between containers. Loopback addresses
+        Whether the firewall lets other machines reach what the node listens on for them: the TCP ports in `settings`,
+        except those of `telemetry` and `etcd`, and the UDP port of the network between containers. Loopback addresses
         open nothing.
       '';
     };
@@ -129,13 +146,7 @@ in
   };
 
   config = lib.mkIf cfg.enable {
-    assertions = [
-      {
-        assertion = !inStore (value "cluster.token_file");
-        message = ''
-          services.smr.settings.cluster.token_file puts the token into the Nix store, where every user of this machine
-          can read it. Keep the file elsewhere and name it by a string, e.g. "/run/secrets/smr-join-token".'';
-      }
+    assertions = secretsAreHidden ++ [
       {
         assertion = !(config.systemd.services.smr.environment ? SMR_JOIN_TOKEN);
         message = ''
@@ -187,20 +198,14 @@ in
 
     networking.firewall = lib.mkIf cfg.openFirewall {
       allowedTCPPorts = lib.unique (
-        ports "api.listen" ++ ports "cluster.listen" ++ ports "dashboard.listen"
+        # A default opens nothing: another program may have port 80, and rely on the firewall.
+        builtins.concatMap ports (builtins.filter (keys.isSet cfg.settings) (keys.marked "listens"))
       );
       allowedUDPPorts = lib.optional overlayListens overlayPort;
     };
 
     # Here rather than when they are needed, for `security.lockKernelModules`.
-    boot.kernelModules = lib.optionals (value "overlay.enabled") (
-      {
-        wireguard = [ "tun" ];
-        wireguard-kernel = [ "wireguard" ];
-        vxlan = [ "vxlan" ];
-      }
-      .${backend} or [ ]
-    );
+    boot.kernelModules = import ./kernel-modules.nix (if value "overlay.enabled" then backend else "none");
 
     systemd.services.smr = {
       description = builtins.head unit.Unit.Description;

@@ -15,6 +15,8 @@ let
     key:
     if key.format or null == "path" then
       types.path
+    else if key ? anyOf then
+      types.oneOf (map typeOf key.anyOf)
     else if key ? enum then
       types.enum key.enum
     else
@@ -52,6 +54,11 @@ in
   options = builtins.foldl' lib.recursiveUpdate { } (
     lib.mapAttrsToList (name: key: lib.setAttrByPath (path name) (option key)) keys
   );
+
+  # The names of the keys that have a mark: `secret` or `listens`.
+  marked = mark: builtins.attrNames (lib.filterAttrs (_: key: key ? ${mark}) keys);
+
+  isSet = settings: name: lib.attrByPath (path name) null settings != null;
 
   # What holds for a key: its value in `settings`, else the program's default.
   valueOf =

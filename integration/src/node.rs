@@ -12,7 +12,9 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
-use crate::{Client, Lab, ReadySocket, docker::Container, process, ready::tail, wait};
+use crate::{
+    Client, Lab, NodeForm, ReadySocket, docker::Container, node_image, process, ready::tail, wait,
+};
 
 /// The startup timeout for a node. The product's target is half a second.
 const NODE_START: Duration = Duration::from_secs(60);
@@ -33,6 +35,8 @@ pub struct Node<'lab> {
     ready: Option<ReadySocket>,
     /// Environment variables of the node's process, not of its client.
     variables: Vec<(String, String)>,
+    /// How the node runs from its next start on.
+    pub form: NodeForm,
 }
 
 impl Deref for Node<'_> {
@@ -133,7 +137,14 @@ impl<'lab> Node<'lab> {
         );
         fs::write(dir.join("smr.toml"), config)?;
         let client = Client::new(lab.namespace(), dir);
-        Ok(Self { lab, client, child: None, ready: None, variables: Vec::new() })
+        Ok(Self {
+            lab,
+            client,
+            child: None,
+            ready: None,
+            variables: Vec::new(),
+            form: NodeForm::selected(),
+        })
     }
 
     /// Gives the node a private copy of `binary` from its next start on, and returns its path. The
@@ -178,7 +189,10 @@ impl<'lab> Node<'lab> {
     pub fn spawn(&mut self) -> Result<()> {
         self.ready = Some(ReadySocket::bind(&self.dir().join("ready"))?);
         let out = fs::File::options().create(true).append(true).open(self.log_path())?;
-        let mut command = self.program("smr");
+        let mut command = match self.form {
+            NodeForm::Native => self.program("smr"),
+            form => form.container(self.lab, self.dir())?,
+        };
         command
             .args(["start", "--config"])
             .arg(self.dir().join("smr.toml"))
@@ -231,6 +245,9 @@ impl<'lab> Node<'lab> {
     /// # Panics
     /// If the node is not running.
     pub fn pid(&self) -> u32 {
+        if self.form != NodeForm::Native {
+            return self.lab.container_pid(node_image::NAME).expect("the node's container runs");
+        }
         self.child.as_ref().expect("`pid` is called only while the node is running").id()
     }
 
@@ -242,6 +259,9 @@ impl<'lab> Node<'lab> {
     /// Kills the node with SIGKILL.
     pub fn kill(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
+        if self.form != NodeForm::Native {
+            self.lab.docker_cli().args(["kill", node_image::NAME]).output()?;
+        }
         child.kill()?;
         child.wait()?;
         Ok(())

@@ -1,5 +1,6 @@
 //! Runs each documented installation method, from a clean machine to a working service and back.
 
+mod image_guide;
 pub(crate) mod machine;
 pub(crate) mod page;
 mod texts;
@@ -11,6 +12,17 @@ const EXAMPLE: &str = "../examples/hello/definitions/hello.yaml";
 
 /// The `smrctl` command for a machine that has only Docker.
 const IN_CONTAINER: &str = "docker exec --interactive smr /smrctl";
+
+/// A form that the manuals of earlier releases show.
+const WITH_PUBLISHED_PORTS: &str = r"docker load --quiet --input smr-*-linux-amd64-image.tar
+docker run --detach --name smr --restart unless-stopped \
+  --publish 1443:1443 --publish 9212:9212 --publish 127.0.0.1:2379:2379 \
+  --volume /var/run/docker.sock:/var/run/docker.sock --volume smr:/var/lib/smr --volume /run/smr:/run/smr \
+  smr:dev start --name node-1 --listen 0.0.0.0:1443 --cluster-listen 0.0.0.0:9212
+docker exec smr /smr agent events --wait cluster_started --timeout 1m
+docker exec --interactive smr /smrctl apply - --wait < hello.yaml
+curl --silent http://127.0.0.1:8080
+";
 
 /// Runs the commands of a section, then the example, using that section's way to call `smrctl`.
 fn answers(machine: &Machine, commands: &str, smrctl: &str) {
@@ -40,7 +52,6 @@ fn every_section_of_the_page_is_run_by_a_test() {
         "By hand",
         "With smrmgr",
         "In a container",
-        "In a container with published ports",
         "With cargo",
     ];
     assert_eq!(page::sections(), known);
@@ -72,7 +83,7 @@ fn a_container_is_a_whole_node() {
 #[test]
 fn a_container_with_published_ports_is_reachable_on_them() {
     let Some(machine) = Machine::require() else { return };
-    answers(&machine, &page::commands("In a container with published ports"), IN_CONTAINER);
+    answers(&machine, WITH_PUBLISHED_PORTS, IN_CONTAINER);
     let output = machine.run("docker exec smr /smrctl net status");
     assert!(output.stderr.contains("without host networking"), "{output:?}");
     let output = machine

@@ -39,6 +39,7 @@ mod gitops;
 mod gitops_secrets;
 mod guards;
 mod image_copies;
+mod image_nodes;
 mod images;
 mod ingress;
 mod install;

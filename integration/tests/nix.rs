@@ -4,6 +4,7 @@
 //! `nix/lib.nix` stands in for nixpkgs' `lib`. Set `SMR_NIXPKGS_LIB` to the `lib` directory of a
 //! checkout to use the real one, which must give the same result.
 
+mod appliance;
 mod evaluator;
 
 use std::{
@@ -119,6 +120,8 @@ fn valid_configurations_give_a_unit_firewall_rules_and_an_accepted_file() {
         let file = outcome.as_object_mut().unwrap().remove("smr.toml");
         let file = file.unwrap_or_else(|| panic!("{name}: {outcome:#}"));
         remove_shared(&mut outcome["unit"]);
+        // The first depends on the backend. `appliance` tests the rest.
+        outcome["kernelModules"].as_array_mut().unwrap().truncate(1);
         assert_golden(&format!("{name}.json"), &format!("{outcome:#}\n"));
         assert_golden(&format!("{name}.toml"), file.as_str().unwrap());
         check(file.as_str().unwrap()).unwrap_or_else(|printed| panic!("{name}: {printed}"));
@@ -230,6 +233,7 @@ fn the_examples_of_the_manual_work() {
     let manual = fs::read_to_string("../docs/reference/nixos.md").unwrap();
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("configuration.nix"), "{ }").unwrap();
+    fs::create_dir(folder.path().join("shop")).unwrap();
     let examples = manual.split("```nix\n").skip(1).map(|rest| rest.split("```").next().unwrap());
     let mut machines = Vec::new();
     for (number, example) in examples.enumerate() {
@@ -244,7 +248,7 @@ fn the_examples_of_the_manual_work() {
             machines.push(nix.evaluate(&format!("evaluate {path}")).unwrap());
         }
     }
-    assert_eq!(machines.len(), 3);
+    assert_eq!(machines.len(), 4);
     for machine in machines {
         check(machine["smr.toml"].as_str().unwrap_or_else(|| panic!("{machine:#}"))).unwrap();
     }

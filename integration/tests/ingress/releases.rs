@@ -118,7 +118,7 @@ fn an_address_on_a_bridge_of_the_host_survives_a_rename() -> Result<()> {
     let renamed = cluster[1].file("compose.yaml", &text.replace("web:", "app:"))?;
     cluster[1].ok(&["apply", &renamed, "--wait", "--remove-orphans"])?;
     wait_for_text("shop-app-1", || {
-        in_proxy(&format!("wget -T 2 -qO- {cached}/hostname")).map_err(|it| it.to_string())
+        in_proxy(&format!("timeout 2 wget -qO- {cached}/hostname")).map_err(|it| it.to_string())
     });
     Ok(())
 }

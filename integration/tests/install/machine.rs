@@ -48,12 +48,16 @@ impl Machine {
         self
     }
 
-    /// Connects two machines as 10.77.9.1 and 10.77.9.2, and gives both these host names.
-    pub(crate) fn connect(machines: [&Self; 2], hosts: &str) {
-        let [one, two] = machines.map(|machine| machine.lab.namespace().to_string());
-        let cable =
-            ["link", "add", "cable", "netns", &one, "type", "veth", "peer", "cable", "netns", &two];
-        assert!(Command::new("ip").args(cable).status().unwrap().success());
+    /// Connects machines as 10.77.9.1, 10.77.9.2 and so on, and gives them these host names.
+    pub(crate) fn connect<const N: usize>(machines: [&Self; N], hosts: &str) {
+        machines[0].as_root(
+            "ip link add cable type bridge; iptables -A FORWARD -i cable -o cable -j ACCEPT",
+        );
+        for other in machines[1..].iter().map(|it| it.lab.namespace()) {
+            machines[0].as_root(&format!(
+                "ip link add to{other} master cable up type veth peer cable netns {other}"
+            ));
+        }
         for (machine, number) in machines.into_iter().zip(1..) {
             let names = machine.lab.dir().join("hosts");
             fs::write(&names, format!("127.0.0.1 localhost\n{hosts}")).unwrap();

@@ -122,6 +122,7 @@ let
     path = type "absolute path" (it: lib.hasPrefix "/" (toString it));
     package = type "package" (it: it.type or null == "derivation");
     enum = words: type "one of ${builtins.toJSON words}" (it: builtins.elem it words);
+    oneOf = bases: type "one of several types" (it: builtins.any (base: base.check it) bases);
     addCheck = base: check: base // { check = it: base.check it && check it; };
     nullOr = base: {
       description = "null or ${base.description}";

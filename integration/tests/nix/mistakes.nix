@@ -22,6 +22,15 @@ in
     }
   );
 
+  "a key beside the configuration" = node { gitops.age_key_file = ./mistakes.nix; };
+
+  "a mail password in the store" = node {
+    alerts.receivers.night = {
+      to = [ "ops@example.com" ];
+      password_file = "${builtins.storeDir}/password";
+    };
+  };
+
   "a token in the unit" = {
     imports = [ (node joining) ];
     systemd.services.smr.environment.SMR_JOIN_TOKEN = "secret";

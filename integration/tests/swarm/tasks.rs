@@ -131,3 +131,20 @@ fn tasks_tell_their_state_and_their_logs_are_merged() {
         logs.stderr
     );
 }
+
+#[test]
+fn a_stack_neither_prunes_nor_removes_the_tasks_of_a_definition_file() {
+    let Some(rig) = Rig::require(1) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let node = &cluster[1];
+    let db = "kind: containers\nmeta: {group: shop, name: db}\nspec: {image: busybox, args: [sleep, '600']}\n";
+    node.apply(db).unwrap();
+    let stack = "version: '3.8'\nservices: {web: {image: busybox, command: sleep 600, stop_signal: SIGKILL}}";
+    let file = node.file("stack.yaml", stack).unwrap();
+    for action in [&format!("deploy --prune --resolve-image never -c {file}"), "rm"] {
+        let line = format!("stack {action} shop");
+        let done = node.docker(&line.split(' ').collect::<Vec<_>>()).unwrap();
+        assert!(done.stderr.contains("smrctl remove"), "{done:?}");
+        await_tasks(node, "shop_db", "running", 1);
+    }
+}

@@ -10,7 +10,7 @@ const PATHS: &str = "access alerts backup backups::coverage backups::recipes::ev
     backups::restores::a_load_that_fails_or_is_cancelled_leaves_the_data_as_it_was \
     backups::restores::a_volume_that_is_mounted_twice_is_restored \
     bad_input project_files compose dependencies dns_queries etcd examples \
-    gitops image_copies images lab network nix released rig rollbacks \
+    gitops image_nodes image_copies images lab network nix released rig rollbacks \
     shop swarm::import swarm::tasks usage workers::recovery ingress::acme ingress::releases \
     ingress::ports::every_node_answers_with_the_clients_address_behind_firewalls";
 
@@ -23,5 +23,7 @@ pub(super) fn filter() -> Result<String> {
     let paths = PATHS.replace(' ', "|");
     let guards = guards(&root())?.join("|");
     let names = NAMES.join("|");
-    Ok(format!(r"test(/^({paths})\b|::({guards})$|::from_[0-9a-f]{{7}}::|{names}/)"))
+    Ok(format!(
+        r"test(/^({paths})\b|::({guards})$|::from_[0-9a-f]{{7}}::|{names}/) - test(/^nix::appliance::/)"
+    ))
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::layers::{LAYERS, PURE, layer_of};
 
 /// The only drivers that other drivers may use. `node` connects the rest through traits.
-const SHARED_DRIVERS: &[&str] = &["smr-listener", "smr-https"];
+const SHARED_DRIVERS: &[&str] = &["smr-listener", "smr-host", "smr-https"];
 
 /// Crates that also run where no node does. Above the drivers they use only each other.
 const CLIENTS: &[&str] = &[

@@ -19,6 +19,7 @@ const PORTABLE: &[&str] = &[
     "smr-ctl",
     "smr-dashboard",
     "smr-engine",
+    "smr-host",
     "smr-https",
     "smr-listener",
     "smr-machines",

@@ -172,6 +172,7 @@ async fn node(
         started = with_extended_start_timeout(starting) => match started {
             Ok(mut parts) => {
                 let requests = &mut parts.apis.membership_requests;
+                let engine_socket = Path::new(config.docker.host.trim_start_matches("unix://"));
                 let outcome = tokio::select! {
                     () = signals.received() => Ok(()),
                     changed = transitions.serve(requests, &config, &parts.control) => changed,
@@ -182,6 +183,9 @@ async fn node(
                     }
                     () = parts.workloads.agent.task_exited() => {
                         Err(anyhow::anyhow!("the agent exited; see the log for the cause"))
+                    }
+                    () = smr_host::Host::get().socket_replaced(engine_socket) => {
+                        Err(anyhow::anyhow!("Docker has made a new socket, which this container gets when it restarts"))
                     }
                     fault = store_failure(&store) => {
                         Err(anyhow::anyhow!("the store stopped: {fault}"))

@@ -41,7 +41,8 @@ pub(crate) async fn run(
     command.args([action, &name, value]).stdin(Stdio::null()).stdout(Stdio::null());
     // The hook must not be able to report the node's state to systemd.
     command.env_remove("NOTIFY_SOCKET").kill_on_drop(true);
-    let reason = match tokio::time::timeout(TIMEOUT, command.status()).await {
+    let status = async { smr_host::Host::get().spawn(&mut command)?.wait().await };
+    let reason = match tokio::time::timeout(TIMEOUT, status).await {
         Ok(Ok(status)) if status.success() => return Ok(()),
         // systemd sets this variable for the processes of a unit.
         Ok(Ok(status)) if std::env::var_os("INVOCATION_ID").is_some() => format!(

@@ -1,24 +1,24 @@
-//! `[bootstrap] manifests`: a directory of definitions that a node applies at startup and keeps
+//! `[bootstrap] manifests`: a directory of definitions and Compose projects that a node applies at startup and keeps
 //! applied.
 //!
 //! Changed files are reapplied, and objects that a user changes or removes are restored. Each file
 //! is applied independently. The files do not own their objects, so deleting a file removes
 //! nothing; that is left to the operator (`smrctl remove`).
 
+mod files;
+mod project;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use notify::{RecursiveMode, Watcher as _};
 use smr_control::{Actor, ApplyOptions, Change, Control, Reflector, read_definitions};
 use smr_keyspace::OBJECTS;
-use smr_model::{Definition, FileName, ObjectKey, decode_text};
+use smr_model::{Definition, ObjectKey};
 use smr_store::WatchBatch;
 use smr_wire::GitopsObjectState;
-use tokio::sync::mpsc;
 
 use crate::{
     comparison_cache::InSyncDefinitions,
@@ -28,46 +28,34 @@ use crate::{
     plan::{PlanContext, check_owners},
 };
 
-/// The delay before changed files are read, since editors write them in several steps.
-const DEBOUNCE: Duration = Duration::from_millis(200);
-const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The directory is polled, because a watcher misses a link that gets a new target.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Keeps a directory applied until the future is dropped. An error in one file is logged and does
 /// not affect the others.
 pub async fn keep_manifests(dir: PathBuf, control: Control) {
-    let (sender, mut changes) = mpsc::unbounded_channel();
-    let watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-        // Ignore access events, or our own reads would trigger an endless loop.
-        if !event.is_ok_and(|event| event.kind.is_access()) {
-            let _ = sender.send(());
-        }
-    })
-    .and_then(|mut watcher| {
-        watcher.watch(&dir, RecursiveMode::Recursive)?;
-        Ok(watcher)
-    });
-    let watcher = watcher.inspect_err(|error| {
-        tracing::error!(dir = %dir.display(), %error,
-            "cannot watch the manifests directory; changes are not detected until a restart");
-    });
     let mut objects = Reflector::new(control.store(), [OBJECTS.range()]);
     let mut manifests = Manifests::new(dir, control);
     // Consume the initial notification; the first pass covers the existing objects.
     objects.changed().await;
+    let mut poll = tokio::time::interval(POLL_INTERVAL);
+    poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
+        let read = files::settled_fingerprint(&manifests.dir).await;
         let is_complete = manifests.apply().await;
         loop {
             tokio::select! {
-                Some(()) = changes.recv(), if watcher.is_ok() => break,
-                () = tokio::time::sleep(RETRY_DELAY), if !is_complete => break,
+                _ = poll.tick() => {
+                    if !is_complete || files::fingerprint(&manifests.dir) != read {
+                        break;
+                    }
+                }
                 change = objects.next() => match change {
                     Change::One(batch) if changed_keys(&batch).is_disjoint(&manifests.defined) => {}
                     Change::One(_) | Change::Everything => break,
                 },
             }
         }
-        tokio::time::sleep(DEBOUNCE).await;
-        while changes.try_recv().is_ok() {}
     }
 }
 
@@ -104,7 +92,7 @@ impl Manifests {
     }
 
     async fn apply_all(&mut self) -> Result<bool, Failure> {
-        let files = read(&self.dir, &mut self.log)?;
+        let (files, projects) = files::read(&self.dir, &mut self.log)?;
         let inventory = Inventory::read(&self.control).await?;
         self.defined.clear();
         let mut is_complete = true;
@@ -113,6 +101,12 @@ impl Manifests {
             if let Err(failure) = self.apply_file(&path, &text, &inventory, &mut before).await {
                 is_complete &= !failure.is_transient;
                 self.log.error(&path, &failure, "failed to apply manifest");
+            }
+        }
+        for dir in projects {
+            if let Err(failure) = self.apply_project(&dir, &inventory, &mut before).await {
+                is_complete &= !failure.is_transient;
+                self.log.error(&dir, &failure, "failed to apply the Compose project");
             }
         }
         Ok(is_complete)
@@ -132,9 +126,24 @@ impl Manifests {
         for warning in warnings {
             self.log.warning(path, &warning.message);
         }
+        let changed = self.changes(&file, definitions, inventory, earlier).await?;
+        if !changed.is_empty() {
+            self.store(path, changed, ApplyOptions::default()).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the definitions of a file that have to be applied.
+    async fn changes(
+        &mut self,
+        file: &str,
+        definitions: Vec<Definition>,
+        inventory: &Inventory,
+        earlier: &mut BTreeMap<ObjectKey, SourcedDefinition>,
+    ) -> Result<Vec<Definition>, Failure> {
         let with_file = |definition: Definition| SourcedDefinition {
             definition: definition.into(),
-            file: file.clone(),
+            file: file.to_owned(),
             is_secret: false,
             is_from_compose: false,
             project: String::new(),
@@ -172,16 +181,19 @@ impl Manifests {
             has_changes |=
                 self.control.rolled_back_generation(&it.definition, None).await?.is_none();
         }
-        if !has_changes {
-            return Ok(());
-        }
-        let changed = changed.map(|it| (*it.definition).clone()).collect();
-        // Apply as if through this node, so that replicas without placement rules run here.
-        let done = self
-            .control
-            .apply_parsed(changed, Vec::new(), ApplyOptions::default(), false, &self.actor)
-            .await?;
-        tracing::info!(file, objects = out_of_sync.len(), "manifest applied");
+        Ok(changed.filter(|_| has_changes).map(|it| (*it.definition).clone()).collect())
+    }
+
+    /// Applies as if through this node, so that replicas without placement rules run here.
+    async fn store(
+        &mut self,
+        path: &Path,
+        definitions: Vec<Definition>,
+        options: ApplyOptions<'_>,
+    ) -> Result<(), Failure> {
+        let done =
+            self.control.apply_parsed(definitions, Vec::new(), options, false, &self.actor).await?;
+        tracing::info!(file = %path.display(), objects = done.results.len(), "manifest applied");
         for warning in done.warnings {
             self.log.warning(path, &warning.message);
         }
@@ -221,88 +233,5 @@ impl LogDeduplicator {
 
     fn next_pass(&mut self) {
         self.previous = std::mem::take(&mut self.current);
-    }
-}
-
-/// Reads the definition files under `dir` in path order, skipping pack metadata. Unreadable and
-/// apparently misnamed files are logged and skipped.
-fn read(dir: &Path, log: &mut LogDeduplicator) -> Result<BTreeMap<PathBuf, String>, Failure> {
-    let unreadable = |error: io::Error| {
-        Failure::internal(&format!("cannot read directory `{}`: {error}", dir.display()))
-    };
-    let mut files = BTreeMap::new();
-    let mut open = entries(dir).map_err(unreadable)?;
-    while let Some(path) = open.pop() {
-        if path.is_dir() {
-            match entries(&path) {
-                Ok(more) => open.extend(more),
-                Err(error) => {
-                    log.warning(&path, &format!("skipped: cannot read directory: {error}"))
-                }
-            }
-            continue;
-        }
-        let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
-        match FileName::classify(name) {
-            FileName::Definitions if matches!(name, "Pack.yaml" | "variables.yaml") => {}
-            FileName::Definitions => match text(&path) {
-                Ok(text) => drop(files.insert(path, text)),
-                Err(error) => log.warning(&path, &format!("manifest skipped: {error}")),
-            },
-            FileName::Disguised => {
-                let doubt =
-                    "skipped: the file name does not end in `.yaml`, `.yml` or `.json`; rename it";
-                log.warning(&path, doubt);
-            }
-            FileName::Other => {}
-        }
-    }
-    Ok(files)
-}
-
-fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
-}
-
-fn text(path: &Path) -> io::Result<String> {
-    decode_text(std::fs::read(path)?)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unreadable_file_does_not_block_the_others() {
-        let dir = tempfile::tempdir().unwrap();
-        let write =
-            |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();
-        std::fs::create_dir(dir.path().join("more")).unwrap();
-        let wide: Vec<u8> = "\u{feff}a: 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        write("a.yaml", b"title: Caf\xe9");
-        write("b.YML", &wide);
-        write("more/c.json", b"{}");
-        write("d.yaml.txt", b"a: 1");
-        write("._b.yaml", b"\0\x05\xff");
-        write("variables.yaml", b"a: 1");
-        let mut output = LogDeduplicator::default();
-        let files = read(dir.path(), &mut output).unwrap();
-        let names =
-            files.iter().map(|(path, text)| (path.strip_prefix(dir.path()).unwrap(), &**text));
-        assert_eq!(
-            names.collect::<Vec<_>>(),
-            [(Path::new("b.YML"), "a: 1"), (Path::new("more/c.json"), "{}")]
-        );
-        let reported: Vec<_> =
-            output.current.iter().map(|output| output.rsplit('/').next().unwrap()).collect();
-        assert_eq!(
-            reported,
-            [
-                "a.yaml manifest skipped: line 1, column 11 is not UTF-8; save the file as UTF-8",
-                "d.yaml.txt skipped: the file name does not end in `.yaml`, `.yml` or `.json`; rename it",
-            ]
-        );
-        assert!(read(&dir.path().join("none"), &mut output).is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps a commit from separating a Compose project from its data. Nobody watches a sync, so what
 //! would only be a warning in a terminal is refused here.
 
-use std::{path::Path, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use smr_control::Control;
 use smr_git::Tree;
@@ -52,9 +52,12 @@ impl LoadedDefinitions {
         for it in &self.submodules {
             self.warnings.push(it.check(control).await?);
         }
-        // Resources can be large, and do not change.
+        // Resources can be large, and only seeds may change.
+        let seeds = self.wanted.iter().flat_map(|it| mounts(&it.definition));
+        let seeds: BTreeSet<String> = seeds.map(|it| it.seed.clone()).collect();
         let is_affected = |it: &mut SourcedDefinition| {
             matches!(it.definition.kind(), Kind::Containers | Kind::Volume)
+                || seeds.contains(&it.definition.meta.name)
         };
         let affected = self.wanted.extract_if(.., is_affected);
         let mut definitions = affected.map(|it| Arc::unwrap_or_clone(it.definition)).collect();

@@ -249,7 +249,7 @@ pub(crate) fn host_resolver() -> HostResolver {
 }
 
 fn read_resolv_conf(path: &str) -> HostResolver {
-    HostResolver::parse(&std::fs::read_to_string(path).unwrap_or_default())
+    HostResolver::parse(&smr_host::Host::get().read(path).unwrap_or_default())
 }
 
 /// Returns the host's resolvers that containers can reach, or else the upstreams of its loopback

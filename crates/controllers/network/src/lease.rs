@@ -256,14 +256,21 @@ async fn public_address(config: &Config, host: Option<&HostNet>) -> anyhow::Resu
                 })?
                 .map(|socket| socket.ip())
                 .collect();
-            all.sort_by_key(IpAddr::is_ipv6);
+            // Debian and NixOS also resolve the machine's own name to a loopback address.
+            all.sort_by_key(|ip| (ip.is_loopback(), ip.is_ipv6()));
             all.first().copied()
         }
     };
     if let Some(ip) = found.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()) {
         return Ok(ip);
     }
-    // A standalone node: use the source address for outgoing traffic.
+    if found.is_some() && name.parse::<IpAddr>().is_err() && name != "localhost" {
+        tracing::warn!(
+            "`{name}` resolves only to loopback here, so the overlay uses the address of the default route; if other nodes \
+             cannot reach that, set overlay.public_address"
+        );
+    }
+    // Use the source address for outgoing traffic.
     let targets = [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(DOCUMENTATION_V6)];
     for target in targets {
         let Some(host) = host else { break };

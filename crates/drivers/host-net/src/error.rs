@@ -62,8 +62,11 @@ pub enum HostError {
     },
     /// The host uses legacy iptables, and the `iptables-legacy` binary is missing.
     #[error(
-        "this host uses legacy iptables, but the `iptables-legacy` binary is not installed: install it, or switch \
-         Docker to nftables with `update-alternatives --set iptables /usr/sbin/iptables-nft`"
+        "this host uses legacy iptables, but {}",
+        smr_host::Host::get().problem().as_deref().unwrap_or(
+            "the `iptables-legacy` binary is not installed: install it, or switch Docker to nftables with \
+             `update-alternatives --set iptables /usr/sbin/iptables-nft`"
+        )
     )]
     NoLegacyProgram,
     /// A legacy iptables command failed.

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeSet, fs, io, process::Stdio};
 
+use smr_host::Host;
 use tokio::process::Command;
 
 use crate::{
@@ -20,6 +21,11 @@ const FORWARD: &str = "FORWARD";
 /// Returns whether the legacy table is in use.
 fn in_use(names: &str, table: &str) -> bool {
     fs::read_to_string(names).is_ok_and(|names| names.lines().any(|name| name == table))
+}
+
+/// Returns whether Docker may use the legacy tables. Merely listing them leaves an empty `filter`.
+fn is_dockers(names: &str) -> bool {
+    in_use(names, "nat")
 }
 
 /// For each IP version: the binary, its fallback name, the file that lists the tables in use, and
@@ -41,7 +47,7 @@ pub(crate) async fn ensure(
         }
         let pairs = foreign::pairs(plan, v4);
         let Some(program) = find_program(program, other).await else {
-            if pairs.is_empty() {
+            if pairs.is_empty() || !is_dockers(names) {
                 continue;
             }
             return Err(HostError::NoLegacyProgram);
@@ -69,7 +75,7 @@ pub(crate) async fn ensure_filter(
     }
     match find_program(program, other).await {
         Some(program) => ensure_pairs(program, tag, pairs, outcome).await,
-        None if pairs.is_empty() => Ok(()),
+        None if pairs.is_empty() || !is_dockers(names) => Ok(()),
         None => Err(HostError::NoLegacyProgram),
     }
 }
@@ -327,12 +333,10 @@ async fn run(program: &str, arguments: &[&str]) -> Result<String, HostError> {
         command: format!("{program} {}", arguments.join(" ")),
         output,
     };
-    let output = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::null())
-        .kill_on_drop(true)
-        .output()
-        .await;
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let output =
+        async { Host::get().spawn(command.kill_on_drop(true))?.wait_with_output().await }.await;
     match output {
         Ok(output) if output.status.success() => {
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -1,6 +1,9 @@
 //! Network sysctls. Per-interface settings disappear with their interface, so they need no cleanup.
 
-use std::fs;
+use std::{fs, io};
+
+use rustix::net::{AddressFamily, SocketType};
+use smr_host::Host;
 
 use crate::{EnsureOutcome, firewall::Warning};
 
@@ -15,7 +18,7 @@ pub(crate) fn enable_forwarding<'a>(
         if value.trim() == "1" {
             continue;
         }
-        match fs::write(&path, "1") {
+        match Host::get().write(&path, "1") {
             Ok(()) => outcome.changes.push(format!("forwarding enabled on `{interface}`")),
             Err(_) => outcome.warnings.push(Warning::NotForwarding(interface.clone())),
         }
@@ -52,7 +55,7 @@ pub(crate) fn disable_bridge_filtering() {
     for protocol in ["ip", "ip6", "arp"] {
         let path = format!("/proc/sys/net/bridge/bridge-nf-call-{protocol}tables");
         // The file does not exist if the module is not loaded.
-        let _ = fs::write(path, "0");
+        let _ = Host::get().write(path, "0");
     }
 }
 
@@ -71,10 +74,41 @@ pub(crate) fn forwards_ipv6(device: &str) -> bool {
 pub(crate) fn validate_sources_by_mark(interface: &str, outcome: &mut EnsureOutcome) {
     let path = format!("/proc/sys/net/ipv4/conf/{interface}/src_valid_mark");
     if fs::read_to_string(&path).is_ok_and(|value| value.trim() == "0") {
-        match fs::write(&path, "1") {
+        match enable_src_valid_mark(interface) {
             Ok(()) => outcome.changes.push(format!("`src_valid_mark` enabled on `{interface}`")),
             // Only strict reverse path filtering needs it.
-            Err(error) => tracing::debug!(%error, interface, "cannot enable `src_valid_mark`"),
+            Err(error) => tracing::warn!(%error, interface, "cannot enable `src_valid_mark`"),
         }
+    }
+}
+
+/// Uses netlink, which a confined container may, because published ports hang without this setting.
+fn enable_src_valid_mark(interface: &str) -> io::Result<()> {
+    const RTM_SETLINK: u16 = 19;
+    const REQUEST_AND_ACK: u16 = 5;
+    const IFLA_IFNAME: u16 = 3;
+    /// From the inside: `IPV4_DEVCONF_SRC_VMARK`, `IFLA_INET_CONF`, `AF_INET`, `IFLA_AF_SPEC`.
+    const NESTING: [u16; 4] = [24, 1, 2, 26];
+    let attribute = |value: Vec<u8>, kind: u16| {
+        let mut bytes =
+            [&(value.len() as u16 + 4).to_ne_bytes(), &kind.to_ne_bytes(), &*value].concat();
+        bytes.resize(bytes.len().next_multiple_of(4), 0);
+        bytes
+    };
+    let mut request =
+        [[0; 2], [0; 2], RTM_SETLINK.to_ne_bytes(), REQUEST_AND_ACK.to_ne_bytes()].concat();
+    // The rest of the header, and an `ifinfomsg` without an index.
+    request.resize(32, 0);
+    request.extend(attribute(format!("{interface}\0").into_bytes(), IFLA_IFNAME));
+    request.extend(NESTING.into_iter().fold(1_u32.to_ne_bytes().to_vec(), attribute));
+    let length = request.len() as u32;
+    request[..4].copy_from_slice(&length.to_ne_bytes());
+    let socket = rustix::net::socket(AddressFamily::NETLINK, SocketType::RAW, None)?;
+    rustix::io::write(&socket, &request)?;
+    let mut answer = [0; 20];
+    rustix::io::read(&socket, &mut answer)?;
+    match i32::from_ne_bytes([answer[16], answer[17], answer[18], answer[19]]) {
+        0 => Ok(()),
+        code => Err(io::Error::from_raw_os_error(-code)),
     }
 }

@@ -51,7 +51,10 @@ impl Trust {
             trust.add(certificate.clone());
         }
         let mut left = MAX_BYTES;
-        for file in system_files().filter_map(|path| File::open(path).ok()) {
+        // The image has no bundle of its own.
+        let host = Some(smr_host::Host::get()).filter(|it| it.is_image() && bundle().is_none());
+        let of_host = host.and_then(|it| it.enter(|| File::open(bundle()?).ok()));
+        for file in system_files().filter_map(|path| File::open(path).ok()).chain(of_host) {
             let mut pem = Vec::new();
             left -= file.take(left).read_to_end(&mut pem).unwrap_or(0) as u64;
             trust.add_pem(&pem);
@@ -88,13 +91,16 @@ impl Trust {
     }
 }
 
+fn bundle() -> Option<PathBuf> {
+    let named = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    named.into_iter().chain(BUNDLE_PATHS.map(PathBuf::from)).find(|it| it.is_file())
+}
+
 /// Returns only regular files, because opening a pipe would block.
 fn system_files() -> impl Iterator<Item = PathBuf> {
-    let named = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let bundle = named.into_iter().chain(BUNDLE_PATHS.map(PathBuf::from)).find(|it| it.is_file());
     let directories: Vec<_> =
         env::split_paths(&env::var_os("SSL_CERT_DIR").unwrap_or_default()).collect();
     let entries = directories.into_iter().filter_map(|it| fs::read_dir(it).ok()).flatten();
     let paths = entries.take(MAX_FILES).filter_map(|entry| Some(entry.ok()?.path()));
-    bundle.into_iter().chain(paths.filter(|path| path.is_file()))
+    bundle().into_iter().chain(paths.filter(|path| path.is_file()))
 }

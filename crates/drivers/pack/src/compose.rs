@@ -55,6 +55,9 @@ pub(crate) fn read_project_in(
         Err(_) => fs.absolute(path).unwrap_or_else(|_| path.clone()),
     };
     let files: Vec<PathBuf> = paths.iter().map(absolute).collect();
+    // The engine would create a directory of the node's container anew on the host, empty.
+    let local = compose.local && smr_host::Host::get().shares(access.dir());
+    let compose = &ComposeOptions { local, ..compose.clone() };
     let found = project(&files, set, compose, &file::file_name(access.dir()), &access);
     match access.failure.take() {
         Some(error) => Err(error),

@@ -23,6 +23,8 @@ pub struct ComposeOptions {
     /// Whether the files are untrusted (from a repository, archive or pack). Untrusted files cannot
     /// refer to files outside the directory being read.
     pub is_untrusted: bool,
+    /// Whether the caller itself reads the definitions that lie beside a project.
+    pub reads_definitions: bool,
     /// Whether comments are kept.
     pub comments: bool,
     /// Whether the definitions replace the files; see [`smr_compose::ConvertOptions::is_standalone`].

@@ -94,7 +94,10 @@ fn read(
                 let mut found = read_project_in(fs, &project, set, &compose, decrypt)?;
                 found.warnings.extend(warnings);
                 for path in file::Listing::read(fs, dir, false)?.definitions {
-                    if !project.contains(&path) && file::has_definitions(fs, &path) {
+                    if !compose.reads_definitions
+                        && !project.contains(&path)
+                        && file::has_definitions(fs, &path)
+                    {
                         let reason =
                             "the directory is a Compose project; specify this file as well";
                         found.warnings.push(file::skipped_warning(&(path, reason.to_owned())));

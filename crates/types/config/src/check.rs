@@ -50,7 +50,7 @@ pub(crate) fn value(
         Kind::Age { min, max } => age(written, min, max),
         Kind::Size { min, max } => size(written, min, max),
         Kind::Label => label(written),
-        Kind::Path => {
+        Kind::Path | Kind::SecretFile => {
             let text = written.text("an absolute path")?;
             path(text, text, example).map(|()| Value::Text(text.to_owned()))
         }
@@ -60,7 +60,7 @@ pub(crate) fn value(
         })
         .map(Value::Texts),
         Kind::Socket => socket(written),
-        Kind::Addresses { empty } => addresses(written, empty),
+        Kind::Addresses { empty, .. } => addresses(written, empty),
         Kind::Peer => {
             let text = written.text("a name or address with a port")?;
             peer(text, example).map(Value::Text).map_err(value_fault)

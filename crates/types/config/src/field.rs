@@ -94,7 +94,7 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "api.listen",
-        kind: Kind::Addresses { empty: false },
+        kind: Kind::Addresses { empty: false, public: true },
         default: Default::Literal("[\"127.0.0.1:1443\", \"[::1]:1443\"]"),
         doc: "Addresses the API listens on. The default is reachable from this machine only. `[::]:1443` listens on all addresses, including IPv4. Port 0 picks a free port.",
         example: "[\"[::]:1443\"]",
@@ -122,7 +122,7 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "cluster.listen",
-        kind: Kind::Addresses { empty: true },
+        kind: Kind::Addresses { empty: true, public: true },
         default: Default::Literal("[\"127.0.0.1:9212\", \"[::1]:9212\"]"),
         doc: "Addresses to listen on for other nodes. Connections require TLS 1.3 and a node certificate of the cluster. The default is reachable from this machine only. If empty, the node runs standalone. Port 0 picks a free port.",
         example: "[\"[::]:9212\"]",
@@ -143,7 +143,7 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "cluster.token_file",
-        kind: Kind::Path,
+        kind: Kind::SecretFile,
         default: Default::Unset,
         doc: "File that holds a join token (`smrctl token create`). The token contains the members' addresses, so `join` may be empty. Not needed once the node is a member.",
         example: "\"/etc/smr/join-token\"",
@@ -283,7 +283,7 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "dns.upstreams",
-        kind: Kind::Addresses { empty: true },
+        kind: Kind::Addresses { empty: true, public: false },
         default: Default::Literal("[]"),
         doc: "Upstream resolvers for all other names. If empty, those in the host's `/etc/resolv.conf` are used.",
         example: "[\"192.0.2.53:53\"]",
@@ -304,14 +304,14 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "http.listen",
-        kind: Kind::Addresses { empty: true },
+        kind: Kind::Addresses { empty: true, public: true },
         default: Default::Literal("[\"0.0.0.0:80\", \"[::]:80\"]"),
         doc: "Addresses for plain HTTP: redirects to HTTPS, ACME challenges, and routes with `tls: off`.",
         example: "[\"192.0.2.10:80\"]",
     },
     Field {
         key: "http.listen_tls",
-        kind: Kind::Addresses { empty: true },
+        kind: Kind::Addresses { empty: true, public: true },
         default: Default::Literal("[\"0.0.0.0:443\", \"[::]:443\"]"),
         doc: "Addresses for HTTPS. Redirects always name port 443. If both lists are empty, this node serves no routes.",
         example: "[\"192.0.2.10:443\"]",
@@ -339,7 +339,7 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "etcd.listen",
-        kind: Kind::Addresses { empty: true },
+        kind: Kind::Addresses { empty: true, public: false },
         default: Default::Literal("[\"127.0.0.1:2379\"]"),
         doc: "Addresses the etcd API listens on. They must be loopback, because there is no TLS or authentication, as stock flannel and etcdctl expect.",
         example: "[\"127.0.0.1:2379\"]",
@@ -353,7 +353,7 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "telemetry.listen",
-        kind: Kind::Addresses { empty: true },
+        kind: Kind::Addresses { empty: true, public: false },
         default: Default::Literal("[]"),
         doc: "Addresses that serve `/metrics`, `/healthz` and `/readyz` over plain HTTP, without certificates. Disabled by default. Must be loopback unless `allow_remote` is true.",
         example: "[\"127.0.0.1:9443\"]",
@@ -381,7 +381,7 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "dashboard.listen",
-        kind: Kind::Addresses { empty: true },
+        kind: Kind::Addresses { empty: true, public: true },
         default: Default::Literal("[]"),
         doc: "Addresses that serve the dashboard to remote browsers over TLS. Disabled by default. `smrctl dashboard --at` creates sign-in links.",
         example: "[\"[::]:8443\"]",
@@ -395,7 +395,7 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "dashboard.key",
-        kind: Kind::Path,
+        kind: Kind::SecretFile,
         default: Default::Unset,
         doc: "PEM file with the private key of `certificate`.",
         example: "\"/etc/smr/dashboard.key\"",
@@ -507,21 +507,21 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "gitops.password_file",
-        kind: Kind::Path,
+        kind: Kind::SecretFile,
         default: Default::Unset,
         doc: "File with the password or token of `user`.",
         example: "\"/etc/smr/git-token\"",
     },
     Field {
         key: "gitops.key_file",
-        kind: Kind::Path,
+        kind: Kind::SecretFile,
         default: Default::Unset,
         doc: "File with a private key for reading the repository over SSH.",
         example: "\"/etc/smr/git-key\"",
     },
     Field {
         key: "gitops.age_key_file",
-        kind: Kind::Path,
+        kind: Kind::SecretFile,
         default: Default::Unset,
         doc: "File with the age key for decrypting SOPS files.",
         example: "\"/etc/smr/age-key\"",
@@ -542,14 +542,14 @@ pub(crate) const FIELDS: &[Field] = &[
     },
     Field {
         key: "gitops.webhook_listen",
-        kind: Kind::Addresses { empty: true },
+        kind: Kind::Addresses { empty: true, public: true },
         default: Default::Literal("[]"),
         doc: "Addresses that receive push webhooks from GitHub, GitLab, Gitea and Forgejo. They use plain HTTP, so put a TLS proxy in front. Disabled by default.",
         example: "[\"127.0.0.1:9444\"]",
     },
     Field {
         key: "gitops.webhook_secret_file",
-        kind: Kind::Path,
+        kind: Kind::SecretFile,
         default: Default::Unset,
         doc: "File with the webhook secret configured on the Git server. Webhooks without it are rejected.",
         example: "\"/etc/smr/webhook-secret\"",

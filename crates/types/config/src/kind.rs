@@ -33,6 +33,8 @@ pub(crate) enum Kind {
     },
     /// An absolute path.
     Path,
+    /// The absolute path of a file that other users must not read.
+    SecretFile,
     /// Absolute paths.
     Paths,
     /// `unix://` with an absolute path.
@@ -40,6 +42,8 @@ pub(crate) enum Kind {
     /// IP addresses with a port. `empty` allows an empty list.
     Addresses {
         empty: bool,
+        /// Whether the node listens there for other machines, so that a firewall may let them in.
+        public: bool,
     },
     /// `host:port` of one machine.
     Peer,

@@ -22,8 +22,13 @@ fn option(field: &Field, schema: &Value) -> Value {
     option["words"] = json!(type_of(field.kind));
     option["example"] = example(field);
     // Nix has a path type; a string could not refer to a directory next to the configuration.
-    if field.kind == Kind::Path {
+    if matches!(field.kind, Kind::Path | Kind::SecretFile) {
         option["format"] = json!("path");
+    }
+    match field.kind {
+        Kind::SecretFile => option["secret"] = json!(true),
+        Kind::Addresses { public: true, .. } => option["listens"] = json!(true),
+        _ => {}
     }
     let default = match field.default {
         Default::Literal(_) | Default::Unset => None,

@@ -260,6 +260,7 @@ fn as_toml(kind: Kind, text: &str) -> String {
         | Kind::Age { .. }
         | Kind::Size { .. }
         | Kind::Path
+        | Kind::SecretFile
         | Kind::Peer
         | Kind::Socket
         | Kind::Ip

@@ -71,11 +71,11 @@ pub(crate) fn type_of(kind: Kind) -> String {
             format_size(min),
             format_size(max)
         ),
-        Kind::Path => "absolute path".to_owned(),
+        Kind::Path | Kind::SecretFile => "absolute path".to_owned(),
         Kind::Paths => "list of absolute paths".to_owned(),
         Kind::Socket => "`unix://` and the absolute path of a socket".to_owned(),
-        Kind::Addresses { empty: true } => "list of IP addresses with a port".to_owned(),
-        Kind::Addresses { empty: false } => {
+        Kind::Addresses { empty: true, .. } => "list of IP addresses with a port".to_owned(),
+        Kind::Addresses { empty: false, .. } => {
             "list of IP addresses with a port, at least one".to_owned()
         }
         Kind::Peer => "DNS name or IP address, with a port".to_owned(),

@@ -64,7 +64,7 @@ fn property(field: &Field) -> Value {
         Kind::Size { .. } => {
             json!({"type": "string", "pattern": "^[0-9]+ ?([KMGTkmgt]([iI]?[bB]?)|[bB])$"})
         }
-        Kind::Path => json!({"type": "string", "pattern": "^/"}),
+        Kind::Path | Kind::SecretFile => json!({"type": "string", "pattern": "^/"}),
         Kind::Paths => {
             json!({"type": "array", "items": {"type": "string", "pattern": "^/"}})
         }
@@ -79,14 +79,17 @@ fn property(field: &Field) -> Value {
         Kind::Urls => {
             json!({"type": "array", "items": {"type": "string", "pattern": "^https://"}})
         }
-        Kind::Addresses { empty: true } | Kind::Domains | Kind::Ips | Kind::Networks => texts(),
-        Kind::Addresses { empty: false } => {
+        Kind::Addresses { empty: true, .. } | Kind::Domains | Kind::Ips | Kind::Networks => texts(),
+        Kind::Addresses { empty: false, .. } => {
             json!({"type": "array", "items": {"type": "string"}, "minItems": 1})
         }
         Kind::Labels => json!({"type": "object", "additionalProperties": {"type": "string"}}),
         Kind::Receivers => json!({
             "type": "object",
-            "additionalProperties": {"type": "object", "additionalProperties": {"type": "string"}},
+            "additionalProperties": {
+                "type": "object",
+                "additionalProperties": {"anyOf": [{"type": "string"}, texts()]},
+            },
         }),
     };
     property["description"] = json!(field.doc);

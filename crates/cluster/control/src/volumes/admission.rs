@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use smr_keyspace::{DIRECTORIES, HOLDS, LOCATIONS, OBJECTS, service_of};
+use smr_keyspace::{DIRECTORIES, HOLDS, LOCATIONS, MEMBERS, OBJECTS, service_of};
 use smr_model::{Definition, DirectorySource, Kind, ObjectKey, ReplicaKey, Spec};
 use smr_pki::Role;
 use smr_reconcile::{DeployFacts, Hold, Writer, deploy_notes, hold_name, is_in_stack};
@@ -21,12 +21,41 @@ impl Control {
         let mut warnings = self.pin_warnings(definitions, &[]).await?;
         for definition in definitions {
             warnings.extend(self.check_engine_name(definition).await?);
+            warnings.extend(self.backup_warning(definition, definitions)?);
         }
         // GitOps and manifests apply only what has changed, so they omit nothing by that.
         if actor.role != Role::Node {
             warnings.extend(self.hold_new_writers(definitions.iter().collect(), dry_run).await?);
         }
         Ok(warnings)
+    }
+
+    /// Warns of backups that would fail tonight, when nobody looks.
+    fn backup_warning(
+        &self,
+        service: &Definition,
+        applied: &[Definition],
+    ) -> Result<Option<Warning>, Error> {
+        let Spec::Containers(spec, _) = &service.spec else { return Ok(None) };
+        let Some(key) = spec.backup_target() else { return Ok(None) };
+        let stored = self.stored_object(&key).ok().flatten().map(|it| it.definition);
+        let mut targets = applied.iter().chain(&stored).filter(|it| it.kind() == key.kind);
+        let problem = match targets.find(|it| it.key() == key).map(|it| &it.spec) {
+            None => format!("until `{key}` exists; apply it, or correct `to`"),
+            Some(Spec::Backuptarget(target))
+                if !target.allow_workers
+                    && spec.placement.as_ref().is_none_or(|it| it.constraints.is_empty())
+                    && MEMBERS
+                        .readable(&self.scan(MEMBERS.query())?.kvs)
+                        .any(|it| it.1.restricted) =>
+            {
+                format!(
+                    "on a restricted worker; add the constraint `node.role == manager`, or `allowWorkers: true` to `{key}`"
+                )
+            }
+            Some(_) => return Ok(None),
+        };
+        Ok(Some(Warning { message: format!("backups of `{}` will fail {problem}", service.key()) }))
     }
 
     /// Returns notes about what will not fail over once the definitions are stored. `image_volumes`

@@ -1,9 +1,9 @@
 //! Decides which images this node can run, so that it copies no others.
 
-use std::{collections::BTreeSet, path::Path};
+use std::collections::BTreeSet;
 
 use smr_control::{platform_arch, runs_natively};
-use smr_engine::container_of;
+use smr_host::Host;
 use smr_model::ImageOffer;
 
 use super::ImageHolder;
@@ -35,16 +35,15 @@ pub(super) struct Abilities<'a> {
 
 /// Returns the architectures that the kernel has an emulator for.
 pub(super) fn emulated_architectures(node_architectures: &BTreeSet<String>) -> Vec<&'static str> {
-    let is_contained = || i32::try_from(std::process::id()).ok().and_then(container_of).is_some();
-    if !Path::new("/proc/sys/fs/binfmt_misc/status").exists() && is_contained() {
-        // A container does not see the host's emulators. An image that no node runs natively has no
+    if Host::get().problem().is_some() {
+        // A confined container does not see the host's emulators. An image that no node runs natively has no
         // better place, so let the engine try.
         let has_node = |arch: &&str| node_architectures.iter().any(|it| runs_natively(it, arch));
         return EMULATORS.into_iter().map(|(arch, _)| arch).filter(|it| !has_node(it)).collect();
     }
     let is_enabled = |name: &str| {
-        let entry = std::fs::read(format!("/proc/sys/fs/binfmt_misc/{name}"));
-        entry.is_ok_and(|it| it.starts_with(b"enabled"))
+        let entry = Host::get().read(format!("/proc/sys/fs/binfmt_misc/{name}"));
+        entry.is_ok_and(|it| it.starts_with("enabled"))
     };
     EMULATORS.into_iter().filter(|(_, name)| is_enabled(name)).map(|(arch, _)| arch).collect()
 }

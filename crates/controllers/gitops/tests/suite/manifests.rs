@@ -66,3 +66,36 @@ async fn objects_owned_by_another_source_are_left_alone() {
     assert_eq!(generations, [1; 5], "something was applied again and again");
     keeping.abort();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_project_behind_a_link_keeps_its_volume_through_a_rename() {
+    let Some(it) = Fixture::new().await else { return };
+    let link = it.dir.path().join("manifests");
+    let keeping = tokio::spawn(keep_manifests(link.clone(), it.control.clone()));
+    let key = |name| smr_model::ObjectKey::new(Kind::Containers, "shop", name);
+    let mut changes = it.control.reflector([smr_keyspace::OBJECTS.range()]);
+    for service in ["db", "pg"] {
+        let dir = it.dir.path().join(service);
+        fs::create_dir(&dir).unwrap();
+        let text =
+            format!("name: shop\nservices: {{{service}: {{image: a, volumes: ['./data:/data']}}}}");
+        fs::write(dir.join("compose.yaml"), text).unwrap();
+        fs::write(dir.join("beside.yaml"), configuration("a", service)).unwrap();
+        std::os::unix::fs::symlink(dir, link.with_extension("new")).unwrap();
+        fs::rename(link.with_extension("new"), &link).unwrap();
+        it.wait_values(&[("a", service)]).await;
+        let stored = loop {
+            if let Some(stored) = it.control.object(&key(service)).await.unwrap() {
+                break stored.definition.spec;
+            }
+            tokio::time::timeout(std::time::Duration::from_mins(1), changes.changed())
+                .await
+                .unwrap();
+        };
+        assert!(
+            matches!(stored, smr_model::Spec::Containers(spec, _) if spec.volumes[0].name == "db-data")
+        );
+    }
+    assert!(it.control.object(&key("db")).await.unwrap().is_none());
+    keeping.abort();
+}

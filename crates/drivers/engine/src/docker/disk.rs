@@ -11,13 +11,14 @@ use std::{
 };
 
 use bollard::models::SystemInfo;
+use smr_host::{Host, engine_mount};
 use smr_model::DiskSpace;
 use tokio::{
     task::spawn_blocking,
     time::{Instant, timeout},
 };
 
-use super::{DockerEngine, failure::OperationContext, node_container::engine_mount};
+use super::{DockerEngine, failure::OperationContext};
 use crate::error::Error;
 
 /// How long the paths are reused. A restarted engine may have another data directory.
@@ -46,7 +47,7 @@ impl DockerEngine {
         let paths = known.paths.clone();
         drop(known);
         let fullest = move || paths.iter().filter_map(|it| measure(it)).min_by_key(|it| it.free);
-        spawn_blocking(fullest).await.ok().flatten()
+        spawn_blocking(|| Host::get().enter(fullest)).await.ok().flatten()
     }
 
     async fn find_disk_paths(&self) -> Result<Vec<PathBuf>, Error> {
@@ -56,8 +57,9 @@ impl DockerEngine {
             self.connection.call(&context, limit, |api| async move { api.docker.info().await });
         let info = info.await?;
         let read = |path| fs::read_to_string(path).unwrap_or_default();
-        let paths = data_directories(&info, read("/proc/sys/kernel/osrelease").trim());
-        // A container's `/etc/hostname` is a file in the data directory of its engine.
+        let kernel = read("/proc/sys/kernel/osrelease");
+        let paths = Host::get().enter(|| data_directories(&info, kernel.trim()));
+        // A confined container's `/etc/hostname` is a file in the data directory of its engine.
         let mounts = read("/proc/self/mountinfo");
         if paths.is_empty()
             && let Some((id, file)) = engine_mount(&mounts)

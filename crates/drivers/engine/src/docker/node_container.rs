@@ -46,20 +46,7 @@ pub fn container_of(process: i32) -> Option<String> {
 }
 
 fn id_from_mountinfo(mounts: &str) -> Option<String> {
-    engine_mount(mounts).map(|(id, _)| id.to_owned())
-}
-
-/// Returns the container id in `mountinfo`, and the mount point that revealed it. Engines mount these
-/// files from a directory named after the id.
-pub(super) fn engine_mount(mounts: &str) -> Option<(&str, &str)> {
-    let is_id = |part: &&str| part.len() == 64 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
-    mounts.lines().find_map(|line| {
-        let mut fields = line.split(' ').skip(3);
-        let (source, target) = (fields.next()?, fields.next()?);
-        let id = source.split('/').find(is_id)?;
-        matches!(target, "/etc/hostname" | "/etc/hosts" | "/etc/resolv.conf")
-            .then_some((id, target))
-    })
+    smr_host::engine_mount(mounts).map(|(id, _)| id.to_owned())
 }
 
 /// A handle to the node's container on the local engine.

@@ -5,8 +5,6 @@
 //! forward chain with `firewall-backend = nftables`. It also precedes the chains of ufw. Firewalld
 //! and NixOS accept translated connections by themselves.
 
-use std::fs;
-
 use super::CONNECTION_MARK;
 use crate::{
     EnsureOutcome, HostError, Warning,
@@ -87,7 +85,8 @@ fn ensure_docker_chain(
 
 /// Returns a warning if firewalld runs and rejects translated connections.
 pub(super) fn firewalld_warning(socket: &mut Netlink) -> Option<Warning> {
-    let config = fs::read_to_string(FIREWALLD_CONFIG).ok().filter(|config| is_strict(config));
+    let config =
+        smr_host::Host::get().read(FIREWALLD_CONFIG).ok().filter(|config| is_strict(config));
     let tables = config.and_then(|_| nft::tables(socket, Family::Inet).ok())?;
     tables.iter().any(|table| table == FIREWALLD_TABLE).then_some(Warning::StrictForwardPorts)
 }

@@ -15,8 +15,6 @@ use smr_engine::{
     Owner, container_of,
 };
 
-/// Path of the binary inside the image.
-const BINARY_PATH: &str = "/smr";
 /// Image tags to look for, in addition to the current version.
 const FALLBACK_TAGS: [&str; 2] = ["latest", "dev"];
 /// Host directories mounted at the same path: the socket for `wg show`, and the name servers of
@@ -148,7 +146,15 @@ pub(super) async fn run(
     // Wait inside the container: the node's name is in its data directory, which this user may not
     // be able to read.
     let seconds = timeout.as_secs().to_string();
-    let wait = [BINARY_PATH, "agent", "events", "--wait", "cluster_started", "--timeout", &seconds];
+    let wait = [
+        smr_host::IMAGE_PROGRAM,
+        "agent",
+        "events",
+        "--wait",
+        "cluster_started",
+        "--timeout",
+        &seconds,
+    ];
     let owner = Owner { cluster: String::new(), node: String::new() };
     let wait = wait.map(str::to_owned);
     let wait_result = DockerEngine::new(&config.docker.host, owner)

@@ -111,8 +111,18 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
     remove_contexts(config, &local.name)?;
     let etc = CONFIG_FILES.map(|name| Path::new(CONFIG_DIR).join(name));
     let programs = installed_files(&args.dir);
-    for path in etc.iter().chain(&programs) {
-        remove(path)?;
+    // A read-only file system refuses to remove even a file that does not exist.
+    for path in etc.iter().chain(&programs).filter(|it| it.symlink_metadata().is_ok()) {
+        match remove(path) {
+            Err(Error::Write { source, .. })
+                if source.kind() == io::ErrorKind::ReadOnlyFilesystem =>
+            {
+                settings
+                    .printer
+                    .note(format_args!("note: {} is read-only here, and was kept", path.display()));
+            }
+            removed => removed?,
+        }
     }
     // This only succeeds if the directory contains no other files.
     let _ = fs::remove_dir(CONFIG_DIR);

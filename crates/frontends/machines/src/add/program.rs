@@ -29,6 +29,13 @@ pub(super) enum Source {
     Node(String),
 }
 
+impl Source {
+    /// The running binary.
+    pub(super) fn own() -> Self {
+        Self::Path("/proc/self/exe".into())
+    }
+}
+
 /// The binaries read so far, shared by the hosts of one command.
 #[derive(Default)]
 pub(super) struct Programs(Mutex<Vec<(Source, Vec<Program>)>>);
@@ -49,7 +56,7 @@ impl Programs {
             return Ok(source);
         }
         if includes_node && arch == std::env::consts::ARCH {
-            return Ok(Source::Path("/proc/self/exe".into()));
+            return Ok(Source::own());
         }
         let node = cluster.map(|cluster| cluster.node_with_arch(arch)).transpose()?;
         node.flatten().map(Source::Node).ok_or_else(|| no_program(arch))
@@ -87,14 +94,14 @@ pub(super) fn no_program(arch: &str) -> Error {
     )
 }
 
-/// Makes the binary available on the host, and returns its path there.
+/// Makes the binary available on the host, and returns its path there, or why it does not run.
 pub(super) fn send(
     connection: &Connection,
     host: &Host,
     program: &Program,
-) -> Result<String, Error> {
+) -> Result<Result<String, Error>, Error> {
     if host.installed == program.sha256 {
-        return Ok(INSTALLED.to_owned());
+        return Ok(Ok(INSTALLED.to_owned()));
     }
     let dir = format!("{}/.cache/smr/{}", host.home, program.sha256);
     // A partial file from an earlier upload may be corrupt, so retry once from scratch after a
@@ -115,9 +122,9 @@ pub(super) fn send(
     if output.code != 0 {
         let message = format!("the binary does not run on `{}`", connection.machine().destination);
         let hint = "specify the static binary of a release with `--program FILE|DIR`";
-        return Err(with_output(message, &output.stderr, hint));
+        return Ok(Err(with_output(message, &output.stderr, hint)));
     }
-    Ok(path)
+    Ok(Ok(path))
 }
 
 /// Uploads the part of the binary that the host lacks. Returns whether the checksum matches, and

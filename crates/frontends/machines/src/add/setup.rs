@@ -153,7 +153,16 @@ impl<'a> Setup<'a> {
         let cluster = self.target.cluster();
         let program = self.programs.read(&self.source, &host.arch, cluster)?;
         let program = program.ok_or_else(|| program::no_program(&host.arch))?;
-        let path = program::send(connection, host, &program)?;
+        let path = program::send(connection, host, &program)?.or_else(|does_not_run| {
+            // A binary from Nix or `cargo install` needs the libraries of the machine that built it.
+            let is_own = self.source == program::Source::own();
+            let of_node =
+                is_own.then(|| self.programs.source(&host.arch, None, false, cluster).ok());
+            let of_node = of_node
+                .flatten()
+                .and_then(|it| self.programs.read(&it, &host.arch, cluster).ok()?);
+            program::send(connection, host, &of_node.ok_or(does_not_run)?)?
+        })?;
         let mut prepare = Prepare::new(connection, &path);
         let mut plan = self.plan();
         let leader = cluster.and_then(Cluster::leader_address);

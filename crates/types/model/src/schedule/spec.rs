@@ -169,6 +169,7 @@ impl Calendar {
     /// Returns the first due time after `time`.
     pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
         let (cron, zone) = match &self.0 {
+            DueTimes::Cron(cron, _) | DueTimes::Fixed(cron, _) if !has_a_day(cron) => return None,
             DueTimes::Cron(cron, zone) => (cron, zone),
             DueTimes::Fixed(cron, zone) => return next_fixed_time(cron, zone, time),
             DueTimes::Every(seconds) => {
@@ -179,6 +180,21 @@ impl Calendar {
         let next = cron.find_next_occurrence(&whole, false).ok()?.timestamp();
         Some(next).filter(|next| *next > time)
     }
+}
+
+/// Returns whether any date matches. The library would search thousands of years for 30 February.
+fn has_a_day(cron: &Cron) -> bool {
+    use croner::Weekday::{Friday, Monday, Saturday, Sunday, Thursday, Tuesday, Wednesday};
+    const LEAP_YEAR: i32 = 2000;
+    let weekdays = [Monday, Tuesday, Wednesday, Thursday, Friday, Saturday, Sunday];
+    let mut months = (1..=12).filter(|it| cron.pattern.month_match(*it).unwrap_or(true));
+    months.any(|month| {
+        (1..=31).any(|day| {
+            weekdays
+                .iter()
+                .any(|it| cron.pattern.day_match(LEAP_YEAR, month, day, *it).unwrap_or(false))
+        })
+    })
 }
 
 /// A time that the clock skips is due when the clock jumps, and one that it repeats only the first time.

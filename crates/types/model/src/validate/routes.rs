@@ -98,7 +98,7 @@ fn host(route: &Route, at: &str, problems: &mut Problems) {
         let is_ordered = route.certificate.is_none() && route.effective_tls() == RouteTls::Acme;
         if domain.is_some() && is_ordered {
             let message = format!("a certificate for `{host}` requires the DNS-01 challenge");
-            let hint = "configure a DNS hook for ACME, or set `certificate` or `tls: internal`";
+            let hint = "unless the managers have `acme.dns_hook`, set that, `certificate` or `tls: internal`";
             problems.warning(at, message, hint);
         }
         return;
