@@ -598,3 +598,42 @@ fn waiting_for_a_repository_reports_its_errors_warnings_and_failed_releases() {
         .unwrap();
     });
 }
+
+#[test]
+fn commits_reshape_a_directory_of_the_images_user_and_a_failed_rename_keeps_the_service() {
+    with_server(|lab, node, _, repository| {
+        let docker = |line: &[&str]| lab.docker_cli().args(line).output().unwrap();
+        docker(&["create", "--name", "maker", "--user", "1000", "busybox", "true"]);
+        docker(&["commit", "maker", "user:1"]);
+        let address = format!("file://{}", repository.bare().display());
+        node.apply(&gitops("shop", &address, "")).unwrap();
+        let text = "name: shop\nservices: {web: {image: 'user:1', command: sleep 600, stop_signal: SIGKILL, \
+                    volumes: ['./html:/data'], x-backup: {to: ops/none}}}";
+        let sync = |files: &[(&str, &str)]| {
+            repository.commit("Change", files).unwrap();
+            node.smrctl(&["gitops", "sync", "gitops/examples/shop", "--wait"]).unwrap()
+        };
+        let is_writable = |path: &str| {
+            wait(path, Duration::from_mins(1), || {
+                let script = format!("grep page /data/{path} && touch /data/{path} /data/upload");
+                let done = docker(&["exec", "shop-web-1", "sh", "-c", &script]);
+                if done.status.success() { Ok(()) } else { Err(format!("{done:?}")) }
+            })
+            .unwrap();
+        };
+        sync(&[("compose.yaml", text), ("html/docs", "page")]);
+        is_writable("docs");
+        for (old, new) in [("docs", "docs/index"), ("docs/index", "docs")] {
+            repository.git(&["rm", &format!("html/{old}")]).unwrap();
+            sync(&[(&format!("html/{new}"), "page")]);
+            is_writable(new);
+        }
+        let renamed = text.replace("web:", "site:").replace("user:1", "127.0.0.1:1/typo");
+        let refused = sync(&[("compose.yaml", &renamed)]);
+        assert!(refused.code == 1 && refused.stderr.contains("is kept"), "{refused:?}");
+        is_writable("docs");
+        node.ok(&["stop", "shop/web", "--wait"]).unwrap();
+        let said = sync(&[("compose.yaml", &text.replace("600", "601"))]).stderr;
+        assert!(said.contains("stays stopped") && said.contains("will fail until"), "{said}");
+    });
+}

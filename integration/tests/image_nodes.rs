@@ -45,7 +45,8 @@ fn a_copied_project_answers_behind_strict_and_legacy_filters() -> Result<()> {
     cluster.node(2).restart()?;
     cluster.wait_ready()?;
     for (number, is_confined) in [(1, false), (2, true)] {
-        assert_eq!(cluster[number].ok(&["health"])?.contains("--pid host"), is_confined);
+        let health = cluster[number].smrctl(&["health"])?;
+        assert_eq!((health.code, format!("{health:?}").contains("--pid host")), (0, is_confined));
     }
     let project = rig.dir().join("shop");
     fs::create_dir_all(project.join("data"))?;

@@ -138,6 +138,7 @@ fn a_stack_neither_prunes_nor_removes_the_tasks_of_a_definition_file() {
     let cluster = Cluster::form(&rig, "").unwrap();
     let node = &cluster[1];
     let db = "kind: containers\nmeta: {group: shop, name: db}\nspec: {image: busybox, args: [sleep, '600']}\n";
+    docker(node, "swarm init");
     node.apply(db).unwrap();
     let stack = "version: '3.8'\nservices: {web: {image: busybox, command: sleep 600, stop_signal: SIGKILL}}";
     let file = node.file("stack.yaml", stack).unwrap();

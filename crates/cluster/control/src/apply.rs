@@ -64,6 +64,9 @@ impl Control {
             .await?;
         let (digests, image_warnings) =
             self.resolve_digests(&definitions, None, ResolvePolicy::OnApply).await?;
+        // Sources that nobody watches refuse such a change beforehand.
+        let is_watched = options.is_project && actor.role != smr_pki::Role::Node;
+        let new_images = self.images_of_new(definitions.iter().filter(|_| is_watched));
         let done = self.propose(definitions, None, dry_run, home, actor, digests).await?;
         if !dry_run {
             self.record_directories(&data).await?;
@@ -73,6 +76,10 @@ impl Control {
         if options.is_project {
             let applied: Vec<&ObjectKey> = response.results.iter().map(|it| &it.key).collect();
             response.left = self.record_project(&applied, dry_run).await?;
+            if let Some(message) = self.missing_replacement(new_images, &response.left).await? {
+                response.left.clear();
+                response.warnings.push(Warning { message });
+            }
             response.warnings.extend(self.left_data_warnings(&response.left, &response)?);
         }
         Ok(response)
@@ -140,6 +147,11 @@ impl Control {
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
         self.apply_owned(definitions, Some(owner), HomePolicy::KeptForProject, false, actor).await
+    }
+
+    /// Returns how many of the first warnings of an apply concern the definitions alone, not the cluster.
+    pub fn count_remarks(definitions: &[Definition]) -> usize {
+        Documents::check(definitions).map_or(0, |it| it.len())
     }
 
     async fn apply_owned(

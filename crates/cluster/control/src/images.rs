@@ -10,6 +10,7 @@
 //! needs them for every image, so the registry is also asked about images that are not pinned.
 
 mod recorded;
+mod replacements;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

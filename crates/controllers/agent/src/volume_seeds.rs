@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 
-use smr_engine::ContainerEngine;
+use smr_engine::{ContainerEngine, VolumeFile};
 use smr_model::{ContainerFile, EngineSpec, FileDirectory, Mount, MountKind, ReplicaKey};
 use tokio::sync::Mutex;
 
@@ -185,12 +185,11 @@ impl Volume<'_> {
         last: &SeededFiles,
         before_write: impl FnOnce(&[ContainerFile]),
     ) -> Result<Option<String>, Error> {
-        let paths = last.changed_paths(seed);
-        if paths.is_empty() {
-            return Ok(None);
-        }
-        let found = self.engine.volume_files(self.name, self.image, &paths).await?;
-        let Changes { write, remove, kept } = last.changes(seed, &paths, &found);
+        let wanted: BTreeSet<_> = seed.files.iter().map(|it| &it.path).collect();
+        // Removals come first, because a file may become a directory, or a directory a file.
+        let (changed, gone): (Vec<_>, Vec<_>) =
+            last.changed_paths(seed).into_iter().partition(|it| wanted.contains(it));
+        let remove = last.changes(seed, &gone, &self.read(&gone).await?).remove;
         // A clean checkout has only such files where Git ignores the data. That is no request to delete it.
         let is_placeholder = |file: &ContainerFile| {
             matches!(file.path.rsplit('/').next(), Some(".gitkeep" | ".keep" | ".gitignore"))
@@ -203,6 +202,7 @@ impl Volume<'_> {
             tracing::warn!(volume = self.name, files = %remove.join(", "), error = %error_chain(&error),
                 "failed to delete volume files that are no longer in the definitions");
         }
+        let Changes { write, kept, .. } = last.changes(seed, &changed, &self.read(&changed).await?);
         if !write.is_empty() {
             let files: Vec<ContainerFile> = write.into_iter().cloned().collect();
             before_write(&files);
@@ -214,6 +214,13 @@ impl Volume<'_> {
             );
         }
         Ok((!kept.is_empty()).then(|| self.describe(&kept)))
+    }
+
+    async fn read(&self, paths: &[String]) -> Result<BTreeMap<String, VolumeFile>, Error> {
+        if paths.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        Ok(self.engine.volume_files(self.name, self.image, paths).await?)
     }
 
     fn describe(&self, kept: &[&str]) -> String {

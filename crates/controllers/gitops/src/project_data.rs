@@ -119,6 +119,16 @@ async fn check_name(control: &Control, me: &Owner, new: &SourcedDefinition) -> R
     Err(Failure::definitions("ProjectRenamed", message.clone(), vec![message]))
 }
 
+/// Refuses to remove services for new ones that cannot start.
+pub(crate) async fn check_replacements(
+    control: &Control,
+    new_images: BTreeSet<String>,
+    removed: &[ObjectKey],
+) -> Result<(), Failure> {
+    let problem = control.missing_replacement(new_images, removed).await?;
+    problem.map_or(Ok(()), |it| Err(Failure::definitions("ImageMissing", it, Vec::new())))
+}
+
 fn mounts(definition: &Definition) -> &[smr_model::spec::Volume] {
     match &definition.spec {
         Spec::Containers(spec, _) => &spec.volumes,

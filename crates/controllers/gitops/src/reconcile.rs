@@ -371,6 +371,11 @@ impl Round<'_> {
         let control = self.control().clone();
         let all: Vec<_> = wanted.iter().map(|it| &*it.definition).collect();
         control.claim_projects(wanted.first().map_or("", |it| &it.project), &all, false).await?;
+        let extra = self.status.objects.iter().filter(|it| it.state == GitopsObjectState::Extra);
+        let extra: Vec<_> = extra.map(|it| it.key.clone()).collect();
+        let new_images = control
+            .images_of_new(wanted.iter().filter(|it| it.is_from_compose).map(|it| &*it.definition));
+        crate::project_data::check_replacements(&control, new_images, &extra).await?;
         let (me, key) = (self.me.clone(), self.key.clone());
         if !is_in_sync(&self.status.objects) {
             let status = GitopsStatus {
@@ -390,6 +395,8 @@ impl Round<'_> {
             wanted.iter().filter(|it| !in_sync.has(it) && !self.held.has(&it.definition.key()));
         let definitions: Vec<_> = out_of_sync.map(|it| (*it.definition).clone()).collect();
         let mut warnings = control.replaced_mount_warnings(&definitions).await?;
+        // The notes have these first warnings already, with their positions and without decrypted values.
+        let remarks_on_files = Control::count_remarks(&definitions);
         let applied = if wanted.iter().any(|it| it.is_from_compose) {
             control.apply_project(definitions, &me, &actor(&me)).await?
         } else {
@@ -404,7 +411,11 @@ impl Round<'_> {
         let extra: Vec<ObjectKey> =
             self.status.objects.iter().filter(is_extra).map(|it| it.key.clone()).collect();
         warnings.extend(control.left_data_warnings(&extra, &applied)?);
+        warnings.extend(applied.warnings.iter().skip(remarks_on_files).cloned());
         if !warnings.is_empty() {
+            let noted =
+                LoadedDefinitions { warnings: warnings.clone(), ..LoadedDefinitions::default() };
+            self.status.notes.extend(noted.remarks());
             // The notes of the status would be gone with the next comparison.
             let events =
                 warnings.into_iter().map(|it| event(&control, &key, "warning", it.message));

@@ -123,19 +123,20 @@ impl NodeState for RunningNode {
         };
         let checks = [("store", store), ("engine", engine)]
             .map(|(name, (ok, message))| HealthCheck { name: name.to_owned(), ok, message });
-        // Like the disk, these do not count for the node: its ports and routes still work.
-        let firewall = (self.firewall_problem)().map(str::to_owned);
-        let problems = [("firewall", firewall), ("host", smr_host::Host::get().problem())];
-        let problems = problems.into_iter().filter_map(|(name, message)| {
-            Some(HealthCheck { name: name.to_owned(), ok: false, message: message? })
+        // Like the disk, it does not count for the node: its ports and routes still work.
+        let firewall = (self.firewall_problem)().map(|message| HealthCheck {
+            name: "firewall".to_owned(),
+            ok: false,
+            message: message.to_owned(),
         });
         Health {
-            notes: Vec::new(),
+            // No failed check, because most nodes work without what a confined container lacks.
+            notes: smr_host::Host::get().problem().into_iter().collect(),
             ok: checks.iter().all(|check| check.ok),
             checks: checks
                 .into_iter()
                 .chain([disk_check(*self.disk.borrow())])
-                .chain(problems)
+                .chain(firewall)
                 .collect(),
             store: StoreInfo {
                 revision: status.revision,

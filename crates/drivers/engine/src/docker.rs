@@ -33,6 +33,7 @@ mod relay;
 mod relay_body;
 mod secret_files;
 mod secrets;
+mod seed_owner;
 mod socket;
 mod sysctls;
 mod transfer;

@@ -76,7 +76,18 @@ pub fn read_project_text(
 ) -> Result<LoadedSources, Error> {
     let path = PathBuf::from(&source.file);
     let memory = MemoryFiles([(path.clone(), source.text.into_bytes())].into());
-    project(&[path], set, compose, "", &memory)
+    let found = project(&[path], set, compose, "", &memory)?;
+    let mut mounts = found.sources.iter().flat_map(|it| &it.directories);
+    match mounts.find(|it| compose.local && !compose.is_untrusted && it.written.starts_with('.')) {
+        None => Ok(found),
+        Some(it) => Err(Error::Compose {
+            issues: vec![format!(
+                "{}: `{}` is relative, but a file from standard input or a URL has no directory; apply the project's directory, \
+             or use a named volume",
+                it.position, it.written
+            )],
+        }),
+    }
 }
 
 fn project(

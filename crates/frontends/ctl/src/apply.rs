@@ -90,9 +90,8 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
                 crate::gitops::wait_until_deployed(settings, &client, key, monitor, timeout).await;
             deployed.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
         }
-        for warning in replica_warnings(&client, &response).await? {
-            printer.note(format_args!("warning: {warning}"));
-        }
+        let written = all().filter(|it| it.action != ApplyAction::Unchanged);
+        print_replica_warnings(settings, &client, written.map(|it| &it.key).collect()).await?;
         let applied = response.results.iter().map(|result| &result.key).collect::<Vec<_>>();
         for line in published_addresses(&client, &applied, input.body.is_project).await? {
             printer.note(line);
@@ -137,25 +136,25 @@ async fn remove_orphans(
     Ok(())
 }
 
-/// Returns what the nodes noticed when they started the changed objects, such as a volume of the
+/// Prints what the nodes noticed when they started the changed objects, such as a volume of the
 /// image that pins a replica.
-async fn replica_warnings(
+pub(crate) async fn print_replica_warnings(
+    settings: &Settings,
     client: &Client,
-    response: &ApplyResponse,
-) -> Result<BTreeSet<String>, Error> {
-    let changed = response.results.iter().filter(|it| it.action != ApplyAction::Unchanged);
-    let changed: BTreeSet<&ObjectKey> = changed.map(|it| &it.key).collect();
+    changed: BTreeSet<&ObjectKey>,
+) -> Result<(), Error> {
     if changed.iter().all(|key| key.kind != Kind::Containers) {
-        return Ok(BTreeSet::new());
+        return Ok(());
     }
     let replicas = client.replicas(&ReplicaQuery::default()).await?.items.into_iter();
-    Ok(replicas
-        .filter(|it| changed.contains(&it.key.object()))
-        .flat_map(|replica| {
-            let refusal = replica.reason.clone().filter(|_| replica.is_not_listening());
-            replica.warnings.into_iter().chain(refusal.map(|it| it.message))
-        })
-        .collect())
+    let warnings = replicas.filter(|it| changed.contains(&it.key.object())).flat_map(|replica| {
+        let refusal = replica.reason.clone().filter(|_| replica.is_not_listening());
+        replica.warnings.into_iter().chain(refusal.map(|it| it.message))
+    });
+    for warning in warnings.collect::<BTreeSet<_>>() {
+        settings.printer.note(format_args!("warning: {warning}"));
+    }
+    Ok(())
 }
 
 /// Returns the addresses of the objects' published ports: `web: http://node-2:8080`. Ports with

@@ -252,6 +252,7 @@ async fn wait_for_sync(
             (synced.collect::<Vec<_>>(), timeout.saturating_sub(started.elapsed()));
         let ready = waiting::ready(settings, client, wanted, &synced, rest).await;
         ready.map_err(|err| waiting::with_total_timeout(err, timeout))?;
+        crate::apply::print_replica_warnings(settings, client, after.keys().collect()).await?;
     }
     Ok(())
 }

@@ -147,6 +147,14 @@ impl ReadinessWait {
             && (replica.state.is_inactive() || !self.awaited_jobs.iter().any(names_it))
     }
 
+    /// Returns the objects with replicas that a user has stopped, which a wait passes over.
+    pub(crate) fn stopped(&self) -> BTreeSet<ObjectKey> {
+        self.current()
+            .filter(|it| it.state == ReplicaState::Stopped)
+            .map(|it| it.key.object())
+            .collect()
+    }
+
     /// Returns whether there is nothing to wait for.
     pub(crate) fn is_empty(&self) -> bool {
         self.wanted.is_empty()

@@ -148,6 +148,11 @@ pub(super) async fn ready(
             return Err(err);
         }
     }
+    for key in ready.stopped() {
+        settings
+            .printer
+            .note(format_args!("warning: `{key}` stays stopped; `smrctl start {key}` starts it"));
+    }
     let elapsed = smr_cli_runtime::output::age(started, Timestamp::now());
     settings.printer.note(match outcome {
         WaitOutcome::Ready(replicas) => format!("{} ready after {elapsed}", count(replicas, "replica")),

@@ -23,7 +23,12 @@ pub(crate) fn all(project: &Project, inactive: &Table<Service>, report: &mut Rep
         };
         let at = inactive.entries.first().map(|(_, service)| service.location.clone());
         if let Some(at) = at {
-            report.error(&at, "services", message, "activate a profile with `--profile NAME`");
+            report.error(
+                &at,
+                "services",
+                message,
+                "activate a profile with `--profile NAME`, or with `COMPOSE_PROFILES` in `.env`",
+            );
         }
     }
     for (name, service) in &project.services.entries {

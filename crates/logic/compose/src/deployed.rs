@@ -94,6 +94,21 @@ impl DeployedProject<'_> {
         result
     }
 
+    /// Warns of names that leave a service which stays. Its address does not follow them.
+    pub fn moved_aliases(&self, definitions: &[Definition]) -> Vec<String> {
+        let moved = |Definition { meta, spec, .. }: &Definition| {
+            let Spec::Containers(spec, _) = spec else { return None };
+            let kept: BTreeSet<_> = spec.aliases.iter().collect();
+            let alias =
+                self.services.get(&*meta.name)?.0.aliases.iter().find(|it| !kept.contains(it))?;
+            Some(format!(
+                "`{alias}` no longer leads to `{}`; restart the clients that resolve it only once, such as nginx",
+                meta.name
+            ))
+        };
+        definitions.iter().filter(|it| it.meta.group == self.group).filter_map(moved).collect()
+    }
+
     fn services_in<'d>(&self, definitions: &'d mut [Definition]) -> Services<'d> {
         let own = definitions.iter_mut().filter(|it| it.meta.group == self.group);
         own.filter_map(|it| match &mut it.spec {

@@ -85,6 +85,8 @@ pub(crate) struct SeedSync {
     pub(crate) last: Option<Arc<RenderedTarget>>,
     /// Only one sync runs at a time, so that older files cannot overwrite newer ones.
     pub(crate) is_running: bool,
+    /// What the last sync has added to the warnings in the status.
+    pub(crate) warnings: Vec<String>,
     /// A newer rendering is waiting for the running sync to finish.
     pub(crate) is_outdated: bool,
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use smr_model::{EngineState, ReplicaKey};
 
-use crate::{Command, Controller, Records, controller::event, replica_entry::SeedSync};
+use crate::{Command, Controller, Records, controller::event};
 
 impl<R: Records> Controller<R> {
     /// Queues a sync of the replica's seeds, unless they were already synced for the current
@@ -35,7 +35,7 @@ impl<R: Records> Controller<R> {
             sync.is_outdated = true;
             return;
         }
-        *sync = SeedSync { last: Some(Arc::clone(target)), is_running: true, is_outdated: false };
+        (sync.last, sync.is_running) = (Some(Arc::clone(target)), true);
         let spec = Box::new(target.rendered.main.clone());
         self.commands.push(Command::SyncSeeds { key: key.clone(), spec });
     }
@@ -54,13 +54,18 @@ impl<R: Records> Controller<R> {
         if std::mem::take(&mut entry.seed_sync.is_outdated) {
             self.dirty.insert(key.clone());
         }
-        match warnings {
-            None => entry.seed_sync.last = None,
-            Some(warnings) if warnings.is_empty() => {}
-            Some(warnings) => {
-                let events = warnings.iter().map(|text| event(key, now, "warning", text)).collect();
-                self.report(key, events);
-            }
+        let warnings = warnings.unwrap_or_else(|| {
+            entry.seed_sync.last = None;
+            vec![format!(
+                "{key}: changed files were not copied to its volumes; its node's log has the cause"
+            )]
+        });
+        let before = std::mem::replace(&mut entry.seed_sync.warnings, warnings.clone());
+        if before != warnings {
+            let events = warnings.iter().map(|text| event(key, now, "warning", text)).collect();
+            entry.replica.status.warnings.retain(|it| !before.contains(it));
+            entry.replica.status.warnings.extend(warnings);
+            self.report(key, events);
         }
     }
 }

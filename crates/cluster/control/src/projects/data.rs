@@ -46,7 +46,7 @@ impl Control {
     ) -> Result<ProjectData, Error> {
         let mut data = self.fit_mounts(definitions, mounts, is_service, is_moving_here).await?;
         let is_concerned = |it: &&Definition| {
-            matches!(&it.spec, Spec::Containers(spec, _) if may_need_one_host(spec))
+            matches!(&it.spec, Spec::Containers(spec, _) if may_need_one_host(spec) || !spec.aliases.is_empty())
                 && is_service(&it.key())
         };
         let groups: BTreeSet<_> =
@@ -68,7 +68,8 @@ impl Control {
                     project.host_networks.entry(network).or_default().insert(id);
                 }
             }
-            let warnings = project.keep_on_one_host(definitions, is_moving_here);
+            let mut warnings = project.moved_aliases(definitions);
+            warnings.extend(project.keep_on_one_host(definitions, is_moving_here));
             data.warnings.extend(warnings.into_iter().map(|message| Warning { message }));
         }
         Ok(data)

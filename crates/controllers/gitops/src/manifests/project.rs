@@ -51,8 +51,15 @@ impl Manifests {
                 && !inactive.contains(&key.name)
                 && !earlier.contains_key(key)
         };
+        let orphans: Vec<_> = dry_run.await?.left.into_iter().filter(is_orphan).collect();
+        crate::project_data::check_replacements(
+            &self.control,
+            self.control.images_of_new(&definitions),
+            &orphans,
+        )
+        .await?;
         // They go first, because a renamed service would be a second writer of its volume.
-        for key in dry_run.await?.left.into_iter().filter(is_orphan).collect::<Vec<_>>() {
+        for key in orphans {
             self.control.delete(&key, None, &self.actor).await?;
             tracing::info!(%key, "removed because it is no longer in the project");
         }

@@ -371,7 +371,8 @@ impl DockerEngine {
                 // The mount is read-only in this container, so write through a helper container.
                 self.seed_volume(&mount.source, &spec.image, seed).await?;
             } else {
-                let archive = files::seed_archive(&seed.target, seed);
+                let archive =
+                    files::seed_archive(&seed.target, &self.owned_seed(context, id, seed).await?);
                 let archive = archive.map_err(|e| context.refused(e.to_string()))?;
                 self.upload(context, id, "/", archive).await?;
             }

@@ -44,9 +44,17 @@ impl DockerEngine {
         let read = async {
             let mut found = BTreeMap::new();
             for path in paths {
-                if let Some(file) = self.volume_file(&context, &helper, path).await? {
-                    found.insert(path.clone(), file);
+                let mut file = self.read_file(&context, &helper, &helper_path(path)).await;
+                // The engine fails for a path below a file, which must not hold up the other paths.
+                for (end, _) in path.match_indices('/') {
+                    if file.is_err()
+                        && let Ok(Some(VolumeFile::Text(_))) =
+                            self.read_file(&context, &helper, &helper_path(&path[..end])).await
+                    {
+                        file = Ok(Some(VolumeFile::Other));
+                    }
                 }
+                found.extend(file?.map(|it| (path.clone(), it)));
             }
             Ok(found)
         };
@@ -55,13 +63,14 @@ impl DockerEngine {
         found
     }
 
-    async fn volume_file(
+    /// Reads a path in a container. A directory without files counts as missing.
+    pub(super) async fn read_file(
         &self,
         context: &OperationContext,
         helper: &str,
         path: &str,
     ) -> Result<Option<VolumeFile>, Error> {
-        let options = DownloadFromContainerOptionsBuilder::new().path(&helper_path(path)).build();
+        let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         let read = self.connection.try_call(context, self.connection.limits.write, |api| {
             let options = options.clone();
             async move {
@@ -76,6 +85,7 @@ impl DockerEngine {
             }
         });
         match read.await? {
+            Ok(archive) if has_only_directories(&archive) => Ok(None),
             Ok(archive) => Ok(Some(first_entry(&archive))),
             Err(error) if is_status(&error, 404) => Ok(None),
             Err(error) => Err(self.classify(context, error)),
@@ -88,11 +98,16 @@ impl DockerEngine {
         image: &str,
         files: &[ContainerFile],
     ) -> Result<(), Error> {
-        let files: Vec<_> = files
-            .iter()
-            .map(|it| ContainerFile { path: helper_path(&it.path), ..it.clone() })
-            .collect();
-        self.upload_to_volume(volume, image, files::archive(&files)).await
+        // The application owns the volume, and has to be able to change these files too.
+        let archive = |owner: Option<(u32, u32)>| {
+            let place = |it: &ContainerFile| {
+                let (uid, gid) =
+                    owner.filter(|_| (it.uid, it.gid) == (0, 0)).unwrap_or((it.uid, it.gid));
+                ContainerFile { path: helper_path(&it.path), uid, gid, ..it.clone() }
+            };
+            files::archive(&files.iter().map(place).collect::<Vec<_>>())
+        };
+        self.upload_to_volume(volume, image, archive).await
     }
 
     pub(super) async fn seed_volume(
@@ -101,20 +116,25 @@ impl DockerEngine {
         image: &str,
         seed: &smr_model::FileDirectory,
     ) -> Result<(), Error> {
-        self.upload_to_volume(volume, image, files::seed_archive(&helper_path(""), seed)).await
+        self.upload_to_volume(volume, image, |_| files::seed_archive(&helper_path(""), seed)).await
     }
 
+    /// Uploads what `archive` builds for the volume's owner.
     async fn upload_to_volume(
         &self,
         volume: &str,
         image: &str,
-        archive: std::io::Result<Vec<u8>>,
+        archive: impl FnOnce(Option<(u32, u32)>) -> std::io::Result<Vec<u8>>,
     ) -> Result<(), Error> {
         let context = OperationContext::volume("write files to", volume);
         self.require_volume(&context, volume).await?;
-        let archive = archive.map_err(|error| context.refused(error.to_string()))?;
         let helper = self.create_volume_helper(&context, volume, image).await?;
-        let written = self.upload(&context, &helper, "/", archive).await;
+        let written = async {
+            let owner = first_owner(&self.archive_head(&context, &helper, MOUNT_POINT).await?);
+            let archive = archive(owner).map_err(|error| context.refused(error.to_string()))?;
+            self.upload(&context, &helper, "/", archive).await
+        }
+        .await;
         self.remove_helper(&helper).await;
         written
     }
@@ -146,6 +166,22 @@ impl DockerEngine {
         self.remove_helper(&helper).await;
         removed
     }
+}
+
+fn has_only_directories(archive: &[u8]) -> bool {
+    let is_whole = (1..MAX_FILE_BYTES).contains(&archive.len());
+    let mut archive = tar::Archive::new(archive);
+    is_whole
+        && archive
+            .entries()
+            .is_ok_and(|mut all| all.all(|it| it.is_ok_and(|it| it.header().entry_type().is_dir())))
+}
+
+/// Returns the owner of the first entry of an archive.
+fn first_owner(archive: &[u8]) -> Option<(u32, u32)> {
+    let mut archive = tar::Archive::new(archive);
+    let entry = archive.entries().ok()?.next()?.ok()?;
+    Some((entry.header().uid().ok()?.try_into().ok()?, entry.header().gid().ok()?.try_into().ok()?))
 }
 
 /// Returns the first entry of an archive.

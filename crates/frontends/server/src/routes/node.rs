@@ -16,9 +16,9 @@ use crate::{
 };
 
 pub(super) async fn health(State(api): State<Api>) -> (StatusCode, Json<Health>) {
-    let mut notes = api.control.admin().notes();
-    notes.extend(api.control.backup_note());
-    let health = Health { notes, ..api.runtime.node.health().await };
+    let mut health = api.runtime.node.health().await;
+    health.notes.extend(api.control.admin().notes());
+    health.notes.extend(api.control.backup_note());
     let status = if health.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(health))
 }

@@ -111,18 +111,8 @@ impl Converter<'_> {
         let seed = self.directory(&path.path, written, &mount.location);
         map = map.with("seed", seed).with("syncSeed", true);
         let mut info = Map::default();
-        let user = self.project.services.get(name).and_then(|it| it.user.as_ref());
         if let Some((user, group)) = owner {
             info = info.with("owner", user).with("group", group);
-        } else if let Some(user) = user.filter(|_| !mount.is_read_only())
-            && !matches!(user.split(':').next(), Some("" | "0" | "root"))
-        {
-            let message = format!(
-                "the copy of `{written}` is owned by root, so `{}` cannot write to it",
-                user.value
-            );
-            let hint = "use numeric IDs, such as `user: 1000:1000`";
-            self.warning(name, "user", &user.location, &message, hint);
         }
         if executable {
             info = info.with("permissions", Yaml::Literal("0755".to_owned()));

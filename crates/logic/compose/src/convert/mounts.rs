@@ -271,14 +271,6 @@ impl Converter<'_> {
             }
             "bind" => {
                 let Some(path) = mount.path().cloned() else { return };
-                if path.relative && self.convert_options.local && path.path.is_relative() {
-                    let message = format!(
-                        "`{}` is relative, but a file from standard input or a URL has no directory",
-                        path.written
-                    );
-                    let hint = "apply the project's directory instead, or use a named volume";
-                    return self.error(name, "volumes", &mount.location, &message, hint);
-                }
                 let local = self.convert_options.local;
                 let destination = destination(mount, local, self.files, &self.directories);
                 let is_directory = match destination {

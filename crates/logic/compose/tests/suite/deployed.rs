@@ -69,6 +69,7 @@ impl Cluster {
             done.warnings.extend(deployed.share_volumes(&meta.name, spec, has_host_ports, &[]));
         }
         done.warnings.extend(deployed.keep_on_one_host(&mut definitions, self.is_moving_here));
+        done.warnings.extend(deployed.moved_aliases(&definitions));
         self.directories.get_or_insert_default().extend(done.directories);
         for it in definitions {
             let home = self.objects.get(&it.key()).map_or(node, |(_, home)| *home);
@@ -216,11 +217,9 @@ fn nested_directories_are_reported_in_either_order() {
 
 #[test]
 fn the_volume_of_a_directory_belongs_to_the_user_of_its_service() {
-    let mut it = Cluster::with(LAPTOP, &DB.replace("image", "user: '1000:50', image"));
+    let it = Cluster::with(LAPTOP, &DB.replace("image", "user: '1000:50', image"));
     let info = it.service("db").volumes[0].file_info.clone().unwrap();
     assert_eq!((info.owner, info.group), (Some(1000), Some(50)));
-    let said = it.apply(LAPTOP, "web: {image: a, user: www, volumes: ['./conf:/conf']}");
-    assert!(said.contains("`www` cannot write to it"), "{said}");
 }
 
 fn web(fields: &str) -> String {
@@ -306,4 +305,16 @@ fn a_clean_checkout_deletes_only_what_git_tracks() {
     assert_eq!(files, "a rows.db");
     assert!(warnings.contains("lacks `rows.db`") && warnings.contains("no longer has `page`"));
     assert_eq!(apply(&["conf/built.db"]).0, "a built.db");
+}
+
+#[test]
+fn a_moved_alias_and_a_pointer_of_git_lfs_are_reported() {
+    const ALIASED: &str = "{image: a, container_name: backend, volumes: ['./conf:/conf:ro']}";
+    let mut cluster = Cluster::with(LAPTOP, &format!("blue: {ALIASED}"));
+    cluster.files = vec![("conf/logo.png", "version https://git-lfs.github.com/spec/v1\n")];
+    let said = cluster.apply(LAPTOP, &format!("blue: {{image: a}}, green: {ALIASED}"));
+    assert!(
+        said.contains("`backend` no longer leads to `blue`") && said.contains("Git LFS"),
+        "{said}"
+    );
 }

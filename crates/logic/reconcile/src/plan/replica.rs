@@ -57,6 +57,8 @@ pub struct RenderedTarget {
 pub struct PlannerState {
     /// When the replica began waiting for its dependencies.
     pub(crate) depends_since: Option<Timestamp>,
+    /// The generation for which the main container was created.
+    pub(crate) created_generation: Option<u64>,
     /// Whether the engine reported the image as missing.
     pub(crate) image_missing: bool,
     /// Whether the image was pulled during the current attempt.

@@ -50,13 +50,11 @@ pub(super) struct Planner<'a> {
     pub(super) now: Timestamp,
     pub(super) replica: &'a mut Replica,
     pub(super) plan: Plan,
-    /// The generation in the status before this step.
-    reported_generation: u64,
 }
 
 impl<'a> Planner<'a> {
     pub(super) fn new(now: Timestamp, replica: &'a mut Replica) -> Self {
-        Self { now, reported_generation: replica.status.generation, replica, plan: Plan::default() }
+        Self { now, replica, plan: Plan::default() }
     }
 
     pub(super) fn finish(self) -> Plan {
@@ -238,6 +236,7 @@ impl<'a> Planner<'a> {
         }
         let mut spec = Box::new(rendered.main.clone());
         self.replica.locations.prepare(Role::Main, &mut spec);
+        self.replica.memory.created_generation = Some(desired.generation);
         let create = Action::Create {
             role: Role::Main,
             spec,
@@ -406,9 +405,30 @@ impl<'a> Planner<'a> {
         false
     }
 
+    /// Returns whether a container crashed that started with the synced files of an earlier release.
+    /// They are not in its digest, but the crash must not count against the release that may repair it.
+    fn crashed_on_outdated_files(&self, target: &RenderedTarget, main: &ObservedContainer) -> bool {
+        let Replica { memory, wanted, status, .. } = &*self.replica;
+        let generations = memory.created_generation.zip(wanted.as_ref().map(|it| it.generation));
+        let ran =
+            main.finished_at.zip(main.started_at).map(|(end, start)| end.duration_since(start));
+        target.rendered.main.seeds.iter().any(|it| it.is_synced)
+            && generations.is_some_and(|(created, wanted)| created != wanted)
+            && ran.is_some_and(|it| it < HEALTHY_RUN_TIME)
+            && main.exit_code != Some(0)
+            && target.rendered.restart != RestartPolicy::Never
+            && status.state != ReplicaState::Failed
+    }
+
     /// Handles the exit of the main process.
     pub(super) fn handle_exit(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
         let state = self.replica.status.state;
+        if self.crashed_on_outdated_files(target, main) {
+            if state != ReplicaState::Clean {
+                (self.replica.status.quick_deaths, self.replica.status.retry_at) = (0, None);
+            }
+            return self.remove_all(true);
+        }
         let is_recorded = matches!(
             state,
             ReplicaState::Dead
@@ -421,14 +441,6 @@ impl<'a> Planner<'a> {
         }
         if matches!(self.replica.status.state, ReplicaState::Completed | ReplicaState::Failed) {
             return;
-        }
-        // Synced files are not in the digest, but a release that changes them may be the repair.
-        let Replica { status, wanted, .. } = &mut *self.replica;
-        if target.rendered.main.seeds.iter().any(|it| it.is_synced)
-            && wanted.as_ref().is_some_and(|it| it.generation != self.reported_generation)
-        {
-            (status.quick_deaths, status.retry_at) = (0, None);
-            return self.remove_all(true);
         }
         if self.waits_for_retry() {
             return;
