@@ -73,6 +73,12 @@ fn a_short_drill_passes_in_memory() {
 
 /// The shrunk sequences of faults that drills have found.
 const FOUND: &[&str] = &[
+    // A drain moved a release whose image did not exist, and never ended.
+    "two-servers no-update no-replicas shop=compose:web; unpullable-release shop/web; drain n1; drain n2",
+    // A replica that restarted took a release whose image did not exist, and a drain waited for it.
+    "two-servers no-update shop=compose:web; unpullable-release shop/web; restart-engine n2; drain n2",
+    // After a failed release was reverted, new replicas ran another image than the old one.
+    "two-servers no-update no-replicas shop=gitops:web; moved-tag shop/web; crashing-release shop/web; join n3; scale shop/web",
     // `gitops sync --wait` exited with 0 after a rollback.
     "shop=gitops:web; unpullable-release shop/web",
     // `remove --wait` did not wait for the objects of a repository.

@@ -120,11 +120,7 @@ fn restart(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
     };
     let launched = relaunch::LaunchParameters::from_pid(process.pid, &local.config)?;
     let failing_before = block_on(async { Ok(local.failing_checks(settings).await) })?;
-    let is_inside = smr_host::Host::get().is_image();
-    if is_inside {
-        settings.printer.note("note: this command ends with the container, so it does not drain the node; replicas keep running");
-    }
-    let drained = !is_inside && block_on(local.drain(settings, false, args.timeout.0))?;
+    let drained = block_on(local.drain(settings, false, args.timeout.0))?;
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, READY_TIMEOUT);
     let healthy = restarted.and_then(|()| {
         block_on(local.wait_until_healthy(settings, &failing_before, READY_TIMEOUT))

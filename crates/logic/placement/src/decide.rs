@@ -458,6 +458,8 @@ impl Controller {
             let replica = RolloutReplica {
                 generation: assignment.generation,
                 assigned: assignment.since,
+                cannot_start: assignment.node.is_some_and(|it| object.cannot_start(*index, it)),
+                is_stateless: !object.locations.contains_key(index),
                 reachable,
                 available_since: assignment.node.map_or(self.loaded_at, |node| {
                     self.nodes.available_since(node).max(self.loaded_at)

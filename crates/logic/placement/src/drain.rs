@@ -32,9 +32,14 @@ impl Controller {
             let status = object.assigned_status(*index).map(|it| &it.rollout);
             // Waiting for a release that has failed would only delay the drain.
             let has_failed = object.rollout.as_ref().is_some_and(|(it, _)| {
-                it.state == RolloutState::Paused
-                    && it.to == assignment.generation
-                    && it.failed.contains(index)
+                let is_stuck = match it.state {
+                    RolloutState::Paused => it.failed.contains(index),
+                    RolloutState::Updating => {
+                        assignment.node.is_some_and(|it| object.cannot_start(*index, it))
+                    }
+                    _ => false,
+                };
+                is_stuck && it.to == assignment.generation
             });
             let is_settled =
                 has_failed || status.is_some_and(|it| it.ready || it.state.is_inactive());

@@ -86,8 +86,20 @@ pub(crate) struct RolloutReplica {
     pub(crate) reachable: bool,
     /// Since when its node and the leader have been up. An outage does not count towards the time to become ready.
     pub(crate) available_since: Timestamp,
+    /// Whether that node fails to pull, create or start it.
+    pub(crate) cannot_start: bool,
+    /// Whether it has no data, which a release might have migrated.
+    pub(crate) is_stateless: bool,
     /// Its status on that node.
     pub(crate) status: Option<RolloutReplicaStatus>,
+}
+
+impl RolloutReplica {
+    /// Returns whether it has left its previous container behind since its update at `changed`, and
+    /// could run the previous release where it is now.
+    fn is_displaced(&self, changed: Timestamp) -> bool {
+        self.is_stateless && self.assigned > changed
+    }
 }
 
 /// The status fields that a rollout needs.
@@ -164,6 +176,7 @@ pub(crate) fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
     ) {
         pass.advance();
     }
+    pass.return_displaced();
     pass.adopt_restored();
     if input.record != Some(&pass.record) {
         pass.step.record = Some(pass.record);
@@ -245,6 +258,26 @@ impl RolloutPass<'_> {
         if self.record.state == RolloutState::RolledBack {
             let outdated = self.input.replicas.iter().filter(|(_, it)| it.generation != restored);
             self.step.assign.extend(outdated.map(|(index, _)| (*index, restored)));
+        }
+    }
+
+    /// Gives the previous release to the replicas that moved first and failed then.
+    fn return_displaced(&mut self) {
+        let Rollout { state, from, to, ref failed, ref changed, .. } = self.record;
+        if state != RolloutState::Paused
+            || self.is_backwards()
+            || !self.input.retained_generations.contains(&from)
+        {
+            return;
+        }
+        for index in failed {
+            let replica = &self.input.replicas[index];
+            if replica.generation == to
+                && changed.get(index).is_some_and(|it| replica.is_displaced(*it))
+                && replica.status.as_ref().is_none_or(|it| !it.ready)
+            {
+                self.step.assign.insert(*index, from);
+            }
         }
     }
 
@@ -397,7 +430,17 @@ impl RolloutPass<'_> {
         };
         let (ready, unready): (Vec<u32>, Vec<u32>) = outdated.into_iter().partition(is_serving);
         // These replicas serve no traffic, so `parallelism` does not limit their update.
-        for index in unready.into_iter().take(budget) {
+        // They keep their release, however, until the new one has a container: its image may not exist.
+        // Readiness would be too much to ask, because it can depend on these peers.
+        let has_container = |(index, ..): &(u32, _, _)| {
+            let status = self.input.status(&self.input.replicas[index], target);
+            status.is_some_and(|it| it.state == ReplicaState::ReadinessCheck)
+        };
+        let is_unproven = !self.is_backwards()
+            && settled_at.is_none()
+            && waiting > 0
+            && !changed.iter().any(has_container);
+        for index in unready.into_iter().take(if is_unproven { 0 } else { budget }) {
             budget -= 1;
             waiting += usize::from(self.input.replicas[&index].reachable);
             self.change(index, target);

@@ -102,6 +102,20 @@ impl Control {
         if inputs.recorded.differs_from(&previous.recorded) && inputs.restart == previous.restart {
             (inputs.restart, inputs.changed_at) = (object.generation, object.generation);
         }
+        // Reverting an unfinished release keeps the containers that still run, so new ones need their image.
+        if let Ok(Some((rollout, _))) = self.stored_rollout(&object.key())
+            && !rollout.state.is_terminal()
+            && rollout.uid == object.uid
+            && let Some(kv) = self.raw_row(&HISTORY.key((object.key(), rollout.from)))?
+        {
+            let running = StoredRecord::decode(&kv)?.inputs;
+            let tags = object.unpinned_tags();
+            for (tag, images) in running.recorded.0 {
+                if tags.contains(&tag) && running.restart == inputs.restart {
+                    inputs.recorded.0.entry(tag).or_insert(images);
+                }
+            }
+        }
         Ok(Cow::Owned(next))
     }
 

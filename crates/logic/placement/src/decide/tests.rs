@@ -225,6 +225,11 @@ fn a_new_volume_that_running_replicas_share_is_created_on_one_node() {
     cluster.settle();
     cluster.list(3, &[]);
     cluster.settle();
+    assert_eq!(cluster.place(1), (Some(1), 1), "the new release has no container yet");
+    cluster.report(2, 2, 2, ReplicaState::ReadinessCheck);
+    cluster.settle();
+    cluster.list(3, &[]);
+    cluster.settle();
     assert_eq!(cluster.place(1), (Some(2), 2), "it follows the one that creates the volume");
 }
 

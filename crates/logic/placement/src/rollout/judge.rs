@@ -65,7 +65,9 @@ pub(super) fn judge(
             None => Verdict::Monitoring(ready, healthy_at),
         };
     }
-    if is_failure(status.state) && status.since >= start && status.since <= end {
+    // Waiting for an image costs nothing only while the previous container serves.
+    let is_stranded = replica.cannot_start && replica.is_displaced(changed);
+    if (is_failure(status.state) || is_stranded) && status.since >= start && status.since <= end {
         let reason = status.reason.as_ref().map(|input| format!(": {input}")).unwrap_or_default();
         return Verdict::Failed(format!("is in state `{}`{reason}", status.state));
     }

@@ -29,6 +29,8 @@ impl Story {
         let now: Timestamp = "2026-01-01T12:00:00Z".parse().unwrap();
         let long_ago = after_seconds(now, -1000);
         let replica = RolloutReplica {
+            cannot_start: false,
+            is_stateless: false,
             generation: 1,
             assigned: long_ago,
             reachable: true,
