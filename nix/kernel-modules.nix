@@ -26,6 +26,7 @@ backend:
   "xt_MASQUERADE"
   "xt_addrtype"
   "xt_comment"
+  "xt_connmark"
   "xt_conntrack"
   "xt_mark"
   "xt_nat"

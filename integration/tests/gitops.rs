@@ -632,7 +632,7 @@ fn commits_reshape_a_directory_of_the_images_user_and_a_failed_rename_keeps_the_
         let refused = sync(&[("compose.yaml", &renamed)]);
         assert!(refused.code == 1 && refused.stderr.contains("is kept"), "{refused:?}");
         is_writable("docs");
-        node.ok(&["stop", "shop/web", "--wait"]).unwrap();
+        node.ok(&["stop", "shop/web"]).unwrap();
         let said = sync(&[("compose.yaml", &text.replace("600", "601"))]).stderr;
         assert!(said.contains("stays stopped") && said.contains("will fail until"), "{said}");
     });

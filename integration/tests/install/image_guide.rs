@@ -43,13 +43,8 @@ fn the_guide_leads_from_three_files_to_an_upgrade_and_a_restore() {
                 (token, started) = (output.lines().last().unwrap().to_owned(), one.ok(replica));
             }
         }
-        if block.contains("smrctl node ls") {
-            // The command is killed with its container.
-            two.run("docker exec smr /smr agent restart");
-            wait_for_site(&two);
-            assert!(!one.ok("smrctl node ls").contains("drain"));
-        }
     }
+    assert!(one.run("docker exec smr /smr agent restart").stderr.contains("docker restart"));
     wait_for_site(&one);
     assert_eq!(one.ok(replica), started);
     assert_eq!(three.ok("docker ps --all --quiet"), "");

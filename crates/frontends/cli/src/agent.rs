@@ -113,6 +113,12 @@ async fn drain(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
 }
 
 fn restart(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
+    if smr_host::Host::get().is_image() {
+        return Err(Error::usage(
+            "this command would end with the node's container, and leave the node drained",
+            "run `docker restart smr` on the host; replicas keep running",
+        ));
+    }
     let local = LocalNode::find(settings, &args.local)?;
     let dir = local.config.data.dir.clone();
     let Some(process) = lock_file::find_process(&dir)? else {
