@@ -204,6 +204,8 @@ fn record_failure(
         {
             replica.memory.claim_at = Some(now + CLAIM_RETRY_DELAY);
         }
+        // An engine that shuts down stops the container, which says nothing about the next attempt.
+        (ActionErrorKind::Unavailable, ActionKind::RestartOld) => {}
         (_, ActionKind::RestartOld) => {
             replica.memory.previous_restart_failed =
                 replica.previous.as_ref().or(replica.main.as_ref()).map(|it| it.id.clone());

@@ -76,6 +76,8 @@ fn the_container_is_restarted_while_a_dependency_of_its_successor_has_failed() {
 
     story.advance(Duration::from_secs(60));
     story.die(1);
+    assert_eq!(fail_next(&mut story, ActionErrorKind::Unavailable), ActionKind::RestartOld);
+    story.advance(Duration::from_secs(60));
     assert_eq!(fail_next(&mut story, ActionErrorKind::Refused), ActionKind::RestartOld);
     assert_eq!(kinds(&mut story), [ActionKind::Remove]);
 }
