@@ -1,10 +1,10 @@
 //! What happens to the files of a database on its host. The operator does what `smrctl ps` advises,
 //! and the judge then expects every row.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use smr_integration::Lab;
+use smr_integration::{Lab, wait};
 
 use super::{
     Action, Impact, Operation,
@@ -37,10 +37,17 @@ fn unmount(drill: &mut Drill, target: Target) -> Result<()> {
 
 fn prune(drill: &mut Drill, target: Target) -> Result<()> {
     let damage = |host: &Lab, volume: &str, _: &Path| {
-        for id in docker(host, &["ps", "-aq", "--filter", &format!("volume={volume}")])?.lines() {
-            docker(host, &["rm", id])?;
-        }
-        docker(host, &["volume", "rm", volume]).map(drop)
+        // The node may still be removing the helper that updated the standby.
+        let remove = || {
+            for id in docker(host, &["ps", "-aq", "--filter", &format!("volume={volume}")])?.lines()
+            {
+                docker(host, &["rm", id])?;
+            }
+            docker(host, &["volume", "rm", volume]).map(drop)
+        };
+        wait("the volume's removal", Duration::from_mins(1), || {
+            remove().map_err(|it| it.to_string())
+        })
     };
     survive(drill, target, damage, |drill, _| fail_over(drill, target))
 }
