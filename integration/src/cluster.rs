@@ -83,6 +83,13 @@ impl<'rig> Cluster<'rig> {
         Ok(Self { nodes: rig.hosts().iter().map(node).collect::<Result<_>>()? })
     }
 
+    /// Leaves the last host of a prepared cluster without a node.
+    #[must_use]
+    pub fn without_last(mut self) -> Self {
+        self.nodes.pop();
+        self
+    }
+
     /// Starts the first node and writes a join token to the other hosts.
     pub fn bootstrap(&mut self) -> Result<()> {
         self.node(1).restart()?;

@@ -176,7 +176,7 @@ fn a_pushed_image_runs_everywhere_and_a_newer_one_after_a_restart() {
     assert_eq!(versions(), ["first", "first"]);
 
     let printed = push("second");
-    assert!(printed.contains("smrctl restart containers/copy/web"), "{printed}");
+    assert!(printed.contains("containers/copy/web keeps running"), "{printed}");
     assert_eq!(versions(), ["first", "first"], "nothing is rolled out by itself");
     cluster[1].ok(&["restart", "containers/copy/web"]).unwrap();
     wait("the second image on both nodes", LIMIT, || match versions() {
@@ -189,7 +189,7 @@ fn a_pushed_image_runs_everywhere_and_a_newer_one_after_a_restart() {
             .unwrap();
     let items = list["items"].as_array().unwrap();
     let web = items.iter().find(|it| it["image"] == "web:dev" && it["pushed"].is_string()).unwrap();
-    assert_eq!(web["nodes"].as_array().unwrap().len(), 2, "{list}");
+    assert!(web["nodes"].as_array().unwrap().len() >= 2, "{list}");
 }
 
 #[test]

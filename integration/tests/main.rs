@@ -63,6 +63,7 @@ mod rollouts;
 mod secrets;
 mod seeds;
 mod shared_storage;
+mod shipping;
 mod shop;
 mod site;
 mod swarm;

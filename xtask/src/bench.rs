@@ -24,6 +24,7 @@ mod requests;
 mod restart;
 mod schedule;
 mod services;
+mod ship;
 mod spread;
 mod stats;
 mod swarm;
@@ -48,6 +49,7 @@ const STORE: &[apt::Tool] = &[("etcd", "etcd-server"), ("strace", "strace")];
 /// The names of all benchmarks.
 const NAMES: &[&str] = &[
     "deploy",
+    "ship",
     "restart",
     "api",
     "apply",
@@ -105,6 +107,7 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "docker" => docker::docker(rest),
         "dashboard" => dashboard::dashboard(),
         "deploy" => deploy::deploy(&lab()?),
+        "ship" => ship::ship(),
         "restart" => restart::restart(&lab()?),
         "backup" => backup::backup(&lab()?),
         "api" => api::api(&lab()?),

@@ -32,6 +32,8 @@ pub(crate) struct Drill<'a> {
     pub(crate) last_version: u32,
     /// Whether the sequence has steps that work on the data of databases.
     pub(crate) protects_data: bool,
+    /// The version that each built project should run.
+    pub(crate) builds: BTreeMap<&'static str, u32>,
 }
 
 /// The indexes of a project and of one of its services.

@@ -9,7 +9,9 @@ use crate::{
     operations::{
         BROKEN_RELEASES, OPERATIONS, Operation, UPGRADE,
         data::{self, DATA_OPERATIONS},
-        release_of, was_deployable,
+        release_of,
+        shipping::SHIP,
+        was_deployable,
     },
     sequence::{ProjectPlan, Sequence, Step},
     setup::Setup,
@@ -22,6 +24,8 @@ const STEPS: u64 = 6;
 const UPGRADE_EVERY: u64 = 5;
 /// One of this many seeds has restricted workers.
 const WORKERS_EVERY: u64 = 4;
+/// One of this many seeds for real hosts begins with builds.
+const BUILDS_EVERY: u64 = 4;
 /// The number of variants of a step.
 const VARIANTS: u64 = 8;
 
@@ -125,6 +129,10 @@ impl Sequence {
                 database,
             );
             sequence.steps.insert(random.below(STEPS) as usize + 1, step);
+        }
+        if seed % BUILDS_EVERY == BUILDS_EVERY - 1 {
+            let step = sequence.step(&mut random, Some(&SHIP), database);
+            sequence.steps.insert(0, step);
         }
         sequence
     }

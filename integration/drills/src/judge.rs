@@ -43,6 +43,9 @@ pub(crate) enum Rule {
     NoReason,
     Leftover,
     UnlikeSwarm,
+    LostImage,
+    ForeignBuild,
+    StepInRollback,
 }
 
 impl Rule {
@@ -63,6 +66,9 @@ impl Rule {
             Self::WrongView => "the cluster shows what the engines run",
             Self::NoReason => "every stuck replica says why",
             Self::Leftover => "a removal leaves only volumes",
+            Self::LostImage => "losing one node loses no current image",
+            Self::ForeignBuild => "no group runs another group's build",
+            Self::StepInRollback => "no rollback starts a step",
             Self::UnlikeSwarm => "a stack behaves as on Swarm",
         }
     }

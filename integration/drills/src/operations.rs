@@ -13,6 +13,7 @@ mod release;
 mod rename;
 mod rollback;
 mod scale;
+pub(crate) mod shipping;
 mod staging;
 mod stop_start;
 mod upgrade;

@@ -54,6 +54,7 @@ impl<'rig> Operator<'rig> {
         fs::create_dir_all(&dir)?;
         fs::create_dir_all(&plugins)?;
         symlink(compose::Version::Newer.program()?, plugins.join("docker-compose"))?;
+        symlink(compose::Version::Newer.buildx()?, plugins.join("docker-buildx"))?;
         let docker = DockerVersion::V28.programs(&|line| println!("{line}"))?;
         let (entry, record) = (AtomicU32::new(1), Mutex::default());
         Ok(Self { rig, dir, docker, entry, record, started: Instant::now(), engines })

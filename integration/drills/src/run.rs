@@ -17,7 +17,7 @@ use crate::{
     drill::{Drill, Target},
     hosts::{Engines, HOSTS, Hosts},
     judge::{Expectation, Judge, Rule, Violation, service_key},
-    operations::{Action, Impact, NodeStep, Operation, data, was_deployable},
+    operations::{Action, Impact, NodeStep, Operation, data, shipping, was_deployable},
     operator::{Operator, Record},
     project::Project,
     registry::{OUTSIDE, Registry, Server},
@@ -67,10 +67,11 @@ pub(crate) fn run(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Resu
 
 fn run_once(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Result<Record, Failure> {
     let (mut steps, mut record) = (0, Record::default());
-    if sequence.works_on_data() && campaign.engines != Engines::Real {
+    let builds = sequence.steps.iter().any(|it| *it.operation == shipping::SHIP);
+    if (sequence.works_on_data() || builds) && campaign.engines != Engines::Real {
         return Err(Failure {
             steps,
-            error: anyhow!("its steps on data need `--real`"),
+            error: anyhow!("its builds and its steps on data need `--real`"),
             script: String::new(),
         });
     }
@@ -130,6 +131,7 @@ fn with_hosts(
         overlap: None,
         last_version: 0,
         protects_data: false,
+        builds: Default::default(),
     };
     work(&mut Hosts::new(&rig, &operator, &registry, &campaign.binary)?, &mut drill)
 }
@@ -274,13 +276,14 @@ fn take(step: &Step, hosts: &mut Hosts, drill: &mut Drill) -> Result<()> {
             let pinned = pinned_hosts(drill);
             let while_absent = &mut || {
                 drill.expectation.absent = Some(host);
-                drill.settle()
+                drill.settle().and_then(|()| shipping::check(drill))
             };
             act_on_node(operation, &mut NodeStep { hosts, host, pinned, while_absent })?;
         }
     }
     drill.expectation = Expectation { members: hosts.members(), absent: None };
     drill.settle()?;
+    shipping::check(drill)?;
     Ok(drill.judge.check_untouched(&untouched)?)
 }
 

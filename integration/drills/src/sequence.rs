@@ -8,7 +8,9 @@ use smr_integration::ReleasedCommit;
 
 use crate::{
     applications::{APPLICATIONS, Application},
-    operations::{OPERATIONS, Operation, UPGRADE, data::DATA_OPERATIONS, release_of},
+    operations::{
+        OPERATIONS, Operation, UPGRADE, data::DATA_OPERATIONS, release_of, shipping::SHIP,
+    },
     setup::Setup,
     ways::Way,
 };
@@ -154,7 +156,7 @@ fn operation(name: Option<&str>) -> Result<&'static Operation> {
     named(
         "operation",
         name.unwrap_or_default(),
-        OPERATIONS.iter().chain(DATA_OPERATIONS).copied(),
+        OPERATIONS.iter().chain(DATA_OPERATIONS).copied().chain([&SHIP]),
         |it| it.name,
     )
 }

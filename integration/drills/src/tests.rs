@@ -124,6 +124,16 @@ fn accidents_pass_on_real_hosts() {
 }
 
 #[test]
+fn builds_outlast_the_loss_of_their_node() {
+    let Some(campaign) = campaign(Engines::Real) else { return };
+    campaign
+        .run(&parse(&[
+            "shop=compose:web; ship shop/web; power-cut n2; drain n1; ship shop/web n3 v1",
+        ]))
+        .unwrap();
+}
+
+#[test]
 fn generated_sequences_pass_in_memory() {
     let Some(campaign) = campaign(Engines::Memory) else { return };
     campaign.run(&generated(smr_testkit::size(6, 24), Sequence::generate)).unwrap();

@@ -1,9 +1,18 @@
-//! Runs the commands of the README and of the first-application guide, as written.
+//! Runs the commands of the README and of the guides to a first application and to pipelines, as written.
 
-use std::{fs, net::Ipv4Addr, process::Command};
+use std::{
+    fs, io,
+    net::{Ipv4Addr, Shutdown},
+    os::unix::{
+        fs::PermissionsExt as _,
+        net::{UnixListener, UnixStream},
+    },
+    process::Command,
+    thread,
+};
 
 use smr_integration::{
-    Pebble, PebbleOptions, images,
+    Lab, Pebble, PebbleOptions, compose, images,
     vm::{Shell as _, SystemContainer},
 };
 
@@ -62,11 +71,33 @@ fn start_pebble<'l>(
     }
     laptop.write("acme.pem", &fs::read_to_string(pebble.ca_file()).unwrap());
     laptop.write("root.pem", &pebble.root().unwrap());
-    laptop.write(
-        ".curlrc",
-        "silent\nshow-error\nfail\ncacert root.pem\nresolve shop.example.com:443:10.77.0.2",
-    );
+    laptop.write(".curlrc", "silent\nshow-error\nfail\ncacert root.pem\nresolve *:443:10.77.0.2");
     Some(pebble)
+}
+
+/// Gives the laptop buildx, and a socket that leads to the engine of `lab`.
+fn lend_engine(laptop: &Laptop, lab: &Lab) -> anyhow::Result<()> {
+    images::install_as(lab.docker(), IMAGES[0].0, IMAGES[0].1, &|_| {})?;
+    let root = format!("/proc/{}/root", laptop.system.namespace());
+    laptop.ok("mkdir -p .docker/cli-plugins");
+    fs::copy(
+        compose::Version::Older.buildx()?,
+        format!("{root}/home/plain/.docker/cli-plugins/docker-buildx"),
+    )?;
+    let (socket, engine) = (format!("{root}/run/docker.sock"), lab.docker().socket().to_owned());
+    let listener = UnixListener::bind(&socket)?;
+    fs::set_permissions(socket, fs::Permissions::from_mode(0o666))?;
+    thread::spawn(move || -> io::Result<()> {
+        loop {
+            let (near, far) = (listener.accept()?.0, UnixStream::connect(&engine)?);
+            for (mut from, mut to) in [(near.try_clone()?, far.try_clone()?), (far, near)] {
+                thread::spawn(move || {
+                    io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Write))
+                });
+            }
+        }
+    });
+    Ok(())
 }
 
 /// Checks that every host runs a replica of `shop/web`.
@@ -100,10 +131,14 @@ fn two_servers_serve_https_as_the_manual_says() {
     }
     laptop.ok(&format!("smrctl acme set --directory {} --ca-file acme.pem", pebble.directory()));
 
+    let builder = Lab::start().unwrap();
+    lend_engine(&laptop, &builder).unwrap();
     let (removal, steps) = guide.blocks.split_last().unwrap();
     let checked = steps.iter().filter(|block| run(&laptop, block)).count();
     assert_eq!(checked, 4, "the first release, the database, the update and the rollback");
     assert_spread(&mut hosts);
+    let pipeline = Page::read("../docs/pipelines.md");
+    assert_eq!(pipeline.blocks.iter().filter(|block| run(&laptop, block)).count(), 2);
     run(&laptop, removal);
 
     let (application, others) = readme.blocks.split_first().unwrap();
@@ -113,4 +148,9 @@ fn two_servers_serve_https_as_the_manual_says() {
     for block in others {
         run(&laptop, block);
     }
+
+    let _staging = laptop.rent(9);
+    laptop.ok(&pipeline.machines);
+    assert_eq!(laptop.ok("smrctl --context staging node ls -o name").lines().count(), 1);
+    laptop.wait_for_nodes(&["node-1", "node-2"]);
 }

@@ -92,9 +92,15 @@ fn two_files_boot_a_machine_with_locked_modules_into_its_application() {
     assert_eq!(rig[1].curl(&[&format!("http://{address}:8080")]).unwrap().trim(), "started");
     let status = vm.sh("smrctl net status 2>&1").unwrap();
     assert!(!status.contains("warning"), "{status}");
-    vm.sh("smrctl job run shop/web/fetch --wait").unwrap();
-    vm.sh("docker import /root/restic.tar restic:1").unwrap();
-    vm.sh("smrctl volume backup shop/web --wait && sync").unwrap();
+    for line in [
+        "smrctl job run shop/web/fetch --wait",
+        "docker import /root/restic.tar restic:1",
+        "smrctl volume backup shop/web --wait",
+        "sync",
+    ] {
+        println!("{}: {line}", vm.sh("cat /proc/uptime").unwrap().trim());
+        vm.sh(&format!("timeout 300 {line} </dev/null 2>&1 || {{ {log}; false; }}")).unwrap();
+    }
 
     vm.cut_power();
     let mut vm = guest.boot(&Contents::default()).unwrap();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use smr_wire::{
     ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed,
-    StoredImageList, endpoints,
+    KeptImageList, StoredImageList, endpoints,
 };
 
 use crate::{Client, Error};
@@ -21,6 +21,12 @@ impl Client {
     pub async fn stored_images(&self) -> Result<StoredImageList, Error> {
         let client = self.with_response_timeout(ENGINE_QUERY_TIMEOUT);
         client.call(&endpoints::LIST_STORED_IMAGES, [], &(), ()).await
+    }
+
+    /// Lists the images of releases that are in no registry.
+    pub async fn kept_images(&self) -> Result<KeptImageList, Error> {
+        let client = self.with_response_timeout(ENGINE_QUERY_TIMEOUT);
+        client.call(&endpoints::LIST_KEPT_IMAGES, [], &(), ()).await
     }
 
     /// Returns which layers of an image the node already has, before a push.

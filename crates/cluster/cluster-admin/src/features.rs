@@ -39,6 +39,7 @@ impl ClusterAdmin<'_> {
             Feature::NewFields
             | Feature::Schedules
             | Feature::JobOptions
+            | Feature::Shipping
             | Feature::VolumeCopies
             | Feature::Ingress
             | Feature::DockerApi
@@ -46,8 +47,10 @@ impl ClusterAdmin<'_> {
             | Feature::NetworkOptions
             | Feature::MountedSocket => {
                 let objects = self.control.objects().await?.objects;
-                let user =
-                    objects.iter().find(|it| !it.definition.fields_requiring(feature).is_empty());
+                let user = objects.iter().find(|it| {
+                    !it.definition.fields_requiring(feature).is_empty()
+                        || (feature == Feature::Shipping && !it.inputs.built.is_empty())
+                });
                 return Ok(user.map(|it| it.definition.key().to_string()));
             }
             // The cluster does without these while an older node is a member.

@@ -62,11 +62,15 @@ impl Control {
         warnings.append(&mut data.warnings);
         self.claim_projects(options.projects, &definitions.iter().collect::<Vec<_>>(), dry_run)
             .await?;
-        let (digests, image_warnings) =
+        let (mut digests, image_warnings) =
             self.resolve_digests(&definitions, None, ResolvePolicy::OnApply).await?;
+        self.resolve_builds(&definitions, options, &mut digests)?;
         // Sources that nobody watches refuse such a change beforehand.
         let is_watched = options.is_project && actor.role != smr_pki::Role::Node;
-        let new_images = self.images_of_new(definitions.iter().filter(|_| is_watched));
+        let is_built =
+            |it: &Definition| digests.get(&it.key()).is_some_and(|it| !it.built.is_empty());
+        let new_images =
+            self.images_of_new(definitions.iter().filter(|it| is_watched && !is_built(it)));
         let done = self.propose(definitions, None, dry_run, home, actor, digests).await?;
         if !dry_run {
             self.record_directories(&data).await?;
@@ -75,7 +79,13 @@ impl Control {
         let mut response = done.response(warnings, image_warnings);
         if options.is_project {
             let applied: Vec<&ObjectKey> = response.results.iter().map(|it| &it.key).collect();
-            response.left = self.record_project(&applied, dry_run).await?;
+            let left = self.record_project(&applied, dry_run).await?;
+            let (left, unused_steps) = self.separate_steps(left, &applied);
+            response.left = left;
+            if !dry_run && !unused_steps.is_empty() {
+                response.followers.retain(|it| !unused_steps.contains(&it.key));
+                self.delete_all(unused_steps, None, actor).await?;
+            }
             if let Some(message) = self.missing_replacement(new_images, &response.left).await? {
                 response.left.clear();
                 response.warnings.push(Warning { message });

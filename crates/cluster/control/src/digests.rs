@@ -17,6 +17,8 @@ pub(crate) struct Resolved {
     pub(crate) digests: Digests,
     /// Has no entry for an image whose platforms are unknown.
     pub(crate) platforms: Platforms,
+    /// The digests that are builds, each with its time.
+    pub(crate) built: BTreeMap<String, jiff::Timestamp>,
     /// Tags that were rebuilt on a node, with the images that replace the previous ones.
     pub(crate) rebuilt: BTreeMap<String, TagImages>,
 }

@@ -301,7 +301,7 @@ impl Control {
             let normalized = self.load_stored(definition, None)?.wanted;
             // A plan asks no registry, so it knows the platforms of stored and pushed images only.
             let stored = view.objects.get(&result.key).map(|it| &it.inputs);
-            let mut resolved = resolve_pushed(&normalized, &pushed);
+            let mut resolved = resolve_pushed(&normalized, stored, &pushed);
             self.allow_emulation(&normalized, stored, &mut resolved)?;
             let mut inputs = stored.cloned().unwrap_or_default();
             inputs.learn(&resolved);

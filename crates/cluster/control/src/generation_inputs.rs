@@ -40,6 +40,12 @@ pub struct GenerationInputs {
     /// Resolved image digests by reference.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
+    /// Those of `images` that `apply --build` released, each with its time.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub built: BTreeMap<String, jiff::Timestamp>,
+    /// Why the job counts as completed without running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) skip: Option<Skip>,
     /// The images of the tags that are not pinned. Agents add to them in the generation's history
     /// entry only, so the object's own record may have fewer.
     #[serde(skip_serializing_if = "RecordedImages::is_empty")]
@@ -60,6 +66,16 @@ pub struct GenerationInputs {
     /// of the service is still to come.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) deferred: BTreeSet<String>,
+}
+
+/// What a rollback did to a job that precedes a release.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Skip {
+    /// It returned to an earlier generation.
+    Restored,
+    /// It had not completed, so the next release that needs it runs it.
+    Cancelled,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "called by serde")]
@@ -93,7 +109,7 @@ impl GenerationInputs {
             pins.retain(|key, _| !until.contains_key(key));
             pins.extend(impact.pins.clone());
         }
-        let Self { images, recorded, platforms, .. } =
+        let Self { images, built, recorded, platforms, .. } =
             self.with_images_of(after, resolved, is_same);
         let inputs_changed = pins != self.pins
             || images != self.images
@@ -102,6 +118,8 @@ impl GenerationInputs {
         Self {
             changed_at,
             restart: self.restart,
+            built,
+            skip: self.skip.filter(|it| is_same && (!inputs_changed || *it == Skip::Cancelled)),
             images,
             recorded,
             platforms,
@@ -126,6 +144,7 @@ impl GenerationInputs {
         inputs.learn(resolved.unwrap_or(&Resolved::default()));
         let used = digests::images(definition);
         inputs.images.retain(|image, _| used.contains(image));
+        inputs.built.retain(|image, _| used.contains(image));
         inputs.platforms.retain(|image, _| used.contains(image));
         inputs
     }
@@ -158,10 +177,19 @@ impl GenerationInputs {
         Self {
             changed_at: generation,
             restart: generation,
+            built: self.built.clone(),
             images,
             platforms,
             pins,
             ..Self::default()
+        }
+    }
+
+    /// Makes `generation` start anew. If it differs from the one `before`, it does so anyway.
+    pub(crate) fn repeat(&mut self, generation: u64, before: &Self, is_same_definition: bool) {
+        self.skip = None;
+        if is_same_definition && self.changed_at == before.changed_at {
+            (self.restart, self.changed_at) = (generation, generation);
         }
     }
 

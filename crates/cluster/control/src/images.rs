@@ -9,6 +9,8 @@
 //! The same answers name the image's platforms. In a cluster of several architectures, placement
 //! needs them for every image, so the registry is also asked about images that are not pinned.
 
+mod builds;
+pub(crate) mod keepers;
 mod recorded;
 mod replacements;
 
@@ -136,7 +138,7 @@ impl Control {
         let is_candidate = |definition: &&Definition| match &definition.spec {
             Spec::Containers(spec, init) => {
                 let init = init.as_ref().is_some_and(|init| should_query(init.pull_policy));
-                let has_pushed = || !resolve_pushed(definition, &pushed).digests.is_empty();
+                let has_pushed = || !resolve_pushed(definition, None, &pushed).digests.is_empty();
                 definition.prefix == DEFAULT_PREFIX
                     && (should_query(spec.pull_policy)
                         || init
@@ -178,7 +180,9 @@ impl Control {
             if ask == ResolvePolicy::IfChanged && !is_new {
                 continue;
             }
-            let resolved = found.entry(key.clone()).or_insert(resolve_pushed(&definition, &pushed));
+            let own = inputs.get(&key).copied();
+            let resolved =
+                found.entry(key.clone()).or_insert(resolve_pushed(&definition, own, &pushed));
             let replica = ReplicaKey::new(&key.group, &key.name, 1);
             // A definition that cannot be rendered yet is not pulled either, so skip it.
             let (Ok(rendered), _) = render(&replica, &definition, &known, &node, now()) else {
@@ -189,7 +193,9 @@ impl Control {
             let main = (rendered.main.image, rendered.auth, rendered.pull);
             for (image, auth, policy) in std::iter::once(main).chain(init) {
                 let is_asked = queries.last().is_some_and(|it| it.key == key && it.image == image);
-                if is_asked || resolved.digests.contains_key(&image) {
+                let is_built = policy != PullPolicy::Always
+                    && own.is_some_and(|it| it.built.contains_key(&image));
+                if is_asked || is_built || resolved.digests.contains_key(&image) {
                     continue;
                 }
                 let inputs = inputs.get(&key);

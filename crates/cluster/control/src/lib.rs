@@ -66,6 +66,7 @@ mod origin;
 mod owners;
 mod placement;
 mod platforms;
+mod pre_start;
 mod projects;
 mod propose;
 mod pushed_images;
@@ -104,6 +105,7 @@ pub use explain::ClusterView;
 pub use generation_inputs::GenerationInputs;
 pub use gitops::{PendingRequest, read_definitions};
 pub use history::KEPT_GENERATIONS;
+pub use images::keepers::ImageToKeep;
 pub use kept_files::{KeptArchive, MAX_KEPT_FILES_BYTES};
 pub use network::{
     HostReservations, LeaseError, Listening, NetworkHandle, NetworkState, OverlayNetwork,

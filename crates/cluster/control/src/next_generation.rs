@@ -88,7 +88,9 @@ impl Control {
         let key = ObjectKey::new(Kind::Containers, group, name);
         let stored = self.require_object(&key).await?;
         let owner = stored.definition.meta.owner.clone();
-        let definitions = vec![stored.definition];
+        let steps = self.stored_steps(&stored.definition)?;
+        let definitions: Vec<_> =
+            [stored].into_iter().chain(steps).map(|it| it.definition).collect();
         let (digests, warnings) =
             self.resolve_digests(&definitions, owner.as_ref(), ResolvePolicy::Forced).await?;
         let replicas = self.replicas_of(&key, &definitions[0].spec)?;

@@ -26,6 +26,8 @@ pub struct ApplyOptions<'a> {
     pub compose_services: &'a str,
     /// See [`ApplyQuery::projects`].
     pub projects: &'a str,
+    /// See [`ApplyQuery::builds`].
+    pub builds: &'a str,
     /// The relative directories that the services of Compose projects mount.
     pub directories: &'a [DirectoryMount],
 }
@@ -38,6 +40,7 @@ impl<'a> From<&'a ApplyQuery> for ApplyOptions<'a> {
             is_project: query.project,
             compose_services: &query.compose_services,
             projects: &query.projects,
+            builds: &query.builds,
             directories: &[],
         }
     }

@@ -47,6 +47,8 @@ impl GenerationInputs {
             resolved.digests.get(image).is_none_or(|it| self.images.get(image) == Some(it))
         };
         self.platforms.retain(|image, _| is_kept(image));
+        self.built.retain(|image, _| is_kept(image));
+        self.built.extend(resolved.built.clone());
         self.platforms.extend(resolved.platforms.clone());
         self.images.extend(resolved.digests.clone());
         self.images.retain(|image, _| !resolved.rebuilt.contains_key(image));

@@ -12,7 +12,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use smr_keyspace::OBJECTS;
-use smr_model::{Definition, Event, Kind, ObjectKey, Owner};
+use smr_model::{Definition, Event, Kind, ObjectKey, Owner, is_scale_only};
 use smr_state::{KeyValue, Revision};
 use smr_wire::{ApplyAction, ApplyResult, FieldChange, Warning};
 
@@ -84,6 +84,8 @@ struct Request<'a> {
     changed: BTreeMap<ObjectKey, LookupChange>,
     /// Objects that look them up.
     affected: BTreeMap<ObjectKey, LookupImpact>,
+    /// Unfinished steps and their services, which start again.
+    repeated: BTreeSet<ObjectKey>,
     conflicts: ConflictCheck,
     /// Member names, loaded on first use.
     nodes: OnceLock<std::sync::Arc<BTreeMap<u64, String>>>,
@@ -207,6 +209,8 @@ impl Control {
                 referenced: OnceLock::new(),
                 changed,
                 affected,
+                repeated: self
+                    .repeated_releases(&replacements, matches!(home, HomePolicy::Applied(_)))?,
                 conflicts,
                 nodes,
             };
@@ -342,7 +346,8 @@ impl Control {
         }
         let requested: BTreeSet<ObjectKey> =
             comparisons.iter().map(|(_, it)| it.wanted.key()).collect();
-        let others = request.affected.keys().filter(|key| !requested.contains(key));
+        let others: BTreeSet<_> = request.affected.keys().chain(&request.repeated).collect();
+        let others = others.into_iter().filter(|key| !requested.contains(key));
         for (index, key) in others.enumerate() {
             let Some(kv) = self.raw_row(&OBJECTS.key(key))? else { continue };
             let stored = self.decode(&kv)?;
@@ -423,7 +428,9 @@ impl Control {
         let new_images = new_images.unwrap_or_default();
         let is_requested = index < request.asked;
         let origin = if is_requested { self.origin(it, request)? } else { None };
-        let renews = impact.is_some_and(|impact| impact.needs_generation)
+        let is_repeated = request.repeated.contains(&key);
+        let renews = is_repeated
+            || impact.is_some_and(|impact| impact.needs_generation)
             || (is_requested && !stored.inputs.deferred.is_empty())
             || origin == Some(Origin::MovesHere)
             || (!new_images.is_empty() && !self.runs_already(stored, &new_images)?);
@@ -467,8 +474,8 @@ impl Control {
                 });
             }
         }
-        let mut verb = "changed".to_owned();
-        if is_equal {
+        let mut verb = if is_repeated { "repeated" } else { "changed" }.to_owned();
+        if is_equal && !is_repeated {
             let names: Vec<&str> = result.changes.iter().map(|it| it.path.as_str()).collect();
             verb = format!("{} changed", names.join(", "));
         }
@@ -480,7 +487,7 @@ impl Control {
             HomePolicy::KeptAtClaiming(..) => self.pins_after_edit(stored, wanted)?,
             _ => Versions::new(),
         };
-        let object = DecryptedObject {
+        let mut object = DecryptedObject {
             definition: wanted.clone(),
             generation: result.generation,
             updated: now(),
@@ -499,6 +506,13 @@ impl Control {
             ),
             ..stored.clone()
         };
+        if is_repeated {
+            object.inputs.repeat(
+                result.generation,
+                &stored.inputs,
+                is_equal || is_scale_only(&stored.definition, wanted),
+            );
+        }
         let event = self.event("changed", key, &verb, request.actor);
         let step = self.build_step(index, &object, kv.as_ref(), Some(event), request)?;
         Ok((result, Some(step)))

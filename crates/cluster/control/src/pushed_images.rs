@@ -13,7 +13,7 @@ use smr_model::{
 };
 
 use crate::{
-    Actor, Control, Error, ReplicaView,
+    Actor, Control, Error, GenerationInputs, ReplicaView,
     control::now,
     digests::{Resolved, images},
 };
@@ -73,15 +73,22 @@ fn pulled_key(image: &str) -> RowKey<PushedImage> {
 /// Pushed images by fully qualified name.
 pub(crate) type PushedImages = BTreeMap<String, PushedImage>;
 
-/// Resolves those images of a definition that were pushed to the cluster. The
+/// Resolves those images of a definition that were pushed to the cluster after its `stored` build. The
 /// container of a Docker client has none, because it keeps the image that it was created from.
-pub(crate) fn resolve_pushed(definition: &Definition, pushed: &PushedImages) -> Resolved {
+pub(crate) fn resolve_pushed(
+    definition: &Definition,
+    stored: Option<&GenerationInputs>,
+    pushed: &PushedImages,
+) -> Resolved {
     let mut resolved = Resolved::default();
     if is_from_docker(definition) {
         return resolved;
     }
     for image in images(definition).into_iter().filter(|image| !image.contains('@')) {
-        if let Some(found) = pushed.get(&full_image_name(&image)) {
+        let built = stored.and_then(|it| it.built.get(&image));
+        if let Some(found) =
+            pushed.get(&full_image_name(&image)).filter(|it| Some(&it.time) > built)
+        {
             found.resolve(image, &mut resolved);
         }
     }
@@ -174,8 +181,11 @@ impl Control {
         let all = [(full_image_name(&pushed.image), pushed.clone())].into();
         let mut outdated = Vec::new();
         for object in self.objects().await?.objects {
-            let wanted = resolve_pushed(&object.definition, &all).digests;
-            if wanted.iter().all(|(image, digest)| object.inputs.images.get(image) == Some(digest))
+            let wanted = resolve_pushed(&object.definition, None, &all).digests;
+            if object.definition.step_of().is_some()
+                || wanted
+                    .iter()
+                    .all(|(image, digest)| object.inputs.images.get(image) == Some(digest))
             {
                 continue;
             }

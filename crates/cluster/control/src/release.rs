@@ -18,6 +18,12 @@ impl DecryptedObject {
     /// Returns the object as nodes run it. The copy that a rollback stores is rendered at the time
     /// of its original, and replaces containers in the order of its `rollback` policy.
     pub fn into_runnable(mut self) -> Self {
+        if self.inputs.skip.is_some() {
+            self.definition
+                .meta
+                .annotations
+                .insert(smr_model::annotations::SKIPPED.to_owned(), String::new());
+        }
         let Some(rollback) = self.rollback() else { return self };
         self.updated = rollback.rendered_at;
         if let Spec::Containers(spec, _) = &mut self.definition.spec
@@ -50,7 +56,7 @@ fn endpoint(object: &DecryptedObject) -> Option<EndpointMode> {
 
 impl Control {
     /// Returns the outcome that the current generation of an object has if it is replaced now.
-    fn outcome(&self, object: &DecryptedObject) -> Result<ReleaseOutcome, Error> {
+    pub(crate) fn outcome(&self, object: &DecryptedObject) -> Result<ReleaseOutcome, Error> {
         let key = object.key();
         // An unreadable rollout must not prevent the change that repairs it.
         let rollout = self.stored_rollout(&key).ok().flatten().map(|(it, _)| it);

@@ -5,6 +5,7 @@
 //! so no reader needs to know that there was a rollback.
 
 mod copy;
+mod jobs;
 mod targets;
 
 use smr_keyspace::{OBJECTS, ROLLOUTS};
@@ -105,7 +106,12 @@ impl Control {
         actor: &Actor,
     ) -> Result<RollbackResponse, Error> {
         self.update("rollback", async |tx| {
-            let Selection { targets, notes } = select()?;
+            let Selection { targets, notes } = self.skip_jobs(select()?, cause)?;
+            for target in
+                targets.iter().filter(|it| it.skip.is_none() && cause != RollbackCause::Failure)
+            {
+                self.check_restorable_images(&target.original, &target.current).await?;
+            }
             let copies = targets.iter().map(|target| self.copy(target, cause, actor));
             let copies = copies.collect::<Result<Vec<_>, _>>()?;
             // Another object may have taken a route of a generation that is restored.

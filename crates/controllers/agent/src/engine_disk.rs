@@ -33,6 +33,9 @@ pub(crate) struct FetchedImage {
     /// The fully qualified names under which it was fetched.
     pub(crate) names: BTreeSet<String>,
     pub(crate) is_from_registry: bool,
+    /// When it last arrived as a build or a push. No node has to keep such an image beyond its releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) shipped: Option<jiff::Timestamp>,
 }
 
 /// A handle to the state of the engine's disk. The default removes no images and stores nothing.
@@ -117,12 +120,36 @@ impl EngineDisk {
             if let Some(at) = all.iter().position(|it| it.id == image.id) {
                 let known = all.remove(at);
                 image.names.extend(known.names);
+                image.shipped = image.shipped.or(known.shipped);
                 image.is_from_registry |= known.is_from_registry;
             } else if before.iter().any(|it| it.id == image.id) {
                 return;
             }
             all.push(image);
         });
+    }
+
+    /// Gives a built or pushed image a tag from the digest in `reference`, until no release needs it. The
+    /// containerd store would otherwise delete it when its name moves on.
+    ///
+    /// # Errors
+    /// Fails if the engine does.
+    pub async fn hold(
+        &self,
+        engine: &dyn ContainerEngine,
+        id: &str,
+        reference: &str,
+    ) -> Result<(), smr_engine::Error> {
+        let Some(name) = smr_model::copy_name(reference) else { return Ok(()) };
+        self.record(
+            FetchedImage {
+                id: id.to_owned(),
+                shipped: Some(jiff::Timestamp::now()),
+                ..FetchedImage::default()
+            },
+            &[],
+        );
+        engine.tag_image(id, &name).await
     }
 
     /// Lists the engine's images, and forgets the fetched ones that are gone.

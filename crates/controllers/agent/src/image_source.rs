@@ -3,6 +3,7 @@
 mod architecture;
 mod choice;
 mod cleanup;
+mod keeping;
 mod offers;
 mod release;
 
@@ -19,7 +20,9 @@ use std::{
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use smr_control::{Control, PushedImage, declared_platforms, platform_arch};
-use smr_engine::{Archive, Container, ContainerEngine, Error, Progress, PullFailure, PullProgress};
+use smr_engine::{
+    Archive, Container, ContainerEngine, Error, PresentLayers, Progress, PullFailure, PullProgress,
+};
 use smr_model::{
     ImageOffer, ImageQuery, ImageRequest, RegistryAuth, ReplicaKey, annotations, copy_name,
     registry_of,
@@ -166,6 +169,14 @@ impl ImageSource {
         progress: Progress<'_>,
     ) -> Result<(), ActionError> {
         let image = needed.image;
+        let object = needed.replica.object();
+        if self.control.is_build(&object, image) {
+            return self.copy_exactly(&object, image, progress).await.map_err(|why| ActionError {
+                kind: ActionErrorKind::ImageMissing,
+                code: "ImageMissing".to_owned(),
+                message: format!("the build `{image}` is unavailable: {why}; `smrctl apply --build` sends it again"),
+            });
+        }
         let existing =
             local_name(&*self.engine, image).await.map_err(|error| action_error(&error))?;
         // As on a single engine, a Docker client needs no login to run an image that is present.
@@ -245,6 +256,7 @@ impl ImageSource {
         if let Some(pushed) = pushed {
             fill_in(&mut found, &pushed.digest, &pushed.arch);
         }
+        let is_held = pushed.is_some() && !self.is_from_docker(needed.replica).await;
         let pushed = pushed.map(PushedImage::pinned_digest);
         let failed = |error: Error| error_chain(&error);
         let machine = self.engine.info().await.map_err(failed)?.arch;
@@ -271,6 +283,9 @@ impl ImageSource {
                         return Ok(Some(copy.arch));
                     }
                     self.tag(&id, image, &offer, pushed).await.map_err(failed)?;
+                    if is_held {
+                        self.disk.hold(&*self.engine, &id, image).await.map_err(failed)?;
+                    }
                     Ok::<_, String>(None)
                 };
                 match copied.await {
@@ -319,12 +334,12 @@ impl ImageSource {
         if let Some(existing) = engine.image_content(&offer.id).await.map_err(failed)? {
             return Ok(existing.id);
         }
-        let skip_layers = engine.layers_present(&offer.layers).await.map_err(failed)?;
-        match self.transfer(peers, holder, offer, skip_layers, progress).await {
+        let skip = engine.layers_present(&offer.layers).await.map_err(failed)?;
+        match self.transfer(peers, holder, offer, &skip, progress).await {
             // A skipped layer may have been deleted, or be stored where the engine does not look.
-            Err(why) if skip_layers > 0 => {
+            Err(why) if skip.count() > 0 => {
                 tracing::debug!(image = %offer.id, %why, "retrying the copy with all image layers");
-                self.transfer(peers, holder, offer, 0, progress).await
+                self.transfer(peers, holder, offer, &PresentLayers::default(), progress).await
             }
             sent => sent,
         }
@@ -336,11 +351,14 @@ impl ImageSource {
         peers: &dyn OtherNodesImages,
         holder: &ImageHolder,
         offer: &ImageOffer,
-        skip_layers: usize,
+        skip: &PresentLayers,
         progress: Progress<'_>,
     ) -> Result<String, String> {
-        let request =
-            ImageRequest { id: offer.id.clone(), without: u32::try_from(skip_layers).unwrap_or(0) };
+        let request = ImageRequest {
+            id: offer.id.clone(),
+            without: u32::try_from(skip.lowest).unwrap_or(0),
+            blobs: skip.blobs.clone(),
+        };
         let archive = peers.open(holder.id, &request).await?;
         let (bytes, stream_error) = (Arc::new(AtomicU64::new(0)), Arc::new(Mutex::new(None)));
         let (counter, error_slot) = (Arc::clone(&bytes), Arc::clone(&stream_error));
@@ -356,9 +374,9 @@ impl ImageSource {
         let layers = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let report = || {
             let bytes_done = bytes.load(Relaxed);
-            let expected = if skip_layers == 0 { offer.size } else { 0 };
+            let expected = if skip.count() == 0 { offer.size } else { 0 };
             progress(PullProgress {
-                layers_done: layers(skip_layers),
+                layers_done: layers(skip.count()),
                 layers_total: layers(offer.layers.len()),
                 bytes_done,
                 bytes_total: bytes_done.max(expected),

@@ -77,6 +77,10 @@ pub async fn request_renewal(control: &Control, host: &str) -> Result<RouteRenew
     let host = host.to_ascii_lowercase();
     let source = HostCache::read(control)?.wanted().remove(host.as_str()).map(|(source, _)| source);
     match source {
+        Some(Source::Wildcard(name)) => {
+            let message = format!("`{host}` uses the certificate of `{name}`");
+            Err(ApiError::new(Code::Conflict, message).hint("renew that one"))
+        }
         None => {
             let error =
                 ApiError::new(Code::NotFound, format!("no route serves `{host}` over HTTPS"));

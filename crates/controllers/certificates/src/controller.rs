@@ -135,7 +135,7 @@ impl Driver {
         };
         let sites = &self.sites;
         let mut wanted = sites.wanted();
-        wanted.retain(|_, (source, _)| !matches!(source, Source::Certkey(_)));
+        wanted.retain(|_, (source, _)| matches!(source, Source::Acme | Source::Internal));
         self.timers.retain(|host, _| wanted.contains_key(host.as_str()));
         let known = sites.records.keys().chain(&sites.requests).map(String::as_str);
         let mut hosts: BTreeSet<&str> = wanted.keys().copied().chain(known).collect();

@@ -91,7 +91,10 @@ fn collect(
     let mut pending = Vec::from_iter((!sites.routes.is_empty()).then_some(FALLBACK_NAME));
     for (host, (source, _)) in sites.wanted() {
         let status = sites.status(host, &source, now);
-        pending.extend((source == Source::Acme && status.pem.is_none()).then_some(host));
+        pending.extend(
+            (matches!(source, Source::Acme | Source::Wildcard(_)) && status.pem.is_none())
+                .then_some(host),
+        );
         changes_at = changes_at.into_iter().chain(status.changes_at).min();
         let reason = || match status.view.problem {
             Some(problem) => problem.message,

@@ -17,7 +17,7 @@ use smr_wire::Secret;
 use crate::{
     Pem,
     encrypted::Encrypted,
-    site::{HostRecord, SITES},
+    site::{HostRecord, Issuer, SITES},
     web_authority::{StoredAuthority, WEB_AUTHORITY},
 };
 
@@ -27,6 +27,8 @@ use crate::{
 pub(crate) enum Source {
     Internal,
     Acme,
+    /// The ACME certificate of this wildcard.
+    Wildcard(String),
     Certkey(ObjectKey),
 }
 
@@ -108,7 +110,32 @@ impl HostCache {
                 wanted.insert(host, (source, ObjectKey::new(Kind::Containers, group, name)));
             }
         }
+        self.share_wildcards(&mut wanted);
         wanted
+    }
+
+    /// A CA limits the orders per domain, which a preview for each branch soon exceeds. A host that
+    /// has a certificate of its own keeps it.
+    fn share_wildcards(&self, wanted: &mut Wanted<'_>) {
+        let is_issued = |host: &str| {
+            let record = self.records.get(host).and_then(|it| it.as_ref().ok()).map(|it| &it.site);
+            record.is_some_and(|it| {
+                it.issuer != Issuer::Internal && it.current_certificate().is_some()
+            })
+        };
+        let ordered = wanted.iter().filter(|(_, (source, _))| *source == Source::Acme);
+        let domains: BTreeSet<_> = ordered
+            .filter_map(|(&host, _)| host.strip_prefix("*.").filter(|_| is_issued(host)))
+            .collect();
+        for (host, (source, _)) in wanted {
+            if let Some((_, domain)) = host.split_once('.')
+                && *source == Source::Acme
+                && domains.contains(domain)
+                && !is_issued(host)
+            {
+                *source = Source::Wildcard(format!("*.{domain}"));
+            }
+        }
     }
 
     /// Returns the certificate in a `certkey` object, or why it has no usable one.

@@ -38,6 +38,7 @@ impl HostCache {
                 self.supplied(empty(CertificateSource::Certkey), host, key, now)
             }
             Source::Acme => self.issued(empty(CertificateSource::Acme), host, now),
+            Source::Wildcard(name) => self.issued(empty(CertificateSource::Acme), name, now),
             Source::Internal => self.issued(empty(CertificateSource::Internal), host, now),
         }
     }

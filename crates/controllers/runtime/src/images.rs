@@ -14,8 +14,8 @@ use futures_util::{
 };
 use smr_agent::{EngineDisk, ImageHolder, OtherNodesImages, image_offers};
 use smr_control::{Actor, Control, Images, PushedImage, platform_arch, runs_natively};
-use smr_engine::{Archive, ContainerEngine};
-use smr_model::{ImageOffer, ImageQuery, ImageRequest, copied_digest, full_image_name};
+use smr_engine::{Archive, ContainerEngine, ImageContent, PresentLayers};
+use smr_model::{ImageOffer, ImageQuery, ImageRequest, copied_digest, copy_name, full_image_name};
 use smr_peer::{ImageStream, PeerError, Peers, Refusal, ServiceError};
 use smr_wire::{
     ApiError, Code, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed, StoredImage,
@@ -60,9 +60,8 @@ impl OwnImages {
     pub async fn open(&self, request: &ImageRequest) -> Result<ImageStream, ServiceError> {
         let permit = Arc::clone(&self.export_permits).acquire_owned().await;
         let permit = permit.map_err(|_| ServiceError("the node is stopping".to_owned()))?;
-        let skip_layers = usize::try_from(request.without).unwrap_or(0);
-        let chunks =
-            self.engine.save_image(&request.id, skip_layers).await.map_err(service_error)?;
+        let skip = PresentLayers { lowest: request.without as usize, blobs: request.blobs.clone() };
+        let chunks = self.engine.save_image(&request.id, &skip).await.map_err(service_error)?;
         Ok(chunks
             .map(move |chunk| {
                 let _held = &permit;
@@ -149,6 +148,21 @@ pub struct NodeImages {
     pub engine: Arc<dyn ContainerEngine>,
     /// The images of other nodes.
     pub others: PeerImages,
+    /// The engine's disk.
+    pub disk: EngineDisk,
+}
+
+impl NodeImages {
+    /// Finds an image by its id on the user's engine, which may have another image store.
+    async fn find(&self, name: &str, id: &str) -> Result<Option<ImageContent>, ApiError> {
+        let names = [Some(id.to_owned()), copy_name(&format!("{name}@{id}"))];
+        for name in names.iter().flatten().filter(|it| !it.is_empty()) {
+            if let Some(found) = self.engine.image_content(name).await.map_err(unavailable)? {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
 }
 
 #[async_trait]
@@ -176,12 +190,9 @@ impl Images for NodeImages {
             );
             return Err(ApiError::new(Code::TooLarge, message).hint("push it to a registry"));
         }
-        let existing = match push.id.as_str() {
-            "" => None,
-            id => self.engine.image_content(id).await.map_err(unavailable)?,
-        };
+        let existing = self.find(&push.image, &push.id).await?;
         let layers = match existing {
-            Some(_) => push.layers.len(),
+            Some(_) => PresentLayers { lowest: push.layers.len(), blobs: Vec::new() },
             None => self.engine.layers_present(&push.layers).await.map_err(unavailable)?,
         };
         let mut machines = self.control.node_architectures()?;
@@ -190,7 +201,8 @@ impl Images for NodeImages {
         Ok(ImagePushPlan {
             node: self.control.node_name().to_owned(),
             present: existing.is_some(),
-            layers: u32::try_from(layers).unwrap_or(0),
+            layers: u32::try_from(layers.lowest).unwrap_or(0),
+            blobs: layers.blobs,
             warning: arch_warning(
                 &push.image,
                 &push.arch,
@@ -209,7 +221,7 @@ impl Images for NodeImages {
         check_name(&query.image)?;
         let id = match &query.present {
             Some(id) => {
-                let found = self.engine.image_content(id).await.map_err(unavailable)?;
+                let found = self.find(&query.image, id).await?;
                 let missing = || {
                     let message = format!("`{id}` is no longer on this node");
                     ApiError::new(Code::Conflict, message).hint("push it again")
@@ -228,6 +240,21 @@ impl Images for NodeImages {
                 self.engine.load_image(chunks.boxed()).await.map_err(load_error)?
             }
         };
+        let digest = query.build.clone().unwrap_or_else(|| id.clone());
+        self.disk
+            .hold(&*self.engine, &id, &format!("{}@{digest}", query.image))
+            .await
+            .map_err(unavailable)?;
+        if query.build.is_some() {
+            tracing::info!(image = %query.image, digest, by = %actor.name, "a build was pushed");
+            let node = self.control.node_name().to_owned();
+            return Ok(ImagePushed {
+                image: query.image.clone(),
+                digest,
+                node,
+                outdated: Vec::new(),
+            });
+        }
         self.engine.tag_image(&id, &query.image).await.map_err(unavailable)?;
         let arch =
             self.engine.image_content(&id).await.map_err(unavailable)?.unwrap_or_default().arch;
@@ -301,9 +328,23 @@ fn stored(
             continue;
         };
         for offer in offers {
-            // Hide the internal tags of copied images.
-            let tags = offer.references.iter().filter(|name| copied_digest(name).is_none());
-            for name in tags {
+            // Builds and earlier pushes have only the tags from their digests, and are listed by repository.
+            let (copies, mut tags): (Vec<_>, Vec<_>) =
+                offer.references.iter().cloned().partition(|name| copied_digest(name).is_some());
+            if tags.is_empty() {
+                let known = |repository: &str| {
+                    let is_it = |it: &&PushedImage| {
+                        it.digest == offer.digest && it.image.starts_with(repository)
+                    };
+                    pushed
+                        .values()
+                        .find(is_it)
+                        .map_or_else(|| repository.to_owned(), |it| it.image.clone())
+                };
+                tags.extend(copies.iter().filter_map(|it| Some(known(it.rsplit_once(':')?.0))));
+                tags.dedup();
+            }
+            for name in &tags {
                 let item = items.entry((name.clone(), offer.digest.clone())).or_insert_with(|| {
                     let known = pushed.get(&full_image_name(name));
                     StoredImage {

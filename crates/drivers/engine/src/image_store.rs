@@ -22,6 +22,22 @@ pub struct ImageContent {
     pub arch: String,
 }
 
+/// The layers that an archive for an engine may omit.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PresentLayers {
+    /// The number of lowest layers, in whatever form the archive has them.
+    pub lowest: usize,
+    /// Paths in the archive. The containerd store needs each layer in the image's own compression.
+    pub blobs: Vec<String>,
+}
+
+impl PresentLayers {
+    /// Returns their number.
+    pub fn count(&self) -> usize {
+        self.lowest + self.blobs.len()
+    }
+}
+
 /// An archive of an image, as `docker save` writes it.
 pub type Archive<E> = BoxStream<'static, Result<Bytes, E>>;
 
@@ -31,13 +47,12 @@ pub trait ImageStore: Send + Sync {
     /// Returns an image by reference or id, or `None` if it does not exist.
     async fn image_content(&self, reference: &str) -> Result<Option<ImageContent>, Error>;
 
-    /// Returns how many of the lowest `layers` an archive for this engine may omit. Returns 0 for
-    /// engines that accept only complete archives.
-    async fn layers_present(&self, layers: &[String]) -> Result<usize, Error>;
+    /// Returns which of an image's `layers` this engine has.
+    async fn layers_present(&self, layers: &[String]) -> Result<PresentLayers, Error>;
 
-    /// Exports the image with this id, without its tags and its lowest `skip_layers` layers. Layers
-    /// that the engine cannot omit are included.
-    async fn save_image(&self, id: &str, skip_layers: usize) -> Result<Archive<Error>, Error>;
+    /// Exports the image with this id, without its tags and the layers to `skip`. Layers that the
+    /// engine cannot omit are included.
+    async fn save_image(&self, id: &str, skip: &PresentLayers) -> Result<Archive<Error>, Error>;
 
     /// Imports the single image in an archive and returns its id. Fails if a layer is neither in
     /// the archive nor on the engine.

@@ -22,7 +22,7 @@ pub use docker::{
 };
 pub use engine::{ContainerEngine, ExecControl, ExecSession, RelayBody};
 pub use error::{Conflict, Error, ErrorClass, PullFailure};
-pub use image_store::{Archive, ImageContent, ImageStore};
+pub use image_store::{Archive, ImageContent, ImageStore, PresentLayers};
 pub use memory::{Call, MemoryEngine, Operation, Program};
 pub use ownership::{Owner, Ownership, Role};
 pub use types::{

@@ -108,6 +108,8 @@ fn project(
     } else {
         convert(&project, target, files, &mut report)
     };
+    let builds =
+        smr_compose::builds(&project, compose.builds && !compose.is_untrusted, files, &mut report);
     if report.has_errors() {
         let issues = report.issues.iter().filter(|issue| issue.is_error());
         return Err(Error::Compose { issues: issues.map(ToString::to_string).collect() });
@@ -115,7 +117,12 @@ fn project(
     let file = paths.first().map(|path| files.name(path)).unwrap_or_default();
     let sources = definitions.into_iter().map(|it| {
         let source = SourceText::from_lines(&project.name, &file, it.lines);
-        (it.kind, it.name, SourceText { directories: it.directories, ..source })
+        let build = builds
+            .iter()
+            .find(|plan| it.kind == "containers" && plan.service == it.name)
+            .cloned()
+            .map(Box::new);
+        (it.kind, it.name, SourceText { build, directories: it.directories, ..source })
     });
     Ok(LoadedSources {
         objects: sources.clone().map(|(kind, name, _)| (kind.to_owned(), name)).collect(),

@@ -1,8 +1,8 @@
 //! Options for reading a Compose project.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::PathBuf};
 
-use smr_compose::{Budget, Options};
+use smr_compose::{Budget, MemoryFiles, Options, load_env};
 
 use crate::{Error, render::parse_assignment};
 
@@ -18,6 +18,10 @@ pub struct ComposeOptions {
     pub profiles: Vec<String>,
     /// Environment variables.
     pub environment: BTreeMap<String, String>,
+    /// Whether other files have taken the place of `.env`; see [`Self::read_env_files`].
+    pub ignores_dotenv: bool,
+    /// Whether the caller will build the images.
+    pub builds: bool,
     /// Whether the target node is on this machine.
     pub local: bool,
     /// Whether the files are untrusted (from a repository, archive or pack). Untrusted files cannot
@@ -31,6 +35,26 @@ pub struct ComposeOptions {
     pub is_standalone: bool,
     /// Limits on the size of a project. The same files give the same result on every node.
     pub budget: Budget,
+}
+
+impl ComposeOptions {
+    /// Takes variables from these files instead of `.env`. Later files win, and the environment over all.
+    ///
+    /// # Errors
+    /// A file is missing or invalid.
+    pub fn read_env_files(&mut self, paths: &[PathBuf], set: &[String]) -> Result<(), Error> {
+        let own = self.environment.clone();
+        for path in paths {
+            let file =
+                MemoryFiles([(path.clone(), crate::disk::read_text(path)?.into_bytes())].into());
+            let found = load_env(path, &options(set, self, "")?, &file).map_err(|issues| {
+                Error::Compose { issues: issues.iter().map(ToString::to_string).collect() }
+            })?;
+            self.environment.extend(found.into_iter().filter(|(name, _)| !own.contains_key(name)));
+            self.ignores_dotenv = true;
+        }
+        Ok(())
+    }
 }
 
 /// Builds the Compose loader's options for a project in a directory of this name.
@@ -50,5 +74,6 @@ pub(crate) fn options(
         profiles: compose.profiles.clone(),
         variables: vec![overrides, compose.environment.clone()],
         budget: compose.budget,
+        ignores_dotenv: compose.ignores_dotenv,
     })
 }

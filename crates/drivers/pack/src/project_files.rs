@@ -67,7 +67,11 @@ impl ProjectFiles {
         let access = ComposeFiles::new(fs, dir, decrypt)?;
         // Next to plain definitions, `.env` may belong to another program, so parse it only if it
         // sets `COMPOSE_FILE`.
-        let line = if fs.is_allowed(&env) { line_of_compose_file(fs, &env) } else { None };
+        let line = if fs.is_allowed(&env) && !compose.ignores_dotenv {
+            line_of_compose_file(fs, &env)
+        } else {
+            None
+        };
         let read_env = || {
             load_env(&access.dir().join(".env"), &options(set, compose, "")?, &access).map_err(
                 |issues| {

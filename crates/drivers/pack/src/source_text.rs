@@ -22,6 +22,8 @@ pub struct SourceText {
     pub project: String,
     /// The directories that a converted service mounts by a relative path.
     pub directories: Vec<DirectoryMount>,
+    /// How to build the image of a converted service, if builds were asked for.
+    pub build: Option<Box<smr_compose::BuildPlan>>,
 }
 
 impl SourceText {

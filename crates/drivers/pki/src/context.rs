@@ -25,6 +25,8 @@ pub struct Context {
     name: String,
     api_url: String,
     bundle: SecretString,
+    /// The API URLs of the managers when it was issued or exported.
+    nodes: Vec<String>,
 }
 
 impl Context {
@@ -34,7 +36,7 @@ impl Context {
     /// [`ContextError::BadName`], [`ContextError::BadUrl`].
     pub fn new(name: &str, api: &str, bundle: SecretString) -> Result<Self, ContextError> {
         store::check_name(name)?;
-        Ok(Self { name: name.to_owned(), api_url: normalize_url(api)?, bundle })
+        Ok(Self { name: name.to_owned(), api_url: normalize_url(api)?, bundle, nodes: Vec::new() })
     }
 
     /// Returns the name it is stored under.
@@ -76,6 +78,17 @@ impl Context {
         Ok(Self { api_url: normalize_url(api)?, ..self })
     }
 
+    /// Returns the context with the API URLs to try while its own node is down.
+    #[must_use]
+    pub fn with_nodes(self, urls: &[String]) -> Self {
+        Self { nodes: urls.iter().filter_map(|it| normalize_url(it).ok()).collect(), ..self }
+    }
+
+    /// Returns those URLs, without its own.
+    pub fn other_nodes(&self) -> Vec<String> {
+        self.nodes.iter().filter(|it| **it != self.api_url).cloned().collect()
+    }
+
     /// Parses the credentials in the bundle.
     ///
     /// # Errors
@@ -89,6 +102,7 @@ impl Context {
         let file = File {
             name: self.name.clone(),
             api_url: self.api_url.clone(),
+            nodes: self.nodes.clone(),
             credentials: FileCredentials {
                 bundle: Zeroizing::new(self.bundle.expose_secret().to_owned()),
                 private_key: Some(Map::new()),
@@ -104,7 +118,13 @@ impl Context {
         let file: File = serde_json::from_slice(json)
             .map_err(|_| ContextError::NotAContext { origin: origin.to_owned() })?;
         let bundle = SecretString::from(file.credentials.bundle.as_str());
-        Ok(Self { name: file.name, api_url: normalize_url(&file.api_url)?, bundle })
+        Ok(Self {
+            name: file.name,
+            api_url: normalize_url(&file.api_url)?,
+            bundle,
+            nodes: Vec::new(),
+        }
+        .with_nodes(&file.nodes))
     }
 }
 
@@ -127,6 +147,8 @@ struct File {
     api_url: String,
     #[serde(rename = "Credentials")]
     credentials: FileCredentials,
+    #[serde(rename = "Nodes", default, skip_serializing_if = "Vec::is_empty")]
+    nodes: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]

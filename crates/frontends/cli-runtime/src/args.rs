@@ -90,6 +90,9 @@ pub enum SmrctlCommand {
     Start(ReplicaStartArgs),
     /// Upgrade all nodes to a new binary, one at a time
     Upgrade(ClusterUpgradeArgs),
+    /// Issue certificates to colleagues and pipelines
+    #[command(subcommand)]
+    User(ClientUserCommand),
     /// Set up and manage the hosts of nodes, over SSH or as virtual machines
     #[command(subcommand)]
     Machine(MachineCommand),

@@ -570,7 +570,8 @@ impl Error {
             Self::Exists { .. } => "use another name, or replace it with `--force`",
             Self::ContextExists { .. } => "replace it with `-y`, or choose another name",
             Self::NoAuthority { .. } => {
-                "the node creates the CA on first start; if its data is elsewhere, specify `--data-dir` or `--config`"
+                "the node creates the CA on first start; if its data is elsewhere, specify `--data-dir` or `--config`; \
+                 with an administrator's context, use `smrctl user create`"
             }
             Self::NotRunning { .. } => {
                 "start it with `smr start`; if its data is elsewhere, specify `--data-dir` or `--config`"

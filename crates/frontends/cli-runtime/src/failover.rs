@@ -15,18 +15,22 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of nodes recorded per context.
 const MAX_NODES: usize = 8;
 
-/// Records the nodes that a context can fall back to, preferring voters. A loopback context gets
+/// Records the nodes that a context can fall back to. A loopback context gets
 /// none, because commands rely on its node being on this machine.
 pub fn remember_nodes(store: &ContextStore, context: &Context, nodes: &[NodeView]) {
     if is_loopback(context.host()) {
         return;
     }
+    // The directory may be read-only, as in CI.
+    let _ = store.save_nodes(context, &manager_urls(nodes));
+}
+
+/// Returns the API URLs of the managers, voters first.
+pub fn manager_urls(nodes: &[NodeView]) -> Vec<String> {
     let mut members: Vec<_> = nodes.iter().filter_map(|node| node.member.as_ref()).collect();
+    members.retain(|it| !it.restricted && !it.api.is_empty());
     members.sort_by_key(|member| member.role != smr_model::NodeRole::Voter);
-    let urls = members.into_iter().map(|member| member.api.clone()).filter(|url| !url.is_empty());
-    let urls: Vec<String> = urls.take(MAX_NODES).collect();
-    // The directory may be read-only, as in CI. The context then works with its own node only.
-    let _ = store.save_nodes(context, &urls);
+    members.into_iter().take(MAX_NODES).map(|member| member.api.clone()).collect()
 }
 
 /// Returns whether a host name or address refers to this machine.
@@ -35,7 +39,7 @@ pub fn is_loopback(host: &str) -> bool {
 }
 
 /// Returns another node's URL if `own` accepts no connection and that node does.
-pub(crate) fn substitute(own: &str, others: Vec<String>) -> Option<String> {
+pub fn substitute(own: &str, others: Vec<String>) -> Option<String> {
     if others.is_empty() || first_to_accept(vec![own.to_owned()]).is_some() {
         return None;
     }

@@ -1,6 +1,6 @@
 //! `user`: issues certificates to users and programs.
 
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
@@ -9,10 +9,10 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_config::Config;
-use smr_pki::{Authority, Context, Role, SecretString, Subject, local_api};
-use smr_wire::UserCreate;
+use smr_ctl::user;
+use smr_pki::{Authority, Context, Subject, local_api};
 
-use super::{DONE, Outcome, block_on, node};
+use super::{Outcome, block_on, node};
 
 /// The directory of the CA, relative to the data directory.
 const PKI_DIR: &str = "pki";
@@ -26,63 +26,36 @@ pub(crate) fn run(settings: &Settings, command: UserCommand) -> Outcome {
 
 fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
     let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
-    let role = Role::from(args.role);
-    let subject = Subject::user(&args.name, role)?;
-    if args.save && !args.yes && settings.contexts.contains(&args.name) {
-        return Err(Error::ContextExists { name: args.name.clone() });
-    }
-    let (api, is_local) = match &args.api {
-        Some(api) => (api.clone(), false),
+    let args = &args.user;
+    let subject = Subject::user(&args.name, args.role.into())?;
+    user::check_name_is_free(settings, args)?;
+    let api = match &args.api {
+        Some(api) => api.clone(),
         None => match address(&config, args.save)? {
             // Flags may override the configured listen address; the node's own context has the
             // actual one.
-            (api, true) => (node::local_api(&config).unwrap_or(api), true),
-            known => known,
+            (api, true) => node::local_api(&config).unwrap_or(api),
+            (api, false) => api,
         },
     };
-    let day = Duration::from_hours(24);
-    let lifetime = args.days.map_or(config.certificates.user, |days| day * days);
+    let lifetime = user::lifetime(args).unwrap_or(config.certificates.user);
     let pki = config.data.dir.join(PKI_DIR);
     // Before its first start a node has the CA key on disk. Afterwards the cluster stores it.
-    let bundle = if pki.join("ca.key").exists() {
+    let context = if pki.join("ca.key").exists() {
         let authority = Authority::load(&pki, Timestamp::now())?;
         let authority =
             authority.ok_or_else(|| Error::NoAuthority { dir: config.data.dir.clone() })?;
-        authority.issue(&subject, lifetime, Timestamp::now())?.bundle()
+        Context::new(
+            &args.name,
+            &api,
+            authority.issue(&subject, lifetime, Timestamp::now())?.bundle(),
+        )?
     } else if pki.exists() {
-        let request = UserCreate {
-            name: args.name.clone(),
-            role: role.to_string(),
-            ttl_seconds: Some(lifetime.as_secs()),
-        };
-        let client = node::local_client(settings, &config)?;
-        let days = args.days.map(|days| days.to_string());
-        let flags = [("ttlSeconds", "--days", days), ("role", "--role", None)];
-        let created = block_on(async {
-            Ok(client.create_user(&request).await.map_err(|err| err.with_flag_names(&flags))?)
-        })?;
-        SecretString::from(created.bundle.expose().to_owned())
+        block_on(user::issue(&node::local_client(settings, &config)?, args, &api, Some(lifetime)))?
     } else {
         return Err(Error::NoAuthority { dir: config.data.dir });
     };
-    let context = Context::new(&args.name, &api, bundle)?;
-    let printer = settings.printer;
-    if args.save {
-        settings.contexts.save(&context)?;
-        printer.line(format_args!("context saved: {}", context.name()))?;
-    } else {
-        printer.line(context.export()?)?;
-    }
-    let until = context.credentials()?.validity().not_after;
-    printer.note(format_args!(
-        "note: `{}` has the role {role} at {} until {until:.0}",
-        args.name,
-        context.api_url()
-    ));
-    if is_local && !args.save {
-        printer.note("note: that address only works on this machine; for other machines, use `--api HOST:PORT`");
-    }
-    Ok(DONE)
+    user::hand_over(settings, args, &context)
 }
 
 /// Returns the address for the new context, and whether it only works on this machine.

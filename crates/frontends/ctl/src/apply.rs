@@ -12,7 +12,7 @@ use smr_client::Client;
 use smr_model::{Kind, MASK, ObjectKey, PortMapping};
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, FieldChange, PackApply, ReplicaQuery};
 
-use super::{DONE, Outcome, inventory, pack, routes, waiting};
+use super::{DONE, Outcome, image, inventory, pack, routes, waiting};
 use crate::{
     source::{self, Body, ReadOptions, Source},
     wait_state::ReadinessWait,
@@ -20,14 +20,28 @@ use crate::{
 
 /// Runs `apply`.
 pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
-    let input = ApplyInput::read(settings, &args.source).await?;
+    let input = ApplyInput::read(settings, &args.source, args.build).await?;
     let client = settings.client()?;
-    let query = ApplyQuery {
+    let mut query = ApplyQuery {
         dry_run: args.dry_run,
         settle: args.waiting.wait,
         here: args.here,
         ..ApplyQuery::default()
     };
+    let builds = input.body.builds();
+    if args.build && builds.is_empty() {
+        settings.printer.note("note: no service has `build`, so nothing is built");
+    } else if args.build && args.dry_run {
+        settings
+            .printer
+            .note("note: a dry run builds nothing, so changes to the source are not shown");
+    } else if args.build {
+        // A mistake in the file should not take a whole build to show.
+        request(&client, &input, ApplyQuery { dry_run: true, settle: false, ..query.clone() })
+            .await?;
+        query.builds =
+            serde_json::json!(image::build::ship(settings, &client, builds).await?).to_string();
+    }
     let mut response = send(settings, &client, &input, query).await?;
     remove_orphans(settings, &client, &input, &mut response, &args).await?;
     let printer = settings.printer;
@@ -60,7 +74,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
                     (false, _) => format!("object proposed for apply: {}", result.key.kind),
                 })?;
             }
-            for follower in &response.followers {
+            for follower in response.followers.iter().filter(|it| !it.changes.is_empty()) {
                 let would = if args.dry_run { "would roll" } else { "rolls" };
                 let names = follower.changes.iter().map(|change| change.path.as_str());
                 let names = names.collect::<Vec<_>>().join(", ");
@@ -99,6 +113,14 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
         let served = routes::wait_and_print(settings, &client, &applied, timeout).await;
         served.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
+        let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
+        image::wait_for_keepers(
+            settings,
+            &client,
+            &|group| applied.iter().any(|it| it.group == group),
+            timeout,
+        )
+        .await;
     }
     Ok(DONE)
 }
@@ -216,7 +238,7 @@ fn addresses(name: &str, node: &str, ports: &[PortMapping]) -> Vec<String> {
 
 /// Runs `diff`, which shows field by field what an apply would change.
 pub(crate) async fn diff(settings: &Settings, args: DiffArgs) -> Outcome {
-    let input = ApplyInput::read(settings, &args.source).await?;
+    let input = ApplyInput::read(settings, &args.source, false).await?;
     let query = ApplyQuery { dry_run: true, ..ApplyQuery::default() };
     let response = send(settings, &settings.client()?, &input, query).await?;
     let text = diff_text(&response, args.reveal || settings.printer.is_terminal());
@@ -236,8 +258,17 @@ struct ApplyInput {
 }
 
 impl ApplyInput {
-    async fn read(settings: &Settings, args: &SourceArgs) -> Result<Self, Error> {
-        let options = ReadOptions::new(settings, &args.variables)?;
+    async fn read(settings: &Settings, args: &SourceArgs, builds: bool) -> Result<Self, Error> {
+        let is_remote =
+            |name: &&String| *name == "-" || name.contains("://") || source::is_archive(name);
+        if let Some(name) = args.sources.iter().find(is_remote).filter(|_| builds) {
+            return Err(Error::usage(
+                format!("`--build` needs local files, which `{name}` is not"),
+                "apply the project's directory",
+            ));
+        }
+        let mut options = ReadOptions::new(settings, &args.variables)?;
+        options.compose.builds = builds;
         let is_local = options.compose.local;
         let (in_registries, others): (Vec<String>, Vec<String>) =
             args.sources.iter().cloned().partition(|name| name.starts_with("oci://"));
@@ -267,6 +298,18 @@ async fn send(
     input: &ApplyInput,
     query: ApplyQuery,
 ) -> Result<ApplyResponse, Error> {
+    let response = request(client, input, query).await?;
+    for warning in &response.warnings {
+        settings.printer.note(format_args!("warning: {}", input.body.localize_warning(warning)));
+    }
+    Ok(response)
+}
+
+async fn request(
+    client: &Client,
+    input: &ApplyInput,
+    query: ApplyQuery,
+) -> Result<ApplyResponse, Error> {
     let ApplyInput { body, packs, set, is_local } = input;
     let mounts_here = body.is_project && *is_local;
     let (source, project) = (Some(body.source.clone()), body.project.is_some());
@@ -285,14 +328,10 @@ async fn send(
         let (packs, set) = (packs.clone(), set.clone());
         client.apply_packs(&query, &PackApply { packs, set, documents: body.text.clone() }).await
     };
-    let response = response.map_err(|err| match err {
+    response.map_err(|err| match err {
         smr_client::Error::Api(err) => Error::from(body.localize(*err)),
         err => err.into(),
-    })?;
-    for warning in &response.warnings {
-        settings.printer.note(format_args!("warning: {}", body.localize_warning(warning)));
-    }
-    Ok(response)
+    })
 }
 
 fn action_label(action: ApplyAction) -> &'static str {

@@ -1,5 +1,6 @@
 //! `image`: pushes images from the local Docker to the cluster, and lists the images of all nodes.
 
+pub(crate) mod build;
 pub(crate) mod docker_host;
 
 use std::{
@@ -21,7 +22,7 @@ use smr_cli_runtime::{
     settings::{Settings, stderr_is_terminal},
 };
 use smr_client::Client;
-use smr_engine::{DockerEngine, ImageContent, ImageStore as _, Owner};
+use smr_engine::{DockerEngine, ImageContent, ImageStore as _, Owner, PresentLayers};
 use smr_wire::{
     ApiError, Code, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed, StoredImage,
 };
@@ -30,6 +31,9 @@ use super::{DONE, Outcome};
 
 /// Interval between progress updates.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+/// The same if the output is a log.
+const LOGGED_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPER_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Runs an `image` subcommand.
 pub(crate) async fn run(settings: &Settings, command: ImageCommand) -> Outcome {
@@ -52,10 +56,10 @@ async fn push(settings: &Settings, args: ImagePushArgs) -> Outcome {
     }
     let mut pushed = Vec::new();
     for (name, image) in images {
-        let done = push_one(settings, &client, &docker, name, &image).await?;
+        let done = push_one(settings, &client, &docker, name, &image, None).await?;
         for object in &done.outdated {
             settings.printer.note(format_args!(
-                "{object} keeps running its current image; run `smrctl restart {object}` to use the new one"
+                "{object} keeps running its current image; apply its file to release the new one, with its migrations"
             ));
         }
         pushed.push(done);
@@ -85,6 +89,7 @@ async fn push_one(
     docker: &DockerEngine,
     name: &str,
     image: &ImageContent,
+    build: Option<String>,
 ) -> Result<ImagePushed, Error> {
     let ImageContent { id, layers, size, arch } = image.clone();
     let request = ImagePush { image: name.to_owned(), id, layers, size, arch };
@@ -92,7 +97,7 @@ async fn push_one(
     if let Some(warning) = &plan.warning {
         settings.printer.note(format_args!("warning: {warning}"));
     }
-    let mut query = ImagePushQuery { image: name.to_owned(), present: None };
+    let mut query = ImagePushQuery { image: name.to_owned(), present: None, build };
     if plan.present {
         settings.printer.note(format_args!("{name}: already present on node `{}`", plan.node));
         query.present = Some(request.id);
@@ -100,8 +105,8 @@ async fn push_one(
     }
     match send(settings, client, docker, &query, image, &plan).await {
         // The node may have lost a layer since the plan was made, so retry with all layers.
-        Err(smr_client::Error::Api(_)) if plan.layers > 0 => {
-            let plan = ImagePushPlan { layers: 0, ..plan };
+        Err(smr_client::Error::Api(_)) if plan.layers > 0 || !plan.blobs.is_empty() => {
+            let plan = ImagePushPlan { layers: 0, blobs: Vec::new(), ..plan };
             Ok(send(settings, client, docker, &query, image, &plan).await?)
         }
         sent => Ok(sent?),
@@ -117,16 +122,17 @@ async fn send(
     image: &ImageContent,
     plan: &ImagePushPlan,
 ) -> Result<ImagePushed, smr_client::Error> {
-    let (present, total) = (plan.layers as usize, image.layers.len());
+    let present = PresentLayers { lowest: plan.layers as usize, blobs: plan.blobs.clone() };
+    let total = image.layers.len();
     let name = &query.image;
     settings.printer.note(format_args!(
         "{name}: sending {} of {total} layers to node `{}`",
-        total.saturating_sub(present),
+        total.saturating_sub(present.count()),
         plan.node
     ));
     let sent = Arc::new(AtomicU64::new(0));
     let archive: BoxStream<'static, io::Result<Bytes>> =
-        match docker.save_image(&image.id, present).await {
+        match docker.save_image(&image.id, &present).await {
             Ok(archive) => {
                 let counter = Arc::clone(&sent);
                 let counted = archive.map(move |chunk| {
@@ -140,20 +146,55 @@ async fn send(
         };
     let mut sending = std::pin::pin!(client.push_image(query, archive));
     let is_terminal = stderr_is_terminal();
-    let mut ticker = tokio::time::interval(PROGRESS_INTERVAL);
+    let interval = if is_terminal { PROGRESS_INTERVAL } else { LOGGED_PROGRESS_INTERVAL };
+    let mut ticker = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
+    let progress = || format!("{name}: {} sent", megabytes(sent.load(Relaxed)));
     loop {
         tokio::select! {
             done = &mut sending => {
                 if is_terminal {
                     settings.printer.error_bytes(b"\r\x1b[K");
                 }
-                return done;
+                return done.inspect(|_| settings.printer.note(progress()));
             }
-            _ = ticker.tick(), if is_terminal => {
-                let line = format!("\r\x1b[K{name}: {} sent", megabytes(sent.load(Relaxed)));
+            _ = ticker.tick() => {
+                let line = if is_terminal { format!("\r\x1b[K{}", progress()) } else { progress() + "\n" };
                 settings.printer.error_bytes(line.as_bytes());
             }
         }
+    }
+}
+
+/// Waits until the images of these groups that are in no registry have their copies, and warns otherwise.
+pub(crate) async fn wait_for_keepers(
+    settings: &Settings,
+    client: &Client,
+    is_wanted: &(dyn Fn(&str) -> bool + Sync),
+    timeout: Duration,
+) {
+    let mut exposed = Vec::new();
+    let copied = async {
+        // An older node has no keepers.
+        while let Ok(kept) = client.kept_images().await {
+            exposed = kept.items;
+            exposed.retain(|it| is_wanted(&it.group) && !it.pending.is_empty());
+            if exposed.iter().all(|it| it.lost) {
+                break;
+            }
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+        }
+    };
+    let copied = crate::with_progress_note(settings, "copying images to a second node", copied);
+    let _ = tokio::time::timeout(timeout.min(KEEPER_TIMEOUT), copied).await;
+    for it in exposed {
+        let state = match it.lost {
+            true => "is on no reachable manager".to_owned(),
+            false => format!("has not reached {} yet", it.pending.join(" and ")),
+        };
+        settings.printer.note(format_args!(
+            "warning: `{}` of `{}` {state}, so a failover or rollback may lack it",
+            it.image, it.group
+        ));
     }
 }
 

@@ -49,6 +49,7 @@ mod template;
 mod token;
 mod top;
 pub mod upgrade;
+pub mod user;
 pub mod version;
 mod volume;
 mod wait_state;

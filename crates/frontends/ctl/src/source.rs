@@ -237,7 +237,7 @@ fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Sou
     Ok(into_source(loaded))
 }
 
-fn is_archive(name: &str) -> bool {
+pub(crate) fn is_archive(name: &str) -> bool {
     let name = name.to_lowercase();
     [".tar", ".tar.gz", ".tgz", ".zip"].iter().any(|suffix| name.ends_with(suffix))
 }

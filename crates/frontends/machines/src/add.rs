@@ -78,7 +78,8 @@ pub(crate) fn run(settings: &Settings, args: &MachineAddArgs) -> Outcome {
         rest = &rest[1..];
         cluster = Cluster::current(settings)?;
     }
-    let mut target = Target::PlannedCluster(&requests[0].machine.name);
+    let mut target =
+        Target::PlannedCluster(settings.context.as_ref().unwrap_or(&requests[0].machine.name));
     if let Some(cluster) = &cluster {
         cluster.check_role()?;
         target = Target::Cluster(cluster);
@@ -112,7 +113,13 @@ fn check_first(settings: &Settings, request: &Request) -> Result<(), Error> {
             "add a voter first, or select a cluster with `smrctl context switch`",
         ));
     }
-    if settings.contexts.contains(name) {
+    if let Some(context) = &settings.context {
+        // The name is checked before a host is changed.
+        smr_pki::Context::new(context, "localhost", "".into())?;
+        settings.printer.note(format_args!(
+            "note: the context `{context}` is new, so `{name}` begins a separate cluster"
+        ));
+    } else if settings.contexts.contains(name) {
         return Err(Error::machine(
             format!("the context `{name}` exists, but no context is active"),
             format!(

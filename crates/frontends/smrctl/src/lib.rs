@@ -53,6 +53,7 @@ pub fn run(matches: &ArgMatches, includes_node: bool) -> Result<Outcome, clap::E
         SmrctlCommand::Stop(args) => block_on(smr_ctl::lifecycle::stop(&settings, &args)),
         SmrctlCommand::Start(args) => block_on(smr_ctl::lifecycle::start(&settings, &args)),
         SmrctlCommand::Upgrade(args) => block_on(smr_ctl::upgrade::run(&settings, &args)),
+        SmrctlCommand::User(command) => block_on(smr_ctl::user::run(&settings, command)),
         SmrctlCommand::Machine(command) => smr_machines::run(&settings, command),
     })
 }

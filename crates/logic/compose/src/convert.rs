@@ -16,6 +16,7 @@ mod process;
 mod proxies;
 mod routes;
 mod schedules;
+mod steps;
 mod templates;
 mod unsupported;
 
@@ -74,6 +75,8 @@ pub fn convert(
     files: &dyn Files,
     report: &mut Report,
 ) -> Vec<Definition> {
+    let (project, step_owners) = steps::expand(project, report);
+    let project = &*project;
     let mut directories = Directories::default();
     directories.set_written(mounts::written_paths(project, target.local, files, &directories));
     let neighbours = Colocation::from_project(project, target.local, files, &directories);
@@ -89,6 +92,7 @@ pub fn convert(
     let converter = Converter {
         project,
         group: object_name(&project.name),
+        step_owners,
         convert_options: target,
         files,
         conditions: DependencyConditions::from_project(project),
@@ -136,6 +140,8 @@ impl DependencyConditions {
 struct Converter<'a> {
     project: &'a Project,
     group: String,
+    /// The service of each job that a step has become.
+    step_owners: BTreeMap<String, &'a str>,
     convert_options: ConvertOptions,
     files: &'a dyn Files,
     conditions: DependencyConditions,
@@ -168,7 +174,7 @@ impl Converter<'_> {
         let mut names: BTreeMap<String, &str> = BTreeMap::new();
         let mut objects = self.networks();
         objects.extend(self.volumes());
-        let mut containers = Vec::new();
+        let (mut containers, mut steps) = (Vec::new(), BTreeMap::new());
         for (name, service) in &self.project.services.entries {
             if self.report.should_stop() {
                 break;
@@ -185,7 +191,18 @@ impl Converter<'_> {
                     format!("is too long for a host name, so its object is named `{object}`");
                 self.report.note(&service.location, &format!("services.{name}"), &message, "");
             }
+            let owner = self.step_owners.get(name).map(|it| service_object_name(&self.group, it));
+            // A step would repeat every message about its service.
+            if owner.is_some() && self.report.has_errors() {
+                break;
+            }
+            let reported = (self.report.issues.len(), self.report.notes.len());
             let spec = self.service(name, service);
+            if let Some(owner) = owner.filter(|_| !self.report.has_errors()) {
+                self.report.issues.truncate(reported.0);
+                self.report.notes.truncate(reported.1);
+                steps.insert(object.clone(), owner);
+            }
             let location = service.location.clone();
             containers.push(Object { kind: "containers", name: object, location, spec });
         }
@@ -207,9 +224,15 @@ impl Converter<'_> {
         }
         let mut writer = Writer::new(self.convert_options.comments);
         let write = |object: Object| {
-            let meta = Map::default()
+            let mut meta = Map::default()
                 .with("group", self.group.as_str())
                 .with("name", object.name.as_str());
+            if let Some(owner) = steps.get(&object.name).filter(|_| object.kind == "containers") {
+                meta = meta.with(
+                    "annotations",
+                    Map::default().with(smr_model::annotations::STEP_OF, owner.as_str()),
+                );
+            }
             let mut document = Map::default().with("kind", object.kind).with("meta", meta);
             if !object.spec.is_empty() {
                 document = document.with("spec", object.spec);

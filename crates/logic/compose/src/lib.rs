@@ -11,6 +11,7 @@
 //! provided by the caller is read; the output stays within a [`Budget`], even for untrusted files.
 
 mod budget;
+mod build;
 mod check;
 mod collection;
 mod command;
@@ -34,9 +35,11 @@ mod report;
 mod route;
 mod scalar;
 mod service;
+mod step;
 mod variables;
 
 pub use budget::{Budget, MAX_DEPTH, MAX_SERVICES};
+pub use build::{BuildPlan, builds};
 pub use collection::{Labels, List, Pairs, RawValue, Table};
 pub use command::Command;
 pub use convert::{ConvertOptions, Definition, convert, escape_template};
@@ -56,3 +59,4 @@ pub use service::{
     Attachment, Build, Dependency, Device, EnvFile, Extends, Grant, Grants, Healthcheck, Hosts,
     LabelFile, Logging, Service, Test, Ulimit,
 };
+pub use step::Step;

@@ -40,6 +40,8 @@ pub struct Options {
     pub profiles: Vec<String>,
     /// Layers of variables, highest precedence first. `.env` ranks below all of them.
     pub variables: Vec<BTreeMap<String, String>>,
+    /// Whether other files have taken the place of `.env`.
+    pub ignores_dotenv: bool,
     /// Size limits. They do not measure time, so the same files give the same result everywhere.
     pub budget: Budget,
 }
@@ -67,8 +69,10 @@ pub fn project_files(names: &[String]) -> Vec<String> {
 pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project, Report) {
     let (mut loader, mut variables) = Loader::new(options, files);
     let directory = parent_dir(paths.first().map_or(Path::new(""), PathBuf::as_path));
-    let env = loader.env_files(&[directory.join(".env")], &variables, None);
-    variables = variables.with(env);
+    if !options.ignores_dotenv {
+        let env = loader.env_files(&[directory.join(".env")], &variables, None);
+        variables = variables.with(env);
+    }
 
     let tree = |path: &PathBuf| loader.parse_yaml(path, &directory, None);
     let trees: Vec<_> = paths.iter().filter_map(tree).collect();

@@ -246,7 +246,7 @@ pub struct Project {
     pub configs: Table<FileObject>,
     /// The secrets that services use.
     pub secrets: Table<FileObject>,
-    /// Values of the variables that configs and secrets take their content from.
+    /// Values of the variables that configs and secrets take their content from, and that builds and steps name.
     pub(crate) variables: std::collections::BTreeMap<String, String>,
 }
 

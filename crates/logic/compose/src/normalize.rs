@@ -43,6 +43,15 @@ pub(crate) fn project(
             project.variables.insert(variable.value.clone(), value.to_owned());
         }
     }
+    for service in project.services.entries.values() {
+        let steps = service.pre_start.iter().flat_map(|it| &it.0).flat_map(|it| &it.environment);
+        let pairs = steps.chain(service.build.iter().flat_map(|it| &it.args)).flat_map(|it| &it.0);
+        for (name, _) in pairs.filter(|(_, it)| it.is_none()) {
+            if let Some(value) = variables.get(name) {
+                project.variables.entry(name.clone()).or_insert_with(|| value.to_owned());
+            }
+        }
+    }
     let inactive = take_inactive(&mut project.services, profiles);
     let group = object_name(&project.name);
     project.inactive = inactive.names().map(|name| service_object_name(&group, name)).collect();

@@ -15,6 +15,7 @@ use crate::{
     reader::{MergeTags, Read, Reader, fields, plain_fields},
     route::RouteEntry,
     scalar::{Count, FilePath, Flag, Int, Mode, Number, Period, Size},
+    step::Step,
 };
 
 /// Declares a type as [`fields`] does, and a way to get its fields by name.
@@ -103,7 +104,7 @@ named_fields! {
         platform: String,
         ports: List<Port>,
         post_start: RawValue,
-        pre_start: RawValue,
+        pre_start: List<Step>,
         pre_stop: RawValue,
         privileged: bool,
         profiles: List<String>,
@@ -135,6 +136,7 @@ named_fields! {
         x_backup as "x-backup": RawValue,
         x_jobs as "x-jobs": RawValue,
         x_ports as "x-ports": RawValue,
+        x_pre_deploy as "x-pre_deploy": RawValue,
         x_routes as "x-routes": List<RouteEntry>,
         x_schedule as "x-schedule": RawValue,
         x_standby as "x-standby": RawValue,

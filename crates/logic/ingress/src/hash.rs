@@ -2,7 +2,7 @@
 
 /// Hashes a sequence of byte strings with FNV-1a, followed by SplitMix64's finalizer, because FNV
 /// alone mixes the last bytes poorly.
-pub(crate) fn stable_hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+pub fn stable_hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     let bytes = parts.into_iter().flat_map(|part| part.iter().chain(&[0xff]));
     mix(bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)

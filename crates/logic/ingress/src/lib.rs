@@ -26,6 +26,7 @@ mod slots;
 
 pub use claims::{Conflict, find_conflict};
 pub use exposures::{Exposures, ObjectName, ObjectRoute};
+pub use hash::stable_hash;
 pub use outages::{Outages, is_isolated, is_on_any};
 pub use plan::{Backend, Plan, PortPlan, RoutePlan};
 pub use planner::{DRAIN_TIME, LocalState, Planner};

@@ -312,10 +312,28 @@ impl Planner<'_> {
         }
     }
 
+    /// Completes a job without running it.
+    fn skip(&mut self, desired: &DesiredReplica, target: &RenderedTarget) {
+        if self.has_containers() {
+            return self.remove_all(true);
+        }
+        let status = &mut self.replica.status;
+        (status.generation, status.exit_code, status.retry_at) = (desired.generation, None, None);
+        status.quick_deaths = 0;
+        status.spec_hash.clone_from(&target.main_hash);
+        self.enter(
+            ReplicaState::Completed,
+            Some(Reason::new("Completed", "not run, because of a rollback")),
+        );
+    }
+
     fn converge(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
         self.forget_failures_of_other(target);
         if target.rendered.is_scheduled {
             return self.await_runs(desired, target);
+        }
+        if target.rendered.is_skipped {
+            return self.skip(desired, target);
         }
         if self.plan_previous(desired, target) {
             return;

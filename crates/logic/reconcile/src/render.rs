@@ -104,6 +104,8 @@ pub struct Rendered {
     pub complete_on_success: bool,
     /// Whether the replica has no main container, and only runs on its schedule.
     pub is_scheduled: bool,
+    /// Whether it counts as completed without a container.
+    pub is_skipped: bool,
     /// Grace period for stopping.
     pub stop_timeout: Duration,
     /// Port mappings, for the status.
@@ -249,6 +251,7 @@ fn rendered(
         restart_delay: spec.restart_delay.map(|it| it.0),
         complete_on_success: spec.complete_on_success,
         is_scheduled: spec.schedule.is_some(),
+        is_skipped: definition.meta.annotations.contains_key(smr_model::annotations::SKIPPED),
         stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, |t| t.0),
         ports: smr_model::port_mappings(spec),
         route_ports: smr_model::route_ports(spec),

@@ -126,7 +126,9 @@ impl<R: Records> NodeState<R> {
         if let Ok(target) = &target {
             self.record_needs(target);
         }
-        let has_started = assignment.as_ref().is_some_and(|it| it.has_started);
+        // Steps keep their order when they are repeated.
+        let is_step = self.object(&owner)?.definition.step_of().is_some();
+        let has_started = !is_step && assignment.as_ref().is_some_and(|it| it.has_started);
         let state = self.dependency_state(key, &depends, max_concurrent, generation, has_started);
         if let Some(entry) = self.entries.get_mut(key) {
             entry.dependency_groups = depends.iter().map(|d| d.group.clone()).collect();

@@ -122,6 +122,7 @@ mod tests {
             restart_delay: None,
             complete_on_success: false,
             is_scheduled: false,
+            is_skipped: false,
             stop_timeout: std::time::Duration::ZERO,
             ports: Vec::new(),
             route_ports: std::collections::BTreeMap::new(),

@@ -2,6 +2,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, net::IpAddr};
 
+pub use smr_model::platform_arch;
 use smr_model::{
     NodeRole,
     constraint::{Affinity, AffinityTarget, Attribute, Constraint, Operator, Value},
@@ -221,17 +222,6 @@ pub fn runs_natively(machine: &str, platform: &str) -> bool {
 /// Maps the engine's OS name to the name used in image platforms.
 pub(crate) fn platform_os(os: &str) -> &'static str {
     if os.to_ascii_lowercase().contains("windows") { "windows" } else { "linux" }
-}
-
-/// Maps an architecture to the name used in image platforms.
-pub fn platform_arch(arch: &str) -> &str {
-    match arch {
-        "x86_64" | "x86-64" => "amd64",
-        "aarch64" | "armv8" => "arm64",
-        "armv7l" | "armv6l" | "armhf" => "arm",
-        "i386" | "i686" => "386",
-        other => other,
-    }
 }
 
 /// Extracts the IP address from `10.0.0.1`, `10.0.0.1:9212`, `[::1]:9212` or

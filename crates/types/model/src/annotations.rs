@@ -13,5 +13,20 @@ pub const SWARM_NAME: &str = "io.smr.swarm.name";
 /// with what they sent, and a definition cannot represent every detail of it.
 pub const DOCKER_REQUEST: &str = "io.smr.docker.request";
 
+/// On a job from `pre_start`: the name of the service whose releases it precedes.
+pub const STEP_OF: &str = "io.smr.step-of";
+
+/// On a job that counts as completed without running. Nodes derive it from a rollback; it is not stored.
+pub const SKIPPED: &str = "io.smr.skipped";
+
 /// The container label, not an annotation, that holds the `ForceUpdate` counter of a Swarm service.
 pub const FORCE_LABEL: &str = "io.smr.swarm.force-update";
+
+impl crate::Definition {
+    /// Returns the service that this job is a step of.
+    pub fn step_of(&self) -> Option<crate::ObjectKey> {
+        let name = self.meta.annotations.get(STEP_OF).filter(|it| **it != self.meta.name)?;
+        let kind = crate::Kind::Containers;
+        (self.kind() == kind).then(|| crate::ObjectKey::new(kind, &self.meta.group, name))
+    }
+}

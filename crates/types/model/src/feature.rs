@@ -50,6 +50,7 @@ features! {
     DataIdentity: Level(15), "the identity of data";
     JobOptions: Level(16), "the entrypoint of a job, and further forms of schedules";
     Recovery: Level(17), "loading a dump into a copy, and following a restored manager";
+    Shipping: Level(18), "builds, and steps before a release";
 }
 
 /// The feature level of this binary.

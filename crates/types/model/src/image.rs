@@ -99,6 +99,17 @@ pub fn copied_digest(reference: &str) -> Option<String> {
     is_digest.then(|| format!("sha256:{digest}"))
 }
 
+/// Maps an architecture to the name used in image platforms.
+pub fn platform_arch(arch: &str) -> &str {
+    match arch {
+        "x86_64" | "x86-64" => "amd64",
+        "aarch64" | "armv8" => "arm64",
+        "armv7l" | "armv6l" | "armhf" => "arm",
+        "i386" | "i686" => "386",
+        other => other,
+    }
+}
+
 /// A query for the images that another node has.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -147,4 +158,7 @@ pub struct ImageRequest {
     pub id: String,
     /// Number of base layers to skip because the requester already has them.
     pub without: u32,
+    /// Further entries of the archive to skip, by path.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub blobs: Vec<String>,
 }

@@ -69,7 +69,8 @@ pub use feature::{DEFINITIONS_VERSION, Feature, NodeFeatures, OlderNode, Support
 pub use host_need::HostNeed;
 pub use image::{
     ImageOffer, ImageQuery, ImageRequest, REGISTRIES_GROUP, copied_digest, copy_name,
-    full_image_name, registry_login, registry_logins, registry_of, registry_of_login,
+    full_image_name, platform_arch, registry_login, registry_logins, registry_of,
+    registry_of_login,
 };
 pub use inventory::{Inventory, Made, MadeState};
 pub use issue::{Issue, Problem, Severity, SourceName};

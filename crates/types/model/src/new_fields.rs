@@ -45,6 +45,9 @@ impl Definition {
             (Feature::NewFields, _) => self.new_fields(),
             (Feature::DockerApi, _) => self.docker_api_fields(),
             (Feature::Schedules, Spec::Backuptarget(_)) => vec!["kind".to_owned()],
+            (Feature::Shipping, _) => {
+                self.step_of().map(|_| "pre_start".to_owned()).into_iter().collect()
+            }
             (Feature::MountedSocket, _) => {
                 let labels = self.socket_labels();
                 labels

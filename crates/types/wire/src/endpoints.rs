@@ -141,6 +141,11 @@ endpoints! {
         access: Viewer, since: EncryptedVariables, stale: false, timeout: true,
         query: (), body: (), response: Json<StoredImageList>;
 
+    /// List the images of releases that are in no registry, and the nodes that have yet to copy them.
+    LIST_KEPT_IMAGES: Get "/api/v1/images/kept",
+        access: Viewer, since: Shipping, stale: false, timeout: true,
+        query: (), body: (), response: Json<crate::KeptImageList>;
+
     /// Check which parts of an image this node already has before a push.
     PLAN_IMAGE_PUSH: Post "/api/v1/images/pushed",
         access: Operator, since: EncryptedVariables, stale: false, timeout: true,

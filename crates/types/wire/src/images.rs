@@ -30,6 +30,9 @@ pub struct ImagePushPlan {
     pub present: bool,
     /// Number of base layers that the archive may omit.
     pub layers: u32,
+    /// Paths of further entries that it may omit, for the containerd image store.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub blobs: Vec<String>,
     /// A warning to show before the upload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
@@ -44,6 +47,9 @@ pub struct ImagePushQuery {
     /// Id of the image if the node already has it; the body is then empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub present: Option<String>,
+    /// For a build: its id on the source engine. No tag moves, and an apply releases it by that id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<String>,
 }
 
 /// An image that was pushed.
@@ -104,4 +110,39 @@ pub struct StoredImageList {
     /// Names of nodes that did not respond.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
+}
+
+/// A build that was pushed, and that an apply releases.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuiltImage {
+    /// The group whose services get it.
+    pub group: String,
+    /// The reference in their definitions.
+    pub image: String,
+    /// See [`ImagePushQuery::build`].
+    pub digest: String,
+    /// CPU architecture as Docker names it.
+    pub arch: String,
+}
+
+/// An image of a release that is in no registry, and that two nodes therefore keep.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct KeptImage {
+    /// The group of the release.
+    pub group: String,
+    /// Its name and digest, `web:dev@sha256:...`.
+    pub image: String,
+    /// Names of the nodes that should keep it and lack it.
+    pub pending: Vec<String>,
+    /// Whether no manager that responds has it.
+    pub lost: bool,
+}
+
+/// The kept images of all groups.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct KeptImageList {
+    /// The images.
+    pub items: Vec<KeptImage>,
 }

@@ -59,8 +59,8 @@ pub use http_routes::{
     RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
 };
 pub use images::{
-    ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed,
-    StoredImage, StoredImageList,
+    BuiltImage, ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed,
+    KeptImage, KeptImageList, StoredImage, StoredImageList,
 };
 pub use jobs::{
     BackupState, DataAction, DataRequest, JobAction, JobHistory, JobList, JobRequest, JobResponse,

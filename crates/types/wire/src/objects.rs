@@ -111,6 +111,9 @@ pub struct ApplyQuery {
     /// refused if another one has its group.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub projects: String,
+    /// The pushed builds to release: a JSON list of objects with `group`, `image`, `digest` and `arch`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub builds: String,
 }
 
 /// The action taken for one object.

@@ -8,7 +8,7 @@ use super::{
     Expectation, Judge, Rule, Seen, Violation, dashboard::OpenDashboard, elements, names, require,
     service_key, text,
 };
-use crate::{project::Project, ways::Way};
+use crate::{operations::shipping, project::Project, ways::Way};
 
 impl Judge<'_> {
     fn output(&self, line: &str) -> Result<String, Violation> {
@@ -45,6 +45,7 @@ impl Judge<'_> {
             .collect();
         let check = |source: &str, mut replicas: Vec<Value>| {
             let mut running = running.to_vec();
+            replicas.retain(|it| shipping::GROUPS.iter().all(|group| it["key"]["group"] != *group));
             for (project, service) in &failed {
                 replicas.retain(|it| {
                     it["key"]["group"] != **project || it["key"]["name"] != service.name

@@ -24,7 +24,7 @@ pub(super) fn assemble(
     identity: &Arc<Identity>,
     peer_network: &PeerNetwork,
     program: &Arc<Program>,
-    Workloads { engine, network, agent, past_logs }: &Workloads,
+    Workloads { engine, network, agent, past_logs, disk }: &Workloads,
     Controllers { gitops, alerting, .. }: &Controllers,
     engine_info: watch::Receiver<EngineInfo>,
 ) -> anyhow::Result<Runtime> {
@@ -43,6 +43,7 @@ pub(super) fn assemble(
         images: Arc::new(NodeImages {
             control: control.clone(),
             engine: Arc::clone(engine),
+            disk: disk.clone(),
             others: PeerImages { control: control.clone(), peers: peer_network.peers.clone() },
         }),
         replicas: Arc::new(AllReplicas {

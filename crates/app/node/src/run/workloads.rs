@@ -24,6 +24,7 @@ pub(super) struct Workloads {
     pub(super) network: Network,
     pub(super) agent: Agent,
     pub(super) past_logs: PastLogs,
+    pub(super) disk: EngineDisk,
 }
 
 impl Workloads {
@@ -79,7 +80,7 @@ impl Workloads {
             host: Some(network.host()),
             past_logs: past_logs.clone(),
             volume_seeds,
-            disk,
+            disk: disk.clone(),
             copies: smr_agent::CopyOptions {
                 fences: Some(config.data.dir.join("fences")),
                 transport: Some(Arc::new(PeerCopies {
@@ -96,7 +97,7 @@ impl Workloads {
         network.start(&agent);
         let _ = peer_network.copies.set(agent.copy_receiver());
         let _ = peer_network.engine.set(agent.engine_status());
-        Ok((Self { engine, network, agent, past_logs }, listeners))
+        Ok((Self { engine, network, agent, past_logs, disk }, listeners))
     }
 
     /// Waits for the first engine check and for the cluster to store its result. Until then, the

@@ -122,7 +122,14 @@ impl Control {
     /// Resolves the images that a restart adopts: pushed ones, and those rebuilt on a replica's node.
     pub(crate) async fn resolve_for_restart(&self, key: &ObjectKey) -> Result<Resolved, Error> {
         let stored = self.require_object(key).await?;
-        let mut resolved = resolve_pushed(&stored.definition, &self.pushed_images()?);
+        // New code must not start without its migration, nor a migration without its code.
+        if stored.definition.step_of().is_some()
+            || !self.stored_steps(&stored.definition)?.is_empty()
+        {
+            return Ok(Resolved::default());
+        }
+        let mut resolved =
+            resolve_pushed(&stored.definition, Some(&stored.inputs), &self.pushed_images()?);
         resolved.rebuilt =
             self.rebuilt_tags(&stored, &mut NodeImages::new(), RESTART_TIMEOUT).await?;
         resolved.rebuilt.retain(|tag, _| !resolved.digests.contains_key(tag));
@@ -214,7 +221,10 @@ impl Control {
             let (tag, inputs) = (spec.image_reference(), &current.inputs);
             let pinned = inputs.images.get(&tag);
             // With `Always`, the registry decides.
-            if tag.contains('@') || (pinned.is_some() && spec.pull_policy == PullPolicy::Always) {
+            if tag.contains('@')
+                || inputs.built.contains_key(&tag)
+                || (pinned.is_some() && spec.pull_policy == PullPolicy::Always)
+            {
                 continue;
             }
             let has_same_image = |it: &&DecryptedObject| {

@@ -44,6 +44,8 @@ impl Control {
     ) -> Result<Deleted, Error> {
         let mut result =
             Deleted { revision: 0, deleted: Vec::new(), missing: Vec::new(), warnings: Vec::new() };
+        // An owner removes what its source lacks by itself.
+        let keys = if owner.is_none() { self.with_steps(keys)? } else { keys };
         let mut owned = BTreeMap::new();
         let mut contended = None;
         for _ in 0..MAX_ATTEMPTS {

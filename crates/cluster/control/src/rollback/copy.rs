@@ -62,6 +62,7 @@ impl Control {
             inputs: current.inputs.rolled_back_to(generation, &original.inputs, pins),
             ..current.clone()
         };
+        object.inputs.skip = target.skip;
         let rendered_at = original.rollback().map_or(original.updated, |it| it.rendered_at);
         object.lineage.rollback = Some(Rollback { generation, restores, cause, rendered_at });
 
@@ -92,7 +93,7 @@ impl Control {
             restored("node".to_owned());
         }
         let is_same = changes.is_empty() && object.inputs.restart == current.inputs.restart;
-        if is_same && cause != RollbackCause::Failure {
+        if is_same && target.skip.is_none() && cause != RollbackCause::Failure {
             return Err(Error::SameDefinition { key, generation: restores });
         }
         Ok(Copy { object, changes, removed_networks })

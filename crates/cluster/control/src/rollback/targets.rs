@@ -10,7 +10,7 @@ use smr_placement::release::{self, RollbackCause};
 use smr_state::Revision;
 use smr_wire::RollbackRequest;
 
-use crate::{Control, DecryptedObject, Error};
+use crate::{Control, DecryptedObject, Error, generation_inputs::Skip};
 
 /// Why a service that the last apply created is not rolled back.
 const IS_NEW: &str = "has no earlier release, and stays";
@@ -25,6 +25,7 @@ pub(super) struct Target {
     pub(super) keeps_count: bool,
     /// The failed rollout that the rollback belongs to, with its revision.
     pub(super) rollout: Option<(Rollout, Revision)>,
+    pub(super) skip: Option<Skip>,
 }
 
 /// The targets of a request, and notes on the objects that stay as they are.
@@ -46,7 +47,9 @@ impl Target {
         let endpoint = later.find_map(|it| it.lineage.previous_endpoint);
         let current = kept.pop().ok_or_else(|| Error::NoObject { key: key.clone() })?;
         match kept.into_iter().find(|it| it.generation == generation) {
-            Some(original) => Ok(Self { current, original, endpoint, keeps_count, rollout: None }),
+            Some(original) => {
+                Ok(Self { current, original, endpoint, keeps_count, rollout: None, skip: None })
+            }
             None if generation == current.generation => {
                 Err(Error::SameDefinition { key: key.clone(), generation })
             }
@@ -169,6 +172,14 @@ impl Control {
                 kept[*at].rollback().is_none() && (*at == 0 || !kept[*at].continues(&kept[at - 1]))
             };
             let Some(at) = (0..kept.len()).rev().find(is_release) else { continue };
+            // A step returns with its service, unless it has changed alone.
+            if let Some(service) = kept[at].definition.step_of()
+                && self
+                    .stored_object(&service)?
+                    .is_some_and(|it| it.generation_revision() >= kept[at].generation_revision())
+            {
+                continue;
+            }
             let stays = if kept[at..].iter().any(|it| it.rollback().is_some()) {
                 Some("was already rolled back")
             } else {

@@ -18,7 +18,7 @@ async fn an_image_is_found_and_streamed_and_only_to_members() {
     let found = peers.images(2, &question).await.unwrap();
     assert_eq!(found[0].id, "web:dev");
 
-    let request = ImageRequest { id: "web:dev".to_owned(), without: 1 };
+    let request = ImageRequest { id: "web:dev".to_owned(), without: 1, blobs: Vec::new() };
     let pieces = peers.image(2, &request).await.unwrap();
     let bytes =
         pieces.try_fold(0, |sum, piece| async move { Ok(sum + piece.len()) }).await.unwrap();

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use jiff::{SignedDuration, Timestamp};
 use smr_engine::{Error, Image, Progress, PullFailure};
 use smr_model::{ImageQuery, Kind, Spec, copied_digest, full_image_name};
 use tokio::time::{Instant, timeout};
@@ -16,10 +17,26 @@ const CLEANUP_INTERVAL: Duration = Duration::from_mins(1);
 /// Timeout for asking other nodes for their images.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// One of this many periodic cleanups also looks for old builds.
+const BUILD_CLEANUP_TICKS: u64 = 15;
+/// How long a build may wait for the apply that releases it, and how long on a disk that lacks space.
+const BUILD_GRACE: SignedDuration = SignedDuration::from_hours(1);
+const SHORT_BUILD_GRACE: SignedDuration = SignedDuration::from_mins(5);
+
+/// How much a cleanup removes of what nothing needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    /// Until the disk is within its limits.
+    ToLimit,
+    /// That, and all builds and pushes.
+    OldBuilds,
+    All,
+}
+
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 impl ImageSource {
-    /// Measures the disk periodically, and cleans up when it is too full. Never returns.
+    /// Measures the disk periodically, cleans up, and fetches the images that this node keeps. Never returns.
     pub(crate) async fn monitor_disk(self: Arc<Self>) {
         let measure = async {
             loop {
@@ -31,14 +48,20 @@ impl ImageSource {
             let mut ticks =
                 tokio::time::interval_at(Instant::now() + MEASURE_INTERVAL, CLEANUP_INTERVAL);
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-            loop {
+            for tick in 0_u64.. {
                 ticks.tick().await;
-                self.clean_up(false).await;
+                self.clean_up(if tick % BUILD_CLEANUP_TICKS == 0 {
+                    Extent::OldBuilds
+                } else {
+                    Extent::ToLimit
+                })
+                .await;
             }
         };
         tokio::select! {
             () = measure => {}
             () = clean => {}
+            () = self.keep_images() => {}
         }
     }
 
@@ -54,7 +77,7 @@ impl ImageSource {
         };
         let before = self.prepare_fetch().await;
         let mut result = self.engine.pull(image, auth.as_ref(), progress).await;
-        if has_no_space(&result) && self.clean_up(true).await {
+        if has_no_space(&result) && self.clean_up(Extent::All).await {
             result = self.engine.pull(image, auth.as_ref(), progress).await;
         }
         if result.is_ok() {
@@ -70,7 +93,7 @@ impl ImageSource {
     /// archive while it unpacks it, so it needs twice the size.
     pub(super) async fn note_failed_copy(&self, image: &str, size: u64) {
         let is_too_large = self.engine.disk_space().await.is_some_and(|it| it.free / 2 < size);
-        if is_too_large && !self.clean_up(true).await {
+        if is_too_large && !self.clean_up(Extent::All).await {
             self.disk.note_pull(image, false);
             self.disk.measure(&*self.engine).await;
         }
@@ -80,7 +103,7 @@ impl ImageSource {
     /// cannot be measured, because nothing is ever removed then.
     pub(super) async fn prepare_fetch(&self) -> Option<Vec<Image>> {
         self.engine.disk_space().await?;
-        self.clean_up(false).await;
+        self.clean_up(Extent::ToLimit).await;
         self.disk.list_images(&*self.engine).await.ok()
     }
 
@@ -97,25 +120,31 @@ impl ImageSource {
             && let Ok(Some(content)) = self.engine.image_content(&name).await
         {
             let names = [full_image_name(image)].into();
-            self.disk.record(FetchedImage { id: content.id, names, is_from_registry }, &before);
+            self.disk.record(
+                FetchedImage { id: content.id, names, is_from_registry, shipped: None },
+                &before,
+            );
         }
     }
 
-    /// Removes images, oldest first, until the disk is within its limits, or with `removes_all` until
-    /// none is left to remove. Returns whether any was removed.
-    async fn clean_up(&self, removes_all: bool) -> bool {
+    /// Removes images, oldest first. Returns whether any was removed.
+    async fn clean_up(&self, extent: Extent) -> bool {
         let _turn = self.cleanup_lock.lock().await;
         let count = self.disk.fetched().len();
         if count > 0
-            && let Err(error) = self.remove_images(removes_all).await
+            && let Err(error) = self.remove_images(extent).await
         {
             tracing::warn!(error = error_chain(&*error), "failed to remove unused images");
         }
         self.disk.fetched().len() < count
     }
 
-    async fn remove_images(&self, removes_all: bool) -> Result<(), Failure> {
-        if !self.lacks_space(removes_all).await {
+    async fn remove_images(&self, extent: Extent) -> Result<(), Failure> {
+        let mut lacks_space = self.lacks_space(extent == Extent::All).await;
+        let is_due = |it: &FetchedImage, lacks_space| {
+            self.disk.limits.is_some() && is_due(it, extent, lacks_space, Timestamp::now())
+        };
+        if !self.disk.fetched().iter().any(|it| is_due(it, lacks_space)) {
             return Ok(());
         }
         let images = self.disk.list_images(&*self.engine).await?;
@@ -123,10 +152,12 @@ impl ImageSource {
         let mut elsewhere = None;
         for fetched in self.disk.fetched() {
             let image = images.iter().find(|it| it.id == fetched.id);
-            let Some(image) = image.filter(|it| is_unneeded(it, &fetched, &needed)) else {
+            let Some(image) = image
+                .filter(|it| is_due(&fetched, lacks_space) && is_unneeded(it, &fetched, &needed))
+            else {
                 continue;
             };
-            if !fetched.is_from_registry {
+            if !fetched.is_from_registry && fetched.shipped.is_none() {
                 if elsewhere.is_none() {
                     elsewhere = Some(self.images_of_other_nodes().await);
                 }
@@ -148,9 +179,7 @@ impl ImageSource {
                     "failed to remove unused image `{name}`"
                 ),
             }
-            if !self.lacks_space(removes_all).await {
-                break;
-            }
+            lacks_space = self.lacks_space(extent == Extent::All).await;
         }
         Ok(())
     }
@@ -192,6 +221,14 @@ impl ImageSource {
         let tagged = self.control.tagged_images()?.into_values();
         needed.extend(tagged.flat_map(|it| [it.digest, it.registry_digest]));
         Ok(needed)
+    }
+}
+
+fn is_due(image: &FetchedImage, extent: Extent, lacks_space: bool, now: Timestamp) -> bool {
+    match image.shipped.map(|it| now.duration_since(it)) {
+        None => lacks_space,
+        Some(age) if lacks_space => age > SHORT_BUILD_GRACE,
+        Some(age) => extent == Extent::OldBuilds && age > BUILD_GRACE,
     }
 }
 
@@ -246,6 +283,24 @@ mod tests {
             assert!(!is_unneeded(&own, &fetched, &[name.to_owned()].into()), "{name}");
         }
         assert!(!is_unneeded(&image(&["web:1", "web:keep"]), &fetched, &BTreeSet::new()));
+    }
+
+    #[test]
+    fn a_build_has_time_for_its_apply_and_then_goes_even_from_an_empty_disk() {
+        let due = |shipped, lacks_space| {
+            let image = FetchedImage { shipped, ..FetchedImage::default() };
+            [1, 10, 61].map(|it| {
+                is_due(
+                    &image,
+                    Extent::OldBuilds,
+                    lacks_space,
+                    Timestamp::UNIX_EPOCH + SignedDuration::from_mins(it),
+                )
+            })
+        };
+        assert_eq!(due(Some(Timestamp::UNIX_EPOCH), false), [false, false, true]);
+        assert_eq!(due(Some(Timestamp::UNIX_EPOCH), true), [false, true, true]);
+        assert_eq!(due(None, false), [false; 3]);
     }
 
     #[test]

@@ -24,7 +24,7 @@ impl OtherNodesImages for Other {
     }
 
     async fn open(&self, _: u64, request: &ImageRequest) -> Result<Archive<io::Error>, String> {
-        let saved = self.0.save_image(&request.id, request.without as usize).await;
+        let saved = self.0.save_image(&request.id, &Default::default()).await;
         let saved = saved.map_err(|error| error.full_message())?;
         Ok(saved.map_err(|error| io::Error::other(error.full_message())).boxed())
     }

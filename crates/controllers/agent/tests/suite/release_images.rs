@@ -43,7 +43,7 @@ impl OtherNodesImages for Engines {
     }
 
     async fn open(&self, node: u64, request: &ImageRequest) -> Result<Archive<io::Error>, String> {
-        let saved = self.of_node(node).save_image(&request.id, 0).await.unwrap();
+        let saved = self.of_node(node).save_image(&request.id, &Default::default()).await.unwrap();
         Ok(saved.map_err(|error| io::Error::other(error.full_message())).boxed())
     }
 }

@@ -117,6 +117,14 @@ async fn a_wildcard_is_validated_through_the_dns_hook() {
     let expected = "present _acme-challenge.example.com.\ncleanup _acme-challenge.example.com.\n";
     let calls = fs::read_to_string(calls).unwrap();
     assert!(calls.starts_with(expected), "{calls}");
+
+    let orders = pebble.orders().unwrap();
+    cluster.route("pr-7.example.com, \"*.example.com\"").await;
+    assert_eq!(
+        cluster.certificate("pr-7.example.com", None).await,
+        cluster.certificate("*.example.com", None).await
+    );
+    assert_eq!(pebble.orders().unwrap(), orders);
 }
 
 #[tokio::test]

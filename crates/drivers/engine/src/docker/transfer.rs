@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     error::Error,
-    image_store::{Archive, ImageContent, ImageStore},
+    image_store::{Archive, ImageContent, ImageStore, PresentLayers},
     reference::{ImageReference, is_image_reference},
     types::Image,
 };
@@ -58,37 +58,47 @@ impl ImageStore for DockerEngine {
         Ok(Some(content))
     }
 
-    async fn layers_present(&self, layers: &[String]) -> Result<usize, Error> {
-        if self.keeps_blobs().await? {
-            // The containerd store keeps compressed layers, which have different digests.
-            return Ok(0);
-        }
-        let mut present = 0;
-        for image in self.list_images().await? {
+    async fn layers_present(&self, layers: &[String]) -> Result<PresentLayers, Error> {
+        let mut images = self.list_images().await?;
+        // Of equally close images, the newest is most likely from the same builder.
+        images.sort_by_key(|it| std::cmp::Reverse(it.created_at));
+        let (mut present, mut closest) = (0, ImageContent::default());
+        for image in images {
             let known = match cache_get(&self.layer_cache.layers, &image.id) {
                 Some(known) => known,
-                // An image that was deleted in the meantime has no layers.
-                None => self.image_content(&image.id).await?.unwrap_or_default().layers,
+                // An unrelated image that is gone or damaged must not prevent the transfer.
+                None => {
+                    self.image_content(&image.id).await.ok().flatten().unwrap_or_default().layers
+                }
             };
             // A layer depends on those below it, so only a common prefix counts.
-            present = present.max(known.iter().zip(layers).take_while(|(a, b)| a == b).count());
+            let common = known.iter().zip(layers).take_while(|(a, b)| a == b).count();
+            if common > present {
+                (present, closest.id) = (common, image.id);
+            }
             if present == layers.len() {
                 break;
             }
         }
-        Ok(present)
+        if present == 0 || !self.keeps_blobs().await? {
+            return Ok(PresentLayers { lowest: present, blobs: Vec::new() });
+        }
+        let mut blobs = self.layer_paths(&closest).await?;
+        blobs.truncate(present);
+        Ok(PresentLayers { lowest: 0, blobs })
     }
 
-    async fn save_image(&self, id: &str, skip_layers: usize) -> Result<Archive<Error>, Error> {
+    async fn save_image(&self, id: &str, skip: &PresentLayers) -> Result<Archive<Error>, Error> {
         let context = OperationContext::image("save", id);
         let Some(image) = self.image_content(id).await? else { return Err(context.not_found()) };
-        let left_out = match skip_layers.min(image.layers.len()) {
+        let mut left_out = match skip.lowest.min(image.layers.len()) {
             0 => BTreeSet::new(),
             skip_layers => {
                 let paths = self.layer_paths(&image).await?;
                 omitted_paths(&image.layers, &paths, skip_layers)
             }
         };
+        left_out.extend(skip.blobs.iter().cloned());
         let full_archive = self.export(&image.id).await?;
         if left_out.is_empty() {
             return Ok(full_archive);
@@ -108,13 +118,18 @@ impl ImageStore for DockerEngine {
         let mut responses = Box::pin(api.docker.import_image_stream(options, counted, None));
         // Unpacking a large layer reports no progress until it is done.
         let timeout = self.connection.limits.pull_stall * UNPACK_TIMEOUT_FACTOR;
-        let (mut loaded, mut before) = (None, 0);
+        let (mut loaded, mut unpack_error, mut before) = (None, None, 0);
         loop {
             match tokio::time::timeout(timeout, responses.next()).await {
                 Err(_) if passed.load(Relaxed) == before => return Err(context.timeout(timeout)),
                 Err(_) => before = passed.load(Relaxed),
                 Ok(Some(Ok(answer))) => {
                     loaded = answer.stream.as_deref().and_then(loaded_image).or(loaded);
+                    // The containerd store reports a missing blob only as a line of progress.
+                    unpack_error = answer
+                        .stream
+                        .filter(|it| it.starts_with("Error unpacking"))
+                        .or(unpack_error);
                 }
                 Ok(Some(Err(error))) => {
                     if is_connection_error(&error) {
@@ -128,9 +143,11 @@ impl ImageStore for DockerEngine {
         let loaded =
             loaded.ok_or_else(|| context.other("the response does not name the loaded image"))?;
         let found = self.image_content(&loaded).await?;
-        found
-            .map(|image| image.id)
-            .ok_or_else(|| context.other(format!("`{loaded}` not found after loading")))
+        let id =
+            found.ok_or_else(|| context.other(format!("`{loaded}` not found after loading")))?.id;
+        let Some(why) = unpack_error else { return Ok(id) };
+        self.remove_image_unless_used(&Image { id, ..Image::default() }).await?;
+        Err(context.other(why.trim().to_owned()))
     }
 
     async fn tag_image(&self, id: &str, reference: &str) -> Result<(), Error> {

@@ -10,7 +10,7 @@ use smr_model::DiskSpace;
 use super::{MemoryEngine, Operation, source};
 use crate::{
     error::Error,
-    image_store::{Archive, ImageContent, ImageStore},
+    image_store::{Archive, ImageContent, ImageStore, PresentLayers},
     types::Image,
 };
 
@@ -31,12 +31,15 @@ impl ImageStore for MemoryEngine {
         Ok(Some(ImageContent { layers: vec![id.clone()], id, arch, size: 0 }))
     }
 
-    async fn layers_present(&self, layers: &[String]) -> Result<usize, Error> {
-        let Some(layer) = layers.first() else { return Ok(0) };
-        Ok(self.image_content(layer).await?.map_or(0, |_| 1))
+    async fn layers_present(&self, layers: &[String]) -> Result<PresentLayers, Error> {
+        let Some(layer) = layers.first() else { return Ok(PresentLayers::default()) };
+        Ok(PresentLayers {
+            lowest: self.image_content(layer).await?.map_or(0, |_| 1),
+            blobs: Vec::new(),
+        })
     }
 
-    async fn save_image(&self, id: &str, _: usize) -> Result<Archive<Error>, Error> {
+    async fn save_image(&self, id: &str, _: &PresentLayers) -> Result<Archive<Error>, Error> {
         self.begin_call(Operation::SaveImage, id).await?;
         match self.image_content(id).await? {
             Some(image) => Ok(stream::iter([Ok(Bytes::from(image.id))]).boxed()),

@@ -129,8 +129,8 @@ impl ContextStore {
         let text = bytes.map(|it| String::from_utf8_lossy(&it).into_owned()).unwrap_or_default();
         let mut lines = text.lines();
         // The context may have been replaced by one for another cluster.
-        if lines.next() != Some(context.api_url()) {
-            return Vec::new();
+        if lines.next() != Some(context.api_url()) || lines.clone().next().is_none() {
+            return context.other_nodes();
         }
         lines.map(str::to_owned).collect()
     }
@@ -174,6 +174,7 @@ impl ContextStore {
     pub fn export(&self, name: &str, api: Option<&str>) -> Result<ExportedContext, ContextError> {
         let context = self.get(name)?;
         context.credentials()?;
+        let context = context.clone().with_nodes(&self.other_nodes(&context));
         match api {
             Some(api) => context.with_api(api)?.export(),
             None => context.export(),

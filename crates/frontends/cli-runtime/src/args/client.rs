@@ -175,6 +175,9 @@ pub struct VariableArgs {
     /// Set a variable of a pack or Compose file to the contents of a file
     #[arg(long, value_name = "KEY=FILE")]
     pub set_file: Vec<String>,
+    /// Read the variables of a Compose file from this file instead of `.env`; later files win
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Vec<PathBuf>,
     /// Also run the services of this Compose profile; `*` enables all profiles
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
@@ -202,6 +205,9 @@ pub struct FileFlag {
 pub struct ApplyArgs {
     #[command(flatten)]
     pub source: SourceArgs,
+    /// Build the Compose services that have `build` with `docker buildx`, and send their images first
+    #[arg(long)]
+    pub build: bool,
     /// Validate and compare without changing anything
     #[arg(long)]
     pub dry_run: bool,

@@ -19,16 +19,28 @@ pub enum UserCommand {
     Create(UserCreateArgs),
 }
 
+/// Commands of `smrctl user`.
+#[derive(Debug, Subcommand)]
+pub enum ClientUserCommand {
+    /// Issue a user certificate and print it as an importable context
+    #[command(after_help = "\
+Examples:
+  smrctl user create ci --role operator --days 90 > ci.context
+
+`smrctl cert ls` lists the users, and `smrctl cert revoke NAME` locks one out.")]
+    Create(NewUserArgs),
+}
+
 /// Arguments of `user create`.
 #[derive(Debug, Args)]
-pub struct UserCreateArgs {
+pub struct NewUserArgs {
     /// Name in the certificate, shown in events and node logs
     #[arg(value_name = "NAME")]
     pub name: String,
     /// Role of the user
     #[arg(long, value_enum, value_name = "ROLE")]
     pub role: UserRole,
-    /// Address at which the user reaches the node; taken from the configuration by default
+    /// Address at which the user reaches the node; taken from the configuration or the context by default
     #[arg(long, value_name = "HOST:PORT")]
     pub api: Option<String>,
     /// Validity of the certificate in days; taken from the configuration by default
@@ -40,6 +52,13 @@ pub struct UserCreateArgs {
     /// Replace a context of the same name
     #[arg(short, long = "yes", alias = "y", requires = "save")]
     pub yes: bool,
+}
+
+/// Arguments of `smr user create`.
+#[derive(Debug, Args)]
+pub struct UserCreateArgs {
+    #[command(flatten)]
+    pub user: NewUserArgs,
     #[command(flatten)]
     pub config: ConfigArg,
     /// Data directory of the node, if different from the configured one

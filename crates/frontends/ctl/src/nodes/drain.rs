@@ -41,6 +41,7 @@ pub async fn drain(
     wait_for_handover(settings, client, id).await;
     let mut evacuation = Evacuation::new(id, before);
     waiting::evacuated(settings, client, &mut evacuation, timeout).await?;
+    crate::image::wait_for_keepers(settings, client, &|_| true, timeout).await;
     for replica in client.replicas(&query).await?.items {
         evacuation.record(replica);
     }

@@ -93,6 +93,11 @@ impl Body {
         names.join(",")
     }
 
+    /// Returns the builds of the Compose services.
+    pub(crate) fn builds(&self) -> Vec<smr_pack::BuildPlan> {
+        self.segments.iter().filter_map(|it| it.piece.build.as_deref().cloned()).collect()
+    }
+
     /// Returns whether the body contains only comments and document separators.
     pub(crate) fn is_empty(&self) -> bool {
         self.text.lines().all(|line| {

@@ -35,15 +35,17 @@ impl ReadOptions {
             Some((key.into_string().ok()?, value.into_string().ok()?))
         };
         let environment: BTreeMap<String, String> = std::env::vars_os().filter_map(text).collect();
-        let compose = ComposeOptions {
+        let mut compose = ComposeOptions {
             project_name: variables.project_name.clone(),
             profiles: variables.profile.clone(),
             environment,
             local: settings.context().is_ok_and(|context| is_this_machine(context.api_url())),
             ..ComposeOptions::default()
         };
+        let set = assignments(variables)?;
+        compose.read_env_files(&variables.env_file, &set)?;
         Ok(Self {
-            set: assignments(variables)?,
+            set,
             compose,
             now: Timestamp::now(),
             home: settings.home.clone(),

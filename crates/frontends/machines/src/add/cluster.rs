@@ -62,9 +62,13 @@ fn token_description(name: &str) -> String {
 }
 
 impl Cluster {
-    /// Returns the cluster of the current context; `None` if there is no context.
+    /// Returns the cluster of the current context; `None` if there is none, or `--context` names a new one.
     pub(super) fn current(settings: &Settings) -> Result<Option<Self>, Error> {
-        if settings.context.is_none() && settings.contexts.current_name()?.is_none() {
+        let exists = match &settings.context {
+            Some(name) => settings.contexts.contains(name),
+            None => settings.contexts.current_name()?.is_some(),
+        };
+        if !exists {
             return Ok(None);
         }
         let context = settings.context()?.with_api(settings.client()?.url())?;

@@ -36,7 +36,7 @@ const API_PORT: u16 = 1443;
 pub(super) enum Target<'a> {
     /// No cluster yet: the user runs `docker swarm init` or `docker swarm join` on the host later.
     Standalone,
-    /// A new cluster, whose context becomes this client's active context.
+    /// A new cluster, whose context becomes the active one if there is none.
     NewCluster,
     /// An existing cluster.
     Cluster(&'a Cluster),
@@ -133,7 +133,7 @@ impl<'a> Setup<'a> {
                 let verb = if host.has_node_data { "keep its" } else { "start a new" };
                 steps.push(format!(
                     "{verb} cluster, and save the context `{}`",
-                    request.machine.name
+                    self.settings.context.as_ref().unwrap_or(&request.machine.name)
                 ));
             }
         }
@@ -214,9 +214,18 @@ impl<'a> Setup<'a> {
             Target::Cluster(_) | Target::PlannedCluster(_) => {}
             Target::NewCluster => {
                 let context = self.reachable_context(&facts, &ssh_addresses)?;
+                let context =
+                    context.renamed(self.settings.context.as_ref().unwrap_or(&machine.name))?;
                 self.settings.contexts.save(&context)?;
-                self.settings.contexts.switch(context.name())?;
-                connection.note(&format!("the active context is now `{}`", context.name()));
+                if self.settings.contexts.current_name()?.is_some_and(|it| it != context.name()) {
+                    connection.note(&format!(
+                        "saved the context; use it with `--context {}`",
+                        context.name()
+                    ));
+                } else {
+                    self.settings.contexts.switch(context.name())?;
+                    connection.note(&format!("the active context is now `{}`", context.name()));
+                }
                 machine.context = Some(context.name().to_owned());
                 machines.save(&machine)?;
                 Cluster::new(self.settings, context)?.finish(

@@ -4,7 +4,7 @@ use axum::{body::Body, extract::State};
 use futures_util::StreamExt as _;
 use smr_wire::{
     ApiError, Code, ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery,
-    ImagePushed, StoredImageList,
+    ImagePushed, KeptImageList, StoredImageList,
 };
 
 use crate::{
@@ -16,6 +16,10 @@ use crate::{
 
 pub(super) async fn stored(State(api): State<Api>) -> Result<Json<StoredImageList>, Failure> {
     Ok(Json(api.runtime.images.stored().await?))
+}
+
+pub(super) async fn kept(State(api): State<Api>) -> Result<Json<KeptImageList>, Failure> {
+    Ok(Json(api.control.kept_images().await?))
 }
 
 pub(super) async fn plan(

@@ -47,19 +47,14 @@ impl Converter<'_> {
 
     pub(super) fn image(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let built = service.build.as_ref();
-        let own = format!("{}-{}", self.project.name, name.to_lowercase());
         let location =
             service.image.as_ref().map(|it| &it.location).or(built.map(|it| &it.location));
         let location = location.unwrap_or(&service.location);
-        let image = service.image.as_ref().map_or(own.as_str(), |image| image.as_str());
+        let image = &self.project.image_of(name, service);
         let (repository, tag) = split_reference(image);
         spec.put("image", repository, location);
         spec.put("tag", tag, location);
         if let Some(build) = built {
-            let message =
-                format!("is built on one machine, but the nodes need the image `{image}`");
-            let hint = format!("build it with `docker compose build {name}`");
-            self.note(name, "build", &build.location, &message, &hint);
             spec.put("pullPolicy", "IfNotPresent", &build.location);
             return;
         }

@@ -17,7 +17,13 @@ pub(super) fn location_of<T>(field: Option<&Located<T>>) -> Option<&SourceLocati
 impl Converter<'_> {
     pub(super) fn unsupported(&mut self, name: &str, service: &Located<Service>) {
         let real_time = "real-time scheduling is not supported";
-        let warnings: [UnsupportedField<'_>; 18] = [
+        let warnings: [UnsupportedField<'_>; 19] = [
+            (
+                "x-pre_deploy",
+                location_of(service.x_pre_deploy.as_ref()),
+                "does not run",
+                "write it as `pre_start: [{command: ...}]`",
+            ),
             (
                 "annotations",
                 location_of(service.annotations.as_ref()),
@@ -112,9 +118,7 @@ impl Converter<'_> {
                 self.warning(name, field, location, message, hint);
             }
         }
-        let job_hint = "run it as a separate service and wait for it with `condition: service_completed_successfully`";
-        let errors: [UnsupportedField<'_>; 3] = [
-            ("pre_start", location_of(service.pre_start.as_ref()), "is not supported", job_hint),
+        let errors: [UnsupportedField<'_>; 2] = [
             (
                 "provider",
                 location_of(service.provider.as_ref()),

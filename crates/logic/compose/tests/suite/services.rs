@@ -300,3 +300,41 @@ fn every_field_changes_the_definition_or_gets_a_message() {
     // One is for the client's terminal, and the other means nothing without `cpu_quota`.
     assert_eq!(silent, ["attach", "cpu_period"]);
 }
+
+#[test]
+fn a_step_has_the_surroundings_of_its_service_and_none_of_its_duties() {
+    let all = specs(
+        "services:
+  db: {image: db}
+  web:
+    build: .
+    entrypoint: serve
+    container_name: site
+    ports: ['8080:80']
+    x-routes: [shop.test]
+    x-jobs: [{name: a, cron: '@daily', command: [a]}]
+    labels: {traefik.enable: 'true'}
+    healthcheck: {test: 'true'}
+    environment: {A: a, B: b}
+    depends_on: [db]
+    volumes: ['data:/data', /cache]
+    deploy: {replicas: 3}
+    pre_start: [{command: migrate, environment: {B: c}}, {image: 'seed:1', user: root}]
+volumes: {data: }",
+    );
+    let (first, second) = (&all["web-pre-1"], &all["web-pre-2"]);
+    assert_eq!(
+        json!([first["image"], first["envs"], first["restart"]]),
+        json!(["shop-web", ["A=a", "B=c"], "never"])
+    );
+    assert_eq!(json!([second["image"], second["user"]]), json!(["seed", "root"]));
+    for field in ["entrypoint", "aliases", "ports", "routes", "jobs", "labels", "readiness"] {
+        assert!(first[field].is_null() && !all["web"][field].is_null(), "{field}");
+    }
+    let names = |list: &Value| {
+        list.as_array().unwrap().iter().map(|it| it["name"].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(names(&first["volumes"]), ["data"]);
+    assert_eq!(names(&second["dependencies"]), ["db", "web-pre-1"]);
+    assert_eq!(names(&all["web"]["dependencies"]), ["db", "web-pre-1", "web-pre-2"]);
+}

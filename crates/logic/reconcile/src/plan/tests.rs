@@ -49,6 +49,7 @@ fn rendered(image: &str) -> Rendered {
         restart_delay: None,
         complete_on_success: false,
         is_scheduled: false,
+        is_skipped: false,
         stop_timeout: Duration::from_secs(10),
         ports: Vec::new(),
         route_ports: std::collections::BTreeMap::new(),

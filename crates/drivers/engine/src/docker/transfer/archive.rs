@@ -80,11 +80,17 @@ fn manifest_layers(input: impl Read) -> io::Result<Vec<String>> {
         #[serde(default)]
         layers: Vec<String>,
     }
+    let mut paths = BTreeSet::new();
     for entry in tar::Archive::new(input).entries()? {
         let entry = entry?;
+        paths.insert(entry.path()?.to_string_lossy().into_owned());
         if entry.path()?.as_os_str() == "manifest.json" {
             let mut images: Vec<Image> = serde_json::from_reader(entry.take(MAX_MANIFEST_BYTES))?;
-            return Ok(images.pop().map(|image| image.layers).unwrap_or_default());
+            // The containerd store also names blobs that it has never downloaded.
+            let is_whole = |it: &Image| {
+                it.layers.iter().all(|path| !path.starts_with("blobs/") || paths.contains(path))
+            };
+            return Ok(images.pop().filter(is_whole).map(|image| image.layers).unwrap_or_default());
         }
     }
     Ok(Vec::new())

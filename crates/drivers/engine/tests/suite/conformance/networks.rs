@@ -136,11 +136,11 @@ pub(crate) async fn images_are_saved_and_loaded(f: &Fixture) {
     assert_eq!(f.engine.image_content(&image.id).await.unwrap().unwrap().id, image.id);
     assert_eq!(f.engine.image_content("nobody.invalid/nothing:1").await.unwrap(), None);
     let present = f.engine.layers_present(&image.layers).await.unwrap();
-    assert_eq!(f.engine.layers_present(&["sha256:0".to_owned()]).await.unwrap(), 0);
-    for without in [0, present] {
+    assert_eq!(f.engine.layers_present(&["sha256:0".to_owned()]).await.unwrap().count(), 0);
+    for without in &[Default::default(), present] {
         let archive = f.engine.save_image(&image.id, without).await.unwrap();
         let archive = archive.map_err(|error| std::io::Error::other(error.full_message()));
-        assert_eq!(f.engine.load_image(archive.boxed()).await.unwrap(), image.id, "{without}");
+        assert_eq!(f.engine.load_image(archive.boxed()).await.unwrap(), image.id, "{without:?}");
     }
     let name = format!("{}:1", f.name("copy"));
     f.engine.tag_image(&image.id, &name).await.unwrap();
@@ -148,7 +148,7 @@ pub(crate) async fn images_are_saved_and_loaded(f: &Fixture) {
     assert!(f.engine.image_present(&name).await.unwrap());
     // Docker resolves id prefixes, so a short id would sometimes match a test image.
     let missing = format!("sha256:{}", "0".repeat(64));
-    let nothing = f.engine.save_image(&missing, 0).await.err().expect("an error");
+    let nothing = f.engine.save_image(&missing, &Default::default()).await.err().expect("an error");
     assert_eq!(nothing.class(), ErrorClass::NotFound);
     assert_eq!(
         class(f.engine.tag_image("nobody.invalid/nothing:1", &name).await),

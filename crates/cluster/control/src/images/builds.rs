@@ -1,0 +1,150 @@
+//! The images of `apply --build`.
+//!
+//! A build moves no tag. It is pinned in the generations that its apply writes, so it reaches no other
+//! group, concurrent applies each release their own, and a rollback takes it back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use smr_keyspace::OBJECTS;
+use smr_model::{
+    DEFAULT_PREFIX, Definition, Feature, Kind, ObjectKey, copied_digest, copy_name, full_image_name,
+};
+use smr_wire::BuiltImage;
+
+use crate::{
+    ApplyOptions, Control, DecryptedObject, Error, GenerationInputs,
+    control::now,
+    digests::{Resolved, images},
+    record::StoredRecord,
+};
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Build {
+    time: Timestamp,
+    digest: String,
+    platforms: Vec<String>,
+}
+
+impl GenerationInputs {
+    fn build_of(&self, image: &str) -> Option<Build> {
+        let platforms = self.platforms.get(image).cloned().unwrap_or_default();
+        Some(Build {
+            time: *self.built.get(image)?,
+            digest: self.images.get(image)?.clone(),
+            platforms,
+        })
+    }
+}
+
+fn parse(text: &str) -> Result<Vec<BuiltImage>, Error> {
+    let has_digest = |it: &BuiltImage| {
+        copy_name(&format!("{}@{}", it.image, it.digest))
+            .is_some_and(|it| copied_digest(&it).is_some())
+    };
+    match serde_json::from_str::<Vec<BuiltImage>>(text) {
+        Ok(builds) if builds.iter().all(has_digest) => Ok(builds),
+        _ if text.is_empty() => Ok(Vec::new()),
+        _ => Err(Error::Parameter {
+            name: "builds",
+            value: text.to_owned(),
+            allowed: "a JSON list of builds".to_owned(),
+        }),
+    }
+}
+
+impl Control {
+    /// Adds the builds of an apply to `found`. A Compose service that begins to use an image gets its
+    /// group's latest build of it. All others keep the build that they have.
+    pub(crate) fn resolve_builds(
+        &self,
+        definitions: &[Definition],
+        options: ApplyOptions<'_>,
+        found: &mut BTreeMap<ObjectKey, Resolved>,
+    ) -> Result<(), Error> {
+        let builds = parse(options.builds)?;
+        if builds.is_empty() && options.projects.is_empty() {
+            return Ok(());
+        }
+        let builds: BTreeMap<_, _> =
+            builds.iter().map(|it| ((&it.group, full_image_name(&it.image)), it)).collect();
+        let mut with_builds = BTreeMap::new();
+        for group in definitions.iter().map(|it| &it.meta.group).collect::<BTreeSet<_>>() {
+            with_builds.insert(group, self.services_in(Some(group), |it| !it.built.is_empty())?);
+        }
+        for definition in definitions {
+            let (key, group) = (definition.key(), &definition.meta.group);
+            for image in images(definition).into_iter().filter(|it| !it.contains('@')) {
+                let new = builds.get(&(group, full_image_name(&image)));
+                let latest =
+                    with_builds[group].iter().filter_map(|it| it.inputs.build_of(&image)).max();
+                if new.is_none() && latest.is_none() {
+                    continue;
+                }
+                if let Some(node) = self.older_node(Feature::Shipping)?.filter(|_| new.is_some()) {
+                    return Err(Error::OlderNode {
+                        key: Box::new(key),
+                        fields: vec!["build".to_owned()],
+                        node,
+                    });
+                }
+                let stored = self.stored_object(&key)?;
+                let pushed = self.pushed_image(&image)?.map_or(Timestamp::MIN, |it| it.time);
+                let build = match new {
+                    Some(new) => {
+                        let same = stored
+                            .and_then(|it| it.inputs.build_of(&image))
+                            .filter(|it| it.digest == new.digest);
+                        let time = same.map_or_else(now, |it| it.time).max(pushed);
+                        Some(Build {
+                            time,
+                            digest: new.digest.clone(),
+                            platforms: vec![format!("linux/{}", new.arch)],
+                        })
+                    }
+                    None if stored.is_some_and(|it| images(&it.definition).contains(&image)) => {
+                        None
+                    }
+                    // A new step must run the code of its service, which may have been rolled back.
+                    None => {
+                        let service = with_builds[group]
+                            .iter()
+                            .find(|it| Some(it.key()) == definition.step_of());
+                        service
+                            .and_then(|it| it.inputs.build_of(&image))
+                            .or(latest)
+                            .filter(|it| it.time >= pushed)
+                    }
+                };
+                let Some(Build { time, digest, platforms }) = build else { continue };
+                let resolved = found.entry(key.clone()).or_default();
+                resolved.set_platforms(&image, platforms);
+                resolved.digests.insert(image.clone(), digest);
+                resolved.built.insert(image, time);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the readable `containers` objects of one group or of all. Only those that `is_wanted` are decrypted.
+    pub(crate) fn services_in(
+        &self,
+        group: Option<&str>,
+        is_wanted: fn(&GenerationInputs) -> bool,
+    ) -> Result<Vec<DecryptedObject>, Error> {
+        let found = self
+            .scan(OBJECTS.selecting(Some(DEFAULT_PREFIX), Some(Kind::Containers), group).query())?
+            .kvs;
+        let wanted = found
+            .iter()
+            .filter(|kv| StoredRecord::decode(kv).is_ok_and(|it| is_wanted(&it.inputs)));
+        Ok(wanted.filter_map(|kv| self.decode(kv).ok()).collect())
+    }
+
+    /// Returns whether `image`, a reference with a digest, is a build of this object.
+    pub fn is_build(&self, key: &ObjectKey, image: &str) -> bool {
+        let Some((name, digest)) = image.split_once('@') else { return false };
+        let kept = self.generations(key).unwrap_or_default();
+        kept.iter().filter_map(|it| it.inputs.build_of(name)).any(|it| it.digest == digest)
+    }
+}

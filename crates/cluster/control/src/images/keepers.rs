@@ -1,0 +1,216 @@
+//! Names two nodes that keep each image which is in no registry, so that it outlives any one node.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use smr_keyspace::{NODE_SETTINGS, NODES};
+use smr_model::{
+    Availability, DiskState, Feature, Health, ObjectKey, copied_digest, full_image_name,
+};
+use smr_wire::{KeptImage, KeptImageList};
+use tokio::time::timeout;
+
+use super::REGISTRY_TIMEOUT;
+use crate::{
+    Control, DecryptedObject, Error,
+    pushed_images::{PushedImages, is_from_docker},
+};
+
+const KEEPERS: usize = 2;
+/// How long a node has to list its images.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An image of a current or last completed release that is in no registry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageToKeep {
+    /// One of the objects that use it.
+    pub object: ObjectKey,
+    /// Its reference, with the digest.
+    pub image: String,
+    /// The ids of the nodes that keep it.
+    pub keepers: Vec<u64>,
+}
+
+/// Chooses among nodes with the state of their disks. The images of a group share layers, and so their
+/// keepers. With a hash per node, losing one changes no other.
+fn keepers(group: &str, candidates: &[(u64, DiskState)]) -> Vec<u64> {
+    let mut ranked = candidates.to_vec();
+    ranked.sort_by_cached_key(|(id, disk)| {
+        (*disk, smr_ingress::stable_hash([group.as_bytes(), &id.to_le_bytes()]))
+    });
+    ranked.into_iter().take(KEEPERS).map(|(id, _)| id).collect()
+}
+
+/// Returns the built and pushed images of a generation, each with its digest.
+fn shipped(object: &DecryptedObject, pushed: &PushedImages) -> Vec<String> {
+    let is_shipped = |name: &String| {
+        object.inputs.built.contains_key(name) || pushed.contains_key(&full_image_name(name))
+    };
+    let pins = object
+        .inputs
+        .images
+        .iter()
+        .filter(|(name, _)| is_shipped(name) && !is_from_docker(&object.definition));
+    pins.map(|(name, digest)| format!("{name}@{digest}")).collect()
+}
+
+fn digest_of(image: &str) -> &str {
+    image.rsplit('@').next().unwrap_or(image)
+}
+
+impl Control {
+    /// Returns the images that need keepers, from the local copy.
+    pub fn images_to_keep(&self) -> Result<Vec<ImageToKeep>, Error> {
+        let (pushed, mut images) = (self.pushed_images()?, BTreeMap::new());
+        for current in self.services_in(None, |it| !it.images.is_empty())? {
+            let key = current.key();
+            let completed =
+                current.lineage.last_completed.and_then(|it| self.generation(&key, it).ok()?);
+            for image in completed.iter().chain([&current]).flat_map(|it| shipped(it, &pushed)) {
+                images.entry((key.group.clone(), image)).or_insert_with(|| key.clone());
+            }
+        }
+        if images.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut candidates = Vec::new();
+        for id in self.live_managers()? {
+            let is_drained = self
+                .row(&NODE_SETTINGS.key(id))?
+                .is_some_and(|it| it.availability == Availability::Drain);
+            let status = self
+                .row(&NODES.key(id))?
+                .filter(|it| !is_drained && it.definitions >= Feature::Shipping.level());
+            candidates
+                .extend(status.map(|it| (id, it.disk.map(|it| it.state).unwrap_or_default())));
+        }
+        let assign = |((group, image), object): ((String, _), _)| ImageToKeep {
+            object,
+            image,
+            keepers: keepers(&group, &candidates),
+        };
+        Ok(images.into_iter().map(assign).collect())
+    }
+
+    /// Asks the keepers which of their images they have.
+    pub async fn kept_images(&self) -> Result<KeptImageList, Error> {
+        self.barrier().await?;
+        let (wanted, names) = (self.images_to_keep()?, self.node_names()?);
+        let mut present =
+            self.digests_on(wanted.iter().flat_map(|it| it.keepers.clone()).collect()).await;
+        let is_lost = |it: &ImageToKeep, present: &Digests| {
+            !present.values().any(|all| all.contains(digest_of(&it.image)))
+        };
+        if wanted.iter().any(|it| is_lost(it, &present)) {
+            let others =
+                self.live_managers()?.into_iter().filter(|id| !present.contains_key(id)).collect();
+            present.extend(self.digests_on(others).await);
+        }
+        let item = |it: &ImageToKeep| {
+            let lacks =
+                |id: &&u64| present.get(id).is_none_or(|all| !all.contains(digest_of(&it.image)));
+            let pending =
+                it.keepers.iter().filter(lacks).filter_map(|id| names.get(id).cloned()).collect();
+            KeptImage {
+                group: it.object.group.clone(),
+                image: it.image.clone(),
+                pending,
+                lost: is_lost(it, &present),
+            }
+        };
+        Ok(KeptImageList { items: wanted.iter().map(item).collect() })
+    }
+
+    /// Refuses a rollback that would wait for ever for an image.
+    pub(crate) async fn check_restorable_images(
+        &self,
+        original: &DecryptedObject,
+        current: &DecryptedObject,
+    ) -> Result<(), Error> {
+        let mut needed = shipped(original, &self.pushed_images()?);
+        needed.retain(|image| current.inputs.images.values().all(|it| it != digest_of(image)));
+        let Some(registries) = self.inner.registries.get().filter(|_| !needed.is_empty()) else {
+            return Ok(());
+        };
+        let present: BTreeSet<_> =
+            self.digests_on(self.live_managers()?).await.into_values().flatten().collect();
+        let key = original.key();
+        // Without any answer, nothing is known.
+        for image in
+            needed.into_iter().filter(|it| !present.is_empty() && !present.contains(digest_of(it)))
+        {
+            // The tag may have come from its registry until it was first pushed.
+            if !self.is_build(&key, &image) {
+                let query = registries.digest(image.clone(), self.registry_auth(&image).await);
+                if let Ok(Ok(_)) = timeout(REGISTRY_TIMEOUT, query).await {
+                    continue;
+                }
+            }
+            return Err(Error::Rollback {
+                problem: format!(
+                    "generation {} of `{key}` cannot be restored: no reachable node has `{image}`",
+                    original.generation
+                ),
+                hint: "nothing was changed; check out that version, and build or push it again"
+                    .to_owned(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Other nodes take no image from a restricted worker.
+    fn live_managers(&self) -> Result<BTreeSet<u64>, Error> {
+        let health = self.node_health()?;
+        let managers = self.members()?.into_iter().filter(|it| !it.restricted).map(|it| it.id);
+        Ok(managers.filter(|id| health.get(id).is_none_or(|it| it.state != Health::Down)).collect())
+    }
+
+    async fn digests_on(&self, nodes: BTreeSet<u64>) -> Digests {
+        let Some(registries) = self.inner.registries.get() else { return Digests::new() };
+        let answers =
+            join_all(nodes.iter().map(|id| timeout(LIST_TIMEOUT, registries.node_images(*id))))
+                .await;
+        let digests = answers.into_iter().map(|offers| {
+            let offers = offers.into_iter().flatten();
+            offers
+                .flat_map(|it| {
+                    it.references.into_iter().filter_map(|name| copied_digest(&name)).chain([it.id])
+                })
+                .collect()
+        });
+        nodes.into_iter().zip(digests).collect()
+    }
+}
+
+/// The digests of the images on each node.
+type Digests = BTreeMap<u64, BTreeSet<String>>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_keeper_stays_when_another_node_goes_and_a_low_disk_comes_last() {
+        let nodes: Vec<_> =
+            (1..=5).map(|id| (id, if id == 5 { DiskState::Low } else { DiskState::Ok })).collect();
+        let mut used = BTreeSet::new();
+        for group in (0..50).map(|it| format!("shop-{it}")) {
+            let before = keepers(&group, &nodes);
+            for lost in 1..=5 {
+                let after = keepers(
+                    &group,
+                    &nodes.iter().copied().filter(|it| it.0 != lost).collect::<Vec<_>>(),
+                );
+                assert!(
+                    after.len() == 2 && before.iter().all(|it| *it == lost || after.contains(it))
+                );
+            }
+            used.extend(before);
+        }
+        assert_eq!(used, [1, 2, 3, 4].into());
+        assert_eq!(keepers("shop", &nodes[3..]), [4, 5]);
+    }
+}

@@ -1,0 +1,180 @@
+//! `apply --build` and `pre_start`, from a machine that has its own engine.
+
+use std::{thread, time::Duration};
+
+use anyhow::Result;
+use smr_integration::{
+    Cluster, Developer,
+    DockerVersion::{self, V28, V28Containerd},
+    Rig, smr_binary, wait,
+};
+
+const LIMIT: Duration = Duration::from_mins(3);
+const SHIP: &str = "smrctl apply . --build --wait --timeout 90s";
+
+/// Each migration adds its version to the database, and the server starts only after its own.
+const COMPOSE: &str = "name: shop
+services:
+  web:
+    build: .
+    image: shop:latest
+    stop_signal: SIGKILL
+    command: [sh, -c, 'wget -qO- db/runs | grep -qxf /www/index.html && exec httpd -f -h /www']
+    x-routes: [{host: '$COMPOSE_PROJECT_NAME.test', port: 80, tls: 'off'}]
+    deploy: {replicas: 2, update_config: {monitor: 1s}}
+    depends_on: {db: {condition: service_healthy}}
+    pre_start: [{command: [sh, -c, 'wget -qO- db/unlocked && nc db 81 </www/index.html']}]
+  db:
+    image: busybox:latest
+    stop_signal: SIGKILL
+    command: [sh, -c, 'touch /unlocked; httpd -h /; nc -ll -p 81 -e sh -c \"head -n1 >>/runs\"']
+    healthcheck: {test: 'test -e /unlocked -o -e /runs', interval: 1s}
+    deploy: {placement: {constraints: ['node.hostname==${DB:-n1}']}}
+";
+
+/// Forms a cluster on all hosts but the last, which gets the project.
+fn set_up(rig: &Rig, managers: u32) -> Result<(Cluster<'_>, Developer<'_>)> {
+    let mut cluster = Cluster::prepare(rig, "workers = \"restricted\"\n")?.without_last();
+    crate::workers::join(&mut cluster, managers)?;
+    let developer = Developer::new(rig.hosts().last().unwrap(), &smr_binary()?, &cluster[1])?;
+    developer.write("compose.yaml", COMPOSE)?;
+    developer.write("Dockerfile", "FROM busybox\nCOPY library /\nCOPY index.html /www/\n")?;
+    developer.ok("head -c 3000000 /dev/urandom >library")?;
+    Ok((cluster, developer))
+}
+
+fn ship(developer: &Developer, version: u64) -> Result<String> {
+    Ok(developer.ok(&format!("echo {version} >index.html; {SHIP}"))?.stderr)
+}
+
+fn page(rig: &Rig, host: u32) -> Result<String> {
+    Ok(rig[host].curl(&["--fail", "-H", "Host: shop.test", "http://127.0.0.1/"])?.trim().to_owned())
+}
+
+fn migrations(developer: &Developer) -> Result<String> {
+    Ok(developer.ok("smrctl exec shop/db -- cat /runs | xargs")?.stdout.trim().to_owned())
+}
+
+fn fails(developer: &Developer, script: &str, expected: &str) -> Result<()> {
+    let output = developer.run(script)?;
+    assert!(output.code != 0 && output.stderr.contains(expected), "{script}\n{}", output.stderr);
+    Ok(())
+}
+
+#[test]
+fn a_step_runs_once_per_release_and_never_in_a_rollback() -> Result<()> {
+    let Some(rig) = Rig::require_on(&[V28Containerd, V28]) else { return Ok(()) };
+    let (_cluster, developer) = &set_up(&rig, 1)?;
+    let state = || anyhow::Ok(format!("{} after {}", page(&rig, 1)?, migrations(developer)?));
+    ship(developer, 1)?;
+    let again = ship(developer, 1)?;
+    assert!(again.contains("already present") && !again.contains(": changed"), "{again}");
+    fails(developer, &format!("rm index.html; {SHIP}"), "nothing was changed")?;
+
+    let lock = "smrctl exec shop/db -- rm /unlocked";
+    let unlock = "smrctl exec shop/db -- touch /unlocked";
+    fails(developer, &format!("{lock}; echo 2 >index.html; {SHIP}"), "| wget")?;
+    assert_eq!(state()?, "1 after 1");
+    fails(developer, "smrctl rollback shop/web-pre-1 --yes", "would start without it")?;
+    developer.ok(&format!("{unlock}; {SHIP}"))?;
+    assert_eq!(state()?, "2 after 1 2");
+    developer.ok("smrctl rollback shop --yes --wait; smrctl apply . --wait")?;
+    assert_eq!(state()?, "1 after 1 2");
+
+    developer.ok(&format!(
+        "echo 7 >index.html; echo COMPOSE_PROJECT_NAME=preview >~/env; {SHIP} --env-file ~/env"
+    ))?;
+    developer.ok("smrctl remove preview/web preview/db; smrctl restart shop/web --wait")?;
+    assert_eq!(state()?, "1 after 1 2");
+
+    // A new step that a rollback cancels still has to run before the next release.
+    developer.write(
+        "compose.yaml",
+        &COMPOSE.replace("html']}]", "html']}, {command: [sh, -c, 'echo seed | nc db 81']}]"),
+    )?;
+    fails(developer, &format!("{lock}; echo 3 >index.html; {SHIP}"), "web-pre-1")?;
+    developer.ok(&format!("smrctl rollback shop/web --yes --wait; {unlock}"))?;
+    assert_eq!(state()?, "1 after 1 2");
+    ship(developer, 3)?;
+    assert_eq!(state()?, "3 after 1 2 3 seed");
+    developer.write("compose.yaml", COMPOSE)?;
+    ship(developer, 4)?;
+    assert_eq!(developer.ok("smrctl list containers -o name | grep -c pre-")?.stdout, "1\n");
+
+    crate::moves::docker(&rig[1], &["image", "prune", "-af"])?;
+    fails(developer, "smrctl rollback shop/web --to 1 --yes", "no reachable node has")
+}
+
+/// Three managers and a restricted worker, which has the database. The node that received all builds is lost.
+fn releases_outlive_their_node(engines: &[DockerVersion; 5]) -> Result<()> {
+    let Some(rig) = Rig::require_on(engines) else { return Ok(()) };
+    let (mut cluster, developer) = set_up(&rig, 3)?;
+    cluster.wait_voters(3)?;
+    // Only as keepers do these two get an image.
+    developer.ok("echo DB=n4 >.env; smrctl node cordon n2; smrctl node cordon n3")?;
+    ship(&developer, 0)?;
+    let last = smr_testkit::size(2, 10) as u64;
+    thread::scope(|scope| {
+        let releases = scope.spawn(|| {
+            for version in 1..=last {
+                let printed = ship(&developer, version)?;
+                assert!(
+                    printed.contains(": 0.0 MB sent") && !printed.contains("may lack it"),
+                    "{printed}"
+                );
+            }
+            anyhow::Ok(())
+        });
+        wait("the releases", 5 * LIMIT, || {
+            let text = page(&rig, 2).expect("no request is lost");
+            if releases.is_finished() { Ok(()) } else { Err(text) }
+        })?;
+        releases.join().unwrap()
+    })?;
+    developer.ok("smrctl node uncordon n2; smrctl node uncordon n3; smrctl node cordon n4")?;
+    rig.cut(1)?;
+    cluster.node(1).kill()?;
+    wait("the failover", LIMIT, || {
+        let running = cluster.running("shop-web-").map_err(|it| it.to_string())?;
+        (running.iter().filter(|it| it.1 != 1).count() == 2)
+            .then_some(())
+            .ok_or_else(|| format!("{running:?}"))
+    })?;
+    developer.ok("rm -r ~/.smrctl; smrctl context import <~/context; smrctl rollback shop --yes --wait --timeout 90s")?;
+    assert_eq!(page(&rig, 2)?, (last - 1).to_string());
+    ship(&developer, last + 1)?;
+    assert_eq!(
+        migrations(&developer)?,
+        (0..=last + 1).map(|it| it.to_string()).collect::<Vec<_>>().join(" ")
+    );
+    Ok(())
+}
+
+#[test]
+fn builds_of_the_containerd_store_outlive_their_node() -> Result<()> {
+    releases_outlive_their_node(&[V28Containerd, V28, V28Containerd, V28, V28Containerd])
+}
+
+#[test]
+fn builds_of_the_classic_store_outlive_their_node() -> Result<()> {
+    releases_outlive_their_node(&[V28, V28Containerd, V28, V28Containerd, V28])
+}
+
+#[test]
+fn a_drain_saves_a_pushed_image_and_a_rollback_skips_a_written_migration() -> Result<()> {
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    let (_cluster, developer) = &set_up(&rig, 2)?;
+    developer.write("compose.yaml", "name: shop
+services:
+  migrate: {image: shop, volumes: ['db:/db'], command: [sh, -c, 'mkdir /db/$$(cat /www/index.html)']}
+  web: {image: shop, command: sleep 3600, stop_signal: SIGKILL, depends_on: {migrate: {condition: service_completed_successfully}}}
+volumes: {db: }")?;
+    developer.ok("smrctl node cordon n2; for v in 1 2; do
+        echo $v >index.html; docker build -t shop .; smrctl image push shop; smrctl apply . --wait; done")?;
+    let version = developer
+        .ok("smrctl rollback shop --yes --wait >&2; smrctl exec shop/web -- cat /www/index.html")?;
+    assert_eq!(version.stdout, "1\n");
+    developer.ok("smrctl node drain n1 --wait")?;
+    assert_eq!(crate::moves::docker(&rig[2], &["images", "-q", "shop"])?.lines().count(), 2);
+    Ok(())
+}
