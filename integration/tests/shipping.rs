@@ -74,6 +74,7 @@ fn a_step_runs_once_per_release_and_never_in_a_rollback() -> Result<()> {
     let lock = "smrctl exec shop/db -- rm /unlocked";
     let unlock = "smrctl exec shop/db -- touch /unlocked";
     fails(developer, &format!("{lock}; echo 2 >index.html; {SHIP}"), "| wget")?;
+    developer.ok("smrctl restart shop/web-1 --wait --timeout 60s")?;
     assert_eq!(state()?, "1 after 1");
     fails(developer, "smrctl rollback shop/web-pre-1 --yes", "would start without it")?;
     developer.ok(&format!("{unlock}; {SHIP}"))?;
@@ -86,6 +87,14 @@ fn a_step_runs_once_per_release_and_never_in_a_rollback() -> Result<()> {
     ))?;
     developer.ok("smrctl remove preview/web preview/db; smrctl restart shop/web --wait")?;
     assert_eq!(state()?, "1 after 1 2");
+
+    fails(developer, "smrctl remove . --volumes -p ''", "name is empty")?;
+    let with_env_file = "touch .env; echo 'services: {web: {env_file: .env}}' >more.yaml";
+    fails(
+        developer,
+        &format!("{with_env_file}; smrctl diff compose.yaml more.yaml --env-file ~/env"),
+        "values of `.env`",
+    )?;
 
     // A new step that a rollback cancels still has to run before the next release.
     developer.write(
@@ -105,7 +114,8 @@ fn a_step_runs_once_per_release_and_never_in_a_rollback() -> Result<()> {
     fails(developer, "smrctl rollback shop/web --to 1 --yes", "no reachable node has")
 }
 
-/// Three managers and a restricted worker, which has the database. The node that received all builds is lost.
+/// Three managers and a restricted worker, which has the database. The node that received all builds is lost
+/// after a failed migration.
 fn releases_outlive_their_node(engines: &[DockerVersion; 5]) -> Result<()> {
     let Some(rig) = Rig::require_on(engines) else { return Ok(()) };
     let (mut cluster, developer) = set_up(&rig, 3)?;
@@ -131,6 +141,12 @@ fn releases_outlive_their_node(engines: &[DockerVersion; 5]) -> Result<()> {
         })?;
         releases.join().unwrap()
     })?;
+    fails(
+        &developer,
+        &format!("smrctl exec shop/db -- rm /unlocked; echo 99 >index.html; {SHIP}"),
+        "web-pre-1",
+    )?;
+    developer.ok("smrctl exec shop/db -- touch /unlocked")?;
     developer.ok("smrctl node uncordon n2; smrctl node uncordon n3; smrctl node cordon n4")?;
     rig.cut(1)?;
     cluster.node(1).kill()?;
@@ -141,8 +157,10 @@ fn releases_outlive_their_node(engines: &[DockerVersion; 5]) -> Result<()> {
             .ok_or_else(|| format!("{running:?}"))
     })?;
     developer.ok("rm -r ~/.smrctl; smrctl context import <~/context; smrctl rollback shop --yes --wait --timeout 90s")?;
-    assert_eq!(page(&rig, 2)?, (last - 1).to_string());
+    assert_eq!(page(&rig, 2)?, last.to_string());
     ship(&developer, last + 1)?;
+    developer.ok("smrctl rollback shop --yes --wait --timeout 90s")?;
+    assert_eq!(page(&rig, 2)?, last.to_string());
     assert_eq!(
         migrations(&developer)?,
         (0..=last + 1).map(|it| it.to_string()).collect::<Vec<_>>().join(" ")
@@ -174,6 +192,11 @@ volumes: {db: }")?;
     let version = developer
         .ok("smrctl rollback shop --yes --wait >&2; smrctl exec shop/web -- cat /www/index.html")?;
     assert_eq!(version.stdout, "1\n");
+    // The migration fails twice, and the service that does not await it goes back as far as the other.
+    developer.ok("sed -i '/^volumes/i\\  other: {image: busybox, command: sleep 360$V, stop_signal: SIGKILL}' compose.yaml
+        sed -i 's/sleep 3600/sleep 360$V/; s/mkdir [^,]*]/exit $V'\\'']/' compose.yaml
+        V=0 smrctl apply . --wait; for V in 1 2; do smrctl apply . --set V=$V --wait && exit 1; smrctl rollout status shop/other --wait; done
+        smrctl rollback shop --yes --wait; smrctl get containers/shop/other | grep 3600")?;
     developer.ok("smrctl node drain n1 --wait")?;
     assert_eq!(crate::moves::docker(&rig[2], &["images", "-q", "shop"])?.lines().count(), 2);
     Ok(())

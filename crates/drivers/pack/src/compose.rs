@@ -108,8 +108,12 @@ fn project(
     } else {
         convert(&project, target, files, &mut report)
     };
-    let builds =
-        smr_compose::builds(&project, compose.builds && !compose.is_untrusted, files, &mut report);
+    let is_built = compose.builds && !compose.is_untrusted;
+    let builds = if compose.is_removal {
+        Vec::new()
+    } else {
+        smr_compose::builds(&project, is_built, files, &mut report)
+    };
     if report.has_errors() {
         let issues = report.issues.iter().filter(|issue| issue.is_error());
         return Err(Error::Compose { issues: issues.map(ToString::to_string).collect() });

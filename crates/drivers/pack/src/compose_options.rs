@@ -18,10 +18,12 @@ pub struct ComposeOptions {
     pub profiles: Vec<String>,
     /// Environment variables.
     pub environment: BTreeMap<String, String>,
-    /// Whether other files have taken the place of `.env`; see [`Self::read_env_files`].
-    pub ignores_dotenv: bool,
+    /// The files that have taken the place of `.env`; see [`Self::read_env_files`].
+    pub env_files: Vec<PathBuf>,
     /// Whether the caller will build the images.
     pub builds: bool,
+    /// Whether the project is read to remove it, so that its images do not matter.
+    pub is_removal: bool,
     /// Whether the target node is on this machine.
     pub local: bool,
     /// Whether the files are untrusted (from a repository, archive or pack). Untrusted files cannot
@@ -51,8 +53,10 @@ impl ComposeOptions {
                 Error::Compose { issues: issues.iter().map(ToString::to_string).collect() }
             })?;
             self.environment.extend(found.into_iter().filter(|(name, _)| !own.contains_key(name)));
-            self.ignores_dotenv = true;
         }
+        let here = std::env::current_dir().unwrap_or_default();
+        self.env_files =
+            paths.iter().map(|it| smr_compose::resolve(&here, &it.to_string_lossy())).collect();
         Ok(())
     }
 }
@@ -74,6 +78,6 @@ pub(crate) fn options(
         profiles: compose.profiles.clone(),
         variables: vec![overrides, compose.environment.clone()],
         budget: compose.budget,
-        ignores_dotenv: compose.ignores_dotenv,
+        env_files: compose.env_files.clone(),
     })
 }

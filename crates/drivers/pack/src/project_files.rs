@@ -67,7 +67,7 @@ impl ProjectFiles {
         let access = ComposeFiles::new(fs, dir, decrypt)?;
         // Next to plain definitions, `.env` may belong to another program, so parse it only if it
         // sets `COMPOSE_FILE`.
-        let line = if fs.is_allowed(&env) && !compose.ignores_dotenv {
+        let line = if fs.is_allowed(&env) && compose.env_files.is_empty() {
             line_of_compose_file(fs, &env)
         } else {
             None

@@ -269,6 +269,9 @@ impl ApplyInput {
         }
         let mut options = ReadOptions::new(settings, &args.variables)?;
         options.compose.builds = builds;
+        if builds {
+            options.refuse_empty_project()?;
+        }
         let is_local = options.compose.local;
         let (in_registries, others): (Vec<String>, Vec<String>) =
             args.sources.iter().cloned().partition(|name| name.starts_with("oci://"));

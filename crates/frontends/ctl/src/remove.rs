@@ -23,7 +23,11 @@ use crate::{
 pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let mut pieces = Vec::new();
     let mut keys = Vec::new();
-    let options = ReadOptions::new(settings, &args.variables)?;
+    let mut options = ReadOptions::new(settings, &args.variables)?;
+    options.compose.is_removal = true;
+    if args.volumes {
+        options.refuse_empty_project()?;
+    }
     source::warn_unused_set(&args.sources, &options.set);
     for group in source::group_by_project(&args.sources) {
         let name = group[0];

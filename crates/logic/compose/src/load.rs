@@ -40,8 +40,8 @@ pub struct Options {
     pub profiles: Vec<String>,
     /// Layers of variables, highest precedence first. `.env` ranks below all of them.
     pub variables: Vec<BTreeMap<String, String>>,
-    /// Whether other files have taken the place of `.env`.
-    pub ignores_dotenv: bool,
+    /// The files that have taken the place of `.env`. Their contents are among `variables`.
+    pub env_files: Vec<PathBuf>,
     /// Size limits. They do not measure time, so the same files give the same result everywhere.
     pub budget: Budget,
 }
@@ -69,7 +69,7 @@ pub fn project_files(names: &[String]) -> Vec<String> {
 pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project, Report) {
     let (mut loader, mut variables) = Loader::new(options, files);
     let directory = parent_dir(paths.first().map_or(Path::new(""), PathBuf::as_path));
-    if !options.ignores_dotenv {
+    if options.env_files.is_empty() {
         let env = loader.env_files(&[directory.join(".env")], &variables, None);
         variables = variables.with(env);
     }
@@ -88,6 +88,19 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
     let services = model.services.iter().flat_map(|it| &it.entries);
     if let Some((_, first)) = services.clone().nth(MAX_SERVICES) {
         loader.report.report_limit(&first.location, "services", &too_many_services());
+    }
+    let dotenv = directory.join(".env");
+    if !options.env_files.is_empty()
+        && !options.env_files.contains(&dotenv)
+        && !matches!(files.entry(&dotenv), Entry::Missing)
+    {
+        // A preview would get the passwords of production, and migrate its database.
+        let read = services.flat_map(|(_, it)| &it.env_file).flat_map(|it| &it.0);
+        for file in read.filter(|it| it.path.as_ref().is_some_and(|it| it.path == dotenv)) {
+            let message = "gives the container the values of `.env`, not those of `--env-file`";
+            let hint = "write `env_file: ${ENV_FILE:-.env}` and set `ENV_FILE` in your file; if this is intended, also pass `--env-file .env` first";
+            loader.report.error(&file.location, "env_file", message, hint);
+        }
     }
     if loader.report.should_stop() {
         return (Project { name, ..Project::default() }, loader.report);

@@ -57,6 +57,8 @@ pub struct Controller {
     pub(crate) nodes_changed: bool,
     /// Next timer deadline of each rollout.
     pub(crate) rollout_wakeups: BTreeMap<GroupName, Timestamp>,
+    /// The objects whose rollouts wait for each job.
+    pub(crate) awaiting: BTreeMap<GroupName, BTreeSet<GroupName>>,
     /// Host port conflicts with other programs.
     pub(crate) port_conflicts: PortConflicts,
     pub(crate) start_failures: StartFailures,
@@ -97,6 +99,7 @@ impl Controller {
             needs_history: BTreeSet::new(),
             nodes_changed: true,
             rollout_wakeups: BTreeMap::new(),
+            awaiting: BTreeMap::new(),
             port_conflicts: PortConflicts::default(),
             start_failures: StartFailures::default(),
             volumes: VolumeDirectory::default(),
@@ -153,14 +156,17 @@ impl Controller {
         let revision = kv.map_or(0, |kv| kv.mod_revision);
         self.advance_to(revision);
         if let Some((id, row)) = STATUSES.row(key, kv) {
+            self.wake_dependents(&id.0.group, &id.0.name);
             self.apply_status(id, row, now);
         } else if let Some((replica, row)) = ASSIGNMENTS.row(key, kv) {
+            self.wake_dependents(&replica.group, &replica.name);
             self.apply_assignment(replica, row, revision);
         } else if let Some((name, row)) = ROLLOUTS.row(key, kv) {
             self.apply_rollout(name, row, revision);
         } else if let Some((replica, row)) = LOCATIONS.row(key, kv) {
             self.apply_location(&replica, row, revision);
         } else if let Some(object) = OBJECTS.parse(key) {
+            self.wake_dependents(&object.group, &object.name);
             self.apply_object(object, kv);
         } else if let Some((node, row)) = VOLUMES.row(key, kv) {
             match row {

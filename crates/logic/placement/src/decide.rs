@@ -11,13 +11,13 @@ use smr_model::{
     RolloutState, VolumeSearch,
 };
 use smr_reconcile::{has_named_volumes, has_read_volumes, without_abandoned_volumes};
-use smr_scheduler::{Replica, Request};
+use smr_scheduler::Replica;
 
 use crate::{
     AssignmentBatch, Controller, GroupName, Nodes, UnlocatedReplica, VolumePlacement,
     controller::Scope,
-    object::{DesiredState, Object, PreviousGeneration},
-    rollout::{RolloutInput, RolloutReplica, RolloutStep, generation_of_new, rollout},
+    object::{DesiredState, PreviousGeneration},
+    rollout::{AwaitedJobs, RolloutInput, RolloutReplica, RolloutStep, generation_of_new, rollout},
 };
 
 /// The generations to assign to an object's replicas, and the default for new replicas.
@@ -163,7 +163,8 @@ impl Controller {
         now: Timestamp,
         batch: &mut AssignmentBatch,
     ) -> Generations {
-        let (mut step, new) = self.plan_rollout(name, now);
+        let jobs = self.watch_jobs(name);
+        let (mut step, new) = self.plan_rollout(name, &jobs, now);
         let volumes = self.locate_gained_volumes(name, &mut step.assign, now);
         let Some(object) = self.objects.get_mut(name) else { return Generations::default() };
         let Some(current) = object.current() else { return Generations::default() };
@@ -445,7 +446,12 @@ impl Controller {
     }
 
     /// Runs the rollout planner. Also returns the generation for new replicas.
-    fn plan_rollout(&self, name: &GroupName, now: Timestamp) -> (RolloutStep, u64) {
+    fn plan_rollout(
+        &self,
+        name: &GroupName,
+        jobs: &AwaitedJobs,
+        now: Timestamp,
+    ) -> (RolloutStep, u64) {
         let Some(object) = self.objects.get(name) else { return Default::default() };
         let Some(current) = object.current() else { return Default::default() };
         let assignments = object.assignments.iter().filter(|(index, (assignment, _))| {
@@ -483,6 +489,7 @@ impl Controller {
                 retained_generations: &retained,
                 record: object.rollout.as_ref().map(|(record, _)| record),
                 replicas: &replicas,
+                jobs,
             },
         );
         let record = step.record.as_ref().or(object.rollout.as_ref().map(|(it, _)| it));
@@ -593,43 +600,6 @@ impl Controller {
         if writes > 0 {
             batch.require(&ObjectKey::new(Kind::Containers, &name.0, &name.1), revision);
         }
-    }
-}
-
-impl Object {
-    /// Returns the generations that have the containers of the current one, and all kept generations.
-    fn retained_generations(&self) -> (BTreeSet<u64>, BTreeSet<u64>) {
-        let retained = self.previous.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
-        let mut equivalent: BTreeSet<u64> =
-            retained.clone().filter(|(_, it)| it.is_equivalent).map(|(id, _)| id).collect();
-        let current = self.current().map(|it| it.generation);
-        // The copy that an automatic rollback has stored has the containers of its original.
-        if let Some((rollout, _)) = &self.rollout
-            && rollout.restored.is_some_and(|it| Some(it) == current || equivalent.contains(&it))
-        {
-            equivalent.insert(rollout.from);
-        }
-        (equivalent, retained.map(|(id, _)| id).chain(current).collect())
-    }
-
-    /// Returns whether a previous generation has the current definition. A changed secret alone
-    /// never moves a replica.
-    fn has_equal_definition(&self, generation: u64) -> bool {
-        self.previous
-            .get(&generation)
-            .and_then(Option::as_ref)
-            .is_some_and(|it| it.has_equal_definition)
-    }
-
-    fn request(&self, generation: u64) -> Option<Request> {
-        self.previous.get(&generation)?.as_ref().map(|previous| previous.request.clone())
-    }
-
-    fn generation_of_new(&self) -> u64 {
-        let Some(current) = self.current() else { return 0 };
-        let (_, retained) = self.retained_generations();
-        let record = self.rollout.as_ref().map(|(record, _)| record);
-        generation_of_new(&current.uid, current.generation, &current.policy, &retained, record)
     }
 }
 

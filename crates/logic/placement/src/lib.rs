@@ -15,6 +15,7 @@
 //! Invariants: decisions use the full state, so a new leader continues where the previous one
 //! stopped; every write compares the state it was based on.
 
+mod awaited_jobs;
 mod batch;
 mod claim;
 mod controller;

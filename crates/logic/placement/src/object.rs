@@ -1,6 +1,9 @@
 //! The cached state of one `containers` object and its replicas.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use jiff::Timestamp;
 use smr_model::{
@@ -14,7 +17,7 @@ use smr_state::Revision;
 
 use crate::{
     GenerationImages, Nodes,
-    rollout::{RolloutReplicaStatus, is_equivalent_generation},
+    rollout::{RolloutReplicaStatus, generation_of_new, is_equivalent_generation},
 };
 
 /// The parts of a stored object that placement needs.
@@ -332,6 +335,43 @@ impl Object {
         let observed = self.statuses.get(&index).and_then(|statuses| statuses.get(&node));
         observed
             .is_some_and(|it| it.is_done() && (it.is_kept || it.rollout.generation == generation))
+    }
+}
+
+impl Object {
+    /// Returns the generations that have the containers of the current one, and all kept generations.
+    pub(crate) fn retained_generations(&self) -> (BTreeSet<u64>, BTreeSet<u64>) {
+        let retained = self.previous.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
+        let mut equivalent: BTreeSet<u64> =
+            retained.clone().filter(|(_, it)| it.is_equivalent).map(|(id, _)| id).collect();
+        let current = self.current().map(|it| it.generation);
+        // The copy that an automatic rollback has stored has the containers of its original.
+        if let Some((rollout, _)) = &self.rollout
+            && rollout.restored.is_some_and(|it| Some(it) == current || equivalent.contains(&it))
+        {
+            equivalent.insert(rollout.from);
+        }
+        (equivalent, retained.map(|(id, _)| id).chain(current).collect())
+    }
+
+    /// Returns whether a previous generation has the current definition. A changed secret alone
+    /// never moves a replica.
+    pub(crate) fn has_equal_definition(&self, generation: u64) -> bool {
+        self.previous
+            .get(&generation)
+            .and_then(Option::as_ref)
+            .is_some_and(|it| it.has_equal_definition)
+    }
+
+    pub(crate) fn request(&self, generation: u64) -> Option<Request> {
+        self.previous.get(&generation)?.as_ref().map(|previous| previous.request.clone())
+    }
+
+    pub(crate) fn generation_of_new(&self) -> u64 {
+        let Some(current) = self.current() else { return 0 };
+        let (_, retained) = self.retained_generations();
+        let record = self.rollout.as_ref().map(|(record, _)| record);
+        generation_of_new(&current.uid, current.generation, &current.policy, &retained, record)
     }
 }
 

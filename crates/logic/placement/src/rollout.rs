@@ -52,6 +52,15 @@ pub(crate) struct RolloutInput<'a> {
     pub(crate) record: Option<&'a Rollout>,
     /// Desired replicas that have an assignment, by index.
     pub(crate) replicas: &'a BTreeMap<u32, RolloutReplica>,
+    pub(crate) jobs: &'a AwaitedJobs,
+}
+
+/// The state of the jobs that must complete before the current release starts, with a message.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AwaitedJobs {
+    Done,
+    Waiting(String),
+    Failed(String),
 }
 
 impl RolloutInput<'_> {
@@ -161,19 +170,24 @@ pub(crate) fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
     let backwards = RolloutInput { policy: input.rollback_policy, ..*input };
     let mut pass = RolloutPass { now, input, record, step };
     pass.adopt_equivalent();
-    if !matches!(
-        pass.record.state,
-        RolloutState::Paused | RolloutState::Completed | RolloutState::RolledBack
-    ) {
+    let is_held = pass.await_jobs();
+    if !is_held
+        && !matches!(
+            pass.record.state,
+            RolloutState::Paused | RolloutState::Completed | RolloutState::RolledBack
+        )
+    {
         pass.record_failures();
     }
     if pass.record.state == RolloutState::RollingBack {
         pass.input = &backwards;
     }
-    if !matches!(
-        pass.record.state,
-        RolloutState::Paused | RolloutState::Completed | RolloutState::RolledBack
-    ) {
+    if !is_held
+        && !matches!(
+            pass.record.state,
+            RolloutState::Paused | RolloutState::Completed | RolloutState::RolledBack
+        )
+    {
         pass.advance();
     }
     pass.return_displaced();
@@ -261,6 +275,32 @@ impl RolloutPass<'_> {
         }
     }
 
+    /// Returns whether the rollout cannot begin because of a job. If that fails, so do all replicas,
+    /// until it runs again.
+    fn await_jobs(&mut self) -> bool {
+        let is_open = self.record.changed.is_empty() && !self.is_backwards();
+        if !is_open || self.input.replicas.keys().all(|it| self.generation(*it) == self.record.to) {
+            return false;
+        }
+        let is_failed = self.record.state == RolloutState::Paused && !self.record.failed.is_empty();
+        if is_failed && !matches!(self.input.jobs, AwaitedJobs::Failed(_)) {
+            self.record.failed.clear();
+            self.enter(RolloutState::Updating, String::new());
+        }
+        match self.input.jobs {
+            _ if self.record.state != RolloutState::Updating => {}
+            AwaitedJobs::Done => self.record.message.clear(),
+            AwaitedJobs::Waiting(message) => self.record.message.clone_from(message),
+            AwaitedJobs::Failed(message) => {
+                self.record.failed = self.input.replicas.keys().copied().collect();
+                let action =
+                    self.input.policy.on_failure.filter(|it| *it == FailureAction::Rollback);
+                self.fail(action.unwrap_or(FailureAction::Pause), message.clone());
+            }
+        }
+        *self.input.jobs != AwaitedJobs::Done && !self.is_backwards()
+    }
+
     /// Gives the previous release to the replicas that moved first and failed then.
     fn return_displaced(&mut self) {
         let Rollout { state, from, to, ref failed, ref changed, .. } = self.record;
@@ -337,6 +377,10 @@ impl RolloutPass<'_> {
         let message = message.unwrap_or_else(|| {
             format!("{} of {} replicas failed", self.record.failed.len(), self.input.replicas.len())
         });
+        self.fail(action, message);
+    }
+
+    fn fail(&mut self, action: FailureAction, message: String) {
         let from = self.record.from;
         let can_roll_back = self.input.retained_generations.contains(&from)
             && !self.input.equivalent_generations.contains(&from);
@@ -402,7 +446,7 @@ impl RolloutPass<'_> {
             outdated.filter(|index| self.generation(*index) != target).collect();
         // Every replica has the target generation. Finish once none is pending or being monitored.
         if outdated.is_empty() {
-            if waiting + monitored == 0 {
+            if waiting + monitored == 0 && !self.is_lost_unproven() {
                 self.finish();
             }
             return;
@@ -470,6 +514,19 @@ impl RolloutPass<'_> {
         for index in ready.into_iter().take(slots.min(budget)) {
             self.change(index, target);
         }
+    }
+
+    /// Returns whether the nodes of all replicas went down before one was ready. Calling that completed
+    /// would leave them no release to return to when they fail over.
+    fn is_lost_unproven(&self) -> bool {
+        let is_lost = |it: &RolloutReplica| {
+            let is_up =
+                self.input.status(it, self.record.to).is_some_and(|it| it.ready || it.has_ended());
+            !it.reachable && it.status.is_some() && !is_up
+        };
+        !self.is_backwards()
+            && !self.input.replicas.is_empty()
+            && self.input.replicas.values().all(is_lost)
     }
 
     fn change(&mut self, index: u32, target: u64) {

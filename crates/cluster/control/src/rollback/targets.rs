@@ -146,7 +146,40 @@ impl Control {
             let keeps_count = release::is_scaled(&history);
             selection.targets.push(Target::new(&key, kept, generation.unwrap_or(0), keeps_count)?);
         }
+        if !request.projects.is_empty() {
+            self.align(&mut selection.targets)?;
+        }
         selection.unchanged_since(request.revision)
+    }
+
+    /// If one service goes back past several applies because it failed in them, the others must not stop
+    /// at one of those, or the project would run a mix of versions.
+    fn align(&self, targets: &mut [Target]) -> Result<(), Error> {
+        let mut rejected = BTreeSet::new();
+        for target in &*targets {
+            let kept = self.generations(&target.current.key())?.into_iter();
+            let left = kept
+                .filter(|it| it.generation > target.original.generation && it.rollback().is_none());
+            rejected.extend(left.map(|it| it.generation_revision()));
+        }
+        for target in targets {
+            let key = target.current.key();
+            let kept = self.generations(&key)?;
+            let releases = kept.chunk_by(|before, next| next.continues(before));
+            let passed =
+                releases.filter(|it| rejected.contains(&it[0].generation_revision())).flatten();
+            let passed: BTreeSet<u64> = passed.map(|it| it.generation).collect();
+            let is_unfit = |number| {
+                passed.contains(&number)
+                    || kept.iter().any(|it| {
+                        it.generation == number && self.is_same_release(it, &target.current)
+                    })
+            };
+            if let Some(generation) = release::last_good(&self.summarize(&kept)?, is_unfit) {
+                *target = Target::new(&key, kept, generation, target.keeps_count)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the objects of a group that its last apply gave a new release. An apply writes its

@@ -87,7 +87,8 @@ impl ExportedContext {
             .map_err(|_| ContextError::Contents)?;
         let context =
             Context::from_json(&json, "the exported text").map_err(|_| ContextError::Contents)?;
-        let context = Context::new(&context.name, &context.api_url, context.bundle)?;
+        let context = Context::new(&context.name, &context.api_url, context.bundle)?
+            .with_nodes(&context.nodes);
         context.credentials()?;
         Ok(context)
     }

@@ -56,6 +56,17 @@ impl ReadOptions {
             },
         })
     }
+
+    /// Refuses `-p ""`, which stands for the project in the file: in a script for previews, that is production.
+    pub(crate) fn refuse_empty_project(&self) -> Result<(), Error> {
+        if self.compose.project_name.as_deref() == Some("") {
+            return Err(Error::usage(
+                "the project name is empty",
+                "set the variable that `-p` is given, or leave `-p` out",
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// Returns whether a node URL has a loopback host.

@@ -61,7 +61,9 @@ fn begin(now: Timestamp, input: &RolloutInput<'_>, from: u64) -> Rollout {
 fn supersede(now: Timestamp, input: &RolloutInput<'_>, stored: &Rollout) -> Rollout {
     let from = if has_reached_all(stored, input) { stored.to } else { stored.from };
     let mut record = begin(now, input, from);
-    if stored.state == RolloutState::Paused && !input.is_rollback && !is_over_limit(stored, input) {
+    let is_failed =
+        is_over_limit(stored, input) || (stored.changed.is_empty() && !stored.failed.is_empty());
+    if stored.state == RolloutState::Paused && !input.is_rollback && !is_failed {
         record.state = RolloutState::Paused;
         record.message.clone_from(&stored.message);
         record.since = stored.since;

@@ -72,6 +72,7 @@ impl Story {
             ready_within: Duration::from_secs(60),
             equivalent_generations: &self.same,
             retained_generations: &self.known,
+            jobs: &crate::rollout::AwaitedJobs::Done,
             record: self.record.as_ref(),
             replicas: &self.replicas,
         };
@@ -548,6 +549,15 @@ fn a_move_long_after_the_change_is_no_failure() {
     moved.assigned = it.now;
     moved.status = None;
     it.pass(3600);
+    it.step();
+    assert_eq!(it.state(), Some(RolloutState::Updating));
+}
+
+#[test]
+fn the_loss_of_the_only_node_completes_no_release() {
+    let mut it = Story::new(1);
+    assert_eq!(it.step(), [1]);
+    it.replicas.get_mut(&1).unwrap().reachable = false;
     it.step();
     assert_eq!(it.state(), Some(RolloutState::Updating));
 }
