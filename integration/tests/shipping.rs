@@ -89,6 +89,8 @@ fn a_step_runs_once_per_release_and_never_in_a_rollback() -> Result<()> {
     assert_eq!(state()?, "1 after 1 2");
 
     fails(developer, "smrctl remove . --volumes -p ''", "name is empty")?;
+    fails(developer, "COMPOSE_PROJECT_NAME= smrctl remove . --volumes", "name is empty")?;
+    fails(developer, "smrctl rollback shop/web --to 2 --yes", "without its steps")?;
     let with_env_file = "touch .env; echo 'services: {web: {env_file: .env}}' >more.yaml";
     fails(
         developer,
@@ -111,7 +113,12 @@ fn a_step_runs_once_per_release_and_never_in_a_rollback() -> Result<()> {
     assert_eq!(developer.ok("smrctl list containers -o name | grep -c pre-")?.stdout, "1\n");
 
     crate::moves::docker(&rig[1], &["image", "prune", "-af"])?;
-    fails(developer, "smrctl rollback shop/web --to 1 --yes", "no reachable node has")
+    fails(developer, "smrctl rollback shop/web --to 1 --yes", "no reachable node has")?;
+
+    developer.write("compose.yaml", &COMPOSE.replace("wget -qO- db/unlocked", "sleep 600"))?;
+    let remove =
+        "until smrctl ps | grep 'pre-1-1.*running'; do sleep 1; done; sleep 2; smrctl remove .";
+    fails(developer, &format!("timeout 90 sh -c \"{remove}\" & {SHIP}"), "was removed during")
 }
 
 /// Three managers and a restricted worker, which has the database. The node that received all builds is lost

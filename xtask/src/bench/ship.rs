@@ -65,13 +65,14 @@ fn compare(rig: &Rig, registry: &str) -> Result<()> {
         "head -c 200000000 /dev/urandom >library; {manager} swarm init --advertise-addr {}",
         rig[SWARM].address()
     ))?;
+    // Swarm pulls nothing by itself on these hosts.
     let ways = [
         (NODE, "IMAGE=web smrctl apply . --build --wait".to_owned()),
         (
             SWARM,
             format!(
                 "export IMAGE={registry}/web:$(cat index.html); docker build -t $IMAGE .; docker push $IMAGE; \
-             {manager} stack deploy --detach=false -c compose.yaml shop"
+             {manager} pull $IMAGE; timeout 120 {manager} stack deploy --detach=false -c compose.yaml shop"
             ),
         ),
     ];

@@ -97,6 +97,21 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             ReadinessWait::new(wanted).monitoring(written, args.waiting.monitor.map(|it| it.0));
         let ready = waiting::ready(settings, &client, wanted, &changed, timeout).await;
         ready.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
+        // A wait passes over what is removed, as some jobs remove themselves. Compose services never do.
+        let services = response.results.iter().filter(|it| it.key.kind == Kind::Containers);
+        for key in services.map(|it| &it.key).filter(|_| input.body.project.is_some()) {
+            if client
+                .rollout(&key.group, &key.name)
+                .await
+                .map_err(Error::from)
+                .is_err_and(|it| it.is_not_found())
+            {
+                let message = format!("`{key}` was removed during this apply");
+                return Err(smr_wire::ApiError::new(smr_wire::Code::Conflict, message)
+                    .hint("apply again if it should run")
+                    .into());
+            }
+        }
         for key in response.results.iter().map(|it| &it.key).filter(|it| it.kind == Kind::Gitops) {
             let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
             let monitor = args.waiting.monitor.map(|it| it.0);

@@ -397,6 +397,7 @@ declare namespace Api {
     size?: number;
   }
   interface ImagePushPlan {
+    blobs?: Array<string>;
     layers?: number;
     node?: string;
     present?: boolean;
@@ -498,6 +499,15 @@ declare namespace Api {
     id: number;
     members: Array<Member>;
     name: string;
+  }
+  interface KeptImage {
+    group?: string;
+    image?: string;
+    lost?: boolean;
+    pending?: Array<string>;
+  }
+  interface KeptImageList {
+    items?: Array<KeptImage>;
   }
   interface KeyRotation {
     down?: Array<string>;

@@ -12,7 +12,7 @@ const GROUPS: &[Group] = &[
     ("Control containers", "start stop restart scale exec run cp port-forward"),
     (
         "Manage the cluster",
-        "node cluster health net volume operation token cert acme upgrade version",
+        "node cluster health net volume operation token user cert acme upgrade version",
     ),
     ("Write definitions", "explain schema template convert import pack"),
 ];

@@ -81,9 +81,9 @@ impl Control {
             let is_drained = self
                 .row(&NODE_SETTINGS.key(id))?
                 .is_some_and(|it| it.availability == Availability::Drain);
-            let status = self
-                .row(&NODES.key(id))?
-                .filter(|it| !is_drained && it.definitions >= Feature::Shipping.level());
+            let status = self.row(&NODES.key(id))?.filter(|it| {
+                !is_drained && smr_model::NodeFeatures::from(it).has(Feature::Shipping)
+            });
             candidates
                 .extend(status.map(|it| (id, it.disk.map(|it| it.state).unwrap_or_default())));
         }

@@ -63,6 +63,22 @@ impl Control {
     fn step_targets(&self, service: &Target) -> Result<Vec<Target>, Error> {
         let next = self.generation(&service.current.key(), service.original.generation + 1)?;
         let end = next.as_ref().unwrap_or(&service.current).generation_revision();
+        let has_failed =
+            next.is_some_and(|it| it.lineage.previous_outcome == Some(ReleaseOutcome::Failed));
+        if has_failed
+            && service.rollout.is_none()
+            && !self.stored_steps(&service.original.definition)?.is_empty()
+        {
+            let problem = format!(
+                "generation {} of `{}` failed, and would start without its steps",
+                service.original.generation,
+                service.current.key()
+            );
+            return Err(Error::Rollback {
+                problem,
+                hint: "apply that version again, which runs them".to_owned(),
+            });
+        }
         let mut targets = Vec::new();
         for current in self.stored_steps(&service.current.definition)? {
             let earlier = self

@@ -57,12 +57,15 @@ impl ReadOptions {
         })
     }
 
-    /// Refuses `-p ""`, which stands for the project in the file: in a script for previews, that is production.
+    /// Refuses an empty name, which stands for the project in the file: in a script for previews, that is production.
     pub(crate) fn refuse_empty_project(&self) -> Result<(), Error> {
-        if self.compose.project_name.as_deref() == Some("") {
+        let assigned =
+            self.set.iter().rev().find_map(|it| it.strip_prefix("COMPOSE_PROJECT_NAME="));
+        let inherited = self.compose.environment.get("COMPOSE_PROJECT_NAME").map(String::as_str);
+        if self.compose.project_name.as_deref().or(assigned).or(inherited) == Some("") {
             return Err(Error::usage(
                 "the project name is empty",
-                "set the variable that `-p` is given, or leave `-p` out",
+                "give `-p` or `COMPOSE_PROJECT_NAME` a value, or leave both out for the project in the file",
             ));
         }
         Ok(())

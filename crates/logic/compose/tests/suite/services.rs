@@ -259,7 +259,8 @@ fn odd_values_that_compose_accepts_are_accepted() {
 /// A field that is parsed and then dropped changes the meaning of a file in silence.
 #[test]
 fn every_field_changes_the_definition_or_gets_a_message() {
-    const VALUES: [&str; 16] = [
+    const VALUES: [&str; 17] = [
+        "[{command: a}]",
         "all",
         "{service: a}",
         "true",
@@ -309,7 +310,7 @@ fn a_step_has_the_surroundings_of_its_service_and_none_of_its_duties() {
   web:
     build: .
     entrypoint: serve
-    container_name: site
+    networks: {default: {aliases: [site]}}
     ports: ['8080:80']
     x-routes: [shop.test]
     x-jobs: [{name: a, cron: '@daily', command: [a]}]
