@@ -1,6 +1,6 @@
 //! Holds a rollout back until the jobs that it awaits, such as migrations, have completed.
 //!
-//! A node would wait for them too, but a replica that is assigned the new release can no longer restart
+//! A node would wait for them too, but a replica that is assigned the new release cannot restart
 //! or fail over with the old one.
 
 use smr_model::{ReplicaState, Spec, spec::Condition};

@@ -1,4 +1,4 @@
-//! Turns each entry of `pre_start` into a job, which waits for the one before it. The service waits for all.
+//! Converts `pre_start` entries to jobs. Each depends on the previous job, and the service on all of them.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
