@@ -25,6 +25,11 @@ pub(crate) trait Item: Sized {
         self.key().len()
     }
 
+    /// Returns whether a duplicate within one list must not replace it.
+    fn protects(&self) -> bool {
+        false
+    }
+
     /// Returns the warning for a duplicate within one list, if this type has one.
     fn duplicate_warning(&self) -> Option<String> {
         None
@@ -89,7 +94,7 @@ impl<T: Item> Read for List<T> {
                 return None;
             }
         };
-        let mut list = ListBuilder::from_items(Vec::new());
+        let mut list = ListBuilder::<T>::from_items(Vec::new());
         for (index, item) in items.iter().enumerate() {
             if reader.report.should_stop() {
                 break;
@@ -104,6 +109,19 @@ impl<T: Item> Read for List<T> {
                         return;
                     }
                     let duplicate_warning = value.duplicate_warning();
+                    if let Some(message) = &duplicate_warning
+                        && list
+                            .indexes
+                            .get(&value.key())
+                            .is_some_and(|it| list.items[*it].protects())
+                    {
+                        reader.error(
+                            item,
+                            message,
+                            "it would replace the guards of the first; merge the two",
+                        );
+                        return;
+                    }
                     let location = reader.location(item.position);
                     if list.put(Located { location, value })
                         && let Some(message) = duplicate_warning

@@ -90,11 +90,11 @@ impl DeployedProject<'_> {
         }
         self.send_to_directories(&mut services, &converted, &known, &mut result);
         self.replace_volume_objects(definitions, &converted, &mut result);
-        result.warnings.extend(self.review_seeds(definitions, mounts));
+        self.review_seeds(definitions, mounts, &mut result);
         result
     }
 
-    /// Warns of names that leave a service which stays. Its address does not follow them.
+    /// Warns of names that leave a service which stays. Its address follows them only once it is removed.
     pub fn moved_aliases(&self, definitions: &[Definition]) -> Vec<String> {
         let moved = |Definition { meta, spec, .. }: &Definition| {
             let Spec::Containers(spec, _) = spec else { return None };
@@ -102,7 +102,8 @@ impl DeployedProject<'_> {
             let alias =
                 self.services.get(&*meta.name)?.0.aliases.iter().find(|it| !kept.contains(it))?;
             Some(format!(
-                "`{alias}` no longer leads to `{}`; restart the clients that resolve it only once, such as nginx",
+                "`{alias}` no longer leads to `{}`; clients that resolve it only once, such as nginx, stay with that service until \
+                 they restart or it is removed",
                 meta.name
             ))
         };

@@ -7,16 +7,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use smr_model::{Definition, DirectoryMount, Spec, spec::DataSpec};
 
-use super::{DeployedProject, mount_at};
+use super::{DeployedProject, ReusedDirectories, mount_at};
 use crate::git_ignore;
 
+/// The limit of a directory, as base64.
+const MAX_STORED_BYTES: usize = (8 << 20) / 3 * 4;
+/// What a build of a web site names anew each time.
+const BUNDLE_SUFFIXES: [&str; 5] = [".js", ".mjs", ".css", ".map", ".wasm"];
+
 impl DeployedProject<'_> {
-    /// Adds the stored files that a clean checkout lacks, and returns what the sync will do.
+    /// Adds the stored files that a clean checkout lacks, and reports what the sync will do.
     pub(super) fn review_seeds(
         &self,
         definitions: &mut [Definition],
         mounts: &[&DirectoryMount],
-    ) -> Vec<String> {
+        ReusedDirectories { warnings, refusals, .. }: &mut ReusedDirectories,
+    ) {
         let services = self.services_in(definitions);
         let seeds = mounts.iter().filter_map(|it| {
             let spec = services.get(&*it.service)?;
@@ -24,7 +30,6 @@ impl DeployedProject<'_> {
             Some((volume.seed.clone(), *it))
         });
         let seeds: BTreeMap<_, _> = seeds.collect();
-        let mut warnings = Vec::new();
         for Definition { meta, spec, .. } in
             definitions.iter_mut().filter(|it| it.meta.group == self.group)
         {
@@ -37,6 +42,20 @@ impl DeployedProject<'_> {
             if let Some(kept) = list(keep_ignored(files, stored, &mount.ignored).into_iter()) {
                 warnings
                     .push(format!("`{written}` lacks {kept}; the volume keeps what Git ignores"));
+                if files
+                    .data
+                    .values()
+                    .chain(files.binary_data.values())
+                    .map(String::len)
+                    .sum::<usize>()
+                    > MAX_STORED_BYTES
+                {
+                    let message = format!(
+                        "`{written}` exceeds 8 MiB together with {kept}, which an earlier apply uploaded"
+                    );
+                    let hint = "move the new files away; to delete the earlier ones, apply once without their rule in `.gitignore`";
+                    refusals.push((message, hint.to_owned()));
+                }
             }
             if files != *stored {
                 let lacking = list(paths(stored).difference(&paths(files)).copied());
@@ -48,12 +67,11 @@ impl DeployedProject<'_> {
                 ));
             }
         }
-        warnings
     }
 }
 
-/// Adds the ignored files of `stored` that are missing, and returns their paths. New ignored files
-/// show that this is no clean checkout but, for example, the output of another build.
+/// Adds the ignored files of `stored` that are missing, and returns their paths. Only the bundles
+/// of a new build replace earlier ones.
 fn keep_ignored<'a>(files: &mut DataSpec, stored: &'a DataSpec, outer: &[String]) -> Vec<&'a str> {
     let inner =
         files.data.iter().filter_map(|(path, text)| Some((text, path.strip_suffix(".gitignore")?)));
@@ -61,15 +79,10 @@ fn keep_ignored<'a>(files: &mut DataSpec, stored: &'a DataSpec, outer: &[String]
     let rules: Vec<_> = outer.iter().cloned().chain(inner).take(git_ignore::MAX_RULES).collect();
     let is_ignored = git_ignore::matcher(&rules);
     let (before, now) = (paths(stored), paths(files));
-    let kept: Vec<_> =
-        before.iter().copied().filter(|it| !now.contains(it) && is_ignored(it)).collect();
-    // Files such as `.gitkeep` are committed in spite of the rules.
-    let is_hidden = |path: &str| path.starts_with('.') || path.contains("/.");
-    if kept.is_empty()
-        || now.iter().any(|it| !before.contains(it) && !is_hidden(it) && is_ignored(it))
-    {
-        return Vec::new();
-    }
+    let is_bundle = |path: &str| BUNDLE_SUFFIXES.iter().any(|it| path.ends_with(it));
+    let is_rebuilt = now.iter().any(|it| !before.contains(it) && is_bundle(it) && is_ignored(it));
+    let missing = before.iter().copied().filter(|it| !now.contains(it) && is_ignored(it));
+    let kept: Vec<_> = missing.filter(|it| !(is_rebuilt && is_bundle(it))).collect();
     for (to, from) in
         [(&mut files.data, &stored.data), (&mut files.binary_data, &stored.binary_data)]
     {

@@ -295,7 +295,7 @@ fn what_assumes_one_host_prefers_one_node_wherever_it_is_applied_next() {
 fn a_clean_checkout_deletes_only_what_git_tracks() {
     let mut cluster = Cluster::default();
     let mut apply = |names: &[&'static str]| {
-        cluster.files = names.iter().chain(&[".gitignore"]).map(|it| (*it, "*.db")).collect();
+        cluster.files = names.iter().chain(&[".gitignore"]).map(|it| (*it, "*.db\n*.js")).collect();
         let warnings = cluster.apply(LAPTOP, "web: {image: a, volumes: ['./conf:/conf']}");
         let files: Vec<_> = cluster.deployed(1).resources["conf"].data.keys().cloned().collect();
         (files.join(" "), warnings)
@@ -304,7 +304,8 @@ fn a_clean_checkout_deletes_only_what_git_tracks() {
     let (files, warnings) = apply(&[]);
     assert_eq!(files, "a rows.db");
     assert!(warnings.contains("lacks `rows.db`") && warnings.contains("no longer has `page`"));
-    assert_eq!(apply(&["conf/built.db"]).0, "a built.db");
+    assert_eq!(apply(&["conf/other.db", "conf/v1.js"]).0, "a other.db rows.db v1.js");
+    assert_eq!(apply(&["conf/v2.js"]).0, "a other.db rows.db v2.js");
 }
 
 #[test]
