@@ -231,6 +231,15 @@ impl Services {
         found
     }
 
+    /// Returns the aliases under which clients may know an object's address: its own, and some that it has given up.
+    fn cached_names(&self, service: &Service) -> BTreeSet<String> {
+        const MAX_FORMER_ALIASES: usize = 16;
+        let own = &self.objects[service].aliases;
+        let former =
+            self.current.get(service).into_iter().flat_map(|it| it.0.aliases.difference(own));
+        former.take(MAX_FORMER_ALIASES).chain(own).cloned().collect()
+    }
+
     /// Returns the transactions that bring the stored addresses up to date.
     pub fn decide(&self, range: &AddressRange<'_>, now: Timestamp) -> ServiceChanges {
         let services = self.wanted();
@@ -280,7 +289,7 @@ impl Services {
                 })
                 .map(|(network, address)| (*address, network.clone()))
                 .collect();
-            let aliases = self.objects[service].aliases.clone();
+            let aliases = self.cached_names(service);
             let record = ServiceAddresses { addresses, aliases, inherited, problem };
             records.extend(self.store_txn(service, record, now));
         }

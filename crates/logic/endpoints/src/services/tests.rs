@@ -272,3 +272,18 @@ fn the_address_of_a_removed_object_follows_its_alias_until_it_returns() {
     assert!(inherited(&mut cluster).is_empty());
     assert_eq!(cluster.on_bridge("api"), Some(cached));
 }
+
+#[test]
+fn the_address_follows_an_alias_that_moved_before_its_object_was_removed() {
+    let mut cluster = Cluster::new();
+    let aliased = json!({"endpoint": "vip", "aliases": ["backend"]});
+    cluster.object("blue", &aliased);
+    cluster.settle();
+    let cached = cluster.on_bridge("blue").unwrap();
+    cluster.object("blue", &json!({"endpoint": "vip"}));
+    cluster.object("green", &aliased);
+    cluster.settle();
+    cluster.remove("blue");
+    cluster.settle();
+    assert!(cluster.services.current.values().any(|it| it.0.inherited.contains_key(&cached)));
+}
