@@ -3,7 +3,11 @@
 //! A node would wait for them too, but a replica that is assigned the new release cannot restart
 //! or fail over with the old one.
 
-use smr_model::{ReplicaState, Spec, spec::Condition};
+use smr_model::{
+    ReplicaKey, ReplicaState, Spec,
+    spec::{Condition, Dependency},
+};
+use smr_reconcile::is_job;
 
 use crate::{Controller, GroupName, controller::Scope, object::Object, rollout::AwaitedJobs};
 
@@ -11,11 +15,19 @@ impl Controller {
     /// Returns the state of the jobs before an object's release. Unless they are done, their next change wakes it.
     pub(crate) fn watch_jobs(&mut self, name: &GroupName) -> AwaitedJobs {
         let mut worst = AwaitedJobs::Done;
-        for job in self.objects.get(name).map(Object::awaited_jobs).unwrap_or_default() {
-            let found = self.objects.get(&job).filter(|_| job != *name).and_then(Object::job_state);
-            if let Some(state) = found.filter(|it| *it != AwaitedJobs::Done) {
-                self.awaiting.entry(job).or_default().insert(name.clone());
-                worst = worst.max(state);
+        for dependency in self.objects.get(name).map(Object::open_dependencies).unwrap_or_default()
+        {
+            let from_group = self.objects.range((dependency.group.clone(), String::new())..);
+            for (job, object) in from_group
+                .take_while(|(it, _)| it.0 == dependency.group)
+                .filter(|(it, _)| *it != name)
+            {
+                if let Some(state) =
+                    object.job_state(dependency).filter(|it| *it != AwaitedJobs::Done)
+                {
+                    self.awaiting.entry(job.clone()).or_default().insert(name.clone());
+                    worst = worst.max(state);
+                }
             }
         }
         worst
@@ -33,30 +45,34 @@ impl Controller {
 }
 
 impl Object {
-    /// A dependency with a timeout is left to the node, which enforces that.
-    fn awaited_jobs(&self) -> Vec<GroupName> {
-        let Some(current) = self.current() else { return Vec::new() };
-        let Spec::Containers(spec, _) = &current.definition.spec else { return Vec::new() };
-        let jobs = spec
-            .dependencies
-            .iter()
-            .filter(|it| it.condition == Condition::Completed && it.timeout.is_none());
-        let jobs: Vec<_> = jobs.map(|it| (it.group.clone(), it.name.clone())).collect();
-        if jobs.is_empty() || self.started_generations().contains(&current.generation) {
-            Vec::new()
-        } else {
-            jobs
-        }
+    /// Returns the dependencies of a release that has yet to start.
+    fn open_dependencies(&self) -> &[Dependency] {
+        let Some(current) = self.current() else { return &[] };
+        let Spec::Containers(spec, _) = &current.definition.spec else { return &[] };
+        let is_open = !spec.dependencies.is_empty()
+            && !self.started_generations().contains(&current.generation);
+        if is_open { &spec.dependencies } else { &[] }
     }
 
-    fn job_state(&self) -> Option<AwaitedJobs> {
+    /// Returns the state of the replicas whose completion `dependency` awaits, if there are any.
+    fn job_state(&self, dependency: &Dependency) -> Option<AwaitedJobs> {
         let current = self.current()?;
-        let Spec::Containers(spec, _) = &current.definition.spec else { return None };
+        let (Spec::Containers(spec, _), meta) =
+            (&current.definition.spec, &current.definition.meta)
+        else {
+            return None;
+        };
+        let is_awaited = dependency.condition == Condition::Completed
+            || (dependency.condition == Condition::Ready && is_job(spec));
+        let is_whole = dependency.name == "*" || dependency.name == meta.name;
+        if !is_awaited || !(is_whole || dependency.name.contains(&meta.name)) {
+            return None;
+        }
         // A job that follows its service may find no node until that has its new placement.
         let follows = spec.placement.as_ref().is_some_and(|it| !it.affinity.is_empty());
+        let name = current.definition.key().short();
         let state = |index| {
             let status = self.assigned_status(index).map(|it| &it.rollout);
-            let name = current.definition.key().short();
             match status.filter(|it| it.generation == current.generation).map(|it| it.state) {
                 Some(ReplicaState::Completed | ReplicaState::Scheduled) => AwaitedJobs::Done,
                 Some(ReplicaState::Failed) => AwaitedJobs::Failed(format!("`{name}` has failed")),
@@ -65,9 +81,18 @@ impl Object {
                 {
                     AwaitedJobs::Done
                 }
-                _ => AwaitedJobs::Waiting(format!("waiting for `{name}` to complete")),
+                _ => AwaitedJobs::Waiting(
+                    dependency.timeout.map(|it| it.0),
+                    format!("waiting for `{name}` to complete"),
+                ),
             }
         };
-        (1..=current.replicas?).map(state).max()
+        let global = self.assignments.keys().copied().filter(|_| current.replicas.is_none());
+        let is_named = |index: &u32| {
+            is_whole
+                || ReplicaKey::new(&meta.group, &meta.name, *index).generated_name()
+                    == dependency.name
+        };
+        (1..=current.replicas.unwrap_or(0)).chain(global).filter(is_named).map(state).max()
     }
 }

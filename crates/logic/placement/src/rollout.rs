@@ -59,7 +59,8 @@ pub(crate) struct RolloutInput<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AwaitedJobs {
     Done,
-    Waiting(String),
+    /// With the timeout of the dependency.
+    Waiting(Option<Duration>, String),
     Failed(String),
 }
 
@@ -282,15 +283,22 @@ impl RolloutPass<'_> {
         if !is_open || self.input.replicas.keys().all(|it| self.generation(*it) == self.record.to) {
             return false;
         }
+        let mut jobs = self.input.jobs.clone();
+        if let AwaitedJobs::Waiting(Some(timeout), message) = self.input.jobs {
+            match after(self.record.started, *timeout) {
+                deadline if self.now < deadline => self.wake(Some(deadline)),
+                _ => jobs = AwaitedJobs::Failed(format!("timed out {message}")),
+            }
+        }
         let is_failed = self.record.state == RolloutState::Paused && !self.record.failed.is_empty();
-        if is_failed && !matches!(self.input.jobs, AwaitedJobs::Failed(_)) {
+        if is_failed && !matches!(jobs, AwaitedJobs::Failed(_)) {
             self.record.failed.clear();
             self.enter(RolloutState::Updating, String::new());
         }
-        match self.input.jobs {
+        match &jobs {
             _ if self.record.state != RolloutState::Updating => {}
             AwaitedJobs::Done => self.record.message.clear(),
-            AwaitedJobs::Waiting(message) => self.record.message.clone_from(message),
+            AwaitedJobs::Waiting(_, message) => self.record.message.clone_from(message),
             AwaitedJobs::Failed(message) => {
                 self.record.failed = self.input.replicas.keys().copied().collect();
                 let action =

@@ -11,6 +11,7 @@ const NONE: [u32; 0] = [];
 
 /// An object with its replicas, simulated nodes and a clock.
 pub(super) struct Story {
+    jobs: AwaitedJobs,
     pub(super) now: Timestamp,
     pub(super) generation: u64,
     pub(super) policy: UpdatePolicy,
@@ -53,6 +54,7 @@ impl Story {
             record: None,
             replicas: (1..=count).map(|index| (index, replica.clone())).collect(),
             bad: BTreeSet::new(),
+            jobs: AwaitedJobs::Done,
         }
     }
 
@@ -72,7 +74,7 @@ impl Story {
             ready_within: Duration::from_secs(60),
             equivalent_generations: &self.same,
             retained_generations: &self.known,
-            jobs: &crate::rollout::AwaitedJobs::Done,
+            jobs: &self.jobs,
             record: self.record.as_ref(),
             replicas: &self.replicas,
         };
@@ -584,4 +586,16 @@ fn a_replica_moved_after_its_monitor_time_does_not_delay_completion() {
     it.set(1, 2, ReplicaState::Backoff);
     it.step();
     assert_eq!(it.state(), Some(RolloutState::Completed));
+}
+
+#[test]
+fn a_job_that_times_out_leaves_all_replicas_in_their_release() {
+    let mut story = Story::new(2);
+    story.jobs = AwaitedJobs::Waiting(Some(Duration::from_secs(30)), String::new());
+    for state in [RolloutState::Updating, RolloutState::Paused, RolloutState::Paused] {
+        assert_eq!((story.step(), story.state()), (vec![], Some(state)));
+        story.pass(31);
+    }
+    story.jobs = AwaitedJobs::Done;
+    assert_eq!(story.step(), [1]);
 }
