@@ -52,6 +52,12 @@ fn a_copied_project_answers_behind_strict_and_legacy_filters() -> Result<()> {
     fs::create_dir_all(project.join("data"))?;
     fs::write(project.join("data/index.html"), "mine")?;
     fs::write(project.join("compose.yaml"), SITE)?;
+    let piped = rig[1]
+        .docker_cli()
+        .args(["exec", "-i", "smr", "/smr", "apply", "-"])
+        .stdin(fs::File::open(project.join("compose.yaml"))?)
+        .output()?;
+    assert!(format!("{piped:?}").contains("has no directory"), "{piped:?}");
     docker(&rig[1], &["cp", &project.to_string_lossy(), "smr:/copied"])?;
     docker(&rig[1], &["exec", "smr", "/smr", "apply", "/copied", "--wait"])?;
     eventually("the page", || {

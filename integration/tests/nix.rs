@@ -187,6 +187,8 @@ fn the_flake_has_its_outputs_and_its_test_machines_are_valid_configurations() {
     let flake = nix.evaluate("flake").unwrap();
     let names = |it: &Value| it.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
     assert_eq!(names(&flake["packages"]["x86_64-linux"]), ["default", "image", "smr"]);
+    // `smrmgr start` and the manual expect the layout of the other image.
+    assert_eq!(flake["image"]["Entrypoint"][0], "/smr");
     assert_eq!(flake["overlay"], serde_json::json!(["smr"]));
     assert_eq!(flake["module"], nix.evaluate("configurations.alone").unwrap());
     for system in ["x86_64-linux", "aarch64-linux"] {

@@ -21,6 +21,8 @@
           token_file = "/run/secrets/smr-join-token";
         };
         overlay.port = 51821;
+        gitops.webhook_listen = [ "[::]:9444" ];
+        gitops.webhook_secret_file = "/run/secrets/smr-webhook";
         bootstrap.manifests = "/etc/smr/manifests";
       };
     };

@@ -235,6 +235,11 @@ async fn overlay_mtu(config: &Config, host: Option<&HostNet>, public: IpAddr) ->
     smr_mesh::mtu(link, backend::for_kind(config.overlay.backend).kind())
 }
 
+/// Chooses among the addresses of the machine's own name, which Debian and NixOS also resolve to loopback.
+fn most_reachable(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
+    addresses.min_by_key(|ip| (ip.is_loopback(), ip.is_ipv6()))
+}
+
 /// Returns the address that other nodes send packets to.
 async fn public_address(config: &Config, host: Option<&HostNet>) -> anyhow::Result<IpAddr> {
     if let Some(address) = config.overlay.public_address {
@@ -247,18 +252,15 @@ async fn public_address(config: &Config, host: Option<&HostNet>) -> anyhow::Resu
         Ok(ip) => Some(ip),
         Err(_) if name.is_empty() => None,
         Err(_) => {
-            let mut all: Vec<IpAddr> = tokio::net::lookup_host((name, 0))
+            let all = tokio::net::lookup_host((name, 0))
                 .await
                 .with_context(|| {
                     format!(
                         "`{name}` in cluster.address does not resolve to an address; set overlay.public_address"
                     )
                 })?
-                .map(|socket| socket.ip())
-                .collect();
-            // Debian and NixOS also resolve the machine's own name to a loopback address.
-            all.sort_by_key(|ip| (ip.is_loopback(), ip.is_ipv6()));
-            all.first().copied()
+                .map(|socket| socket.ip());
+            most_reachable(all)
         }
     };
     if let Some(ip) = found.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()) {
@@ -279,4 +281,14 @@ async fn public_address(config: &Config, host: Option<&HostNet>) -> anyhow::Resu
         }
     }
     Ok(IpAddr::V4(Ipv4Addr::LOCALHOST))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_loopback_address_of_the_own_name_comes_last() {
+        let all = ["127.0.0.2", "2001:db8::1", "192.0.2.1"].map(|it| it.parse().unwrap());
+        assert_eq!(super::most_reachable(all.into_iter()), Some(all[2]));
+        assert_eq!(super::most_reachable(all.into_iter().take(2)), Some(all[1]));
+    }
 }
