@@ -9,12 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{
-    Lab,
-    cache::cached_build,
-    packages::{Source, WorkDir, download, make_merged_usr, unpack},
-    wait,
-};
+use crate::{Lab, debian_tree, wait};
 
 /// The variable that selects the system bus for firewalld, its client and dockerd.
 pub(crate) const BUS_VARIABLE: &str = "DBUS_SYSTEM_BUS_ADDRESS";
@@ -35,13 +30,7 @@ pub struct Firewalld<'lab> {
 impl<'lab> Firewalld<'lab> {
     /// Returns the unpacked packages. Installing them would start a firewall on the machine itself.
     pub fn tree(progress: &dyn Fn(&str)) -> Result<PathBuf> {
-        cached_build("firewalld", "1", "firewalld from its packages", progress, |tree| {
-            let work = WorkDir::create("firewalld")?;
-            let archives = work.0.join("archives");
-            make_merged_usr(tree)?;
-            let packages = download(Source::Machine, &["firewalld"], &archives, &work.0)?;
-            packages.iter().try_for_each(|package| unpack(&archives.join(package), tree))
-        })
+        debian_tree("firewalld", None, progress)
     }
 
     /// Returns a command in whose `/usr` the unpacked packages fill in what the machine lacks.

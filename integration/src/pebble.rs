@@ -25,6 +25,8 @@ pub struct PebbleOptions {
     pub listen: Ipv4Addr,
     /// The port of the mock DNS server; a free one if `None`. Use 53 to make it a host's resolver.
     pub dns_port: Option<u16>,
+    /// The DNS server to ask instead of the mock.
+    pub resolver: Option<String>,
     /// The address that every name resolves to.
     pub default_address: Ipv4Addr,
     /// The port that HTTP-01 validation connects to.
@@ -45,6 +47,7 @@ impl PebbleOptions {
         Self {
             listen: Ipv4Addr::LOCALHOST,
             dns_port: None,
+            resolver: None,
             default_address: Ipv4Addr::LOCALHOST,
             http_port,
             tls_port,
@@ -116,7 +119,7 @@ impl<'l> Pebble<'l> {
         )?;
         pebble.spawn(
             launch("pebble")
-                .args(["-dnsserver", &dns, "-config"])
+                .args(["-dnsserver", options.resolver.as_ref().unwrap_or(&dns), "-config"])
                 .arg(dir.join("config.json"))
                 // By default, pebble delays validations, rejects nonces and reuses authorizations
                 // at random.

@@ -3,10 +3,12 @@
 
 mod acme;
 mod changes;
+mod guards;
 mod ports;
 mod releases;
 mod routes;
 mod tls;
+mod traefik;
 
 use std::{
     net::{SocketAddr, TcpListener, TcpStream},
@@ -27,6 +29,13 @@ fn rig_with_client() -> Option<(Rig, u32)> {
     let mut rig = Rig::require(3)?;
     let client = rig.add_bare_machine(CLIENT).unwrap();
     Some((rig, client))
+}
+
+/// Returns the first code block in a section of the HTTPS guide.
+fn guide_block(heading: &str) -> &'static str {
+    let section =
+        include_str!("../../docs/https.md").split_once(&format!("\n## {heading}\n")).unwrap().1;
+    section.split("```").nth(1).unwrap().split_once('\n').unwrap().1
 }
 
 fn socket_address(rig: &Rig, host: u32, port: u16) -> SocketAddr {

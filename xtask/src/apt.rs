@@ -87,6 +87,8 @@ pub(crate) const TESTS: &[Tool] = &[
     ("chromium", "chromium"),
     ("chromedriver", "chromium-driver"),
     ("strace", "strace"),
+    ("unzip", "unzip"),
+    ("zstd", "zstd"),
     ("node", "nodejs"),
     ("tsc", "node-typescript"),
     ("script", "bsdutils"),

@@ -9,6 +9,7 @@ use crate::{
     operations::{
         BROKEN_RELEASES, OPERATIONS, Operation, UPGRADE,
         data::{self, DATA_OPERATIONS},
+        guard::GUARD,
         release_of,
         shipping::SHIP,
         was_deployable,
@@ -130,8 +131,9 @@ impl Sequence {
             );
             sequence.steps.insert(random.below(STEPS) as usize + 1, step);
         }
-        if seed % BUILDS_EVERY == BUILDS_EVERY - 1 {
-            let step = sequence.step(&mut random, Some(&SHIP), database);
+        if let Some(first) = [&SHIP, &GUARD].get((BUILDS_EVERY - 1 - seed % BUILDS_EVERY) as usize)
+        {
+            let step = sequence.step(&mut random, Some(first), database);
             sequence.steps.insert(0, step);
         }
         sequence

@@ -57,7 +57,7 @@ impl Rule {
             Self::WrongRelease => "the last acknowledged release runs",
             Self::WrongReplicas => "exactly the wanted replicas run",
             Self::WrongRoute => "exactly the current routes answer",
-            Self::OpenRoute => "a protected route needs its password",
+            Self::OpenRoute => "a protected route answers no stranger",
             Self::Bystander => "nothing else is restarted",
             Self::Downtime => "no request is lost",
             Self::ExitCode => "exit code 0 is true",

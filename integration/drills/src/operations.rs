@@ -4,6 +4,7 @@ mod accidents;
 mod broken_release;
 pub(crate) mod data;
 mod drain;
+pub(crate) mod guard;
 mod membership;
 mod moved_tag;
 mod node_loss;

@@ -17,7 +17,7 @@ use crate::{
     drill::{Drill, Target},
     hosts::{Engines, HOSTS, Hosts},
     judge::{Expectation, Judge, Rule, Violation, service_key},
-    operations::{Action, Impact, NodeStep, Operation, data, shipping, was_deployable},
+    operations::{Action, Impact, NodeStep, Operation, data, guard, shipping, was_deployable},
     operator::{Operator, Record},
     project::Project,
     registry::{OUTSIDE, Registry, Server},
@@ -67,11 +67,12 @@ pub(crate) fn run(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Resu
 
 fn run_once(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Result<Record, Failure> {
     let (mut steps, mut record) = (0, Record::default());
-    let builds = sequence.steps.iter().any(|it| *it.operation == shipping::SHIP);
-    if (sequence.works_on_data() || builds) && campaign.engines != Engines::Real {
+    let needs_containers =
+        sequence.steps.iter().any(|it| [shipping::SHIP, guard::GUARD].contains(it.operation));
+    if (sequence.works_on_data() || needs_containers) && campaign.engines != Engines::Real {
         return Err(Failure {
             steps,
-            error: anyhow!("its builds and its steps on data need `--real`"),
+            error: anyhow!("its builds, guards and steps on data need `--real`"),
             script: String::new(),
         });
     }

@@ -9,7 +9,8 @@ use smr_integration::ReleasedCommit;
 use crate::{
     applications::{APPLICATIONS, Application},
     operations::{
-        OPERATIONS, Operation, UPGRADE, data::DATA_OPERATIONS, release_of, shipping::SHIP,
+        OPERATIONS, Operation, UPGRADE, data::DATA_OPERATIONS, guard::GUARD, release_of,
+        shipping::SHIP,
     },
     setup::Setup,
     ways::Way,
@@ -156,7 +157,7 @@ fn operation(name: Option<&str>) -> Result<&'static Operation> {
     named(
         "operation",
         name.unwrap_or_default(),
-        OPERATIONS.iter().chain(DATA_OPERATIONS).copied().chain([&SHIP]),
+        OPERATIONS.iter().chain(DATA_OPERATIONS).copied().chain([&SHIP, &GUARD]),
         |it| it.name,
     )
 }

@@ -155,6 +155,16 @@ mod from_6f08f85 {
     use super::*;
 
     #[test]
+    fn a_guarded_route_never_answers_a_stranger() {
+        let Some(campaign) = campaign(Engines::Real) else { return };
+        campaign
+            .run(&parse(&[
+                "shop=compose:cache; upgrade n1 v3; guard shop/cache; drain n1; restart-smr n3",
+            ]))
+            .unwrap();
+    }
+
+    #[test]
     fn a_generated_sequence_passes_after_an_upgrade() {
         let Some(campaign) = campaign(Engines::Memory) else { return };
         let upgrades =

@@ -2,7 +2,9 @@
 
 use std::{fs, net::Ipv4Addr, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command};
 
-use smr_integration::{Cluster, Pebble, PebbleOptions, Rig, smr_binary};
+use smr_integration::{
+    Cluster, Daemon, Lab, Node, NodeForm, Pebble, PebbleOptions, Rig, debian_tree, smr_binary,
+};
 
 use super::{CLIENT, curl, rig_with_client, wait_for_text};
 
@@ -96,4 +98,78 @@ fn a_certificate_survives_the_loss_of_the_leader_and_is_renewed() {
     assert!(refused.contains(BLOCKED) && refused.contains("forbidden by policy"), "{refused}");
     let page = curl(client, &rig, 2, &[&format!("http://{BLOCKED}/")]).unwrap();
     assert!(page.contains("has no certificate yet") && !page.contains("policy"), "{page}");
+}
+
+/// The node is in a container, whose image has no shell for the hook.
+#[test]
+fn the_hook_of_the_guide_gets_a_wildcard_through_acme_sh() -> anyhow::Result<()> {
+    const KEY: &str = "b25seS1mb3ItdGhlLXRlc3Q=";
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (dir, hook) = (lab.dir().display(), lab.dir().join("dns-hook"));
+    let (knot, acme) =
+        (debian_tree("knot", None, &|_| ())?, debian_tree("acme.sh", Some("trixie"), &|_| ())?);
+    let settings = format!(
+        "server:\n listen: 127.0.0.1@53\n rundir: {dir}\ndatabase:\n storage: {dir}\n\
+         key:\n - id: smr\n   algorithm: hmac-sha256\n   secret: {KEY}\nacl:\n - id: smr\n   key: smr\n   action: update\n\
+         zone:\n - domain: example.com\n   file: {dir}/zone\n   acl: smr\n"
+    );
+    fs::write(lab.dir().join("knot.conf"), settings)?;
+    fs::write(
+        lab.dir().join("zone"),
+        "@ 1 SOA ns1 root 1 1 1 1 1\n@ 1 NS ns1\nns1 1 A 127.0.0.1\n",
+    )?;
+    fs::write(
+        lab.dir().join("dns.key"),
+        format!("key smr {{ algorithm hmac-sha256; secret \"{KEY}\"; }};\n"),
+    )?;
+    let libraries =
+        format!("LD_LIBRARY_PATH={}/usr/lib/{}-linux-gnu", knot.display(), std::env::consts::ARCH);
+    let _knot = Daemon(
+        lab.command("env")
+            .arg(libraries)
+            .arg(knot.join("usr/sbin/knotd"))
+            .arg(format!("--config={dir}/knot.conf"))
+            .spawn()?,
+    );
+    let script = super::guide_block("Get a wildcard certificate")
+        .replace("/usr/", &format!("{}/usr/", acme.display()))
+        .replace("/etc/smr", &dir.to_string())
+        .replace("ns1.example.com", "127.0.0.1")
+        .replace("sleep 60", "true");
+    fs::write(&hook, script)?;
+    fs::set_permissions(&hook, fs::Permissions::from_mode(0o755))?;
+    let options = PebbleOptions {
+        resolver: Some("127.0.0.1:53".to_owned()),
+        ..PebbleOptions::loopback(80, 443)
+    };
+    let launch = |program: &str| lab.command(program);
+    let Some(pebble) = Pebble::require(lab.dir(), &launch, &options) else { return Ok(()) };
+    let mut node =
+        Node::prepare(&lab, &smr_binary()?, &format!("[acme]\ndns_hook = \"{dir}/dns-hook\"\n"))?;
+    node.form = NodeForm::Image;
+    node.restart()?;
+    node.ok(&[
+        "acme",
+        "set",
+        "--directory",
+        pebble.directory(),
+        "--ca-file",
+        &pebble.ca_file().to_string_lossy(),
+    ])?;
+    node.apply(&web("'*.example.com'")).inspect_err(|_| println!("{}", node.log()))?;
+    let root = node.file("root.pem", &pebble.root()?)?;
+    assert_eq!(
+        lab.curl(&["--cacert", &root, "--connect-to", "::127.0.0.1:", "https://any.example.com"])?
+            .trim(),
+        "served"
+    );
+    wait_for_text("NXDOMAIN", || {
+        let answer = lab
+            .command("dig")
+            .args(["@127.0.0.1", "_acme-challenge.example.com", "TXT"])
+            .output()
+            .unwrap();
+        Ok(String::from_utf8_lossy(&answer.stdout).into_owned())
+    });
+    Ok(())
 }

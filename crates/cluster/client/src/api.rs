@@ -90,16 +90,19 @@ impl Client {
         self.call(&endpoints::RESTART_REPLICA, [group, replica], query, ()).await
     }
 
-    /// Stops or starts a replica, or all replicas of the object of that name.
-    pub async fn set_stopped(
+    /// Stops a replica, or all replicas of the object of that name.
+    pub async fn stop(
         &self,
         group: &str,
         replica: &str,
-        is_stopped: bool,
+        query: &smr_wire::StopQuery,
     ) -> Result<smr_wire::StopResponse, Error> {
-        let endpoint =
-            if is_stopped { &endpoints::STOP_REPLICA } else { &endpoints::START_REPLICA };
-        self.call(endpoint, [group, replica], &(), ()).await
+        self.call(&endpoints::STOP_REPLICA, [group, replica], query, ()).await
+    }
+
+    /// Starts what [`stop`](Self::stop) has stopped.
+    pub async fn start(&self, group: &str, replica: &str) -> Result<smr_wire::StopResponse, Error> {
+        self.call(&endpoints::START_REPLICA, [group, replica], &(), ()).await
     }
 
     /// Streams the log of a container.

@@ -28,6 +28,13 @@ impl ClusterAdmin<'_> {
         {
             return Ok(Some(format!("a copy of the volumes of {replica}")));
         }
+        if feature == Feature::RouteGuards {
+            for (group, name) in self.control.keys(&STOPS)? {
+                if self.control.maintenance_message(&group, &name)?.is_some() {
+                    return Ok(Some(format!("containers/{group}/{name}")));
+                }
+            }
+        }
         let services = match feature {
             Feature::ServiceAddresses => self.control.keys(&SERVICE_ADDRESSES)?,
             Feature::StoppedReplicas => self.control.keys(&STOPS)?,
@@ -40,6 +47,7 @@ impl ClusterAdmin<'_> {
             | Feature::Schedules
             | Feature::JobOptions
             | Feature::Shipping
+            | Feature::RouteGuards
             | Feature::VolumeCopies
             | Feature::Ingress
             | Feature::DockerApi

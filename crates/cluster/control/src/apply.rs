@@ -222,9 +222,9 @@ impl Control {
 
 impl Proposed {
     fn response(self, mut warnings: Vec<Warning>, image_warnings: Vec<Warning>) -> ApplyResponse {
-        let Self { revision, results, followers, warnings: owned } = self;
+        let Self { revision, results, followers, warnings: owned, displaced } = self;
         warnings.extend(owned);
         warnings.extend(image_warnings);
-        ApplyResponse { revision, results, followers, warnings, left: Vec::new() }
+        ApplyResponse { revision, results, followers, warnings, left: Vec::new(), displaced }
     }
 }

@@ -34,6 +34,7 @@ pub(crate) struct Admission {
     /// The objects that claim routes, or the ports that routes need.
     claimants: BTreeSet<ObjectKey>,
     pub(crate) warnings: Vec<Warning>,
+    pub(crate) displaced: Vec<ObjectKey>,
 }
 
 impl Admission {
@@ -125,7 +126,7 @@ impl Control {
         let objects = self.objects().await?.objects;
         let all = objects.iter().map(|it| &it.definition).chain([wanted]);
         let warnings = self.shared_port_warnings(&request, &all.map(|it| (it.key(), it)).collect());
-        Ok(warnings?.into_iter().map(|it| it.message).collect())
+        Ok(warnings?.into_iter().map(|(it, _)| it.message).collect())
     }
 
     /// Checks the routes and ports of a request against all other objects.
@@ -151,7 +152,12 @@ impl Control {
         }
         let mut warnings = certificates::check(request, &all, now())?;
         warnings.extend(self.terms_warning(request, objects.iter().map(|it| &it.definition))?);
-        warnings.extend(self.shared_port_warnings(request, &all)?);
-        Ok(Admission { seen, claimants, warnings })
+        let unchecked = smr_ingress::missing_auth_routes(&claimants, &all);
+        warnings.extend(unchecked.into_iter().map(|message| Warning { message }));
+        let (shared, mut displaced): (Vec<_>, Vec<_>) =
+            self.shared_port_warnings(request, &all)?.into_iter().unzip();
+        warnings.extend(shared);
+        displaced.retain(|key| request.iter().all(|it| it.wanted.key() != *key));
+        Ok(Admission { seen, claimants, warnings, displaced })
     }
 }

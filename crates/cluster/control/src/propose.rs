@@ -119,6 +119,8 @@ pub(crate) struct Proposed {
     pub(crate) followers: Vec<ApplyResult>,
     /// Warnings for the user, for example about changing owned objects.
     pub(crate) warnings: Vec<Warning>,
+    /// Other objects that lose a published port on some nodes.
+    pub(crate) displaced: Vec<ObjectKey>,
 }
 
 impl Control {
@@ -278,7 +280,13 @@ impl Control {
                 }
                 warnings.extend(volume_warnings);
                 warnings.extend(self.shared_volume_warnings(&definitions).await?);
-                return Ok(Proposed { revision, results, followers, warnings });
+                return Ok(Proposed {
+                    revision,
+                    results,
+                    followers,
+                    warnings,
+                    displaced: admission.displaced,
+                });
             }
         }
         Err(Error::Contended { key: contended.unwrap_or_default() })

@@ -146,6 +146,9 @@ impl DecryptedObject {
             definition: to_value(&self.definition),
             sealed: None,
         };
+        if self.definition.kind() == Kind::Containers {
+            smr_model::stored_routes::set_locked(&mut record.definition, true);
+        }
         record.encrypt(&self.key(), data_key)?;
         Ok(smr_keyspace::encode(&record))
     }
@@ -267,6 +270,7 @@ impl StoredRecord {
             Disclosure::Operator => redact(&mut self.definition, key.kind),
             Disclosure::Everything => {}
         }
+        smr_model::stored_routes::set_locked(&mut self.definition, false);
         Ok(Object {
             key,
             definition: self.definition,

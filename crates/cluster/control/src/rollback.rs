@@ -106,7 +106,7 @@ impl Control {
         actor: &Actor,
     ) -> Result<RollbackResponse, Error> {
         self.update("rollback", async |tx| {
-            let Selection { targets, notes } = self.skip_jobs(select()?, cause)?;
+            let Selection { targets, mut notes } = self.skip_jobs(select()?, cause)?;
             for target in
                 targets.iter().filter(|it| it.skip.is_none() && cause != RollbackCause::Failure)
             {
@@ -142,6 +142,9 @@ impl Control {
                 steps.push(self.restore_step(target, &copy.object, actor)?);
                 let (key, restores) = (copy.object.key(), target.original.generation);
                 let generation = copy.object.generation;
+                notes.extend(copy.guarded.iter().map(|route| {
+                    format!("route `{route}` keeps its guard, which generation {restores} lacks; only an apply removes it")
+                }));
                 results.push(RollbackResult { key, restores, generation, changes: copy.changes });
             }
             let Some(mut steps) = merge_linked(steps) else {

@@ -7,13 +7,62 @@ use smr_wire::StopResponse;
 
 use crate::{Actor, Control, Error, runs::is_kept};
 
+const MAX_MESSAGE_LEN: usize = 1024;
+
 impl Control {
+    /// Returns what the routes of a stopped object show.
+    pub fn maintenance_message(&self, group: &str, name: &str) -> Result<Option<String>, Error> {
+        Ok(self.row(&STOPS.key((group, name)))?.and_then(StoppedReplicas::into_message))
+    }
+
+    /// Stops a replica or an object. With a `message`, the object's routes show that until it is started.
+    pub async fn stop(
+        &self,
+        group: &str,
+        name: &str,
+        message: Option<&str>,
+        actor: &Actor,
+    ) -> Result<StopResponse, Error> {
+        self.change_stops(group, name, true, message, actor).await
+    }
+
+    fn maintenance(
+        &self,
+        key: &ObjectKey,
+        is_whole: bool,
+        message: &str,
+    ) -> Result<StoppedReplicas, Error> {
+        let feature = Feature::RouteGuards;
+        if let Some(node) = self.older_node(feature)? {
+            return Err(Error::OlderMember { feature, node });
+        }
+        let (problem, hint) = if message.trim().is_empty() || message.len() > MAX_MESSAGE_LEN {
+            ("must have 1 to 1024 bytes", "write a sentence for visitors")
+        } else if !is_whole {
+            ("applies to all replicas", "stop the whole object")
+        } else {
+            return Ok(StoppedReplicas::Maintenance(message.to_owned()));
+        };
+        Err(Error::invalid(key, "message".to_owned(), problem.to_owned(), hint))
+    }
+
     /// Stops or starts the replica with this generated name, or all replicas of the `containers` object of that name.
     pub async fn set_stopped(
         &self,
         group: &str,
         name: &str,
         is_stopped: bool,
+        actor: &Actor,
+    ) -> Result<StopResponse, Error> {
+        self.change_stops(group, name, is_stopped, None, actor).await
+    }
+
+    async fn change_stops(
+        &self,
+        group: &str,
+        name: &str,
+        is_stopped: bool,
+        message: Option<&str>,
         actor: &Actor,
     ) -> Result<StopResponse, Error> {
         self.update(&format!("{}/{group}/{name}", Kind::Containers), async |tx| {
@@ -33,6 +82,11 @@ impl Control {
             let before = tx.get(&path)?.unwrap_or_default();
             let mut after = before.clone();
             after.set(index, is_stopped);
+            if let Some(message) = message {
+                let is_whole = index.is_none()
+                    || self.replicas_of(&key, &self.decode(&object)?.definition.spec)?.len() == 1;
+                after = self.maintenance(&key, is_whole, message)?;
+            }
 
             if !is_stopped && self.decode(&object).is_ok_and(|object| is_kept(&object)) {
                 self.start_kept(tx, &replicas, &before)?;

@@ -1,12 +1,12 @@
 //! API requests for routes and their certificates. No response contains a private key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_control::{Control, Error};
 use smr_ingress::ObjectRoute;
 use smr_keyspace::SITE_RENEWALS;
-use smr_model::{Kind, ObjectKey};
+use smr_model::{Kind, ObjectKey, ReplicaStatus};
 use smr_wire::{
     ApiError, Code, ReplicaQuery, RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
 };
@@ -41,13 +41,27 @@ pub async fn list_routes(control: &Control, now: Timestamp) -> Result<RouteList,
         let (group, name) = &routes[0].object;
         let query = ReplicaQuery { group: Some(group.clone()), name: Some(name.clone()) };
         let replicas = local.replicas(&query).await?.items;
+        let maintenance = control.maintenance_message(group, name)?;
+        let ports = |key: String| {
+            replicas
+                .iter()
+                .filter_map(|it| it.route_ports.get(&key).copied())
+                .collect::<BTreeSet<_>>()
+        };
+        let serves = |it: &ReplicaStatus, key: &str| {
+            it.ready && (!it.is_not_listening() || it.open_routes.contains_key(key))
+        };
         items.extend(routes.iter().map(|ObjectRoute { route, .. }| RouteView {
             host: route.host.clone(),
             path: route.path.clone(),
             object: ObjectKey::new(Kind::Containers, group, name),
             redirect: route.redirect.clone(),
             target: route.target.clone(),
-            ready: replicas.iter().filter(|replica| replica.ready).count() as u32,
+            ports: ports(route.key()).into_iter().collect(),
+            guards: route.guard_names(),
+            maintenance: maintenance.clone().filter(|_| route.uses_replicas()),
+            problem: route.missing_auth_route(sites.routes.iter().map(|it| &it.route)),
+            ready: replicas.iter().filter(|it| serves(it, &route.key())).count() as u32,
             replicas: replicas.len() as u32,
             certificate: certificates.get(&route.host).cloned(),
         }));
@@ -64,6 +78,11 @@ pub async fn list_routes(control: &Control, now: Timestamp) -> Result<RouteList,
         {
             first.ready += next.ready;
             first.replicas += next.replicas;
+        }
+        if is_same {
+            // The guards of an earlier release apply to all replicas while it serves.
+            next.guards.retain(|it| it != "auth" && !first.guards.contains(it));
+            first.guards.append(&mut next.guards);
         }
         is_same
     });

@@ -157,6 +157,10 @@ impl Ingress {
                 }
                 () = tokio::time::sleep_until(wake_at.unwrap_or(started)), if wake_at.is_some() => true,
                 () = ports.wait_for_drift() => true,
+                problems = http.proxy.problems() => {
+                    self.record(problems.into_iter().filter_map(failure_event).collect());
+                    false
+                }
             };
         }
     }
@@ -169,7 +173,7 @@ impl Ingress {
         let control = self.context.control.clone();
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
             if let Err(error) = control.report(Report { events, ..Report::default() }).await {
-                tracing::warn!(%error, "cannot record that a port is taken");
+                tracing::warn!(%error, "cannot record a problem of a port or route");
             }
         }));
     }
@@ -222,19 +226,29 @@ impl Status {
 
     /// Adds an event reporting that another program uses a port of a `containers` object.
     fn add_conflict(&mut self, group: &str, name: &str, reason: &str) {
-        self.events.push(Event {
-            revision: 0,
-            kind: "port_taken".to_owned(),
-            object: ObjectKey::new(Kind::Containers, group, name),
-            time: jiff::Timestamp::now(),
-            node: String::new(),
-            message: reason.to_owned(),
-        });
+        self.events.push(event("port_taken", group, name, reason.to_owned()));
     }
 
     fn add_temporary_problem(&mut self, problem: String) {
         self.problems.push(problem);
         self.needs_retry = true;
+    }
+}
+
+fn failure_event(problem: smr_proxy::Problem) -> Option<Event> {
+    let (group, name) = problem.object.strip_prefix("containers/")?.split_once('/')?;
+    Some(event("route_failed", group, name, problem.message))
+}
+
+fn event(kind: &str, group: &str, name: &str, message: String) -> Event {
+    let object = ObjectKey::new(Kind::Containers, group, name);
+    Event {
+        revision: 0,
+        kind: kind.to_owned(),
+        object,
+        time: jiff::Timestamp::now(),
+        node: String::new(),
+        message,
     }
 }
 

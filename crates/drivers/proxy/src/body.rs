@@ -12,7 +12,10 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{backlog::Chunk, exchange::Exchange, pacing::Pacer, upstream::Lease};
+use crate::{
+    backlog::Chunk, compress::Gzip, exchange::Exchange, forward_auth::IdentityHeaders,
+    pacing::Pacer, table::Entry, upstream::Lease,
+};
 
 /// The progress of a request body, which decides who is to blame for a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,15 +48,17 @@ struct Streaming {
     body: Incoming,
     is_http2: bool,
     allowance: u64,
+    identity_headers: Option<Arc<IdentityHeaders>>,
     upload: Arc<Mutex<Upload>>,
 }
 
 impl RequestBody {
-    pub(crate) fn new(body: Incoming, version: Version, limit: Option<u64>, now: Instant) -> Self {
+    pub(crate) fn new(body: Incoming, version: Version, route: &Entry, now: Instant) -> Self {
         Self((!body.is_end_stream()).then(|| Streaming {
             body,
             is_http2: version == Version::HTTP_2,
-            allowance: limit.unwrap_or(u64::MAX),
+            allowance: route.max_body.unwrap_or(u64::MAX),
+            identity_headers: route.identity_headers.clone(),
             upload: Arc::new(Mutex::new(Upload::AwaitingBackend(now))),
         }))
     }
@@ -81,7 +86,7 @@ impl Body for RequestBody {
             }
             return Poll::Pending;
         };
-        let frame = match frame.transpose() {
+        let mut frame = match frame.transpose() {
             // hyper reports a reset with `NO_ERROR` as the end, but the backend must not take a part
             // of the body for the whole.
             Ok(None) if this.is_http2 && !this.body.is_end_stream() => {
@@ -94,6 +99,11 @@ impl Body for RequestBody {
                 return Poll::Ready(Some(Err(UploadError::Read(error))));
             }
         };
+        if let Some((identity, trailers)) =
+            this.identity_headers.as_ref().zip(frame.as_mut().and_then(Frame::trailers_mut))
+        {
+            identity.remove_from(trailers);
+        }
         let length = frame.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
         let Some(allowance) = this.allowance.checked_sub(length as u64) else {
             *upload = Upload::TooLarge;
@@ -119,6 +129,8 @@ pub(crate) enum Content {
     Local(Bytes),
     /// A backend.
     Forwarded(Incoming, Lease),
+    /// A backend, through gzip.
+    Compressed(Box<Gzip>, Lease),
 }
 
 impl Content {
@@ -147,6 +159,10 @@ impl ResponseBody {
                 lease.set_read_size(pacer.read_size());
                 chunk
             }
+            // Reads stay small, so that compressing one does not hold up other requests.
+            Content::Compressed(..) => {
+                self.exchange.queue(data, Some(self.pacer.get_or_insert_default()))
+            }
             _ => self.exchange.queue(data, None),
         }
     }
@@ -167,6 +183,7 @@ impl Body for ResponseBody {
             Content::Local(bytes) if bytes.is_empty() => None,
             Content::Local(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
             Content::Forwarded(body, _) => ready!(Pin::new(body).poll_frame(context)),
+            Content::Compressed(body, _) => ready!(body.poll_frame(context)),
         };
         self.has_ended |= match &frame {
             Some(Ok(frame)) => frame.is_trailers(),
@@ -180,6 +197,7 @@ impl Body for ResponseBody {
         match &self.content {
             Content::Local(bytes) => bytes.is_empty(),
             Content::Forwarded(body, _) => body.is_end_stream(),
+            Content::Compressed(..) => false,
         }
     }
 
@@ -187,6 +205,7 @@ impl Body for ResponseBody {
         match &self.content {
             Content::Local(bytes) => SizeHint::with_exact(bytes.len() as u64),
             Content::Forwarded(body, _) => body.size_hint(),
+            Content::Compressed(..) => SizeHint::default(),
         }
     }
 }
@@ -194,7 +213,7 @@ impl Body for ResponseBody {
 impl Drop for ResponseBody {
     fn drop(&mut self) {
         if (self.has_ended || self.is_end_stream())
-            && let Content::Forwarded(_, lease) =
+            && let Content::Forwarded(_, lease) | Content::Compressed(_, lease) =
                 std::mem::replace(&mut self.content, Content::EMPTY)
         {
             lease.release(Instant::now());

@@ -27,7 +27,7 @@ const MAX_UNSENT: usize = 8;
 const MAX_IDLE_WITHOUT_REPLAY: Duration = Duration::from_secs(1);
 
 /// Why a request got no response from a backend.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Failure {
     /// The route has no backends.
     NoBackend,
@@ -35,6 +35,10 @@ pub(crate) enum Failure {
     Unreachable(Option<io::ErrorKind>),
     /// The route is unavailable for this reason.
     Refused(String),
+    /// The operator has left this message.
+    Maintenance(String),
+    /// The request keeps returning to the proxy.
+    Loop,
     /// The route was removed or replaced while the request waited.
     RouteChanged,
     /// The backend closed the connection, or its response is invalid.
@@ -204,7 +208,7 @@ impl<'a> Delivery<'a> {
         self.route = successor.ok_or(Failure::RouteChanged)?;
         match &self.route.action {
             Action::Forward(_) => Ok(()),
-            Action::Refuse(reason) => Err(Failure::Refused(reason.clone())),
+            Action::Refuse(failure) => Err(failure.clone()),
             Action::Redirect(_) => Err(Failure::RouteChanged),
         }
     }

@@ -1,9 +1,9 @@
-//! Decides what happens to a request: challenge, route, redirect, password, forwarding.
+//! Decides what happens to a request: challenge, route, redirect, guards, forwarding.
 
 use std::{convert::Infallible, sync::Arc};
 
 use http::{
-    HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
+    HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
     header::{
         AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, SET_COOKIE, TRANSFER_ENCODING, UPGRADE,
     },
@@ -18,9 +18,11 @@ use hyper::{
 use crate::{
     BackendProtocol, HEALTH_PATH,
     body::{Content, RequestBody, ResponseBody},
+    compress::Negotiation,
     connection::Client,
     exchange::Exchange,
     forward::{Delivery, Failure},
+    forward_auth::{self, AuthServer, Verdict},
     headers::{self, Origin},
     host, page,
     path::AmbiguousPath,
@@ -44,8 +46,30 @@ pub(crate) async fn handle(
     let mut response = match decide(&client, &head, &mut exchange).await {
         Decision::Respond(response) => response,
         Decision::Forward(route, authority) => {
-            let forwarded = forward(&client, &route, &authority, head, body, &mut exchange).await;
-            forwarded.unwrap_or_else(|failure| page::failure(&failure, &route.object))
+            let origin = Origin {
+                address: &client.forwarded_for,
+                authority: &authority,
+                is_https: is_https(&client, &head),
+                is_trusted: client.is_trusted,
+                options: &client.shared.options,
+            };
+            let forwarded = match &route.auth_server {
+                None => forward(&client, &route, &origin, None, head, body, &mut exchange).await,
+                // Boxed, because the future of every request would otherwise have its size.
+                Some(server) => {
+                    Box::pin(ask_and_forward(
+                        &client,
+                        &route,
+                        &origin,
+                        server,
+                        head,
+                        body,
+                        &mut exchange,
+                    ))
+                    .await
+                }
+            };
+            forwarded.unwrap_or_else(|failure| fail(&client, &route, &failure))
         }
     };
     // hyper omits the body only for HTTP/1.
@@ -71,8 +95,13 @@ pub(crate) async fn handle(
 enum Decision {
     /// The proxy responds itself.
     Respond(Response<Content>),
-    /// The request for this authority goes to a backend of the route.
+    /// The request for this authority goes to the auth server and the target of the route.
     Forward(Arc<Entry>, HeaderValue),
+}
+
+fn fail(client: &Client, route: &Entry, failure: &Failure) -> Response<Content> {
+    client.shared.problems.record(route, failure);
+    page::failure(failure)
 }
 
 fn reject(status: StatusCode, message: &str) -> Decision {
@@ -119,7 +148,7 @@ async fn decide(client: &Client, head: &Parts, exchange: &mut Exchange) -> Decis
     };
     let route = match shared.table.load().find(&host, head.uri.path(), rank) {
         Ok(Some(route)) if route.uses_tls || direct_server_name(client).is_none() => route,
-        Ok(_) => return reject(StatusCode::NOT_FOUND, "No route matches this host and path."),
+        Ok(_) => return reject(StatusCode::NOT_FOUND, "There is no site at this address."),
         Err(AmbiguousPath) => return reject(StatusCode::BAD_REQUEST, "The path is ambiguous."),
     };
     exchange.set_route(&route);
@@ -164,50 +193,88 @@ fn answer_locally(
     let path_and_query = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
     let is_https = is_https(client, head);
     if route.uses_tls && !is_https {
-        if let Some(reason) = certificates.why_missing(host) {
-            let message = format!("{host} has no certificate yet: {reason}");
-            let status = StatusCode::SERVICE_UNAVAILABLE;
-            return Some(page::object_error(status, &message, &route.object));
+        if !certificates.is_ready(host) {
+            let message = format!("{host} has no certificate yet. Try again in a few minutes.");
+            return Some(page::error(StatusCode::SERVICE_UNAVAILABLE, &message));
         }
         let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
         let location = page::location(&host, Some(https_port), path_and_query);
-        return Some(page::redirect(location, &route.object));
+        return Some(page::redirect(location));
+    }
+    if let Some(allowed) = &route.allow {
+        let visitor = if client.is_trusted {
+            headers::visitor(&head.headers, client.address, &client.shared.options)
+        } else {
+            Some(client.address)
+        };
+        if !visitor
+            .is_some_and(|address| allowed.iter().any(|it| it.contains(&address.to_canonical())))
+        {
+            return Some(page::error(
+                StatusCode::FORBIDDEN,
+                "This site is not available from your network.",
+            ));
+        }
     }
     if route.credentials.is_some_and(|credentials| !credentials.are_in(&head.headers)) {
         let message = "This site requires a user name and password.";
         return Some(page::error(StatusCode::UNAUTHORIZED, message));
     }
-    match &route.action {
-        Action::Forward(_) => headers::is_looping(&head.headers).then(|| {
-            let message = "The request keeps returning to the proxy. The target of the route, or \
-                           its application, leads back to the route.";
-            page::object_error(StatusCode::LOOP_DETECTED, message, &route.object)
-        }),
-        Action::Refuse(reason) => {
-            Some(page::failure(&Failure::Refused(reason.clone()), &route.object))
-        }
-        Action::Redirect(target) => {
-            let stripped = route.strip_path.then(|| route.prefix.strip(path_and_query));
-            let rest = stripped.as_deref().unwrap_or(path_and_query);
-            let location = page::location(target, is_https.then_some(https_port), rest);
-            Some(page::redirect(location, &route.object))
-        }
-    }
+    headers::is_looping(&head.headers).then(|| fail(client, route, &Failure::Loop))
 }
 
+fn redirect(route: &Entry, target: &str, head: &Parts, origin: &Origin<'_>) -> Response<Content> {
+    let path_and_query = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
+    let stripped = route.strip_path.then(|| route.prefix.strip(path_and_query));
+    let rest = stripped.as_deref().unwrap_or(path_and_query);
+    let mut response = page::redirect(page::location(
+        target,
+        origin.is_https.then_some(origin.options.https_port),
+        rest,
+    ));
+    headers::set_all(response.headers_mut(), &route.headers);
+    response
+}
+
+async fn ask_and_forward(
+    client: &Client,
+    route: &Arc<Entry>,
+    origin: &Origin<'_>,
+    server: &AuthServer,
+    head: Parts,
+    body: Incoming,
+    exchange: &mut Exchange,
+) -> Result<Response<Content>, Failure> {
+    let answer = match server.ask(&client.shared, &head, origin).await? {
+        Verdict::Admitted(answer) => answer,
+        Verdict::Denied(response) => return Ok(response),
+    };
+    let forwarded = forward(client, route, origin, Some(&answer), head, body, exchange).await;
+    let mut response = forwarded.unwrap_or_else(|failure| fail(client, route, &failure));
+    forward_auth::copy_cookies(&answer, response.headers_mut());
+    Ok(response)
+}
+
+/// Passes a request to the route's target. `admission` has the headers of the auth server's answer.
 async fn forward(
     client: &Client,
     route: &Arc<Entry>,
-    authority: &HeaderValue,
+    origin: &Origin<'_>,
+    admission: Option<&HeaderMap>,
     mut head: Parts,
     body: Incoming,
     exchange: &mut Exchange,
 ) -> Result<Response<Content>, Failure> {
+    match &route.action {
+        Action::Forward(_) => {}
+        Action::Refuse(failure) => return Err(failure.clone()),
+        Action::Redirect(target) => return Ok(redirect(route, target, &head, origin)),
+    }
     if route.max_body.is_some_and(|limit| body.size_hint().lower() > limit) {
         return Err(Failure::BodyTooLarge);
     }
-    let body = RequestBody::new(body, head.version, route.max_body, exchange.started());
-    let is_https = is_https(client, &head);
+    let body = RequestBody::new(body, head.version, route, exchange.started());
+    let compression = route.compress.then(|| Negotiation::new(&head));
     let cookies = if route.is_sticky { headers::sticky_cookies(&head.headers) } else { Vec::new() };
     let upgrade = head.extensions.remove::<OnUpgrade>();
     let upgrade = upgrade.and_then(|it| Some((it, headers::requested_upgrade(&head.headers)?)));
@@ -215,19 +282,15 @@ async fn forward(
         && (route.protocol == BackendProtocol::H2c || headers::is_grpc(&head.headers));
     let protocol = if uses_http2 { Protocol::Http2 } else { Protocol::Http1 };
 
-    let host = authority.to_str().ok().and_then(host::parse_authority).unwrap_or_default();
+    let host = origin.authority.to_str().ok().and_then(host::parse_authority).unwrap_or_default();
     let target = head.uri.path_and_query().cloned();
     let requested = (&*host, target.as_ref().map_or("/", PathAndQuery::path));
 
-    let origin = Origin {
-        address: &client.forwarded_for,
-        authority,
-        is_https,
-        is_trusted: client.is_trusted,
-        options: &client.shared.options,
-    };
-    if rewrite(&mut head, &body, route, &origin, protocol).is_err() {
+    if rewrite(&mut head, &body, route, origin, protocol).is_err() {
         return Ok(page::error(StatusCode::BAD_REQUEST, "The request target is invalid."));
+    }
+    if let Some((server, answer)) = route.auth_server.as_ref().zip(admission) {
+        server.copy_identity(answer, &mut head.headers);
     }
     let upgrade = upgrade.map(|(upgrade, protocols)| {
         headers::set_upgrade(&mut head.headers, protocols);
@@ -240,7 +303,7 @@ async fn forward(
     exchange.set_backend(lease.upstream().name());
     let cookie = &lease.upstream().cookie;
     let set_cookie = (route.is_sticky && !cookies.contains(cookie))
-        .then(|| headers::set_sticky_cookie(cookie, route.prefix.as_str(), is_https));
+        .then(|| headers::set_sticky_cookie(cookie, route.prefix.as_str(), origin.is_https));
 
     let mut response = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let upgrade = upgrade.ok_or(Failure::BadResponse)?;
@@ -248,6 +311,10 @@ async fn forward(
     } else {
         let mut response = response.map(|body| Content::Forwarded(body, lease));
         headers::rewrite_response(response.headers_mut());
+        headers::set_all(response.headers_mut(), &route.headers);
+        if let Some(compression) = compression {
+            compression.apply(&mut response, &client.shared.compressors);
+        }
         response
     };
     // The backend's version says nothing about the client's connection; hyper adapts this one.
@@ -259,7 +326,7 @@ async fn forward(
 }
 
 /// Turns the head of a client's request into that for the backend.
-fn rewrite(
+pub(crate) fn rewrite(
     head: &mut Parts,
     body: &RequestBody,
     route: &Entry,
@@ -267,6 +334,9 @@ fn rewrite(
     protocol: Protocol,
 ) -> Result<(), http::Error> {
     let headers = &mut head.headers;
+    if let Some(identity) = &route.identity_headers {
+        identity.remove_from(headers);
+    }
     headers::rewrite_request(headers, origin);
     if route.credentials.is_some() {
         headers.remove(AUTHORIZATION);

@@ -87,6 +87,27 @@ pub(crate) fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) {
     }
 }
 
+/// Returns the address that `X-Real-IP` names behind the trusted proxy `peer`, or `None` if it is invalid.
+pub(crate) fn visitor(headers: &HeaderMap, peer: IpAddr, options: &Options) -> Option<IpAddr> {
+    let named = match headers.get_all(X_REAL_IP).iter().next_back() {
+        _ if headers.contains_key(X_FORWARDED_FOR) => last_untrusted(headers, options)?,
+        Some(named) => named.clone(),
+        None => return Some(peer),
+    };
+    named.to_str().ok()?.parse().ok()
+}
+
+/// Applies the `headers` of a route.
+pub(crate) fn set_all(headers: &mut HeaderMap, wanted: &[(HeaderName, HeaderValue)]) {
+    for (name, value) in wanted {
+        if value.is_empty() {
+            headers.remove(name);
+        } else {
+            headers.insert(name, value.clone());
+        }
+    }
+}
+
 /// Returns whether a request has been forwarded so often that it must be in a loop.
 pub(crate) fn is_looping(headers: &HeaderMap) -> bool {
     tokens(headers, &CDN_LOOP).filter(|it| *it == LOOP_NAME.as_bytes()).count() >= MAX_HOPS
@@ -111,7 +132,7 @@ fn last_untrusted(headers: &HeaderMap, options: &Options) -> Option<HeaderValue>
 }
 
 /// Returns the port that the visitor connected to, according to the other `X-Forwarded-*` headers.
-fn requested_port(headers: &HeaderMap) -> HeaderValue {
+pub(crate) fn requested_port(headers: &HeaderMap) -> HeaderValue {
     let authority = headers.get(X_FORWARDED_HOST).and_then(|it| it.to_str().ok());
     match authority.and_then(|it| it.rsplit_once(':')?.1.parse::<u16>().ok()) {
         Some(port) => port.into(),
@@ -182,7 +203,7 @@ fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
 }
 
 /// Returns the items of a comma-separated header.
-fn tokens<'a>(
+pub(crate) fn tokens<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,
 ) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
@@ -190,7 +211,7 @@ fn tokens<'a>(
     values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
-fn has_token(headers: &HeaderMap, name: &HeaderName, wanted: &str) -> bool {
+pub(crate) fn has_token(headers: &HeaderMap, name: &HeaderName, wanted: &str) -> bool {
     tokens(headers, name).any(|token| token.eq_ignore_ascii_case(wanted.as_bytes()))
 }
 

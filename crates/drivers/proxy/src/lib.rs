@@ -13,6 +13,7 @@
 //! - A request that may have reached a backend is repeated only if its method is safe and it has no
 //!   body.
 //! - No spelling of a path gets past the route that owns the path.
+//! - Pages tell visitors nothing about the cluster. Causes go to [`Proxy::problems`].
 //! - A TLS handshake uses the certificate for the requested name, or fails. Only load balancers and
 //!   clients that send no name get the fallback certificate.
 //! - Clients cannot cause unbounded memory use, sockets or metric labels.
@@ -41,10 +42,12 @@ mod backlog;
 mod balance;
 mod body;
 mod challenge;
+mod compress;
 mod connection;
 mod exchange;
 mod external;
 mod forward;
+mod forward_auth;
 mod handler;
 mod headers;
 mod health;
@@ -53,6 +56,7 @@ mod options;
 mod pacing;
 mod page;
 mod path;
+mod problems;
 mod proxy;
 mod proxy_header;
 mod relay;
@@ -68,9 +72,10 @@ mod upstream;
 pub use challenge::Challenges;
 pub use health::{HEALTH_PATH, Health};
 pub use options::{AccessLog, Limits, Options};
+pub use problems::Problem;
 pub use proxy::Proxy;
 pub use relay::{ProxyProtocol, Relay, RelayConfig, Transport};
-pub use route::{Backend, BackendProtocol, BasicAuth, Route, Target};
+pub use route::{Backend, BackendProtocol, BasicAuth, ForwardAuth, Route, Target};
 pub use rustls::sign::CertifiedKey;
 pub use telemetry::{ACCESS_LOG_TARGET, DURATION_BUCKETS, DURATION_METRIC};
 pub use tls::{Certificate, CertificateError, certified_key, challenge_key};

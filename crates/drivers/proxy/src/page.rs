@@ -1,7 +1,5 @@
 //! The responses that the proxy writes itself: error pages and redirects.
 
-use std::io::ErrorKind;
-
 use http::{
     HeaderValue, Response, StatusCode,
     header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE},
@@ -11,26 +9,13 @@ use crate::{body::Content, forward::Failure};
 
 /// Returns an error page with one sentence.
 pub(crate) fn error(status: StatusCode, message: &str) -> Response<Content> {
-    render(status, message, None)
-}
-
-/// Returns an error page that names the command which shows more about `object`.
-pub(crate) fn object_error(status: StatusCode, message: &str, object: &str) -> Response<Content> {
-    render(status, message, Some(object))
-}
-
-fn render(status: StatusCode, message: &str, object: Option<&str>) -> Response<Content> {
-    let hint = object.map_or_else(String::new, |object| {
-        let object = escape(object);
-        format!("<p>If you run this site, see <code>smrctl inspect {object}</code>.</p>\n")
-    });
     let html = format!(
         "<!doctype html>\n<html lang=\"en\">\n\
          <meta name=\"viewport\" content=\"width=device-width\">\n\
          <meta name=\"color-scheme\" content=\"light dark\">\n\
          <title>{status}</title>\n\
-         <body style=\"font-family: sans-serif; max-width: 40em; margin: 4em auto\">\n\
-         <h1>{status}</h1>\n<p>{}</p>\n{hint}</body>\n</html>\n",
+         <body style=\"font-family: sans-serif; max-width: 40em; margin: 4em auto; padding: 0 1em\">\n\
+         <h1>{status}</h1>\n<p style=\"white-space: pre-line\">{}</p>\n</body>\n</html>\n",
         escape(message)
     );
     let mut response = local(status, "text/html; charset=utf-8", html);
@@ -61,44 +46,30 @@ pub(crate) fn local(
     response
 }
 
-/// Returns the page for a request that no backend of `object` answered.
-pub(crate) fn failure(failure: &Failure, object: &str) -> Response<Content> {
-    let unavailable = |message| object_error(StatusCode::SERVICE_UNAVAILABLE, message, object);
+/// Returns the page for a request that no backend answered.
+pub(crate) fn failure(failure: &Failure) -> Response<Content> {
     match failure {
-        Failure::NoBackend => unavailable("No replica is ready."),
-        Failure::Unreachable(Some(ErrorKind::ConnectionRefused)) => unavailable(
-            "The application refuses connections. It may listen on another port, or only on \
-             localhost.",
+        Failure::NoBackend
+        | Failure::Unreachable(_)
+        | Failure::Refused(_)
+        | Failure::RouteChanged => error(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "This site is unavailable at the moment. Try again in a few minutes.",
         ),
-        Failure::Unreachable(Some(ErrorKind::TimedOut)) => {
-            unavailable("Connections to the application time out.")
-        }
-        Failure::Unreachable(Some(ErrorKind::PermissionDenied)) => unavailable(
-            "Connections to the application are not allowed. The name of a target must not resolve \
-             to a loopback or link-local address.",
-        ),
-        Failure::Unreachable(Some(ErrorKind::InvalidData)) => unavailable(
-            "The TLS handshake with the application fails. It may expect plain HTTP on this port, \
-             or support neither TLS 1.2 nor 1.3.",
-        ),
-        Failure::Unreachable(_) => unavailable("The application cannot be reached."),
-        Failure::Refused(reason) => unavailable(&format!("The site is unavailable: {reason}")),
-        Failure::RouteChanged => unavailable("The route changed during the request. Try again."),
-        Failure::BadResponse => object_error(
+        Failure::Maintenance(message) => error(StatusCode::SERVICE_UNAVAILABLE, message),
+        Failure::Loop => error(StatusCode::LOOP_DETECTED, "This site leads back to itself."),
+        Failure::BadResponse => error(
             StatusCode::BAD_GATEWAY,
-            "The application closed the connection or sent an invalid response.",
-            object,
+            "This site closed the connection unexpectedly. Try again.",
         ),
-        Failure::BackendTimeout => object_error(
-            StatusCode::GATEWAY_TIMEOUT,
-            "The application did not respond within the timeout of the route.",
-            object,
-        ),
+        Failure::BackendTimeout => {
+            error(StatusCode::GATEWAY_TIMEOUT, "This site did not respond in time. Try again.")
+        }
         Failure::ClientTimeout => {
             error(StatusCode::REQUEST_TIMEOUT, "The request body did not arrive in time.")
         }
         Failure::BodyTooLarge => {
-            error(StatusCode::PAYLOAD_TOO_LARGE, "The request body exceeds the limit of the route.")
+            error(StatusCode::PAYLOAD_TOO_LARGE, "The request body exceeds the limit of this site.")
         }
         Failure::BodyBroken => {
             error(StatusCode::BAD_REQUEST, "The request body is incomplete or malformed.")
@@ -107,10 +78,12 @@ pub(crate) fn failure(failure: &Failure, object: &str) -> Response<Content> {
 }
 
 /// Returns a permanent redirect that keeps the method and body.
-pub(crate) fn redirect(location: String, object: &str) -> Response<Content> {
+pub(crate) fn redirect(location: String) -> Response<Content> {
     let Ok(location) = HeaderValue::try_from(location) else {
-        let message = "The redirect of the route is not a valid URL.";
-        return object_error(StatusCode::INTERNAL_SERVER_ERROR, message, object);
+        return error(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "This site redirects to an invalid address.",
+        );
     };
     let mut response = Response::new(Content::EMPTY);
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;

@@ -70,7 +70,7 @@ pub(crate) fn select<'a>(
     }
     let selected_length = selected.map_or(0, |(_, prefix)| prefix.lenient.len());
     let is_ambiguous = |reading: &[u8]| {
-        reading.split(|byte| *byte == b'/').any(|segment| matches!(segment, b"." | b".."))
+        has_dots(reading)
             || prefixes.clone().any(|prefix| {
                 prefix.lenient.len() > selected_length && prefix.matches_leniently(reading)
             })
@@ -81,6 +81,15 @@ pub(crate) fn select<'a>(
         is_ambiguous(path.as_bytes())
     };
     if is_ambiguous { Err(AmbiguousPath) } else { Ok(selected.map(|(index, _)| index)) }
+}
+
+/// Returns whether any server could find `.` or `..` in a path.
+pub(crate) fn may_traverse(path: &str) -> bool {
+    lenient_readings(path).iter().any(|it| has_dots(it))
+}
+
+fn has_dots(reading: &[u8]) -> bool {
+    reading.split(|byte| *byte == b'/').any(|segment| matches!(segment, b"." | b".."))
 }
 
 /// Returns the lenient readings of a path. There are several if it has parameters: where those end

@@ -13,14 +13,20 @@ use std::{
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use smr_listener::Admission;
-use tokio::{net::TcpListener, sync::Notify, time::timeout};
+use tokio::{
+    net::TcpListener,
+    sync::{Notify, Semaphore},
+    time::timeout,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Certificate, CertifiedKey, Challenges, Health, Options, Outage, Route,
+    Certificate, CertifiedKey, Challenges, Health, Options, Outage, Problem, Route,
     admission::admission,
     challenge::ChallengeStore,
+    compress,
     health::HealthChecks,
+    problems::Problems,
     server,
     table::Table,
     telemetry::{self, HostMetrics},
@@ -49,6 +55,8 @@ pub(crate) struct Shared {
     pub(crate) certificates: CertificateStore,
     pub(crate) challenges: ChallengeStore,
     pub(crate) admission: Admission,
+    pub(crate) compressors: Arc<Semaphore>,
+    pub(crate) problems: Problems,
     /// Counts requests without a route under one label, because clients choose their host names.
     pub(crate) unrouted: HostMetrics,
 }
@@ -65,6 +73,8 @@ impl Proxy {
             certificates: CertificateStore::new(),
             challenges: ChallengeStore::new(options.limits.challenge_wait),
             admission: admission(&options.limits),
+            compressors: Arc::new(Semaphore::new(compress::MAX_STREAMS)),
+            problems: Problems::default(),
             unrouted: HostMetrics::new(""),
             options,
         };
@@ -117,6 +127,11 @@ impl Proxy {
     /// header, but are not trusted otherwise.
     pub fn set_relays(&self, addresses: BTreeSet<IpAddr>) {
         self.shared.relays.store(Arc::new(addresses));
+    }
+
+    /// Waits for requests to fail for a new cause. Cancelling the wait loses nothing.
+    pub async fn problems(&self) -> Vec<Problem> {
+        self.shared.problems.take().await
     }
 
     /// Sets the answer to health checks.

@@ -1,6 +1,8 @@
 //! Routes, as the caller describes them.
 
-use std::{fmt, net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, fmt, net::SocketAddr, time::Duration};
+
+use ipnet::IpNet;
 
 /// Says where the requests for a host name and path prefix go.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +26,14 @@ pub struct Route {
     pub tls: bool,
     /// The credentials that visitors must send. They are not forwarded.
     pub auth: Option<BasicAuth>,
+    /// The server that must admit each request.
+    pub forward_auth: Option<ForwardAuth>,
+    /// The visitors that may send requests; all when absent.
+    pub allow: Option<Vec<IpNet>>,
+    /// Headers for the target's responses. An empty value removes the header.
+    pub headers: BTreeMap<String, String>,
+    /// Compresses text with gzip.
+    pub compress: bool,
     /// The object that owns the route, such as `containers/shop/web`.
     pub object: String,
     /// Where requests go.
@@ -43,6 +53,10 @@ impl Route {
             is_sticky: false,
             tls: true,
             auth: None,
+            forward_auth: None,
+            allow: None,
+            headers: BTreeMap::new(),
+            compress: false,
             object: object.into(),
             target,
         }
@@ -71,8 +85,10 @@ pub enum Target {
     /// To this `HOST:PORT`. A name is resolved for each connection, and its
     /// loopback and link-local addresses are ignored. The caller validates a literal address.
     External(String),
-    /// Nowhere: clients get status 503 with this reason.
+    /// Nowhere: clients get status 503, and the operator this reason.
     Unavailable(String),
+    /// Nowhere: clients get status 503 with this message.
+    Maintenance(String),
 }
 
 /// A ready replica.
@@ -83,6 +99,17 @@ pub struct Backend {
     /// The replica's name, for sticky cookies, affinity and the access log. It is the same on every
     /// node.
     pub id: String,
+}
+
+/// A server that decides about requests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ForwardAuth {
+    /// Its URL.
+    pub url: String,
+    /// The path of the route, on the URL's host, that may answer. Without one, nobody is admitted.
+    pub route_path: Option<String>,
+    /// The headers that only this server may set. They are removed on all routes of the object.
+    pub headers: Vec<String>,
 }
 
 /// Credentials for HTTP basic authentication.

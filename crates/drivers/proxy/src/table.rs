@@ -2,9 +2,14 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use http::{HeaderName, HeaderValue};
+use ipnet::IpNet;
+
 use crate::{
     BackendProtocol, Route, Target,
     auth::Credentials,
+    forward::Failure,
+    forward_auth::{AuthServer, IdentityHeaders},
     host::{self, HostMap},
     path::{self, AmbiguousPath, Prefix},
     telemetry::HostMetrics,
@@ -25,7 +30,7 @@ pub(crate) struct Table {
 
 /// A route, prepared for serving.
 pub(crate) struct Entry {
-    host: String,
+    pub(crate) host: String,
     pub(crate) prefix: Prefix,
     pub(crate) strip_path: bool,
     timeout: Option<Duration>,
@@ -34,6 +39,11 @@ pub(crate) struct Entry {
     pub(crate) is_sticky: bool,
     pub(crate) uses_tls: bool,
     pub(crate) credentials: Option<Credentials>,
+    pub(crate) allow: Option<Vec<IpNet>>,
+    pub(crate) auth_server: Option<Box<AuthServer>>,
+    pub(crate) identity_headers: Option<Arc<IdentityHeaders>>,
+    pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
+    pub(crate) compress: bool,
     pub(crate) object: String,
     pub(crate) action: Action,
     pub(crate) metrics: Arc<HostMetrics>,
@@ -46,7 +56,7 @@ pub(crate) enum Action {
     /// They are redirected to this host name or URL.
     Redirect(String),
     /// They fail for this reason.
-    Refuse(String),
+    Refuse(Failure),
 }
 
 impl Entry {
@@ -70,6 +80,10 @@ impl Table {
     pub(crate) fn build(routes: Vec<Route>, previous: &Self) -> Self {
         let mut table = Self::default();
         let mut hosts: HashMap<String, Vec<Arc<Entry>>> = HashMap::new();
+        let identity_headers = IdentityHeaders::by_object(&routes);
+        let header = |(name, value): (&String, &String)| {
+            Some((name.parse().ok()?, value.trim().parse().ok()?))
+        };
         for route in routes {
             let host = host::canonical(&route.host);
             let prefix = Prefix::new(&route.path);
@@ -91,6 +105,11 @@ impl Table {
                 is_sticky: route.is_sticky,
                 uses_tls: route.tls,
                 credentials: route.auth.as_ref().map(Credentials::new),
+                allow: route.allow,
+                auth_server: route.forward_auth.map(|it| Box::new(AuthServer::new(&it))),
+                identity_headers: identity_headers.get(&route.object).cloned(),
+                headers: route.headers.iter().filter_map(header).collect(),
+                compress: route.compress,
                 object: route.object,
                 action: table.add_target(route.target, tls_host, previous),
                 metrics,
@@ -116,7 +135,8 @@ impl Table {
             }
             Target::External(address) => Action::Forward(vec![add(Server::External(address))]),
             Target::Redirect(location) => Action::Redirect(location),
-            Target::Unavailable(reason) => Action::Refuse(reason),
+            Target::Unavailable(reason) => Action::Refuse(Failure::Refused(reason)),
+            Target::Maintenance(message) => Action::Refuse(Failure::Maintenance(message)),
         }
     }
 
@@ -150,6 +170,8 @@ impl Table {
         let is_authorized = |it: &Entry| {
             (&it.host, &it.prefix, &it.object) == (&route.host, &route.prefix, &route.object)
                 && it.credentials == route.credentials
+                && (it.allow.is_none() || it.allow == route.allow)
+                && (it.auth_server.is_none() || it.auth_server == route.auth_server)
         };
         // The request has already been rewritten for `route`.
         let is_alike =

@@ -27,11 +27,11 @@ const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 pub enum Certificate {
     /// The host is served with this chain and key.
     Ready(Arc<CertifiedKey>),
-    /// There is none yet, for this reason. Handshakes fail, and plain HTTP shows the reason.
-    Pending(String),
+    /// There is none yet. Handshakes fail, and plain HTTP gets status 503.
+    Pending,
     /// As `Pending`, but handshakes use this certificate, which browsers do not trust. A proxy in
     /// front may deliver the challenge for the real one over TLS.
-    Interim(Arc<CertifiedKey>, String),
+    Interim(Arc<CertifiedKey>),
 }
 
 /// Why a certificate cannot be used.
@@ -139,20 +139,13 @@ impl CertificateStore {
     /// a wildcard, which may belong to another object.
     fn find(&self, host: &str) -> Option<Arc<CertifiedKey>> {
         match self.hosts.load().matches(host).next()? {
-            Certificate::Ready(key) | Certificate::Interim(key, _) => Some(Arc::clone(key)),
-            Certificate::Pending(_) => None,
+            Certificate::Ready(key) | Certificate::Interim(key) => Some(Arc::clone(key)),
+            Certificate::Pending => None,
         }
     }
 
-    /// Returns why `host` has no certificate, or `None` if it has one.
-    pub(crate) fn why_missing(&self, host: &str) -> Option<String> {
-        match self.hosts.load().matches(host).next() {
-            Some(Certificate::Ready(_)) => None,
-            Some(Certificate::Pending(reason) | Certificate::Interim(_, reason)) => {
-                Some(reason.clone())
-            }
-            None => Some("it has not been issued".to_owned()),
-        }
+    pub(crate) fn is_ready(&self, host: &str) -> bool {
+        matches!(self.hosts.load().matches(host).next(), Some(Certificate::Ready(_)))
     }
 
     /// Returns whether a connection that was made for `server_name` may serve `host`.

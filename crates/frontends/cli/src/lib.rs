@@ -93,7 +93,8 @@ fn node_command(settings: &Settings, command: NodeCommand, hooks: Hooks) -> Outc
         }
         NodeCommand::Stop(NodeStopArgs { replica: Some(replica), stop, .. }) => {
             let replica = ReplicaArg { replica };
-            let args = ReplicaStopArgs { replica, no_wait: false, timeout: stop.timeout };
+            let args =
+                ReplicaStopArgs { replica, message: None, no_wait: false, timeout: stop.timeout };
             block_on(smr_ctl::lifecycle::stop(settings, &args))
         }
         NodeCommand::Start(args) => node::start(settings, &args, hooks),

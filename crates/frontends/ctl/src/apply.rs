@@ -1,6 +1,6 @@
 //! `apply` and `diff`.
 
-use std::{collections::BTreeSet, time::Instant};
+use std::{collections::BTreeSet, io::IsTerminal as _, time::Instant};
 
 use serde_json::Value;
 use smr_cli_runtime::{
@@ -29,6 +29,20 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         ..ApplyQuery::default()
     };
     let builds = input.body.builds();
+    crate::older_nodes::check_routes(&client, &input.body.text).await?;
+    let can_ask = std::io::stdin().is_terminal() && smr_cli_runtime::settings::stderr_is_terminal();
+    // A mistake in the file should not take a whole build to show.
+    if (args.build || can_ask) && !args.dry_run {
+        let preview =
+            request(&client, &input, ApplyQuery { dry_run: true, settle: false, ..query.clone() })
+                .await?;
+        if let Some(other) = preview.displaced.first().filter(|_| can_ask) {
+            let question = format!(
+                "`{other}` publishes the same port, and would lose its clients on some nodes. Apply anyway?"
+            );
+            smr_cli_runtime::prompt::confirm(settings.printer, &question)?;
+        }
+    }
     if args.build && builds.is_empty() {
         settings.printer.note("note: no service has `build`, so nothing is built");
     } else if args.build && args.dry_run {
@@ -36,9 +50,6 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             .printer
             .note("note: a dry run builds nothing, so changes to the source are not shown");
     } else if args.build {
-        // A mistake in the file should not take a whole build to show.
-        request(&client, &input, ApplyQuery { dry_run: true, settle: false, ..query.clone() })
-            .await?;
         query.builds =
             serde_json::json!(image::build::ship(settings, &client, builds).await?).to_string();
     }

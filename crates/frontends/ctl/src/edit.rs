@@ -34,7 +34,9 @@ pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
             return Err(err);
         }
     };
-    if let Err(err) = check_same_identity(&key, &after) {
+    if let Err(err) = check_same_identity(&key, &after)
+        .and(crate::older_nodes::check_routes(&client, &after).await)
+    {
         return Err(Error::EditRejected { path: file, source: Box::new(err) });
     }
     let query = ApplyQuery { source: Some(file.display().to_string()), ..ApplyQuery::default() };

@@ -33,6 +33,7 @@ mod logs;
 mod names;
 mod net;
 pub mod nodes;
+mod older_nodes;
 mod operation;
 mod pack;
 mod placement;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use smr_cli_runtime::{
-    args::{ReplicaArg, ReplicaStartArgs, ReplicaStopArgs, RestartArgs, ScaleArgs, WaitArgs},
+    args::{ReplicaStartArgs, ReplicaStopArgs, RestartArgs, ScaleArgs, WaitArgs},
     error::{Error, count},
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus};
-use smr_wire::{ReplicaQuery, RestartQuery, StopResponse};
+use smr_model::{Feature, Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus};
+use smr_wire::{ReplicaQuery, RestartQuery, StopQuery};
 
 use super::{DONE, Outcome, replica::with_replica, rollout, waiting};
 use crate::{
@@ -20,7 +20,18 @@ use crate::{
 
 /// Stops replicas, and waits until their containers have exited.
 pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
-    let response = set_stopped(settings, &args.replica, true).await?;
+    if args.message.is_some() {
+        crate::older_nodes::require(
+            &settings.client()?.nodes().await?.items,
+            Feature::RouteGuards,
+            "--message",
+        )?;
+    }
+    let query = StopQuery { message: args.message.clone() };
+    let response = with_replica(settings, &args.replica.replica, async |client, group, name| {
+        client.stop(group, name, &query).await
+    })
+    .await?;
     if !args.no_wait {
         let check = |status: &ReplicaStatus| match status {
             _ if status.state.is_inactive() => Check::Done,
@@ -44,7 +55,10 @@ pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
 
 /// Starts stopped replicas.
 pub async fn start(settings: &Settings, args: &ReplicaStartArgs) -> Outcome {
-    let response = set_stopped(settings, &args.replica, false).await?;
+    let response = with_replica(settings, &args.replica.replica, async |client, group, name| {
+        client.start(group, name).await
+    })
+    .await?;
     let word = if response.changed { "start requested" } else { "not stopped" };
     settings.printer.lines(response.replicas.iter().map(|key| format!("{key}: {word}")))?;
     if !args.waiting.wait {
@@ -52,17 +66,6 @@ pub async fn start(settings: &Settings, args: &ReplicaStartArgs) -> Outcome {
     }
     wait_until_ready(settings, &settings.client()?, &response.replicas, |_| true, &args.waiting)
         .await
-}
-
-async fn set_stopped(
-    settings: &Settings,
-    arg: &ReplicaArg,
-    is_stopped: bool,
-) -> Result<StopResponse, Error> {
-    with_replica(settings, &arg.replica, async |client, group, replica| {
-        client.set_stopped(group, replica, is_stopped).await
-    })
-    .await
 }
 
 /// Restarts replicas.

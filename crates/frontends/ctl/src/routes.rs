@@ -35,7 +35,11 @@ pub(crate) async fn list(settings: &Settings, format: Option<ObjectFormat>) -> O
             let table = table(&list.items, Timestamp::now(), &TimeZone::system());
             let table = names::add_to(table, &client).await;
             printer.table(&table)?;
-            for line in table.truncated("CERTIFICATE") {
+            for line in table
+                .truncated("CERTIFICATE")
+                .into_iter()
+                .chain(list.items.iter().filter_map(problem))
+            {
                 printer.note(line);
             }
         }
@@ -98,8 +102,15 @@ pub(crate) async fn wait_and_print(
         }
     };
     let routes = with_progress_note(settings, "waiting for certificates", waiting).await?;
+    if let Some(message) = routes.iter().find_map(problem) {
+        return Err(smr_wire::ApiError::new(Code::Conflict, message)
+            .hint("apply the auth server, or correct the `url`")
+            .into());
+    }
     for route in &routes {
-        settings.printer.note(format_args!("{}: {}", route.object.name, url(route)));
+        let state =
+            if route.maintenance.is_some() { " (in maintenance until `smrctl start`)" } else { "" };
+        settings.printer.note(format_args!("{}: {}{state}", route.object.name, url(route)));
     }
     let mut certificates = routes.iter().filter_map(|route| route.certificate.as_ref());
     if certificates.any(|it| it.source == CertificateSource::Internal) {
@@ -108,6 +119,10 @@ pub(crate) async fn wait_and_print(
             .note("note: clients must trust the cluster's web CA; `smrctl cert root` prints it");
     }
     Ok(())
+}
+
+fn problem(route: &RouteView) -> Option<String> {
+    Some(format!("{} answers 503: {}", url(route), route.problem.as_ref()?))
 }
 
 fn is_leaderless(err: &smr_client::Error) -> bool {
@@ -147,9 +162,17 @@ fn url(route: &RouteView) -> String {
 }
 
 fn table(routes: &[RouteView], now: Timestamp, zone: &TimeZone) -> Table {
-    let mut table = Table::new(["HOST", "PATH", "OBJECT", "READY", "CERTIFICATE"]);
+    let mut table =
+        Table::new(["HOST", "PATH", "OBJECT", "READY", "PORT", "GUARDS", "CERTIFICATE"]);
+    let list = |items: Vec<String>| {
+        (if items.is_empty() { "-".to_owned() } else { items.join(",") }, CellColour::Plain)
+    };
     for route in routes {
-        let ready = if !route.redirect.is_empty() {
+        let ready = if route.problem.is_some() {
+            ("unavailable".to_owned(), CellColour::Bad)
+        } else if route.maintenance.is_some() {
+            ("maintenance".to_owned(), CellColour::Busy)
+        } else if !route.redirect.is_empty() {
             ("redirect".to_owned(), CellColour::Plain)
         } else if !route.target.is_empty() {
             ("external".to_owned(), CellColour::Plain)
@@ -167,6 +190,8 @@ fn table(routes: &[RouteView], now: Timestamp, zone: &TimeZone) -> Table {
             (path.to_owned(), CellColour::Plain),
             (route.object.to_string(), CellColour::Plain),
             ready,
+            list(route.ports.iter().map(u16::to_string).collect()),
+            list(route.guards.clone()),
             match &route.certificate {
                 Some(certificate) => describe(certificate, now, zone),
                 None => ("none (plain HTTP)".to_owned(), CellColour::Plain),

@@ -31,6 +31,13 @@ impl Item for RouteEntry {
         4 * self.0.to_string().len()
     }
 
+    fn protects(&self) -> bool {
+        let mut names = self.0.as_object().into_iter().flat_map(|it| it.keys());
+        names.any(|it| {
+            matches!(&*it.replace(['-', '_'], "").to_lowercase(), "allow" | "forwardauth")
+        })
+    }
+
     fn duplicate_warning(&self) -> Option<String> {
         Some(format!("duplicate route `{}`", self.key()))
     }

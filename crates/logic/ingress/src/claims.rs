@@ -76,7 +76,45 @@ pub fn find_conflict<'a>(
             }
         }
     }
-    None
+    routes.iter().find_map(|guarded| {
+        let candidates = guarded.auth_routes(routes.iter().copied());
+        let owned =
+            by_host[&*candidates.get(1)?.host].iter().filter(|(_, it)| candidates.contains(it));
+        let (server, inner) = owned.clone().max_by_key(|(_, it)| it.path.len())?;
+        let (other, outer) =
+            owned.clone().find(|(key, it)| key != server && it.path != inner.path)?;
+        let user =
+            by_host[&*guarded.host].iter().filter(|(_, it)| it == guarded).map(|(key, _)| key);
+        let key = user.chain([server, other]).find(|it| claimants.contains(it))?;
+        let message = format!(
+            "without the route `{}`, `{}` of `{other}` would answer the `forwardAuth` of `{}`",
+            inner.key(),
+            outer.key(),
+            guarded.key()
+        );
+        let hint = "give the auth server a host of its own, or a path on the guarded host";
+        Some(Conflict { key, path: "spec.routes".to_owned(), message, hint })
+    })
+}
+
+/// Returns a warning for each route of `claimants` whose `forwardAuth` no route answers.
+pub fn missing_auth_routes(
+    claimants: &BTreeSet<ObjectKey>,
+    all: &BTreeMap<ObjectKey, &Definition>,
+) -> Vec<String> {
+    let own = claimants.iter().filter_map(|it| all.get(it)).flat_map(|it| routes_of(it));
+    own.filter_map(|route| {
+        let problem = route.missing_auth_route(all.values().flat_map(|it| routes_of(it)))?;
+        Some(format!("route `{}` answers 503: {problem}", route.key()))
+    })
+    .collect()
+}
+
+fn routes_of(definition: &Definition) -> &[Route] {
+    match &definition.spec {
+        Spec::Containers(spec, _) if definition.prefix == DEFAULT_PREFIX => &spec.routes,
+        _ => &[],
+    }
 }
 
 /// Returns the project and service of a container of `docker compose up`. Each container is an object,

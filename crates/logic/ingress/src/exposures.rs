@@ -7,7 +7,7 @@ use std::{
 
 use serde::Deserialize;
 use smr_keyspace::{
-    CLUSTER_SETTINGS, Change, HEALTH, NODE_SETTINGS, OBJECTS, Row, STATUSES, decode,
+    CLUSTER_SETTINGS, Change, HEALTH, NODE_SETTINGS, OBJECTS, Row, STATUSES, STOPS, decode,
 };
 use smr_mesh::HostPort;
 use smr_model::{
@@ -66,6 +66,7 @@ pub struct Exposures {
     pub(crate) unexposed: BTreeMap<ObjectName, Revision>,
     /// By replica and node. A replica that is moving has two entries.
     pub(crate) replicas: BTreeMap<(ReplicaKey, u64), ExposedReplica>,
+    pub(crate) maintenance: BTreeMap<ObjectName, String>,
     pub(crate) down: BTreeSet<u64>,
     /// Those of `down` that do not respond at all, as opposed to their engine or disk.
     silent: BTreeSet<u64>,
@@ -91,6 +92,7 @@ struct StoredDefinition {
 #[serde(default)]
 struct StoredSpec {
     ports: Vec<Port>,
+    #[serde(deserialize_with = "smr_model::stored_routes::deserialize")]
     routes: Vec<Route>,
 }
 
@@ -118,6 +120,7 @@ impl Cache for Exposures {
         HEALTH.prefix(),
         NODE_SETTINGS.prefix(),
         OBJECTS.prefix(),
+        STOPS.prefix(),
         STATUSES.prefix(),
     ];
 
@@ -247,6 +250,9 @@ impl Exposures {
                 }
                 kind => kind == Kind::Httpauth,
             };
+        } else if let Some((name, stops)) = change.row(&STOPS) {
+            let message = stops.readable().and_then(smr_model::StoppedReplicas::into_message);
+            self.is_changed |= replace(&mut self.maintenance, name, message);
         } else if let Some((node, health)) = change.row(&HEALTH) {
             let down = health.readable().filter(|health| health.state == Health::Down);
             self.is_changed |= set_member(&mut self.down, node, down.is_some());

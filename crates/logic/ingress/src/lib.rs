@@ -24,7 +24,7 @@ mod releases;
 mod replica;
 mod slots;
 
-pub use claims::{Conflict, find_conflict};
+pub use claims::{Conflict, find_conflict, missing_auth_routes};
 pub use exposures::{Exposures, ObjectName, ObjectRoute};
 pub use hash::stable_hash;
 pub use outages::{Outages, is_isolated, is_on_any};

@@ -23,6 +23,8 @@ pub struct Plan {
     /// The HTTP routes. While an object's releases differ in the options of a host and path, each
     /// has its own entry.
     pub routes: Vec<RoutePlan>,
+    /// What the routes of stopped objects show.
+    pub maintenance: BTreeMap<ObjectName, String>,
     /// The transit addresses of this node's replicas, each with the container's address.
     pub local_replicas: BTreeMap<(Transport, SocketAddrV4), SocketAddrV4>,
     /// The objects that have ingress ports or routes.

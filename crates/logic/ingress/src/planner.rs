@@ -95,6 +95,8 @@ impl Planner {
             let backends = backends(&prefer_usable(serving, local));
             plan.routes.push(RoutePlan { object: name.clone(), route, backends });
         }
+        share_guards(&mut plan.routes);
+        plan.maintenance.clone_from(&exposures.maintenance);
         plan.local_replicas = self.transit_addresses(&mut problems);
         plan.problems = problems.into_iter().collect();
         plan.expires_at = self.draining.values().min().copied();
@@ -337,6 +339,22 @@ fn join_route<'a>(known: &mut Vec<ServedRoute<'a>>, new: ServedRoute<'a>) {
     match known.iter_mut().find(|it| it.1 == new.1) {
         Some(same) => same.2.extend(new.2),
         None => known.push(new),
+    }
+}
+
+/// Gives each release of a route the guards that only another one has.
+fn share_guards(routes: &mut [RoutePlan]) {
+    let mut guarded = BTreeMap::new();
+    for RoutePlan { route, .. } in routes.iter().filter(|it| it.route.is_guarded()) {
+        guarded
+            .entry(route.key())
+            .or_insert_with(smr_model::spec::Route::default)
+            .inherit_guards(route);
+    }
+    for RoutePlan { route, .. } in routes {
+        if let Some(other) = guarded.get(&route.key()) {
+            route.inherit_guards(other);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 use smr_mesh::HostPort;
-use smr_model::{Exposure, IngressPort, spec::Route};
+use smr_model::{Exposure, IngressPort, best_route, spec::Route};
 use smr_state::Revision;
 
 use crate::{
@@ -100,8 +100,27 @@ impl<'a> Releases<'a> {
         // from a release that serves them now.
         let served = routes.len();
         for route in self.defined_routes() {
-            if !routes[..served].iter().any(|(it, _)| it.matches(&route.host, &route.path)) {
-                routes.push((route.clone(), Vec::new()));
+            let wider =
+                best_route(routes[..served].iter().map(|(it, _)| it), &route.host, &route.path);
+            match wider.and_then(|wider| routes.iter().find(|(it, _)| it == wider)).cloned() {
+                Some((wider, _)) if wider.key() == route.key() || !route.is_guarded() => {}
+                // A guard for a part of the site must not wait for a rollout, which may fail.
+                Some((wider, targets)) if !wider.strip_path => {
+                    routes.push((
+                        Route { host: route.host.clone(), path: route.path.clone(), ..wider },
+                        targets,
+                    ));
+                }
+                _ => routes.push((route.clone(), Vec::new())),
+            }
+        }
+        for (route, _) in &mut routes {
+            if let Some(newest) = best_route(self.defined_routes(), &route.host, &route.path) {
+                if newest.key() == route.key() {
+                    route.update_guards(newest)
+                } else {
+                    route.inherit_guards(newest)
+                }
             }
         }
         routes

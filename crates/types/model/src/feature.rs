@@ -51,6 +51,7 @@ features! {
     JobOptions: Level(16), "the entrypoint of a job, and further forms of schedules";
     Recovery: Level(17), "loading a dump into a copy, and following a restored manager";
     Shipping: Level(18), "builds, and steps before a release";
+    RouteGuards: Level(19), "the guards, headers, compression and maintenance pages of routes";
 }
 
 /// The feature level of this binary.

@@ -33,6 +33,7 @@ mod past_container;
 mod ports;
 mod project_directories;
 mod redact;
+mod route_guards;
 mod route_label;
 mod routes;
 mod run;
@@ -46,6 +47,7 @@ pub mod spec;
 mod spelling;
 mod status;
 mod stopped;
+pub mod stored_routes;
 mod ulimit;
 mod url_login;
 mod validate;
@@ -95,8 +97,11 @@ pub use ports::{
 pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectories};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use redact::{MASK, confidential, hide_login, redact};
+pub use route_guards::keep_guards;
 pub use route_label::{ROUTES_LABEL, routes_in_label};
-pub use routes::{Exposure, HTTP_PORTS, is_allowed_target, is_redirect_loop, route_ports};
+pub use routes::{
+    Exposure, HTTP_PORTS, best_route, is_allowed_target, is_redirect_loop, route_ports,
+};
 pub use run::{
     ContainerFile, Device, EngineSpec, FileDirectory, HealthCommand, HostOriginal, LogConfig,
     Mount, MountKind, NetworkAttachment, PortBinding, Protocol, RegistryAuth, SecretFile, Ulimit,

@@ -59,6 +59,7 @@ impl Definition {
             (_, Spec::Containers(spec, init)) => {
                 let fields = match feature {
                     Feature::Ingress => spec.ingress_fields(),
+                    Feature::RouteGuards => spec.route_guard_fields(),
                     Feature::Failover => spec.failover_fields(),
                     Feature::JobOptions => job_option_fields(spec),
                     Feature::VolumeCopies if spec.standby.is_some() => vec!["standby".to_owned()],
@@ -125,6 +126,21 @@ impl Definition {
 }
 
 impl ContainersSpec {
+    fn route_guard_fields(&self) -> Vec<String> {
+        let fields = self.routes.iter().enumerate().flat_map(|(index, it)| {
+            let used = [
+                ("forwardAuth", it.forward_auth.is_some()),
+                ("allow", !it.allow.is_empty()),
+                ("headers", !it.headers.is_empty()),
+                ("compress", it.compress),
+            ];
+            used.into_iter()
+                .filter(|it| it.1)
+                .map(move |(name, _)| format!("routes[{index}].{name}"))
+        });
+        fields.collect()
+    }
+
     /// Returns the paths of the fields in use that require [`Feature::Failover`], relative to the specification.
     fn failover_fields(&self) -> Vec<String> {
         let https = Some(crate::spec::RouteProtocol::Https);

@@ -23,6 +23,10 @@ pub struct Exposure {
     pub ports: Vec<Port>,
     /// The routes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        serialize_with = "crate::stored_routes::serialize",
+        deserialize_with = "crate::stored_routes::deserialize"
+    )]
     pub routes: Vec<Route>,
 }
 
@@ -62,6 +66,16 @@ impl Route {
     }
 }
 
+/// Returns the route that serves a host and path.
+pub fn best_route<'r>(
+    routes: impl IntoIterator<Item = &'r Route>,
+    host: &str,
+    path: &str,
+) -> Option<&'r Route> {
+    let matching = routes.into_iter().filter(|it| it.matches(host, path));
+    matching.max_by_key(|it| (!it.host.starts_with('*'), it.path.len()))
+}
+
 /// The parts of a route's `redirect`.
 pub(crate) struct Redirect<'a> {
     /// `http` or `https` if valid; `None` for a bare host name.
@@ -95,9 +109,8 @@ pub fn is_redirect_loop(start: &Route, routes: &[&Route]) -> bool {
         if !to.rest.is_empty() {
             path = to.rest.split(['?', '#']).next().unwrap_or_default();
         }
-        let matching = routes.iter().filter(|it| it.matches(host, path));
-        match matching.max_by_key(|it| (!it.host.starts_with('*'), it.path.len())) {
-            Some(next) if *next == start => return true,
+        match best_route(routes.iter().copied(), host, path) {
+            Some(next) if next == start => return true,
             Some(next) => route = next,
             None => return false,
         }

@@ -259,6 +259,7 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("NetworkRef", &["name"]),
     ("Port", &["container"]),
     ("Route", &["host"]),
+    ("ForwardAuth", &["url"]),
     ("Schedule", &["cron"]),
     ("Backup", &["to"]),
     ("BackupTargetSpec", &["url", "password"]),

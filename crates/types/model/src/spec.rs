@@ -26,7 +26,9 @@ pub use data::DataSpec;
 pub use emptied::is_emptied;
 pub use engine_options::{CONTAINER_OPTIONS, EngineOptions, HOST_CONFIG_KEYS};
 pub use files::{FileInfo, Permissions, ResourceMount, SecretChange, SecretMount};
-pub use ingress::{Port, PortAffinity, PortMode, ProxyProtocol, Route, RouteProtocol, RouteTls};
+pub use ingress::{
+    ForwardAuth, Port, PortAffinity, PortMode, ProxyProtocol, Route, RouteProtocol, RouteTls,
+};
 pub use option_table::{ContainerOption, OptionChange, OptionField, OptionName};
 pub use other::{
     CertkeySpec, CredentialRef, GitopsSpec, HttpauthSpec, MTU_OPTION, NetworkSpec, OVERLAY,

@@ -88,6 +88,10 @@ const FOREIGN_FIELDS: &[(&str, &str, Foreign)] = &[
     ("Port", "ip", Refused("write `host: \"127.0.0.1:8080\"`")),
     ("Port", "protocol", Refused("write `container: 53/udp`")),
     ("Route", "basicAuth", Refused("write `auth: {group: GROUP, name: NAME}`")),
+    ("ForwardAuth", "address", Same("url")),
+    ("ForwardAuth", "authResponseHeaders", Same("headers")),
+    ("ContainersSpec", "allow", Refused("move it into an entry of `routes` or `ports`")),
+    ("ContainersSpec", "forwardAuth", Refused("move it into an entry of `routes`")),
     ("Healthcheck", "test", Same("command")),
     ("NetworkSpec", "subnet", Same("ipv4AddressPool")),
     ("HttpauthSpec", "user", Same("username")),
@@ -128,7 +132,7 @@ const CRITICAL_FIELDS: &[(&str, &[&str])] = &[
     ("Permissions", &["permissions", "owner", "group"]),
     ("Port", &["host", "allow"]),
     ("ResourceMount", &["permissions"]),
-    ("Route", &["auth", "path"]),
+    ("Route", &["allow", "auth", "forwardAuth", "path"]),
     ("Volume", &["readOnly"]),
 ];
 
@@ -154,6 +158,29 @@ pub(crate) fn suggested_field(title: &str, written: &str) -> Option<&'static str
 /// security.
 pub(crate) fn is_critical_field(title: &str, field: &str) -> bool {
     CRITICAL_FIELDS.iter().any(|(t, fields)| *t == title && fields.contains(&field))
+}
+
+/// Returns whether a field, known or not, is meant to restrict the visitors of a route.
+pub(crate) fn is_meant_as_guard(title: &str, written: &str) -> bool {
+    const STEMS: [&str; 15] = [
+        "access",
+        "acl",
+        "allow",
+        "auth",
+        "block",
+        "cidr",
+        "deny",
+        "list",
+        "login",
+        "middleware",
+        "oidc",
+        "password",
+        "range",
+        "restrict",
+        "sso",
+    ];
+    title == "ForwardAuth"
+        || (title == "Route" && STEMS.iter().any(|it| written.to_ascii_lowercase().contains(it)))
 }
 
 /// Returns whether the field is server-owned and ignored without a warning.

@@ -13,6 +13,8 @@ pub enum StoppedReplicas {
     Only(BTreeSet<u32>),
     /// All replicas except these are stopped, including ones added later.
     AllExcept(BTreeSet<u32>),
+    /// All replicas are stopped, and the routes show this message.
+    Maintenance(String),
 }
 
 impl Default for StoppedReplicas {
@@ -27,12 +29,20 @@ impl StoppedReplicas {
         match self {
             Self::Only(stopped) => stopped.contains(&index),
             Self::AllExcept(started) => !started.contains(&index),
+            Self::Maintenance(_) => true,
         }
+    }
+
+    /// Returns the message for visitors.
+    pub fn into_message(self) -> Option<String> {
+        if let Self::Maintenance(message) = self { Some(message) } else { None }
     }
 
     /// Stops or starts one replica; without an index, the whole object.
     pub fn set(&mut self, index: Option<u32>, is_stopped: bool) {
         match (&mut *self, index, is_stopped) {
+            (Self::Maintenance(_), _, true) => {}
+            (Self::Maintenance(_), Some(index), false) => *self = Self::AllExcept([index].into()),
             (_, None, true) => *self = Self::AllExcept(BTreeSet::new()),
             (_, None, false) => *self = Self::default(),
             (Self::Only(set), Some(index), true) | (Self::AllExcept(set), Some(index), false) => {

@@ -12,6 +12,7 @@ mod placement;
 mod ports;
 mod probes;
 mod process;
+mod route_guards;
 mod routes;
 mod schedules;
 

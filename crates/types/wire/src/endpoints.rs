@@ -72,7 +72,7 @@ endpoints! {
     /// Stop a replica, or all replicas of the named object, until started again.
     STOP_REPLICA: Post "/api/v1/replicas/{group}/{replica}/stop",
         access: Operator, since: StoppedReplicas, stale: false, timeout: true,
-        query: (), body: (), response: Json<StopResponse>;
+        query: crate::StopQuery, body: (), response: Json<StopResponse>;
 
     /// Start a stopped replica, or all replicas of the named object.
     START_REPLICA: Post "/api/v1/replicas/{group}/{replica}/start",

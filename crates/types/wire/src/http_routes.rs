@@ -35,7 +35,19 @@ pub struct RouteView {
     /// The address outside the cluster that requests go to, if any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub target: String,
-    /// Number of the object's replicas that are ready.
+    /// The container ports that requests go to; several while releases differ.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<u16>,
+    /// Which of `allow`, `auth` and `forwardAuth` it has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guards: Vec<String>,
+    /// What visitors see while the object is stopped for maintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<String>,
+    /// Why it answers 503 even with ready replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    /// Number of the object's replicas that are ready and accept connections.
     pub ready: u32,
     /// Number of the object's replicas.
     pub replicas: u32,

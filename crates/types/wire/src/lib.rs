@@ -86,7 +86,7 @@ pub use placement::{
 pub use reach::{ReachOutcome, ReachRequest, ReachResponse, ReachResult};
 pub use replicas::{
     FilesQuery, Image, ImageList, LogQuery, PortQuery, ReplicaDetail, ReplicaList, ReplicaQuery,
-    RestartQuery, RestartResponse, StopResponse,
+    RestartQuery, RestartResponse, StopQuery, StopResponse,
 };
 pub use rollout::{
     HistoryEntry, PurgeResponse, ReleaseOutcome, RollbackRequest, RollbackResponse, RollbackResult,

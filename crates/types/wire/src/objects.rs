@@ -182,6 +182,9 @@ pub struct ApplyResponse {
     /// were left unchanged. Volumes are not listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<ObjectKey>,
+    /// Other objects that lose a published port on the nodes that run the applied ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub displaced: Vec<ObjectKey>,
 }
 
 /// Packs to apply. The node verifies and renders them.

@@ -130,6 +130,15 @@ pub struct StopResponse {
     pub changed: bool,
 }
 
+/// Options of a stop.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct StopQuery {
+    /// Text that the object's routes show, with status 503, until it is started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+}
+
 /// Options of a restart.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

@@ -36,7 +36,7 @@ impl Judge<'_> {
             }
             for host in &protected {
                 let is_open = self.get(80, host, "").is_ok_and(|(status, _)| status == 200);
-                require(!is_open, Rule::OpenRoute, || format!("{host} answered without one"))?;
+                require(!is_open, Rule::OpenRoute, || format!("{host} answered"))?;
             }
             Ok(())
         });

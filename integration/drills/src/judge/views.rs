@@ -8,7 +8,11 @@ use super::{
     Expectation, Judge, Rule, Seen, Violation, dashboard::OpenDashboard, elements, names, require,
     service_key, text,
 };
-use crate::{operations::shipping, project::Project, ways::Way};
+use crate::{
+    operations::{guard, shipping},
+    project::Project,
+    ways::Way,
+};
 
 impl Judge<'_> {
     fn output(&self, line: &str) -> Result<String, Violation> {
@@ -45,7 +49,12 @@ impl Judge<'_> {
             .collect();
         let check = |source: &str, mut replicas: Vec<Value>| {
             let mut running = running.to_vec();
-            replicas.retain(|it| shipping::GROUPS.iter().all(|group| it["key"]["group"] != *group));
+            replicas.retain(|it| {
+                shipping::GROUPS
+                    .iter()
+                    .chain([&guard::GROUP])
+                    .all(|group| it["key"]["group"] != *group)
+            });
             for (project, service) in &failed {
                 replicas.retain(|it| {
                     it["key"]["group"] != **project || it["key"]["name"] != service.name

@@ -22,12 +22,12 @@ fn host_ports(spec: &ContainersSpec, wanted: &BTreeSet<u16>) -> BTreeMap<(u16, P
 
 impl Control {
     /// Returns a warning for each requested object that starts to share a port with another object,
-    /// if any of the sharing objects publishes the port on every node.
+    /// if any of the sharing objects publishes the port on every node. Each comes with the oldest of those.
     pub(super) fn shared_port_warnings(
         &self,
         request: &[Replacement<'_>],
         all: &Definitions<'_>,
-    ) -> Result<Vec<Warning>, Error> {
+    ) -> Result<Vec<(Warning, ObjectKey)>, Error> {
         let mut forwarded = BTreeSet::new();
         for definition in all.values() {
             let ports = containers(definition).map(|it| ingress_ports(&it.ports));
@@ -66,7 +66,7 @@ impl Control {
                     port.1.as_str(),
                     names.join(" and ")
                 );
-                warnings.push(Warning { message });
+                warnings.push((Warning { message }, first.clone()));
             }
         }
         Ok(warnings)

@@ -1,7 +1,7 @@
 //! Builds the copy of a generation that a rollback stores, and checks that it can still start.
 
 use smr_keyspace::{MEMBERS, OBJECTS};
-use smr_model::{Definition, Kind, ObjectKey};
+use smr_model::{Definition, Kind, ObjectKey, Spec, keep_guards};
 use smr_placement::release::{Rollback, RollbackCause, differs_only_in_count, with_count_of};
 use smr_wire::FieldChange;
 
@@ -17,6 +17,8 @@ pub(super) struct Copy {
     pub(super) changes: Vec<FieldChange>,
     /// Networks of the original that have to be created again.
     pub(super) removed_networks: Vec<Definition>,
+    /// The routes that keep a guard which the original lacks.
+    pub(super) guarded: Vec<String>,
 }
 
 /// How the objects that a generation refers to differ from the stored ones.
@@ -51,6 +53,12 @@ impl Control {
             false => original.definition.clone(),
         };
         definition.meta.owner.clone_from(&current.definition.meta.owner);
+        let guarded = match (&mut definition.spec, &current.definition.spec) {
+            (Spec::Containers(old, _), Spec::Containers(new, _)) => {
+                keep_guards(&mut old.routes, &new.routes)
+            }
+            _ => Vec::new(),
+        };
         let generation = current.generation + 1;
         let is_member = self.has_row(&MEMBERS.key(original.home))?;
         let mut object = DecryptedObject {
@@ -93,10 +101,11 @@ impl Control {
             restored("node".to_owned());
         }
         let is_same = changes.is_empty() && object.inputs.restart == current.inputs.restart;
-        if is_same && target.skip.is_none() && cause != RollbackCause::Failure {
+        if is_same && guarded.is_empty() && target.skip.is_none() && cause != RollbackCause::Failure
+        {
             return Err(Error::SameDefinition { key, generation: restores });
         }
-        Ok(Copy { object, changes, removed_networks })
+        Ok(Copy { object, changes, removed_networks, guarded })
     }
 
     /// Returns whether two generations differ at most by a scale or a restart.

@@ -114,6 +114,8 @@ async fn apply_says_who_answers_on_a_shared_port() {
         assert!(warnings[0].ends_with("other nodes lead to `containers/g/z`"), "{warnings:?}");
     }
     assert!(apply(&it, &object("a", &format!("tag: '2', {ingress}"))).await.is_empty());
+    let preview = it.apply(&object("b", "ports: ['8081:80']"), "1.yaml", true, &kim()).await;
+    assert_eq!(preview.unwrap().displaced, [key("z")]);
 }
 
 #[tokio::test]
@@ -244,4 +246,43 @@ async fn only_the_first_public_route_names_the_terms_of_the_ca() {
     let warnings = apply(&it, &route("b", "b.org")).await;
     assert!(warnings[0].contains("`b.org` accepts the terms of service of Let's Encrypt"));
     assert!(apply(&it, &route("c", "c.org")).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_rollback_keeps_the_guard_of_a_path_that_had_no_route() {
+    let it = control().await;
+    apply(&it, &object("a", "routes: [a.test]")).await;
+    apply(
+        &it,
+        &object("a", "tag: '2', routes: [a.test, {host: a.test, path: /admin, allow: [10.0.0.1]}]"),
+    )
+    .await;
+    let routes =
+        async || it.get(&key("a"), false).await.unwrap().definition["spec"]["routes"].take();
+    let guarded = routes().await;
+    assert!(guarded[1].get("auth").is_none());
+    let undo =
+        it.change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim()).await.unwrap();
+    assert!(undo.warnings.iter().any(|it| it.message.contains("`a.test/admin` keeps its guard")));
+    assert_eq!(routes().await, guarded);
+}
+
+#[tokio::test]
+async fn no_site_can_take_the_place_of_an_auth_server() {
+    let it = control().await;
+    let admin = |host| {
+        object(
+            "a",
+            &format!(
+                "routes: [a.test, {{host: a.test, path: /admin, forwardAuth: {{url: 'https://{host}/sso/check'}}}}]"
+            ),
+        )
+    };
+    assert!(apply(&it, &admin("a.test")).await[0].contains("needs a route of its own"));
+    assert!(
+        apply(&it, &(object("sso", "routes: [a.test/sso, b.test/sso]") + &admin("b.test")))
+            .await
+            .is_empty()
+    );
+    check_refused(&it, &object("b", "routes: [b.test]"), "would answer the `forwardAuth`").await;
 }

@@ -107,7 +107,7 @@ impl HttpServer {
 
     /// Sets the routes, and opens or closes the ports.
     pub(super) async fn apply(&mut self, plan: &Plan, docker_ports: &HostPorts) -> Status {
-        self.proxy.set_routes(proxy_routes(&plan.routes, &self.context.control));
+        self.proxy.set_routes(proxy_routes(plan, &self.context.control));
         while self.servers.try_join_next().is_some() {}
         let mut status = Status::default();
         if plan.routes.is_empty() {

@@ -4,30 +4,41 @@ use std::{collections::HashMap, sync::Arc};
 
 use smr_certificates::{Pem, Served};
 use smr_control::Control;
-use smr_ingress::RoutePlan;
+use smr_ingress::{Plan, RoutePlan};
 use smr_keyspace::OBJECTS;
 use smr_model::{
     Kind, ObjectKey, Spec,
     spec::{ObjectNameRef, RouteProtocol, RouteTls},
 };
 use smr_proxy::{
-    Backend, BackendProtocol, BasicAuth, Certificate, CertifiedKey, Challenges, Proxy, Route,
-    Target, certified_key, challenge_key,
+    Backend, BackendProtocol, BasicAuth, Certificate, CertifiedKey, Challenges, ForwardAuth, Proxy,
+    Route, Target, certified_key, challenge_key,
 };
 
 use crate::error_chain::error_chain;
 
 /// Returns the proxy's routes, with the credentials that they refer to.
-pub(super) fn proxy_routes(routes: &[RoutePlan], control: &Control) -> Vec<Route> {
-    routes.iter().map(|plan| proxy_route(plan, |name| read_credentials(control, name))).collect()
+pub(super) fn proxy_routes(all: &Plan, control: &Control) -> Vec<Route> {
+    all.routes
+        .iter()
+        .map(|plan| proxy_route(plan, all, |name| read_credentials(control, name)))
+        .collect()
 }
 
 fn proxy_route(
     plan: &RoutePlan,
+    all: &Plan,
     credentials: impl FnOnce(&ObjectNameRef) -> Option<BasicAuth>,
 ) -> Route {
     let RoutePlan { object: (group, name), route, backends } = plan;
     let auth = route.auth.as_ref().and_then(credentials);
+    let routes = all.routes.iter().map(|it| &it.route);
+    let server = route.auth_routes(routes).into_iter().max_by_key(|it| it.path.len());
+    let forward_auth = route.forward_auth.as_ref().map(|it| ForwardAuth {
+        url: it.url.clone(),
+        route_path: server.map(|it| it.path.clone()),
+        headers: it.headers.clone(),
+    });
     let target = if route.auth.is_some() && auth.is_none() {
         // Never serve a protected route without its protection.
         Target::Unavailable("the `httpauth` object that protects this route is missing".to_owned())
@@ -35,6 +46,8 @@ fn proxy_route(
         Target::Redirect(route.redirect.clone())
     } else if !route.target.is_empty() {
         Target::External(route.target.clone())
+    } else if let Some(message) = all.maintenance.get(&plan.object) {
+        Target::Maintenance(message.clone())
     } else {
         let backend = |backend: &smr_ingress::Backend| Backend {
             address: backend.address,
@@ -56,6 +69,10 @@ fn proxy_route(
         is_sticky: route.sticky,
         tls: route.certificate.is_some() || route.effective_tls() != RouteTls::Off,
         auth,
+        forward_auth,
+        allow: route.allowed_networks(),
+        headers: route.headers.clone(),
+        compress: route.compress,
         object: format!("containers/{group}/{name}"),
         target,
     }
@@ -90,16 +107,12 @@ impl CertificateCache {
             key
         };
         let certificates = served.hosts.iter().map(|(host, stored)| {
-            // This text is public, and the real reason may reveal nodes, files or a private CA.
-            let reason = || "`smrctl get routes` shows why.".to_owned();
             let certificate = match (stored, served.interim.get(host)) {
                 (Ok(pem), _) => parse(host, pem).map(Certificate::Ready),
-                (Err(_), Some(pem)) => {
-                    parse(host, pem).map(|it| Certificate::Interim(it, reason()))
-                }
+                (Err(_), Some(pem)) => parse(host, pem).map(Certificate::Interim),
                 (Err(_), None) => None,
             };
-            (host.clone(), certificate.unwrap_or_else(|| Certificate::Pending(reason())))
+            (host.clone(), certificate.unwrap_or(Certificate::Pending))
         });
         proxy.set_certificates(certificates.collect());
         proxy.set_fallback_certificate(served.fallback.as_ref().and_then(|pem| parse("", pem)));
@@ -129,9 +142,12 @@ mod tests {
         let route =
             smr_model::spec::Route { host: "shop.test".to_owned(), auth, ..Default::default() };
         let plan = RoutePlan { object: ("shop".into(), "web".into()), route, backends: Vec::new() };
-        assert!(matches!(proxy_route(&plan, |_| None).target, Target::Unavailable(_)));
+        assert!(matches!(
+            proxy_route(&plan, &Plan::default(), |_| None).target,
+            Target::Unavailable(_)
+        ));
         let staff = BasicAuth { user: "staff".to_owned(), password: "secret".to_owned() };
-        let route = proxy_route(&plan, |_| Some(staff.clone()));
+        let route = proxy_route(&plan, &Plan::default(), |_| Some(staff.clone()));
         assert_eq!((route.auth, route.target), (Some(staff), Target::Replicas(Vec::new())));
     }
 }

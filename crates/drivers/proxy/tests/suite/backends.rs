@@ -140,15 +140,13 @@ async fn a_waiting_request_does_not_get_past_a_new_password() {
 }
 
 #[tokio::test]
-async fn without_a_backend_the_page_says_why() {
+async fn without_a_backend_the_operator_is_told_why_once() {
     let (_socket, address) = refusing();
     let routes = vec![route("none.test", &[]), route("refuses.test", &[address])];
     let running = start_with(routes, |it| it.limits.backend_wait = SHORT).await;
-    let page = running.ask(get("none.test", "/")).await;
-    page.assert(503, "No replica is ready");
-    page.assert(503, "smrctl inspect containers/shop/web");
-    assert_eq!(page.header("retry-after"), "5");
-    running.ask(get("refuses.test", "/")).await.assert(503, "refuses connections");
+    running.assert_unavailable("none.test", "no replica is ready").await;
+    running.ask(get("none.test", "/")).await.assert(503, "");
+    running.assert_unavailable("refuses.test", "refuses connections").await;
 }
 
 #[tokio::test]

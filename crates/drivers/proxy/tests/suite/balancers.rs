@@ -110,7 +110,7 @@ async fn the_idle_connection_of_a_trusted_balancer_lasts_over_ten_minutes() {
     read_until(&mut balancer, "</html>\n").await;
     skip(601).await;
     // A new connection is served only after the expired timers.
-    running.ask(get("shop.test", "/")).await.assert(404, "No route");
+    running.ask(get("shop.test", "/")).await.assert(404, "no site");
     write(&mut balancer, GET).await;
     read_head(&mut balancer).await;
 }

@@ -7,6 +7,7 @@ use std::{
     io::{BufRead as _, BufReader},
     net::SocketAddr,
     process::{Child, Command, Stdio},
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 
@@ -37,7 +38,11 @@ const SOCKET_BYTES: u32 = 16 << 10;
 /// Makes the test's process the proxy, for the slow and the fast backend in its value.
 const BACKENDS: &str = "SMR_TEST_BACKENDS";
 
-static BLOCK: [u8; 64 << 10] = [b'x'; 64 << 10];
+/// Random, so that compressed downloads stay large.
+static BLOCK: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut random = fastrand::Rng::with_seed(1);
+    (0..64 << 10).map(|_| random.u8(..)).collect()
+});
 
 /// Starts a backend that answers every request with a large file.
 fn backend(send_buffer: Option<u32>) -> SocketAddr {
@@ -48,7 +53,9 @@ fn backend(send_buffer: Option<u32>) -> SocketAddr {
     serve(socket.listen(1024).unwrap(), |_, _| async {
         let block = |_| Ok::<_, Infallible>(Frame::data(Bytes::from_static(&BLOCK)));
         let body = StreamBody::new(stream::iter((0..FILE_BYTES / BLOCK.len()).map(block)));
-        let response = Response::builder().header("content-length", FILE_BYTES);
+        let response = Response::builder()
+            .header("content-length", FILE_BYTES)
+            .header("content-type", "text/plain");
         response.body(Body::new(body)).unwrap()
     });
     address
@@ -58,6 +65,7 @@ fn backend(send_buffer: Option<u32>) -> SocketAddr {
 async fn run_proxy(backends: &str) {
     let routes = ["slow.test", "fast.test"].into_iter().zip(backends.split(' '));
     let routes = routes.map(|(host, address)| secure(route(host, &[address.parse().unwrap()])));
+    let routes = routes.map(|it| smr_proxy::Route { compress: it.host == "slow.test", ..it });
     let running = start_with(routes.collect(), |it| {
         it.limits.max_connections = 2 * DOWNLOADS;
         it.limits.max_connections_per_client = 2 * DOWNLOADS;
@@ -94,7 +102,7 @@ impl ProxyProcess {
     }
 
     /// Begins a download on a new TLS connection.
-    async fn download(&self, host: &'static str, protocol: &str) -> Incoming {
+    async fn download(&self, host: &'static str, protocol: &str) -> Response<Incoming> {
         let socket = TcpSocket::new_v4().unwrap();
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         let mut http1 = http1::Builder::new();
@@ -107,7 +115,10 @@ impl ProxyProcess {
         stream.set_nodelay(true).unwrap();
         let stream = client(&TLS13, protocol).connect(host.try_into().unwrap(), stream).await;
         let stream = TokioIo::new(stream.unwrap());
-        let request = Request::get(format!("https://{host}/")).body(full("")).unwrap();
+        let request = Request::get(format!("https://{host}/"))
+            .header("accept-encoding", "gzip")
+            .body(full(""))
+            .unwrap();
         let response = if protocol == "h2" {
             let (mut sender, driver) = http2.handshake(stream).await.unwrap();
             tokio::spawn(driver);
@@ -118,7 +129,7 @@ impl ProxyProcess {
             sender.send_request(request).await.unwrap()
         };
         assert_eq!(response.status(), 200);
-        response.into_body()
+        response
     }
 
     /// Returns how long a whole download takes over HTTP/1.1 and over HTTP/2.
@@ -141,7 +152,7 @@ impl Drop for ProxyProcess {
 }
 
 /// Reads at least `bytes` more of a body.
-async fn receive(body: &mut Incoming, mut bytes: usize) {
+async fn receive(body: &mut Response<Incoming>, mut bytes: usize) {
     while bytes > 0 {
         let frame = soon(body.frame()).await.unwrap().unwrap();
         bytes = bytes.saturating_sub(frame.data_ref().unwrap().len());
@@ -160,6 +171,10 @@ async fn slow_downloads_are_all_served_in_little_memory() {
     let protocols = ["http/1.1", "h2"].into_iter().cycle().take(DOWNLOADS);
     let opening = stream::iter(protocols).map(|it| proxy.download("slow.test", it));
     let mut downloads: Vec<_> = opening.buffer_unordered(8).collect().await;
+    assert_eq!(
+        downloads.iter().filter(|it| it.headers().contains_key("content-encoding")).count(),
+        64
+    );
     // Each download continues, and none has been dropped to save memory.
     stream::iter(&mut downloads).for_each_concurrent(64, |it| receive(it, 96 << 10)).await;
     let beside = proxy.time_fast_downloads().await;

@@ -180,7 +180,7 @@ async fn http2_streams_count_against_the_limit_of_a_client() {
     ask_http2(&mut sender, Request::get("http://other.test/")).await.assert(429, "Too many");
     write(&mut backend, OK).await;
     read(soon(held).await.unwrap()).await.assert(200, "ok");
-    ask_http2(&mut sender, Request::get("http://other.test/")).await.assert(404, "No route");
+    ask_http2(&mut sender, Request::get("http://other.test/")).await.assert(404, "no site");
 }
 
 /// Returns an HTTP/2 client whose flow-control window admits no response data.
@@ -209,7 +209,7 @@ async fn rejected_requests_do_not_count_against_other_clients() {
         assert_eq!(response.status(), status);
         unread.push(response);
     }
-    running.ask(get("shop.test", "/")).await.assert(404, "No route");
+    running.ask(get("shop.test", "/")).await.assert(404, "no site");
 }
 
 #[tokio::test]

@@ -4,8 +4,10 @@
 
 mod backends;
 mod balancers;
+mod compression;
 mod departures;
 mod downloads;
+mod guards;
 mod limits;
 mod loops;
 mod quirks;

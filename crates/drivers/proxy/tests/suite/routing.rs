@@ -23,7 +23,7 @@ async fn requests_go_to_the_longest_path_of_the_most_specific_host() {
     ] {
         assert_eq!(running.ask(get(host, path)).await.header("backend"), backend, "{host} {path}");
     }
-    running.ask(get("shop.test", "/")).await.assert(404, "No route");
+    running.ask(get("shop.test", "/")).await.assert(404, "no site");
     running.ask(get("a.shop.test", "/").header("host", "b.shop.test")).await.assert(400, "host");
     running.ask(Request::get("/")).await.assert(400, "host");
     running.ask(Request::connect("a.shop.test:80")).await.assert(501, "not supported");
@@ -129,8 +129,8 @@ async fn redirects_keep_the_path_unless_their_url_has_one() {
 }
 
 #[tokio::test]
-async fn an_unavailable_route_shows_its_reason_escaped() {
-    let target = Target::Unavailable("<b>staff</b> is missing".into());
+async fn a_maintenance_message_is_escaped() {
+    let target = Target::Maintenance("<b>staff</b> is missing".into());
     let page = start(vec![route_to("shop.test", target)]).await.ask(get("shop.test", "/")).await;
     page.assert(503, "&lt;b&gt;staff&lt;/b&gt; is missing");
 }
@@ -144,5 +144,5 @@ async fn an_external_name_does_not_lead_to_loopback() {
     ];
     let running = start_with(routes, |it| it.limits.backend_wait = SHORT).await;
     assert_eq!(running.ask(get("address.test", "/")).await.header("backend"), "nas");
-    running.ask(get("name.test", "/")).await.assert(503, "loopback");
+    running.assert_unavailable("name.test", "loopback").await;
 }

@@ -100,6 +100,19 @@ impl Running {
         answer(self.send(request, full(""))).await
     }
 
+    /// Checks that the operator learns this cause of a 503, and the visitor does not.
+    pub(crate) async fn assert_unavailable(&self, host: &str, cause: &str) {
+        let page = self.ask(get(host, "/")).await;
+        page.assert(503, "Try again");
+        assert!(
+            page.header("retry-after") == "5"
+                && !page.text.contains(cause)
+                && !page.text.contains("shop/web")
+        );
+        let problems = soon(self.proxy.problems()).await;
+        assert!(matches!(&*problems, [only] if only.message.contains(cause)), "{problems:?}");
+    }
+
     /// Opens a connection and writes `text` to it.
     pub(crate) async fn raw(&self, text: &str) -> TcpStream {
         let mut stream = TcpStream::connect(self.http).await.unwrap();

@@ -148,7 +148,7 @@ async fn a_handshake_uses_the_certificate_of_its_name_or_fails() {
         ready("a.shop.test", &exact),
         ready("*.shop.test", &wildcard),
         ready("127.0.0.1", &address),
-        ("new.shop.test".into(), Certificate::Pending("ordered".into())),
+        ("new.shop.test".into(), Certificate::Pending),
     ]));
     let client = client(&TLS13, "h2");
     for (name, key) in [("a.shop.test", exact), ("b.shop.test", wildcard), ("127.0.0.1", address)] {
@@ -170,7 +170,7 @@ async fn behind_nat_a_client_without_a_name_gets_the_only_address_certificate() 
     assert_eq!(send_http1(stream, get("127.0.0.2", "/"), full("")).await.status(), 200);
     assert!(connect(&running, &client, "other.test").await.is_err());
 
-    let pending = ("127.0.0.1".into(), Certificate::Pending("ordered".into()));
+    let pending = ("127.0.0.1".into(), Certificate::Pending);
     for other in [ready("127.0.0.3", &key), pending] {
         running.proxy.set_certificates([public.clone(), other].into());
         assert!(connect(&running, &client, "127.0.0.2").await.is_err());
@@ -199,9 +199,9 @@ async fn a_connection_serves_only_the_hosts_of_its_certificate() {
 async fn plain_http_is_redirected_once_there_is_a_certificate() {
     let routes = vec![secure(route("shop.test", &[echo("web").await]))];
     let running = start_with(routes, |it| it.https_port = 8443).await;
-    let pending = Certificate::Pending("the name has no address".into());
+    let pending = Certificate::Pending;
     running.proxy.set_certificates([("shop.test".into(), pending)].into());
-    running.ask(get("shop.test", "/")).await.assert(503, "the name has no address");
+    running.ask(get("shop.test", "/")).await.assert(503, "no certificate");
 
     running.proxy.set_certificates([ready("shop.test", &issue("shop.test"))].into());
     let answer =
@@ -303,14 +303,14 @@ async fn a_proxy_header_precedes_the_handshake() {
 #[tokio::test]
 async fn the_challenge_for_a_first_certificate_is_answered_over_tls() {
     let running = start(vec![secure(route("shop.test", &[echo("web").await]))]).await;
-    let interim = Certificate::Interim(issue("shop.test"), "ordered".into());
+    let interim = Certificate::Interim(issue("shop.test"));
     running.proxy.set_certificates([("shop.test".into(), interim)].into());
     let http = [("token".into(), "token.thumbprint".into())].into();
     running.proxy.set_challenges(Challenges { http, ..Challenges::default() });
     let stream = connect(&running, &client(&TLS13, "http/1.1"), "shop.test").await.unwrap();
     let request = get("shop.test", "/.well-known/acme-challenge/token");
     read(send_http1(stream, request, full("")).await).await.assert(200, "token.thumbprint");
-    running.ask(get("shop.test", "/")).await.assert(503, "ordered");
+    running.ask(get("shop.test", "/")).await.assert(503, "no certificate");
 }
 
 #[tokio::test]
@@ -342,7 +342,7 @@ async fn a_plain_backend_of_an_https_route_is_named_as_the_cause() {
     let web =
         Route { protocol: BackendProtocol::Https, ..route("shop.test", &[echo("web").await]) };
     let running = start_with(vec![web], |it| it.limits.backend_wait = SHORT).await;
-    running.ask(get("shop.test", "/")).await.assert(503, "may expect plain HTTP");
+    running.assert_unavailable("shop.test", "may expect plain HTTP").await;
 }
 
 #[test]

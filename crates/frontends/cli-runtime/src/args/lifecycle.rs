@@ -14,6 +14,9 @@ Examples:
 pub struct ReplicaStopArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
+    /// Show this text to the visitors of its routes, until `start`
+    #[arg(long, value_name = "TEXT")]
+    pub message: Option<String>,
     /// Do not wait for the containers to exit
     #[arg(long)]
     pub no_wait: bool,

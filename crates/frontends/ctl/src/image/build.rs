@@ -22,14 +22,7 @@ pub(crate) async fn ship(
 ) -> Result<Vec<BuiltImage>, Error> {
     let nodes = client.nodes().await?.items;
     // An older node would move the tag for all projects.
-    if let Some(older) = nodes.iter().map(|it| &it.status).find(|it| {
-        !it.version.is_empty() && !smr_model::NodeFeatures::from(*it).has(Feature::Shipping)
-    }) {
-        return Err(failure(
-            format!("node `{}` is too old for `--build`", older.name),
-            "run `smrctl upgrade`",
-        ));
-    }
+    crate::older_nodes::require(&nodes, Feature::Shipping, "--build")?;
     let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
     for plan in plans.iter_mut().filter(|it| it.platform.is_none()) {
         let own = replicas

@@ -5,7 +5,7 @@ import { matches, word } from "../model.js";
 import { ago, check, find, isSingle, nameOf, nothing, objectLink, pill, select, to } from "../parts.js";
 import { lists } from "../store.js";
 
-const BAD = ["depends_failed", "init_failed", "readiness_failed", "backoff", "daemon_failure", "failed", "dead", "node_down", "port_taken", "certificate_failed", "rollout_paused"];
+const BAD = ["depends_failed", "init_failed", "readiness_failed", "backoff", "daemon_failure", "failed", "dead", "node_down", "port_taken", "route_failed", "certificate_failed", "rollout_paused"];
 const GOOD = ["running", "completed", "applied", "changed", "insync", "node_ready", "readiness_ready", "rollout_completed"];
 
 /** Event types of intermediate states. */

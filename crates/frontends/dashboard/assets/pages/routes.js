@@ -61,13 +61,14 @@ export function certificateOf(host, certificate, now) {
 
 /** @param {Api.RouteView} route @param {number} now */
 function routeRow(route, now) {
-  const { host, path = "", object, redirect, target, certificate } = route;
+  const { host, path = "", object, redirect, target, certificate, guards = [], problem, maintenance } = route;
   return {
     key: host + path,
     cells: [
-      routeLink(route, Boolean(certificate)),
+      [routeLink(route, Boolean(certificate)), guards.length > 0 && h("span", { class: "dim" }, ` ${guards.join(", ")}`)],
       objectLink("containers", object.group, object.name),
-      redirect ? `redirects to ${redirect}` : target ? `forwards to ${target}` : readiness(route.ready, route.replicas),
+      problem ? [pill("bad", "unavailable"), ` ${problem}`] : maintenance ? [pill("warn", "maintenance"), ` ${maintenance}`]
+        : redirect ? `redirects to ${redirect}` : target ? `forwards to ${target}` : readiness(route.ready, route.replicas),
       certificate ? certificateOf(host, certificate, now) : h("span", { class: "dim" }, "none (plain HTTP)"),
       renewButton(route),
     ],

@@ -55,9 +55,12 @@ pub(super) async fn stop(
     State(api): State<Api>,
     caller: Caller,
     Path(path): Path<ReplicaPath>,
+    Query(query): Query<smr_wire::StopQuery>,
 ) -> Result<Json<StopResponse>, Failure> {
-    let response =
-        api.control.set_stopped(&path.group, &path.replica, true, &caller.actor()).await?;
+    let response = api
+        .control
+        .stop(&path.group, &path.replica, query.message.as_deref(), &caller.actor())
+        .await?;
     Ok(Json(response))
 }
 

@@ -130,6 +130,17 @@ impl Converter<'_> {
         let is_written = |route: &Route| {
             service.x_routes.iter().flat_map(|it| &it.0).any(|it| it.key() == route.key())
         };
+        for route in routes.iter().filter(|it| it.is_guarded()) {
+            if service
+                .x_routes
+                .iter()
+                .flat_map(|it| &it.0)
+                .any(|it| it.key() == route.key() && !it.protects())
+            {
+                let message = format!("`x-routes` has `{}` too, without its guards", route.key());
+                self.error(name, "labels", &label.location, &message, "remove one of the two");
+            }
+        }
         let located = |value| Located { location: label.location.clone(), value };
         routes.into_iter().filter(|it| !is_written(it)).map(located).collect()
     }

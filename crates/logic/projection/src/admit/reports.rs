@@ -132,7 +132,7 @@ impl Worker<'_> {
         });
         Ok(match object.kind {
             // Every node opens the published ports, and creates networks and volumes.
-            Kind::Containers if kind == "port_taken" => true,
+            Kind::Containers if kind == "port_taken" || kind == "route_failed" => true,
             Kind::Network | Kind::Volume => true,
             Kind::Containers => replica.map_or(Ok(false), |it| self.has(&it))?,
             Kind::Custom => object.group == "node" && object.name == self.name,

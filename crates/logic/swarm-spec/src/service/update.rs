@@ -71,6 +71,13 @@ pub fn updated(
     }
     keep_dynamic_ports(&mut before.spec, stored);
     keep_dynamic_ports(&mut after.spec, stored);
+    // A rollback may have kept guards that the label lacks.
+    if before.spec.routes != after.spec.routes
+        && identity::is_from_swarm_client(running)
+        && stored.routes.iter().any(|it| it.is_guarded())
+    {
+        before.spec.routes.clone_from(&stored.routes);
+    }
     let json = |spec: &ContainersSpec| {
         serde_json::to_value(spec).expect("a specification serializes to JSON")
     };
@@ -90,6 +97,8 @@ pub fn updated(
         }
     };
     claim_ports(&mut merged, stored, names)?;
+    // Older versions dropped the guards of a label.
+    smr_model::keep_guards(&mut merged.routes, &after.spec.routes);
     let mut definition = plain.clone().into_owned();
     if identity::is_from_swarm_client(running) {
         // The stored health check may have inherited its command from the previous image.

@@ -106,6 +106,15 @@ impl<'a> Walk<'a> {
                 continue;
             }
             used.push((&field.name, &entry.key));
+            // An unset variable leaves an empty value behind.
+            if object.title == "Route"
+                && matches!(&*field.name, "allow" | "forwardAuth")
+                && (entry.value.is_null()
+                    || matches!(&entry.value.content, Content::List(it) if it.is_empty()))
+            {
+                let hint = "give it a value, or remove it to admit everybody".to_owned();
+                self.report.error(entry.position, &inner, "is empty".to_owned(), hint);
+            }
             if !self.check_anomaly(&entry.value, &inner) || entry.value.is_null() {
                 continue;
             }
@@ -181,7 +190,7 @@ impl<'a> Walk<'a> {
             Some(name) => spelling::is_critical_field(&object.title, name),
             None => object.title == "DataSpec",
         };
-        if is_critical {
+        if is_critical || spelling::is_meant_as_guard(&object.title, &entry.key) {
             self.report.error(entry.position, at, "unknown field".to_owned(), hint);
         } else {
             let message = "unknown field, ignored".to_owned();

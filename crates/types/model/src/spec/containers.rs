@@ -75,7 +75,10 @@ pub struct ContainersSpec {
     pub ports: Vec<Port>,
     /// Host names that every node serves over HTTPS. An entry is `HOST`, `HOST/PATH`, or a mapping
     /// with options.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "crate::stored_routes::deserialize"
+    )]
     pub routes: Vec<Route>,
     /// Mounts.
     #[serde(skip_serializing_if = "Vec::is_empty")]

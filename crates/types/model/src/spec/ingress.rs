@@ -1,5 +1,7 @@
 //! How clients outside the cluster reach a `containers` object: published ports and HTTP routes.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -119,12 +121,35 @@ pub struct Route {
     /// An `httpauth` object with the user name and password that visitors must enter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<ObjectNameRef>,
+    /// Asks a server, such as oauth2-proxy, whether to admit each request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forward_auth: Option<ForwardAuth>,
+    /// Addresses or networks that may send requests, such as `10.0.0.0/8`; all when absent.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub allow: Vec<String>,
+    /// Headers to set in responses. An empty value removes the header.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
+    /// Compresses text responses with gzip.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub compress: bool,
     /// Redirects all requests to this host name or URL instead of forwarding them.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub redirect: String,
     /// Forwards requests to this `HOST:PORT` outside the cluster instead of to the replicas.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub target: String,
+}
+
+/// A server that decides about the requests of a route.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ForwardAuth {
+    /// Its URL, which a route of this cluster must serve.
+    pub url: String,
+    /// Headers to copy from its answer to the request. Visitors cannot send them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub headers: Vec<String>,
 }
 
 /// The protocol between the proxy and a container.

@@ -99,6 +99,21 @@ fn ingress_options(port: &Port, at: &str, problems: &mut Problems) {
     }
 }
 
+/// Validates the `allow` of a port or route.
+pub(super) fn allow(entries: &[String], at: &str, problems: &mut Problems) {
+    if entries.len() > MAX_ALLOWED_NETWORKS {
+        let message = format!("too many entries: {}", entries.len());
+        problems.error(format!("{at}.allow"), message, "allowed: 64");
+    }
+    for (index, text) in entries.iter().enumerate().take(MAX_ALLOWED_NETWORKS) {
+        if allowed_network(text).is_none() {
+            let message = format!("`{text}` is not an IP address or network");
+            let hint = "allowed: `203.0.113.9`, `10.0.0.0/8`, `2001:db8::/32`";
+            problems.error(format!("{at}.allow[{index}]"), message, hint);
+        }
+    }
+}
+
 /// Validates an ingress port and returns the number of ports in its range.
 fn ingress(port: &Port, spec: &ContainersSpec, at: &str, problems: &mut Problems) -> usize {
     if !spec.has_addresses() {
@@ -106,17 +121,7 @@ fn ingress(port: &Port, spec: &ContainersSpec, at: &str, problems: &mut Problems
             format!("`ingress` cannot be combined with `network_mode: {}`", spec.network_mode);
         problems.error(format!("{at}.mode"), message, "remove one of the two");
     }
-    if port.allow.len() > MAX_ALLOWED_NETWORKS {
-        let message = format!("too many entries: {}", port.allow.len());
-        problems.error(format!("{at}.allow"), message, "allowed: 64 per port");
-    }
-    for (index, text) in port.allow.iter().enumerate().take(MAX_ALLOWED_NETWORKS) {
-        if allowed_network(text).is_none() {
-            let message = format!("`{text}` is not an IP address or network");
-            let hint = "allowed: `203.0.113.9`, `10.0.0.0/8`, `2001:db8::/32`";
-            problems.error(format!("{at}.allow[{index}]"), message, hint);
-        }
-    }
+    allow(&port.allow, at, problems);
     let Ok(range) = parse_port(port) else { return 0 };
     let count = range.container.len();
     let Some(first) = range.bindings().next() else { return 0 };

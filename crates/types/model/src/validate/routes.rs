@@ -13,7 +13,7 @@ const MAX_ROUTES: usize = 100;
 /// Maximum length of a host name (RFC 1035).
 const MAX_HOST_LEN: usize = 253;
 /// Maximum length of `path` and of `redirect`.
-const MAX_URL_LEN: usize = 1024;
+pub(super) const MAX_URL_LEN: usize = 1024;
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     let field = format!("{root}.routes");
@@ -35,6 +35,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         path(route, &at, problems);
         destination(route, spec, &at, problems);
         security(route, &at, problems);
+        super::route_guards::all(route, &at, problems);
         duplicates(route, &spec.routes[..index], &at, problems);
         if is_redirect_loop(route, &routes) {
             let message = format!("`{}` redirects back to this route", route.redirect);
@@ -63,7 +64,7 @@ fn has_templates(route: &Route, at: &str, problems: &mut Problems) -> bool {
 
 /// Returns whether the text is a DNS name. Resolvers read a name that ends in a number, such as
 /// `127.1` or `0x7f000001`, as an address, so it does not count.
-fn is_dns_name(text: &str) -> bool {
+pub(super) fn is_dns_name(text: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')

@@ -34,3 +34,27 @@ fn only_routes_to_replicas_have_a_port() {
     let ports = route_ports(&ContainersSpec { routes, ..ContainersSpec::default() });
     assert_eq!(ports, [("a.org".to_owned(), 80), ("a.org/api".to_owned(), 9000)].into());
 }
+
+#[test]
+fn a_guard_that_cannot_work_is_an_error() {
+    for (fields, error) in [
+        ("alow: [10.0.0.1]", "did you mean `allow`"),
+        ("fowardAuht: {url: 'https://b.test'}", "did you mean `forwardAuth`"),
+        ("ipWhiteList: [10.0.0.1]", "unknown field"),
+        ("middlewares: [sso]", "unknown field"),
+        ("allow: []", "is empty"),
+        ("allow: ''", "allow"),
+        ("allow: [~]", "allow"),
+        ("forwardAuth: ~", "is empty"),
+        ("forwardAuth: {}", "is missing"),
+        ("forwardAuth: {url: 'http://auth:9091'}", "not the URL of a route"),
+        ("forwardAuth: {url: 'https://b.test', copy: [X-User]}", "unknown field"),
+        ("forwardAuth: {url: 'https://b.test'}, auth: {group: a, name: b}", "cannot be combined"),
+        ("headers: {Content-Length: 1}", "managed by the proxy"),
+        ("headers: {A: \"b\\r\\nC: d\"}", "line break"),
+    ] {
+        let message =
+            smr_model::routes_in_label(&format!("{{host: a.test, {fields}}}")).expect_err(fields);
+        assert!(message.contains(error), "{fields}: {message}");
+    }
+}

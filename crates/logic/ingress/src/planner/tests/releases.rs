@@ -36,6 +36,7 @@ impl Cluster {
             let plan = self.plan(node);
             let routes = plan.routes.iter().map(|it| {
                 let auth = if it.route.auth.is_some() { " auth" } else { "" };
+                let auth = [auth, &it.route.allow.concat()].concat();
                 format!("{}{auth} {:?}", it.route.key(), indexes(&it.backends))
             });
             let ports = plan.ports.iter().map(|(port, it)| {
@@ -131,4 +132,18 @@ fn an_earlier_release_loses_its_route_to_another_object_and_with_its_own_removal
     assert_eq!(hosts(&cluster), [("web".to_owned(), false)]);
     cluster.store("blog", &json!({"routes": [open("")]}));
     assert_eq!(cluster.served(), ["a.test []"]);
+}
+
+#[test]
+fn a_guard_of_either_release_applies_to_all_replicas() {
+    let guarded = |path: &str, list: &str| json!({"host": "a.test", "path": path, "allow": [format!(" {list}")]});
+    let steps = |old: Value, new: Value| rollout(&json!({"routes": old}), &json!({"routes": new}));
+    let added = steps(json!([open("")]), json!([open(""), guarded("/admin", "new")]));
+    assert_eq!(added[0], "a.test [1, 2, 3]; a.test/admin new [1, 2, 3]");
+    assert_eq!(
+        steps(json!([guarded("", "old")]), json!([guarded("", "new")]))[0],
+        "a.test new [1, 2, 3]"
+    );
+    let dropped = steps(json!([guarded("", "old")]), json!([open("")]));
+    assert_eq!(dropped[2..], ["a.test old [1, 2]; a.test old [3]", "a.test [1, 2, 3]"]);
 }

@@ -1,0 +1,223 @@
+//! Asks another route whether to admit a request.
+
+use std::{
+    collections::{HashMap, HashSet},
+    future::poll_fn,
+    pin::Pin,
+    sync::Arc,
+    time::Duration,
+};
+
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri,
+    header::{CONTENT_LENGTH, SET_COOKIE},
+    request::Parts,
+};
+use hyper::body::{Body as _, Incoming};
+use tokio::time::{Instant, timeout};
+
+use crate::{
+    BackendProtocol, ForwardAuth, Route,
+    body::{Content, RequestBody},
+    forward::{Delivery, Failure},
+    handler::rewrite,
+    headers::{self, Origin},
+    host, page,
+    path::{self, Prefix},
+    problems,
+    proxy::Shared,
+    upstream::{Lease, Protocol},
+};
+
+/// How long the body of an admitting answer is read, so that its connection can be reused.
+const BODY_WAIT: Duration = Duration::from_millis(50);
+
+/// Some auth servers prefer these to `X-Forwarded-*`, so a visitor could choose the rule that applies.
+const REQUEST_CLAIMS: [&str; 5] = [
+    "x-original-url",
+    "x-original-uri",
+    "x-original-method",
+    "x-forwarded-prefix",
+    "x-forwarded-port",
+];
+
+/// The headers that an object's replicas trust. Frameworks read any punctuation in a name as `_`.
+#[derive(Default, Clone)]
+pub(crate) struct IdentityHeaders(HashSet<String>);
+
+fn fold(name: &str) -> String {
+    name.chars()
+        .map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' })
+        .collect()
+}
+
+impl IdentityHeaders {
+    pub(crate) fn by_object(routes: &[Route]) -> HashMap<String, Arc<Self>> {
+        let mut all = HashMap::<String, Arc<Self>>::new();
+        for route in routes {
+            let names = route.forward_auth.iter().flat_map(|it| &it.headers).map(|it| fold(it));
+            // These two are credentials that the application checks itself, also on its open routes.
+            for name in names.filter(|it| it != "authorization" && it != "cookie") {
+                Arc::make_mut(all.entry(route.object.clone()).or_default()).0.insert(name);
+            }
+        }
+        all
+    }
+
+    pub(crate) fn remove_from(&self, headers: &mut HeaderMap) {
+        let sent: Vec<_> =
+            headers.keys().filter(|it| self.0.contains(&fold(it.as_str()))).cloned().collect();
+        for name in sent {
+            headers.remove(name);
+        }
+    }
+}
+
+/// A [`ForwardAuth`], prepared for serving.
+#[derive(PartialEq)]
+pub(crate) struct AuthServer {
+    url: Uri,
+    prefix: Option<Prefix>,
+    headers: Vec<HeaderName>,
+}
+
+pub(crate) enum Verdict {
+    /// With the headers of the answer.
+    Admitted(HeaderMap),
+    Denied(Response<Content>),
+}
+
+impl AuthServer {
+    pub(crate) fn new(auth: &ForwardAuth) -> Self {
+        let headers = auth.headers.iter().filter_map(|it| it.parse().ok()).collect();
+        Self {
+            url: auth.url.parse().unwrap_or_default(),
+            prefix: auth.route_path.as_deref().map(Prefix::new),
+            headers,
+        }
+    }
+
+    pub(crate) async fn ask(
+        &self,
+        shared: &Shared,
+        head: &Parts,
+        origin: &Origin<'_>,
+    ) -> Result<Verdict, Failure> {
+        // The server may admit `/public/../admin` by its prefix.
+        if path::may_traverse(head.uri.path()) {
+            return Ok(Verdict::Denied(page::error(
+                StatusCode::BAD_REQUEST,
+                "The path is ambiguous.",
+            )));
+        }
+        let failed = |cause: &str| {
+            Failure::Refused(format!("the auth server `{}` is unavailable: {cause}", self.url))
+        };
+        let sent =
+            timeout(shared.options.limits.backend_wait, self.send(shared, head, origin)).await;
+        let sent = sent.map_err(|_| failed("it does not answer, or has no ready replica"))?;
+        let (response, lease) =
+            sent.map_err(|it| failed(problems::cause(&it).unwrap_or("it was stopped or changed")))?;
+        let (mut answer, body) = response.into_parts();
+        headers::rewrite_response(&mut answer.headers);
+        answer.version = http::Version::HTTP_11;
+        if answer.status.is_success() {
+            let _ = timeout(BODY_WAIT, discard(body, lease)).await;
+            return Ok(Verdict::Admitted(answer.headers));
+        } else if answer.status.is_informational() {
+            return Err(failed("it switches protocols"));
+        }
+        let body = if head.method == Method::HEAD {
+            Content::EMPTY
+        } else {
+            Content::Forwarded(body, lease)
+        };
+        Ok(Verdict::Denied(Response::from_parts(answer, body)))
+    }
+
+    async fn send(
+        &self,
+        shared: &Shared,
+        visit: &Parts,
+        origin: &Origin<'_>,
+    ) -> Result<(Response<Incoming>, Lease), Failure> {
+        let (host, path) = (host::canonical(self.url.host().unwrap_or_default()), self.url.path());
+        let found = shared.table.load().find(&host, path, |_| ()).ok().flatten();
+        let route = found.filter(|it| it.host == host && Some(&it.prefix) == self.prefix.as_ref());
+        let route =
+            route.ok_or_else(|| Failure::Refused("it has no route of its own".to_owned()))?;
+        let protocol =
+            if route.protocol == BackendProtocol::H2c { Protocol::Http2 } else { Protocol::Http1 };
+        let (mut head, body) = Request::new(RequestBody::default()).into_parts();
+        head.headers = visit.headers.clone();
+        head.headers.remove(CONTENT_LENGTH);
+        let mut prepare = || {
+            let query = self.url.query().map(|it| format!("?{it}")).unwrap_or_default();
+            head.uri = format!("{path}{query}").try_into()?;
+            rewrite(
+                &mut head,
+                &body,
+                &route,
+                &Origin { authority: &host.as_str().try_into()?, ..*origin },
+                protocol,
+            )?;
+            describe(&mut head.headers, visit, origin)
+        };
+        prepare()
+            .map_err(|_| Failure::Refused("the request cannot be described to it".to_owned()))?;
+        Delivery::new(shared, route, (&host, path), protocol, &[])
+            .send(Request::from_parts(head, body))
+            .await
+    }
+
+    /// Replaces the listed headers of a request with those of the answer.
+    pub(crate) fn copy_identity(&self, answer: &HeaderMap, request: &mut HeaderMap) {
+        for name in &self.headers {
+            request.remove(name);
+            copy(name, answer, request);
+        }
+    }
+}
+
+/// Passes a renewed session on to the visitor.
+pub(crate) fn copy_cookies(answer: &HeaderMap, response: &mut HeaderMap) {
+    copy(&SET_COOKIE, answer, response);
+}
+
+fn copy(name: &HeaderName, from: &HeaderMap, to: &mut HeaderMap) {
+    for value in from.get_all(name) {
+        to.append(name, value.clone());
+    }
+}
+
+/// Describes the visitor's request. Even a trusted proxy may pass on the visitor's own claims, so all are replaced.
+fn describe(
+    headers: &mut HeaderMap,
+    visit: &Parts,
+    origin: &Origin<'_>,
+) -> Result<(), http::Error> {
+    IdentityHeaders(REQUEST_CLAIMS.map(str::to_owned).into()).remove_from(headers);
+    let authority =
+        origin.authority.to_str().unwrap_or_default().to_ascii_lowercase().replace(".:", ":");
+    let (scheme, default_port) = if origin.is_https { ("https", ":443") } else { ("http", ":80") };
+    let authority =
+        authority.strip_suffix(default_port).unwrap_or(&authority).trim_end_matches([':', '.']);
+    let target = visit.uri.path_and_query().map_or("/", |it| it.as_str());
+    let address = headers.get("x-real-ip").unwrap_or(origin.address).clone();
+    headers.insert("x-forwarded-for", address);
+    headers.insert("x-forwarded-host", authority.try_into()?);
+    headers.insert("x-forwarded-method", visit.method.as_str().try_into()?);
+    headers.insert("x-forwarded-proto", HeaderValue::from_static(scheme));
+    headers.insert("x-forwarded-uri", target.try_into()?);
+    headers.insert("x-forwarded-port", headers::requested_port(headers));
+    Ok(())
+}
+
+async fn discard(mut body: Incoming, lease: Lease) {
+    while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+        if frame.is_err() {
+            return;
+        }
+    }
+    lease.release(Instant::now());
+}

@@ -1,0 +1,78 @@
+//! Programs that tests run beside a node, unpacked into the cache.
+
+use std::{
+    path::PathBuf,
+    process::{Child, Command},
+};
+
+use anyhow::Result;
+
+use crate::{
+    cache::cached_build,
+    packages::{Source, WorkDir, download, make_merged_usr, run, unpack},
+};
+
+/// A package of conda-forge for x86-64, which Debian lacks.
+#[derive(Debug, Clone, Copy)]
+pub struct CondaPackage {
+    name: &'static str,
+    build: &'static str,
+    sha256: &'static str,
+}
+
+impl CondaPackage {
+    /// Traefik.
+    pub const TRAEFIK: Self = Self {
+        name: "traefik",
+        build: "3.7.1-h1266ff2_0",
+        sha256: "3b807f754028a8c3df7e3f3abc88c441b33dc6d85601ec14faaca91b106a448a",
+    };
+    /// oauth2-proxy.
+    pub const OAUTH2_PROXY: Self = Self {
+        name: "oauth2-proxy",
+        build: "7.15.1-ha8f183a_0",
+        sha256: "8783036839c1f9ea9bf7225aa0c2ac33243628e574385eea63865077d99835f5",
+    };
+
+    /// Returns the path of its program.
+    pub fn program(self) -> Result<PathBuf> {
+        let Self { name, build, sha256 } = self;
+        let script = format!(
+            "mkdir \"$0\"; cd \"$0\"
+             curl -fsSL --retry 3 -o package https://conda.anaconda.org/conda-forge/linux-64/{name}-{build}.conda
+             echo '{sha256}  package' | sha256sum --check
+             unzip -p package 'pkg-*' | tar --zstd -x bin/{name}; rm package"
+        );
+        let tree = cached_build(name, &script, name, &|_| (), |tree| {
+            run(Command::new("sh").args(["-ec", &script]).arg(tree)).map(drop)
+        })?;
+        Ok(tree.join("bin").join(name))
+    }
+}
+
+/// Returns the unpacked files of a Debian package and its dependencies, by default from the machine's release.
+pub fn debian_tree(
+    name: &str,
+    suite: Option<&'static str>,
+    progress: &dyn Fn(&str),
+) -> Result<PathBuf> {
+    cached_build(name, "1", name, progress, |tree| {
+        let work = WorkDir::create(name)?;
+        let archives = work.0.join("archives");
+        make_merged_usr(tree)?;
+        let packages =
+            download(suite.map_or(Source::Machine, Source::Suite), &[name], &archives, &work.0)?;
+        packages.iter().try_for_each(|package| unpack(&archives.join(package), tree))
+    })
+}
+
+/// A process that is killed on drop.
+#[derive(Debug)]
+pub struct Daemon(pub Child);
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

@@ -1,0 +1,147 @@
+//! Single sign-on, maintenance, and guards on a node that is too old for them.
+
+use std::{path::Path, process::Command};
+
+use anyhow::{Result, ensure};
+use smr_integration::{
+    Cluster, CondaPackage, Lab, Node, Rig, browser::Browser, released_binary, smr_binary,
+};
+
+use super::{curl, guide_block, wait_for_text};
+
+const OVERRIDES: &str = "name: shop
+services:
+  auth: {image: oauth2-proxy, depends_on: [id]}
+  admin: {image: 'smr-examples/nginx:1', volumes: ['./admin.conf:/etc/nginx/conf.d/default.conf:ro']}
+  id: {image: 'smr-examples/nginx:1', volumes: ['./id.conf:/etc/nginx/conf.d/default.conf:ro'], x-routes: [id.test]}
+";
+
+const ADMIN: &str = "server { listen 80; underscores_in_headers on; default_type text/html;
+    return 200 '$request_uri for [$http_x_auth_request_email]'; }";
+
+const VARIABLES: &str = "OAUTH2_PROXY_OIDC_ISSUER_URL=http://id\nOAUTH2_PROXY_CLIENT_ID=shop\nOAUTH2_PROXY_CLIENT_SECRET=test
+OAUTH2_PROXY_COOKIE_SECRET=0123456789abcdef0123456789abcdef\n";
+
+/// Writes an OpenID provider with one user and one signed token, as a configuration of nginx.
+const PROVIDER: &str = r#"
+encode() { basenc --base64url -w0 | tr -d =; }
+openssl genrsa -out key 2048
+modulus=$(openssl rsa -in key -noout -modulus | cut -d= -f2 | basenc --base16 -d | encode)
+token=$(echo '{"alg":"RS256"}' | encode).$(echo '{"iss":"http://id","aud":"shop","sub":"1","email":"staff@example.test","exp":9000000000}' | encode)
+token=$token.$(printf %s "$token" | openssl dgst -sha256 -sign key | encode)
+cat >id.conf <<END
+server { listen 80; default_type application/json;
+  location /.well-known { return 200 '{"issuer":"http://id","authorization_endpoint":"https://id.test/login",
+    "token_endpoint":"http://id/token","jwks_uri":"http://id/keys"}'; }
+  location /login { default_type text/html;
+    return 200 '<a href="https://auth.example.test/oauth2/callback?code=1&state=\$arg_state">Log in</a>'; }
+  location /token { return 200 '{"access_token":"1","token_type":"Bearer","expires_in":3600,"id_token":"$token"}'; }
+  location /keys { return 200 '{"keys":[{"kty":"RSA","e":"AQAB","n":"$modulus"}]}'; }
+}
+END
+"#;
+
+fn shell(dir: &Path, script: &str) -> Result<()> {
+    ensure!(Command::new("sh").args(["-ec", script]).current_dir(dir).status()?.success());
+    Ok(())
+}
+
+#[test]
+fn a_browser_logs_in_as_in_the_guide_through_a_manager_and_an_edge_worker() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    crate::workers::join(&mut cluster, 1)?;
+    let node = &cluster[1];
+    node.ok(&["node", "label", "n2", "io.smr.edge=true"])?;
+    node.ok(&["node", "cordon", "n2"])?;
+    let program = CondaPackage::OAUTH2_PROXY.program()?.display().to_string();
+    shell(
+        node.dir(),
+        &format!("{PROVIDER}tar -chf image.tar '{program}' /lib64/ld-linux-x86-64.so.2"),
+    )?;
+    rig[1].docker().import(
+        "oauth2-proxy",
+        &node.dir().join("image.tar"),
+        &[format!("ENTRYPOINT [\"{program}\"]")],
+    )?;
+    rig[1].image("nginx")?;
+    node.file("admin.conf", ADMIN)?;
+    node.file("oidc.env", VARIABLES)?;
+    let guide = node.file(
+        "compose.yaml",
+        &guide_block("Require a login").replace("example.com", "example.test"),
+    )?;
+    node.ok(&["apply", &guide, &node.file("compose.test.yaml", OVERRIDES)?, "--wait"])?;
+    assert!(node.ok(&["get", "routes"])?.contains("forwardAuth"));
+
+    let get = |host| {
+        curl(
+            rig[1].namespace(),
+            &rig,
+            host,
+            &["-ki", "-H", "X-Auth-Request-Email: forged", "https://admin.example.test"],
+        )
+    };
+    for host in [1, 2] {
+        wait_for_text("location: https://id.test/login", || get(host));
+        let resolver = format!("--host-resolver-rules=MAP *.test {}", rig[host].address());
+        let browser =
+            Browser::start_with(&cluster[host], &[&resolver, "--ignore-certificate-errors"])?;
+        browser.open("https://admin.example.test/orders?page=2")?;
+        browser.click("a", "Log in")?;
+        browser.wait_text("body", "/orders?page=2 for [staff@example.test]")?;
+        let forged = "fetch('/', {headers: {'X-Auth-Request-Email': 'forged', X_Auth_Request_Email: 'forged'}}).then(it => it.text())";
+        assert_eq!(browser.eval(forged)?, "/ for [staff@example.test]");
+    }
+
+    node.ok(&["stop", "shop/auth", "--message", "Back <soon>"])?;
+    for host in [1, 2] {
+        wait_for_text("Back &lt;soon&gt;", || {
+            curl(rig[1].namespace(), &rig, host, &["-k", "https://auth.example.test"])
+        });
+        assert!(get(host).unwrap().starts_with("HTTP/2 503"));
+    }
+    wait_for_text("the auth server", || {
+        node.ok(&["events", "--past"]).map_err(|it| it.to_string())
+    });
+    node.ok(&["start", "shop/auth", "--wait"])?;
+    wait_for_text("location: https://id.test/login", || get(2));
+    Ok(())
+}
+
+mod from_6f08f85 {
+    use super::*;
+
+    const SITE: &str = "name: shop
+services:
+  web: {image: busybox, command: httpd -f -h /etc, stop_signal: SIGKILL,
+    x-routes: [{host: open.test, tls: 'off'}, {host: admin.test, tls: 'off', allow: [192.0.2.1]}]}
+";
+
+    #[test]
+    fn a_guarded_route_stays_closed_when_a_node_returns_to_that_version() -> Result<()> {
+        let Some(lab) = Lab::require() else { return Ok(()) };
+        let mut node = Node::start(&lab, "")?;
+        node.apply(SITE)?;
+        let get = |host: &str| {
+            lab.curl(&["--no-fail", "-i", "-H", &format!("Host: {host}"), "http://127.0.0.1/hosts"])
+                .map_err(|it| it.to_string())
+        };
+        for (binary, is_old) in [(released_binary("6f08f85")?, true), (smr_binary()?, false)] {
+            node.stop()?;
+            node.install_private_binary(&binary)?;
+            node.restart()?;
+            wait_for_text("HTTP/1.1 200", || get("open.test"));
+            let page = get("admin.test").unwrap();
+            assert!(
+                page.starts_with(if is_old { "HTTP/1.1 503" } else { "HTTP/1.1 403" }),
+                "{page}"
+            );
+            assert_eq!(
+                node.apply(SITE).is_err_and(|it| it.to_string().contains("too old")),
+                is_old
+            );
+        }
+        Ok(())
+    }
+}
