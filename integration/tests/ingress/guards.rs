@@ -104,8 +104,48 @@ fn a_browser_logs_in_as_in_the_guide_through_a_manager_and_an_edge_worker() -> R
     wait_for_text("the auth server", || {
         node.ok(&["events", "--past"]).map_err(|it| it.to_string())
     });
+    assert!(node.ok(&["get", "routes", "-o", "json"])?.contains("has no ready replica"));
     node.ok(&["start", "shop/auth", "--wait"])?;
     wait_for_text("location: https://id.test/login", || get(2));
+    Ok(())
+}
+
+#[test]
+fn a_kept_guard_can_be_removed_and_maintenance_outlasts_a_failed_release() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let expect = |text| {
+        wait_for_text(text, || {
+            lab.curl(&["--no-fail", "-i", "-H", "Host: a.test", "http://127.0.0.1/hosts"])
+                .map_err(|it| it.to_string())
+        })
+    };
+    let deploy = |command: &str, label: &str| {
+        let file = node.file("stack.yaml", &format!("version: '3.8'\nservices:\n  web: {{image: busybox, command: '{command}', stop_signal: SIGKILL, deploy: {{labels: [\"io.smr.routes{label}\"]}}}}"))?;
+        node.docker_ok(&["stack", "deploy", "--resolve-image=never", "-c", &file, "shop"])
+    };
+    let (serve, open) = ("httpd -f -h /etc", "={host: a.test, port: 80, tls: 'off'}");
+    node.docker_ok(&["swarm", "init"])?;
+    assert!(format!("{:?}", deploy(serve, ".allow=192.0.2.1")).contains("would protect nothing"));
+    deploy(serve, open)?;
+    expect("200 OK");
+    deploy(serve, &open.replace('}', ", allow: [192.0.2.1]}"))?;
+    node.docker_ok(&["service", "rollback", "shop_web"])?;
+    node.docker_ok(&["service", "update", "--label-add", "a=b", "shop_web"])?;
+    expect("403 Forbidden");
+    deploy(serve, open)?;
+    expect("200 OK");
+
+    deploy("false", open)?;
+    wait_for_text("rollout_paused", || node.ok(&["events", "--past"]).map_err(|it| it.to_string()));
+    node.ok(&["stop", "shop/web", "--message", "Back soon"])?;
+    assert!(
+        node.ok(&["start", "shop/web"]).is_err_and(|it| it.to_string().contains("smrctl rollback"))
+    );
+    expect("Back soon");
+    node.ok(&["rollback", "containers/shop/web"])?;
+    node.ok(&["start", "shop/web", "--wait"])?;
+    expect("200 OK");
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Stopping and starting replicas without changing their definition.
 
-use smr_keyspace::{OBJECTS, RowKey, STOPS};
-use smr_model::{Feature, Kind, ObjectKey, StoppedReplicas};
+use smr_keyspace::{OBJECTS, ROLLOUTS, RowKey, STOPS};
+use smr_model::{Feature, Kind, ObjectKey, RolloutState, StoppedReplicas};
 use smr_state::Op;
 use smr_wire::StopResponse;
 
@@ -46,6 +46,26 @@ impl Control {
         Err(Error::invalid(key, "message".to_owned(), problem.to_owned(), hint))
     }
 
+    /// The stop has removed the containers that served in place of a failed release, so a start would end in an outage.
+    fn check_release_works(&self, key: &ObjectKey, generation: u64) -> Result<(), Error> {
+        let rollout = self.row(&ROLLOUTS.key((&key.group, &key.name)))?;
+        if !rollout.is_some_and(|it| {
+            it.to == generation && it.state == RolloutState::Paused && !it.failed.is_empty()
+        }) {
+            return Ok(());
+        }
+        let hint = format!(
+            "first run `smrctl rollback {0}`, apply a fix, or try it again with `smrctl rollout resume {0}`",
+            key.short()
+        );
+        Err(Error::invalid(
+            key,
+            format!("generation {generation}"),
+            "has failed, so the maintenance page stays".to_owned(),
+            &hint,
+        ))
+    }
+
     /// Stops or starts the replica with this generated name, or all replicas of the `containers` object of that name.
     pub async fn set_stopped(
         &self,
@@ -88,6 +108,9 @@ impl Control {
                 after = self.maintenance(&key, is_whole, message)?;
             }
 
+            if !is_stopped && matches!(before, StoppedReplicas::Maintenance(_)) {
+                self.check_release_works(&key, self.decode(&object)?.generation)?;
+            }
             if !is_stopped && self.decode(&object).is_ok_and(|object| is_kept(&object)) {
                 self.start_kept(tx, &replicas, &before)?;
             }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_control::{Control, Error};
 use smr_ingress::ObjectRoute;
 use smr_keyspace::SITE_RENEWALS;
-use smr_model::{Kind, ObjectKey, ReplicaStatus};
+use smr_model::{Kind, ObjectKey, ReplicaStatus, spec::Route};
 use smr_wire::{
     ApiError, Code, ReplicaQuery, RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
 };
@@ -49,7 +49,12 @@ pub async fn list_routes(control: &Control, now: Timestamp) -> Result<RouteList,
                 .collect::<BTreeSet<_>>()
         };
         let serves = |it: &ReplicaStatus, key: &str| {
-            it.ready && (!it.is_not_listening() || it.open_routes.contains_key(key))
+            // Until it is ready, its previous container may serve.
+            if it.ready {
+                !it.is_not_listening() || it.open_routes.contains_key(key)
+            } else {
+                !it.awaits_peers && !it.node_down && !it.serving.is_empty()
+            }
         };
         items.extend(routes.iter().map(|ObjectRoute { route, .. }| RouteView {
             host: route.host.clone(),
@@ -86,6 +91,23 @@ pub async fn list_routes(control: &Control, now: Timestamp) -> Result<RouteList,
         }
         is_same
     });
+    let position = |items: &[RouteView], route: &Route| {
+        items.binary_search_by_key(&(&route.host, &route.path), |it| (&it.host, &it.path)).ok()
+    };
+    for ObjectRoute { route, .. } in &sites.routes {
+        let servers = route.auth_routes(sites.routes.iter().map(|it| &it.route));
+        let server =
+            servers.into_iter().max_by_key(|it| it.path.len()).filter(|it| it.uses_replicas());
+        if let (Some(server), Some(own)) =
+            (server.and_then(|it| position(&items, it)), position(&items, route))
+            && items[server].ready == 0
+        {
+            items[own].problem = Some(format!(
+                "the auth server `{}` has no ready replica",
+                items[server].object.short()
+            ));
+        }
+    }
     Ok(RouteList { revision: sites.revision, stale: control.is_stale(), items })
 }
 

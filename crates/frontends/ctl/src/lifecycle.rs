@@ -32,6 +32,14 @@ pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
         client.stop(group, name, &query).await
     })
     .await?;
+    if let Some(key) = response.replicas.first()
+        && let Ok(view) = settings.client()?.rollout(&key.group, &key.name).await
+        && view
+            .rollout
+            .is_some_and(|it| it.state == smr_model::RolloutState::Paused && !it.failed.is_empty())
+    {
+        settings.printer.note(format!("warning: the latest release has failed; run `smrctl rollback {}/{}` before you start it", key.group, key.name));
+    }
     if !args.no_wait {
         let check = |status: &ReplicaStatus| match status {
             _ if status.state.is_inactive() => Check::Done,

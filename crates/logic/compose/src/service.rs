@@ -150,6 +150,10 @@ impl Read for Service {
         let check = ["interval", "retries", "test", "start_period"];
         let misplaced: &[(&str, &[&str])] = &[
             ("move it under `deploy`", &swarm),
+            (
+                "move it into an entry of `x-routes`",
+                &["forwardAuth", "allow", "auth", "headers", "compress"],
+            ),
             ("move it under `healthcheck`", &check),
             ("move it under `build`", &["dockerfile", "context", "args"]),
             ("write it as `logging: {driver: ..., options: ...}`", &["log_driver", "log_opt"]),

@@ -15,6 +15,7 @@ mod diff;
 mod digest;
 mod disk;
 pub mod docker_names;
+mod event_kinds;
 mod explain;
 mod feature;
 mod host_need;
@@ -98,7 +99,7 @@ pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectorie
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use redact::{MASK, confidential, hide_login, redact};
 pub use route_guards::keep_guards;
-pub use route_label::{ROUTES_LABEL, routes_in_label};
+pub use route_label::{ROUTES_LABEL, misplaced_guard, routes_in_label, show_routes_in_label};
 pub use routes::{
     Exposure, HTTP_PORTS, best_route, is_allowed_target, is_redirect_loop, route_ports,
 };

@@ -3,7 +3,10 @@
 
 use serde_json::Value;
 
-use crate::{SourceName, Spec, parse, spec::Route};
+use crate::{
+    Definition, SourceName, Spec, annotations::DOCKER_REQUEST, parse, spec::Route,
+    spelling::is_meant_as_guard,
+};
 
 /// The label of a service or container that lists its routes, separated by commas. Each is written
 /// as in `routes`: `HOST`, `HOST/PATH`, or a mapping in braces.
@@ -11,6 +14,40 @@ pub const ROUTES_LABEL: &str = "io.smr.routes";
 
 /// Maximum length of the label's value.
 const MAX_LEN: usize = 16 << 10;
+
+/// Returns an error message if a label looks like the guard of a route, which it cannot be.
+pub fn misplaced_guard(label: &str) -> Option<String> {
+    let rest = label.strip_prefix("io.smr.")?;
+    let is_near = rest.starts_with("route")
+        || matches!(
+            &*rest.split('.').next()?.to_ascii_lowercase(),
+            "allow" | "auth" | "forwardauth"
+        );
+    (is_near && is_meant_as_guard("Route", rest)).then(|| format!("the label `{label}` would protect nothing; put it into the route, as in `{ROUTES_LABEL}={{host: HOST, allow: [RANGE]}}`"))
+}
+
+/// Writes the routes of a service into its label. Docker's clients can change only what they see there.
+pub fn show_routes_in_label(definition: &mut Definition) {
+    let (Spec::Containers(spec, _), Some(text)) =
+        (&mut definition.spec, definition.meta.annotations.get_mut(DOCKER_REQUEST))
+    else {
+        return;
+    };
+    let (Ok(mut request), Ok(routes)) =
+        (serde_json::from_str::<Value>(text), serde_json::to_string(&spec.routes))
+    else {
+        return;
+    };
+    if let Some(label) = request.pointer_mut(&format!("/Labels/{ROUTES_LABEL}")) {
+        *label = routes.into();
+    } else if let Some(label) =
+        request.pointer_mut(&format!("/TaskTemplate/ContainerSpec/Labels/{ROUTES_LABEL}"))
+    {
+        *label = routes.as_str().into();
+        spec.labels.insert(ROUTES_LABEL.to_owned(), routes);
+    }
+    *text = request.to_string();
+}
 
 /// Returns the routes in a value of [`ROUTES_LABEL`], and warnings about them.
 ///

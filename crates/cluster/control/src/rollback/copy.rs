@@ -59,6 +59,9 @@ impl Control {
             }
             _ => Vec::new(),
         };
+        if !guarded.is_empty() {
+            smr_model::show_routes_in_label(&mut definition);
+        }
         let generation = current.generation + 1;
         let is_member = self.has_row(&MEMBERS.key(original.home))?;
         let mut object = DecryptedObject {

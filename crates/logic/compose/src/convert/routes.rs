@@ -115,9 +115,14 @@ impl Converter<'_> {
     /// stack, `deploy.labels` takes precedence over `labels`.
     fn routes_of_label(&mut self, name: &str, service: &Service) -> Vec<Located<Route>> {
         let deployed = service.deploy.as_ref().and_then(|it| it.labels.as_ref());
-        let mut labels =
-            deployed.into_iter().chain(&service.labels).flat_map(|it| it.0.with_values());
-        let Some((_, label)) = labels.find(|(name, _)| *name == ROUTES_LABEL) else {
+        let labels =
+            || deployed.into_iter().chain(&service.labels).flat_map(|it| it.0.with_values());
+        for (key, label) in labels() {
+            if let Some(message) = smr_model::misplaced_guard(key) {
+                self.error(name, "labels", &label.location, &message, "");
+            }
+        }
+        let Some((_, label)) = labels().find(|(name, _)| *name == ROUTES_LABEL) else {
             return Vec::new();
         };
         let (routes, warnings) = routes_in_label(label.value).unwrap_or_else(|message| {
@@ -158,8 +163,8 @@ impl Converter<'_> {
         // Leaving out a middleware could remove a password check.
         if !found.untranslated.is_empty() {
             let words: Vec<String> = found.untranslated.into_iter().collect();
-            let message = format!("routes have no equivalent for `{}`", words.join("`, `"));
-            let hint = "remove that from Traefik's labels, or write `x-routes` instead of `x-smr`";
+            let message = format!("`{}` cannot be translated", words.join("`, `"));
+            let hint = "write `x-routes` instead of `x-smr`; a route can have `forwardAuth`, `auth`, `allow`, `headers` and `compress`";
             self.error(name, found.field, &found.location, &message, hint);
             return Vec::new();
         }
@@ -203,7 +208,7 @@ impl Converter<'_> {
                 format!("{line} does the same once `{proxy}` no longer publishes ports 80 and 443")
             }
             (words, _) => format!(
-                "{line} needs no other proxy, but does not replace `{}`",
+                "{line} needs no other proxy, but does not replace `{}`; protect it with `forwardAuth`, `auth` or `allow`",
                 words.join("`, `")
             ),
         };

@@ -47,6 +47,10 @@ impl ContainerRequest {
         if label("com.docker.compose.oneoff") == "True" {
             return Ok(());
         }
+        if let Some(message) = self.spec.labels.keys().find_map(|it| smr_model::misplaced_guard(it))
+        {
+            return invalid(message);
+        }
         let (routes, warnings) =
             smr_model::routes_in_label(label(smr_model::ROUTES_LABEL)).or_else(invalid)?;
         self.spec.routes = routes;

@@ -71,13 +71,6 @@ pub fn updated(
     }
     keep_dynamic_ports(&mut before.spec, stored);
     keep_dynamic_ports(&mut after.spec, stored);
-    // A rollback may have kept guards that the label lacks.
-    if before.spec.routes != after.spec.routes
-        && identity::is_from_swarm_client(running)
-        && stored.routes.iter().any(|it| it.is_guarded())
-    {
-        before.spec.routes.clone_from(&stored.routes);
-    }
     let json = |spec: &ContainersSpec| {
         serde_json::to_value(spec).expect("a specification serializes to JSON")
     };

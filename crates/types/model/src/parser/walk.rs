@@ -108,7 +108,7 @@ impl<'a> Walk<'a> {
             used.push((&field.name, &entry.key));
             // An unset variable leaves an empty value behind.
             if object.title == "Route"
-                && matches!(&*field.name, "allow" | "forwardAuth")
+                && matches!(&*field.name, "allow" | "auth" | "forwardAuth")
                 && (entry.value.is_null()
                     || matches!(&entry.value.content, Content::List(it) if it.is_empty()))
             {

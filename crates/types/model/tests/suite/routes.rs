@@ -43,6 +43,7 @@ fn a_guard_that_cannot_work_is_an_error() {
         ("ipWhiteList: [10.0.0.1]", "unknown field"),
         ("middlewares: [sso]", "unknown field"),
         ("allow: []", "is empty"),
+        ("auth: ~", "is empty"),
         ("allow: ''", "allow"),
         ("allow: [~]", "allow"),
         ("forwardAuth: ~", "is empty"),
