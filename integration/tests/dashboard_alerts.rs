@@ -25,7 +25,7 @@ fn web(more: &str) -> String {
     )
 }
 
-fn open(node: &Node<'_>) -> (Dashboard, Browser) {
+pub(crate) fn open(node: &Node<'_>) -> (Dashboard, Browser) {
     let dashboard = Dashboard::start(node, &[]).unwrap();
     let browser = Browser::start(node).unwrap();
     browser.open(dashboard.link()).unwrap();
@@ -41,9 +41,9 @@ fn count(browser: &Browser, css: &str, text: &str) -> Value {
 
 /// Checks that the page has run no user's text and fits a phone, a tablet and a desktop, and takes
 /// a screenshot of each.
-fn inspect(browser: &Browser, name: &str) {
+pub(crate) fn inspect(browser: &Browser, name: &str) {
     for (device, width, height, places) in
-        [("phone", 360, 1100, 4), ("tablet", 1000, 800, 6), ("wide", 1360, 850, 9)]
+        [("phone", 360, 2400, 4), ("tablet", 1000, 800, 6), ("wide", 1360, 1900, 11)]
     {
         browser.resize(width, height).unwrap();
         let header = format!("document.querySelectorAll('.places > a').length === {places}");
@@ -109,7 +109,7 @@ fn a_missing_certificate_is_a_problem_on_every_page_until_its_alert_resolves() {
     assert_eq!(node.ok(&["alerts", "-o", "name"]).unwrap().trim(), "route/pay.test");
     assert_eq!(count(&browser, ".need", "no certificate"), 1);
     assert_eq!(count(&browser, "main", "healthy"), 0);
-    browser.wait_text(".node", "CPUs reserved").unwrap();
+    browser.wait_text(".node", "CPUs").unwrap();
     inspect(&browser, "overview");
 
     browser.click("header a", "Alerts").unwrap();

@@ -38,6 +38,7 @@ mod firewall;
 mod gitops;
 mod gitops_secrets;
 mod guards;
+mod history;
 mod image_copies;
 mod image_nodes;
 mod images;

@@ -45,6 +45,13 @@ pub(crate) const GENERATED: &[Generated] = &[
         writer: Writer::Test,
     },
     Generated {
+        what: "reference of the fields of objects",
+        file: "docs/reference/fields.md",
+        package: "smr-model",
+        test: "the_field_reference_is_up_to_date",
+        writer: Writer::Test,
+    },
+    Generated {
         what: "options of the NixOS module",
         file: "nix/options.json",
         package: "smr-config",

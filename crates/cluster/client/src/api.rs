@@ -206,7 +206,7 @@ impl Client {
         self.send(request.timeout(self.options().response)).await.map(drop)
     }
 
-    async fn chunks(
+    pub(crate) async fn chunks(
         &self,
         request: reqwest::RequestBuilder,
         has_heartbeat: bool,

@@ -13,6 +13,7 @@ mod exec;
 mod fetch;
 mod files;
 mod forward;
+mod history;
 mod http_routes;
 mod images;
 mod in_process;

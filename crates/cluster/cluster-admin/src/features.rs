@@ -70,6 +70,7 @@ impl ClusterAdmin<'_> {
             | Feature::MaskedRuns
             | Feature::DataIdentity
             | Feature::Recovery
+            | Feature::History
             | Feature::Releases => return Ok(None),
         };
         Ok(services.first().map(|(group, name)| format!("containers/{group}/{name}")))

@@ -12,7 +12,11 @@ use crate::{Actor, Control, Error, control::now};
 
 /// Selects events by resource.
 #[derive(Debug, Clone)]
-pub(crate) struct Filter(Option<Resource>);
+pub(crate) struct Filter {
+    resource: Option<Resource>,
+    since: Option<i64>,
+    is_brief: bool,
+}
 
 #[derive(Debug, Clone)]
 struct Resource {
@@ -73,6 +77,7 @@ impl Control {
 
     /// Creates an event for a change that `actor` made to an object.
     pub fn event(&self, kind: &str, object: ObjectKey, verb: &str, actor: &Actor) -> Event {
+        crate::audit::note(&object);
         Event {
             revision: 0,
             kind: kind.to_owned(),
@@ -95,8 +100,9 @@ pub(crate) fn decode(kv: &KeyValue) -> Vec<Event> {
 
 impl Filter {
     pub(crate) fn parse(query: &EventQuery) -> Result<Self, Error> {
+        let (since, is_brief) = (query.since, query.brief);
         let Some(text) = query.resource.as_deref().filter(|text| !text.is_empty()) else {
-            return Ok(Self(None));
+            return Ok(Self { resource: None, since, is_brief });
         };
         let invalid = || Error::Parameter {
             name: "resource",
@@ -111,11 +117,13 @@ impl Filter {
         if parts.next().is_some() || empty(&group) || empty(&name) {
             return Err(invalid());
         }
-        Ok(Self(Some(Resource { kind, group, name })))
+        Ok(Self { resource: Some(Resource { kind, group, name }), since, is_brief })
     }
 
     pub(crate) fn matches(&self, event: &Event) -> bool {
-        self.0.as_ref().is_none_or(|resource| resource.matches(&event.object))
+        self.since.is_none_or(|it| event.time.as_second() >= it)
+            && !(self.is_brief && event.is_routine())
+            && self.resource.as_ref().is_none_or(|resource| resource.matches(&event.object))
     }
 }
 

@@ -27,6 +27,7 @@
 mod actor;
 mod alerts;
 mod apply;
+pub mod audit;
 mod cluster;
 mod control;
 mod diff;
@@ -49,6 +50,7 @@ mod in_use;
 mod ingress;
 mod inventory;
 mod kept_files;
+pub mod log_lines;
 mod lookup_impact;
 mod lookups;
 mod members;
@@ -123,8 +125,8 @@ pub use replicas::ReplicaView;
 pub use report::Report;
 pub use rollouts::Rollouts;
 pub use runtime::{
-    AlertReceivers, Backups, ExecInput, ExecOutput, ExecSession, Images, LogChunk, NetworkControl,
-    NodeState, Programs, ReplicaStreams, Repositories, ResourceUsage, Runtime,
+    AlertReceivers, Backups, ExecInput, ExecOutput, ExecSession, History, Images, LogChunk,
+    NetworkControl, NodeState, Programs, ReplicaStreams, Repositories, ResourceUsage, Runtime,
 };
 pub use selector::Selector;
 pub use smr_placement::{

@@ -8,14 +8,15 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use smr_model::ReplicaKey;
 use smr_wire::{
-    AlertTest, ApiError, ApplyQuery, ApplyResponse, ExecQuery, GitopsCommit, GitopsCommitted,
-    Health, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed, LogQuery, NetworkChange,
-    NetworkChanged, NetworkFit, NetworkRange, NetworkStatus, NetworkTrace, PackApply, ProgramInfo,
-    ProgramQuery, Resize, StoredImageList, TrialEnd, UsageList, UsageQuery, Version,
+    Alert, AlertTest, ApiError, ApplyQuery, ApplyResponse, AuditEntry, AuditList, AuditQuery,
+    ExecQuery, GitopsCommit, GitopsCommitted, Health, ImagePush, ImagePushPlan, ImagePushQuery,
+    ImagePushed, LinesQuery, LogQuery, NetworkChange, NetworkChanged, NetworkFit, NetworkRange,
+    NetworkStatus, NetworkTrace, PackApply, PastUsage, PastUsageQuery, ProgramInfo, ProgramQuery,
+    Resize, StoredImageList, TrialEnd, UsageList, UsageQuery, Version,
 };
 use tokio::sync::mpsc;
 
-use crate::Actor;
+use crate::{Actor, log_lines::Lines};
 
 /// The node's services outside the keyspace.
 #[derive(Clone)]
@@ -38,6 +39,24 @@ pub struct Runtime {
     pub alerts: Arc<dyn AlertReceivers>,
     /// Resource usage of nodes and replicas.
     pub usage: Arc<dyn ResourceUsage>,
+    /// What the nodes remember.
+    pub history: Arc<dyn History>,
+}
+
+/// What the nodes remember outside the keyspace. Each response names the nodes that are missing from it.
+#[async_trait]
+pub trait History: Send + Sync {
+    /// Streams the merged logs of replicas.
+    fn lines(&self, query: LinesQuery) -> Result<Lines, ApiError>;
+
+    /// Returns past usage.
+    async fn usage(&self, query: &PastUsageQuery) -> Result<PastUsage, ApiError>;
+
+    /// Returns entries of the audit log.
+    async fn audit(&self, query: &AuditQuery) -> Result<AuditList, ApiError>;
+
+    /// Adds an entry to this node's audit log. A failure must not lock users out, and is only logged.
+    fn record(&self, entry: AuditEntry);
 }
 
 /// A node's health, progress and leadership.
@@ -178,6 +197,9 @@ pub trait AlertReceivers: Send + Sync {
     /// Sends a test message to all of the leader's receivers. Forwards the request if this node is
     /// not the leader.
     async fn test(&self) -> Result<AlertTest, ApiError>;
+
+    /// Returns what is wrong according to this node's copy of the state.
+    async fn problems(&self) -> Result<Vec<Alert>, ApiError>;
 }
 
 /// CPU and memory usage of nodes and replicas.

@@ -28,7 +28,7 @@
 //! | `store/snapshots/` | the newest snapshot, which together with the log rebuilds everything |
 //! | `store/state/` | sled with the applied keyspace and its log position, and `history/` with old revisions; the newest changes are only in memory; synced only on close, never the only copy |
 //! | `overlay.key`, `overlay.key.next`, `overlay.subnet` | the WireGuard key, which never leaves the node; its successor during a rotation; the node's last subnet |
-//! | `logs/`, `backup/` | output of each replica's previous container; backups being sent to clients, emptied at startup |
+//! | `logs/`, `audit/`, `backup/` | output of removed containers; the audit log; backups being sent to clients, emptied at startup |
 //! | `seeds/` | digests of the files seeded into each replica's volumes; if lost, files are updated again from their next change on |
 //! | `fences/` | the replicas whose data another node may take over; after a start, they wait for a quorum |
 //! | `volumes.json` | a manager's records of its own volumes and copies, which it adds to a restored state |

@@ -123,10 +123,11 @@ impl Executor {
     ) -> Result<(), ActionError> {
         let signal = (!signal.is_empty()).then_some(signal);
         let stopping = acquire_permit(&self.stops).await?;
+        let stopped = jiff::Timestamp::now();
         self.engine.stop(id, signal, timeout).await.map_err(|error| action_error(&error))?;
         drop(stopping);
         let _turn = acquire_permit(&self.operations).await?;
-        self.past_logs.save(self.engine.as_ref(), key, id).await;
+        self.past_logs.save(self.engine.as_ref(), key, id, stopped).await;
         let removed = if with_volumes {
             self.engine.remove_with_volumes(id).await
         } else {

@@ -117,7 +117,9 @@ impl Agent {
         let records = Records(control.clone());
         let controller = Controller::new(id, &name, revision, &kvs, &records);
         drop(kvs);
-        past_logs.retain(controller.statuses().map(|(key, _)| key));
+        let tidy_logs = stop
+            .clone()
+            .run_until_cancelled_owned(past_logs.clone().keep_tidy(control.clone(), disk.space()));
         volume_seeds.retain(controller.statuses().map(|(key, _)| key));
         let (needed, needed_networks) = watch::channel(BTreeSet::new());
         let (volumes, queries) = watch::channel(VolumeQuery::default());
@@ -185,6 +187,7 @@ impl Agent {
         let tasks = vec![
             tokio::spawn(async { follow_networks.await.unwrap_or_default() }),
             tokio::spawn(jobs),
+            tokio::spawn(async { tidy_logs.await.unwrap_or_default() }),
             tokio::spawn(async { monitor_disk.await.unwrap_or_default() }),
             tokio::spawn(monitor::run(engine, messages, stop.clone())),
             tokio::spawn(reconciler.run(desired_rx, stop.clone())),

@@ -27,6 +27,7 @@ mod infrastructure;
 mod jobs;
 mod kept_files;
 mod log_filter;
+mod log_lines;
 mod message;
 mod monitor;
 mod network;
@@ -58,7 +59,7 @@ pub use network::{
     cluster_network,
 };
 pub use one_offs::OneOffs;
-pub use past_logs::PastLogs;
+pub use past_logs::{LogLimits, PastLogs};
 pub use published_ports::HostPorts;
 pub use replica_streams::LocalReplicas;
 pub use volume_seeds::VolumeSeeds;

@@ -71,17 +71,21 @@ impl LogFilter {
         ]
     }
 
+    pub(crate) fn is_match(&self, line: &[u8]) -> bool {
+        let mut text = line.strip_suffix(b"\n").unwrap_or(line);
+        text = text.strip_suffix(b"\r").unwrap_or(text);
+        if self.timestamps
+            && let Some(end) = text.iter().position(|byte| *byte == b' ')
+        {
+            text = &text[end + 1..];
+        }
+        self.regex.is_match(text)
+    }
+
     fn matching_lines(&self, lines: &[u8]) -> Bytes {
         let mut matched = BytesMut::new();
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
-            let mut text = line.strip_suffix(b"\n").unwrap_or(line);
-            text = text.strip_suffix(b"\r").unwrap_or(text);
-            if self.timestamps
-                && let Some(end) = text.iter().position(|byte| *byte == b' ')
-            {
-                text = &text[end + 1..];
-            }
-            if self.regex.is_match(text) {
+            if self.is_match(line) {
                 matched.extend_from_slice(line);
             }
         }

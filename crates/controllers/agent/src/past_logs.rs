@@ -1,30 +1,59 @@
-//! Logs of each replica's previous container, saved to a file on removal and kept until the replica
-//! is deleted.
+//! The logs of removed containers, one file each. They outlive moves and scaling, but not their object.
 //!
 //! Keeping the container itself would tie up its name, image and volumes.
 
-use std::{collections::VecDeque, io, path::PathBuf, time::Duration};
+mod retention;
+
+use std::{
+    collections::VecDeque,
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::StreamExt as _;
-use jiff::Timestamp;
-use smr_engine::{Channel, Chunk, ContainerEngine, LogRequest, Role};
-use smr_model::{EngineState, ReplicaKey};
+use jiff::{SignedDuration, Timestamp};
+use smr_control::Control;
+use smr_engine::{Channel, Chunk, Container, ContainerEngine, LogRequest, Role};
+use smr_keyspace::OBJECTS;
+use smr_model::{DiskSpace, DiskState, EngineState, ReplicaKey};
+use smr_wire::LineKind;
+use tokio::sync::watch;
 
-use crate::{convert::error_chain, replica_files::ReplicaFiles};
+pub use self::retention::LogLimits;
+pub(crate) use self::retention::SavedLog;
+use crate::convert::error_chain;
 
-/// Maximum number of lines and bytes kept.
-const MAX_LINES: u64 = 5000;
-const MAX_BYTES: usize = 1 << 20;
+/// How much of one container is kept.
+const MAX_LINES: u64 = 50_000;
+pub(crate) const MAX_BYTES: usize = 8 << 20;
+/// The same for the run of a job, and while the disk is low.
+const SHORT_LINES: u64 = 5000;
+const SHORT_BYTES: usize = 1 << 20;
+/// What precedes each chunk in a file: its [`LineKind`] and its length.
+const HEADER_BYTES: usize = 5;
 /// How long a removal waits for the log.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// The shortest and the longest time between two searches for outdated files.
+const SWEEP_INTERVAL: [Duration; 2] = [Duration::from_secs(1), Duration::from_mins(10)];
 
-/// The saved logs of a node's removed containers. Clones share them.
+/// The saved logs of a node's removed containers. Clones share them. The default stores nothing.
 #[derive(Debug, Clone, Default)]
 pub struct PastLogs {
-    files: ReplicaFiles,
+    directory: Option<PathBuf>,
     /// The directory for the logs of scheduled runs.
     runs: Option<PathBuf>,
+    limits: LogLimits,
+    index: Arc<Mutex<Index>>,
+}
+
+#[derive(Debug, Default)]
+struct Index {
+    /// Oldest first.
+    logs: Vec<SavedLog>,
+    is_disk_low: bool,
 }
 
 impl PastLogs {
@@ -32,21 +61,105 @@ impl PastLogs {
     ///
     /// # Errors
     /// Fails if the directory cannot be created.
-    pub fn open(directory: PathBuf) -> io::Result<Self> {
-        let runs = Some(directory.with_added_extension("runs"));
-        Ok(Self { files: ReplicaFiles::open(directory)?, runs })
+    pub fn open(directory: PathBuf, limits: LogLimits) -> io::Result<Self> {
+        std::fs::create_dir_all(&directory)?;
+        let mut logs: Vec<_> = std::fs::read_dir(&directory)?
+            .flatten()
+            .filter_map(|it| SavedLog::from_file(it.path()))
+            .collect();
+        logs.sort_by_key(|it| it.saved);
+        let (runs, index) =
+            (Some(directory.with_added_extension("runs")), Index { logs, is_disk_low: false });
+        Ok(Self { directory: Some(directory), runs, limits, index: Arc::new(index.into()) })
+    }
+
+    fn index(&self) -> MutexGuard<'_, Index> {
+        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the logs of some replicas, oldest first.
+    pub(crate) fn list(&self, is_wanted: impl Fn(&ReplicaKey) -> bool) -> Vec<SavedLog> {
+        self.index().logs.iter().filter(|it| is_wanted(&it.replica)).cloned().collect()
     }
 
     /// Saves the log of a replica's main container if it has run. Errors are only logged, so that
-    /// they do not block the removal.
-    pub(crate) async fn save(&self, engine: &dyn ContainerEngine, replica: &ReplicaKey, id: &str) {
-        let Some(path) = self.files.path(replica) else { return };
+    /// they do not block the removal. `stopped` is when the node began to stop it.
+    pub(crate) async fn save(
+        &self,
+        engine: &dyn ContainerEngine,
+        replica: &ReplicaKey,
+        id: &str,
+        stopped: Timestamp,
+    ) {
+        let Some(directory) = &self.directory else { return };
         let Ok(Some(container)) = engine.inspect(id).await else { return };
         let is_main = container.ownership.as_ref().is_some_and(|owner| owner.role == Role::Main);
         if !is_main || container.state == EngineState::Created {
             return;
         }
-        save_container(engine, id, &path).await;
+        let (lines, bytes) = if self.index().is_disk_low {
+            (SHORT_LINES, SHORT_BYTES)
+        } else {
+            (MAX_LINES, MAX_BYTES)
+        };
+        let tail = Tail { limit: bytes.min(self.limits.max_size as usize / 2), ..Tail::default() };
+        let Some(tail) = read_tail(engine, id, lines, tail).await else { return };
+        let last = tail.chunks.back().and_then(|it| split_time(&it.bytes)).map(|it| it.0);
+        let mut content = encode(&tail.chunks);
+        put(
+            &mut content,
+            LineKind::End,
+            ending(&container, last, container.finished_at >= Some(stopped), tail.is_cut)
+                .as_bytes(),
+        );
+        let path = directory.join(SavedLog::file_name(replica, id));
+        if let Err(error) = tokio::fs::write(&path, content).await {
+            tracing::warn!(%error, container = id, "failed to save the container's log");
+        }
+        {
+            let logs = &mut self.index().logs;
+            logs.retain(|it| it.path != path);
+            logs.extend(SavedLog::from_file(path));
+        }
+        self.sweep(&|_| true);
+    }
+
+    /// Deletes logs as objects are removed, time passes or the disk fills.
+    pub(crate) async fn keep_tidy(
+        self,
+        control: Control,
+        mut disk: watch::Receiver<Option<DiskSpace>>,
+    ) {
+        let mut objects = control.reflector([OBJECTS.range()]);
+        loop {
+            self.index().is_disk_low =
+                disk.borrow_and_update().is_some_and(|it| it.state != DiskState::Ok);
+            self.forget_removed(&control);
+            tokio::time::sleep(SWEEP_INTERVAL[0]).await;
+            tokio::select! {
+                () = objects.changed() => {}
+                Ok(()) = disk.changed() => {}
+                () = tokio::time::sleep(SWEEP_INTERVAL[1]) => {}
+            }
+        }
+    }
+
+    /// Deletes the logs of removed objects. A restricted worker cannot tell those from objects that have left it.
+    pub(crate) fn forget_removed(&self, control: &Control) {
+        self.sweep(&|it| {
+            control.is_restricted_worker()
+                || control.has_row(&OBJECTS.key(it.object())).unwrap_or(true)
+        });
+    }
+
+    fn sweep(&self, exists: &dyn Fn(&ReplicaKey) -> bool) {
+        let outdated = {
+            let Index { logs, is_disk_low } = &mut *self.index();
+            self.limits.take_outdated(logs, *is_disk_low, exists, Timestamp::now())
+        };
+        for log in outdated {
+            let _ = std::fs::remove_file(log.path);
+        }
     }
 
     /// Returns the file for the log of a scheduled run.
@@ -73,36 +186,60 @@ impl PastLogs {
         replica: &ReplicaKey,
         request: &LogRequest,
     ) -> io::Result<Option<Vec<Chunk>>> {
-        read(self.files.path(replica), request).await
-    }
-
-    /// Deletes a replica's saved log.
-    pub(crate) fn forget(&self, replica: &ReplicaKey) {
-        self.files.forget(replica);
-    }
-
-    /// Deletes the saved logs of all replicas except these.
-    pub(crate) fn retain<'a>(&self, replicas: impl Iterator<Item = &'a ReplicaKey>) {
-        self.files.retain(replicas);
+        read(self.list(|it| it == replica).pop().map(|it| it.path), request).await
     }
 }
 
+/// Returns the line that tells how a container ended. It sorts after the `last` line of its log.
+pub(crate) fn ending(
+    container: &Container,
+    last: Option<Timestamp>,
+    was_stopped: bool,
+    is_cut: bool,
+) -> String {
+    let time = container.finished_at.max(last).unwrap_or_else(Timestamp::now)
+        + SignedDuration::from_nanos(1);
+    let generation = container.ownership.as_ref().map_or(0, |it| it.generation);
+    let how = if was_stopped {
+        "was stopped".to_owned()
+    } else {
+        format!("ended with exit code {}", container.exit_code.unwrap_or(-1))
+    };
+    let memory = if container.oom_killed { "; a process was killed (out of memory)" } else { "" };
+    let cut = if is_cut { "; only the end of its log is kept" } else { "" };
+    format!("{time:.9} the container of generation {generation} {how}{memory}{cut}\n")
+}
+
+/// Splits the engine's timestamp off a line.
+pub(crate) fn split_time(line: &[u8]) -> Option<(Timestamp, &[u8])> {
+    let end = line.iter().take(40).position(|byte| *byte == b' ')?;
+    Some((str::from_utf8(&line[..end]).ok()?.parse().ok()?, &line[end + 1..]))
+}
+
 /// The end of a log, up to the limit.
-#[derive(Default)]
 pub(crate) struct Tail {
     chunks: VecDeque<Chunk>,
     bytes: usize,
+    limit: usize,
+    is_cut: bool,
+}
+
+impl Default for Tail {
+    fn default() -> Self {
+        Self { chunks: VecDeque::new(), bytes: 0, limit: SHORT_BYTES, is_cut: false }
+    }
 }
 
 impl Tail {
     /// Adds a line that starts with its time.
     pub(crate) fn push(&mut self, chunk: Chunk) {
-        self.bytes += chunk.bytes.len();
+        self.bytes += HEADER_BYTES + chunk.bytes.len();
         self.chunks.push_back(chunk);
-        while self.bytes > MAX_BYTES
+        while self.bytes > self.limit
             && let Some(first) = self.chunks.pop_front()
         {
-            self.bytes -= first.bytes.len();
+            self.bytes -= HEADER_BYTES + first.bytes.len();
+            self.is_cut = true;
         }
     }
 
@@ -114,23 +251,44 @@ impl Tail {
 
 /// Saves the log of a container. Errors are only logged, so that they do not block its removal.
 pub(crate) async fn save_container(engine: &dyn ContainerEngine, id: &str, path: &std::path::Path) {
-    let request = LogRequest { tail: Some(MAX_LINES), timestamps: true, ..LogRequest::default() };
-    let read = async {
-        let (mut chunks, mut tail) = (engine.logs(id, request).await?, Tail::default());
-        while let Some(chunk) = chunks.next().await {
-            tail.push(chunk?);
+    if let Some(tail) = read_tail(engine, id, SHORT_LINES, Tail::default()).await
+        && let Err(error) = tail.save(path).await
+    {
+        tracing::debug!(container = id, %error, "failed to save the container's log");
+    }
+}
+
+/// Reads the end of a log. The last lines matter most, so a slow engine is asked again for fewer.
+async fn read_tail(
+    engine: &dyn ContainerEngine,
+    id: &str,
+    lines: u64,
+    mut tail: Tail,
+) -> Option<Tail> {
+    for lines in [lines, lines / 50] {
+        let request = LogRequest { tail: Some(lines), timestamps: true, ..LogRequest::default() };
+        let read = async {
+            let mut chunks = engine.logs(id, request).await?;
+            while let Some(chunk) = chunks.next().await {
+                tail.push(chunk?);
+            }
+            Ok::<_, smr_engine::Error>(())
+        };
+        match tokio::time::timeout(READ_TIMEOUT / 2, read).await {
+            Ok(Ok(())) => {
+                return Some(Tail {
+                    is_cut: tail.is_cut || tail.chunks.len() as u64 >= lines,
+                    ..tail
+                });
+            }
+            Ok(Err(error)) => {
+                tracing::debug!(container = id, error = error_chain(&error), "cannot read the log")
+            }
+            Err(_) => tracing::debug!(container = id, "reading the log timed out"),
         }
-        Ok::<_, smr_engine::Error>(tail)
-    };
-    let why = match tokio::time::timeout(READ_TIMEOUT, read).await {
-        Ok(Ok(tail)) => match tail.save(path).await {
-            Ok(()) => return,
-            Err(error) => error.to_string(),
-        },
-        Ok(Err(error)) => error_chain(&error),
-        Err(_) => "the engine timed out".to_owned(),
-    };
-    tracing::debug!(container = id, why, "failed to save the container's logs");
+        tail = Tail { limit: tail.limit, ..Tail::default() };
+    }
+    None
 }
 
 /// Reads a saved log, or returns `None` if there is none.
@@ -150,18 +308,27 @@ pub(crate) async fn read(
 fn encode(chunks: &VecDeque<Chunk>) -> BytesMut {
     let mut bytes = BytesMut::new();
     for chunk in chunks {
-        bytes.put_u8(u8::from(chunk.channel == Channel::Stderr));
-        bytes.put_u32(u32::try_from(chunk.bytes.len()).unwrap_or(u32::MAX));
-        bytes.put_slice(&chunk.bytes);
+        put(&mut bytes, line_kind(chunk), &chunk.bytes);
     }
     bytes
 }
 
-/// Decodes chunks, tolerating a truncated file.
+pub(crate) fn line_kind(chunk: &Chunk) -> LineKind {
+    if chunk.channel == Channel::Stderr { LineKind::Stderr } else { LineKind::Stdout }
+}
+
+fn put(file: &mut BytesMut, kind: LineKind, text: &[u8]) {
+    file.put_u8(kind as u8);
+    file.put_u32(u32::try_from(text.len()).unwrap_or(u32::MAX));
+    file.put_slice(text);
+}
+
+/// Decodes the container's own output, tolerating a truncated file.
 fn decode(mut bytes: Bytes) -> Vec<Chunk> {
     let mut chunks = Vec::new();
-    while bytes.remaining() > 5 {
-        let channel = if bytes.get_u8() == 1 { Channel::Stderr } else { Channel::Stdout };
+    while bytes.remaining() > HEADER_BYTES
+        && let Some(&channel) = [Channel::Stdout, Channel::Stderr].get(usize::from(bytes.get_u8()))
+    {
         let length = usize::try_from(bytes.get_u32()).unwrap_or(usize::MAX);
         chunks.push(Chunk { channel, bytes: bytes.split_to(length.min(bytes.remaining())) });
     }
@@ -171,9 +338,7 @@ fn decode(mut bytes: Bytes) -> Vec<Chunk> {
 /// Selects the requested lines. Every stored line starts with a timestamp.
 fn select(mut chunks: Vec<Chunk>, request: &LogRequest) -> Vec<Chunk> {
     let time_of = |chunk: &Chunk| {
-        let end = chunk.bytes.iter().position(|byte| *byte == b' ')?;
-        let time = std::str::from_utf8(&chunk.bytes[..end]).ok()?;
-        Some((time.parse::<Timestamp>().ok()?, end + 1))
+        split_time(&chunk.bytes).map(|(time, rest)| (time, chunk.bytes.len() - rest.len()))
     };
     if let Some(since) = request.since {
         chunks.retain(|chunk| time_of(chunk).is_none_or(|(time, _)| time >= since));

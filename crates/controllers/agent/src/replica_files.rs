@@ -1,4 +1,4 @@
-//! A directory with one file per replica, used for saved logs and seed records.
+//! A directory with one file per replica, used for seed records.
 
 use std::{
     collections::BTreeSet,

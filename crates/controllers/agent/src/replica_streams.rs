@@ -17,6 +17,7 @@ use tokio::sync::{broadcast, mpsc};
 use crate::{DebugLog, OneOffs, PastLogs, log_filter::LogFilter};
 
 /// The replicas of this node.
+#[derive(Clone)]
 pub struct LocalReplicas {
     /// The object API.
     pub control: Control,

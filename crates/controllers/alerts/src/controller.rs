@@ -11,11 +11,11 @@ use smr_keyspace::{
     SITES, STATUSES,
 };
 use smr_state::{Op, Txn};
-use smr_wire::{AlertAnswer, AlertReceiver, AlertTest, ReplicaQuery};
+use smr_wire::{Alert, AlertAnswer, AlertReceiver, AlertTest, ReplicaQuery};
 use tokio::task::{JoinError, JoinSet};
 
 use crate::{
-    condition::ClusterView,
+    condition::{ClusterView, Condition},
     deliver::{Failure, deliver},
     message::Message,
     state::{AlertState, Delivery, Notifications, Timing},
@@ -91,6 +91,41 @@ impl Alerting {
         }
     }
 
+    /// Returns what is wrong now. Unlike alerts, these begin and end without a delay.
+    pub async fn problems(&self) -> Result<Vec<Alert>, Error> {
+        /// How long something may wait, as in the dashboard.
+        const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
+        let (mut view, now) = (ClusterView::default(), Timestamp::now());
+        view.read_certificates(&self.control, now).await?;
+        view.read(&self.control, now).await?;
+        let stored =
+            self.control.stored_alerts()?.items.into_iter().filter(|it| it.ended.is_none());
+        let mut all: BTreeMap<_, _> = stored.map(|it| (it.object.clone(), it)).collect();
+        let evaluation = view.evaluate(&all.keys().cloned().collect(), now);
+        all.retain(|object, _| !evaluation.is_healthy(object));
+        for (object, it) in evaluation.conditions {
+            let known = all.get(&object).map(|it| it.since);
+            if known.is_some() || !it.is_waiting || it.since + PATIENCE < now {
+                let Condition { node, state, reason, help, since, .. } = it;
+                let alert = Alert {
+                    object: object.clone(),
+                    node,
+                    state,
+                    reason,
+                    help,
+                    since: known.unwrap_or(since),
+                    ended: None,
+                    removed: false,
+                    changed_at: now,
+                    times: 1,
+                    last_notifications: BTreeMap::new(),
+                };
+                all.insert(object, alert);
+            }
+        }
+        Ok(all.into_values().collect())
+    }
+
     /// Sends a test message to every receiver.
     pub async fn test(&self) -> AlertTest {
         let node = self.control.node_name();
@@ -113,6 +148,32 @@ impl Alerting {
     /// evaluations.
     fn batch_window(&self) -> SignedDuration {
         SignedDuration::try_from(self.config.after / 2).unwrap_or(STORE_RETRY_DELAY)
+    }
+}
+
+impl ClusterView {
+    async fn read_certificates(&mut self, control: &Control, now: Timestamp) -> Result<(), Error> {
+        self.certificates = control.admin().certificates(now).await?.items;
+        match control.admin().authorities_info(now).await {
+            Ok(info) => self.authorities = info.authorities,
+            Err(error) => tracing::warn!(%error, "cannot read the CA expiry date"),
+        }
+        Ok(())
+    }
+
+    async fn read(&mut self, control: &Control, now: Timestamp) -> Result<(), Error> {
+        self.replicas = control.replicas(&ReplicaQuery::default()).await?.items;
+        self.nodes = control.nodes().await?.items;
+        self.rollouts = control.rollouts().await?.1;
+        self.gitops = control.gitops(None).await?.items;
+        self.jobs = control.jobs().await?.items;
+        match control.data_plan().data_problems() {
+            Ok(problems) => self.data = problems,
+            // One damaged record must not silence all other alerts.
+            Err(error) => tracing::debug!(%error, "cannot read the state of the volumes"),
+        }
+        self.routes = smr_certificates::certificate_statuses(control, now)?;
+        Ok(())
     }
 }
 
@@ -210,24 +271,10 @@ impl Driver {
     async fn evaluate(&mut self, now: Timestamp) -> Result<(), Error> {
         let control = &self.alerting.control;
         if self.next_cert_check <= now {
-            self.view.certificates = control.admin().certificates(now).await?.items;
-            match control.admin().authorities_info(now).await {
-                Ok(info) => self.view.authorities = info.authorities,
-                Err(error) => tracing::warn!(%error, "cannot read the CA expiry date"),
-            }
+            self.view.read_certificates(control, now).await?;
             self.next_cert_check = now + CERT_CHECK_INTERVAL;
         }
-        self.view.replicas = control.replicas(&ReplicaQuery::default()).await?.items;
-        self.view.nodes = control.nodes().await?.items;
-        self.view.rollouts = control.rollouts().await?.1;
-        self.view.gitops = control.gitops(None).await?.items;
-        self.view.jobs = control.jobs().await?.items;
-        match control.data_plan().data_problems() {
-            Ok(problems) => self.view.data = problems,
-            // One damaged record must not silence all other alerts.
-            Err(error) => tracing::debug!(%error, "cannot read the state of the volumes"),
-        }
-        self.view.routes = smr_certificates::certificate_statuses(control, now)?;
+        self.view.read(control, now).await?;
         let config = &self.alerting.config;
         let timing = Timing { after: config.after, waiting: config.waiting, quiet: config.quiet };
         let receivers: Vec<String> = self.receivers.keys().cloned().collect();

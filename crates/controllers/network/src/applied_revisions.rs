@@ -94,6 +94,11 @@ impl AppliedRevisions {
         }
     }
 
+    /// See [`smr_proxy::Proxy::take_responses`].
+    pub fn take_responses(&self) -> Vec<(String, [u32; 2])> {
+        self.proxy.get().map(smr_proxy::Proxy::take_responses).unwrap_or_default()
+    }
+
     /// Sets this manager's workers. Only the first call has an effect.
     pub fn set_workers(&self, workers: Arc<dyn OwnWorkers>) {
         let _ = self.workers.set(workers);

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use smr_alerts::Alerting;
 use smr_control::AlertReceivers;
-use smr_wire::{AlertTest, ApiError, Code};
+use smr_wire::{Alert, AlertTest, ApiError, Code};
 
 use crate::other_nodes::OtherNodes;
 
@@ -17,6 +17,10 @@ pub struct LeadersReceivers {
 
 #[async_trait]
 impl AlertReceivers for LeadersReceivers {
+    async fn problems(&self) -> Result<Vec<Alert>, ApiError> {
+        Ok(self.own.problems().await?)
+    }
+
     async fn test(&self) -> Result<AlertTest, ApiError> {
         let control = &self.others.control;
         let leader = match control.store().status().leader {

@@ -11,6 +11,7 @@
 
 mod alerts;
 mod engines;
+mod history;
 mod images;
 mod other_nodes;
 mod programs;
@@ -22,6 +23,7 @@ mod usage;
 
 pub use alerts::LeadersReceivers;
 pub use engines::{NodeEngines, OpenStreams, serve_relayed};
+pub use history::NodeHistory;
 pub use images::{NodeImages, OwnImages, PeerImages};
 pub use other_nodes::OtherNodes;
 pub use programs::NodePrograms;

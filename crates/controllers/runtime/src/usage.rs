@@ -1,7 +1,7 @@
 //! CPU and memory usage of containers and the host. It is sampled every few seconds, but only while
 //! clients are requesting it.
 
-mod machine;
+pub(crate) mod machine;
 mod scope;
 mod series;
 

@@ -1,6 +1,6 @@
 //! The accounting for one request, from its headers to the end of its response.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
 use http::{StatusCode, request::Parts};
@@ -81,6 +81,9 @@ impl Exchange {
 
     fn record(&mut self, status: u16) {
         self.status = Some(status);
+        if let Some(route) = &self.route {
+            route.counts[usize::from(status >= 500)].fetch_add(1, Relaxed);
+        }
         let metrics = self.route.as_ref().map_or(&self.client.shared.unrouted, |it| &it.metrics);
         metrics.record(status, self.started.elapsed());
     }

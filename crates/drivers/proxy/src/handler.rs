@@ -307,7 +307,9 @@ async fn forward(
 
     let mut response = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let upgrade = upgrade.ok_or(Failure::BadResponse)?;
-        Box::pin(switch_protocols(client, upgrade, response, lease)).await?
+        let mut response = Box::pin(switch_protocols(client, upgrade, response, lease)).await?;
+        headers::set_all(response.headers_mut(), &route.headers);
+        response
     } else {
         let mut response = response.map(|body| Content::Forwarded(body, lease));
         headers::rewrite_response(response.headers_mut());

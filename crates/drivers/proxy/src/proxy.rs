@@ -7,7 +7,7 @@ use std::{
     net::IpAddr,
     net::SocketAddr,
     pin::Pin,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
 };
 
 use arc_swap::ArcSwap;
@@ -132,6 +132,18 @@ impl Proxy {
     /// Waits for requests to fail for a new cause. Cancelling the wait loses nothing.
     pub async fn problems(&self) -> Vec<Problem> {
         self.shared.problems.take().await
+    }
+
+    /// Returns by object how many responses since the last call had a status below 500, and how many had not.
+    pub fn take_responses(&self) -> Vec<(String, [u32; 2])> {
+        let table = self.shared.table.load();
+        table
+            .counts
+            .iter()
+            .map(|(object, counts)| {
+                (object.clone(), counts.each_ref().map(|it| it.swap(0, Relaxed)))
+            })
+            .collect()
     }
 
     /// Sets the answer to health checks.

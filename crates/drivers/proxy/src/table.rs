@@ -12,7 +12,7 @@ use crate::{
     forward_auth::{AuthServer, IdentityHeaders},
     host::{self, HostMap},
     path::{self, AmbiguousPath, Prefix},
-    telemetry::HostMetrics,
+    telemetry::{HostMetrics, ResponseCounts},
     upstream::{Endpoint, Server, Upstream},
 };
 
@@ -26,6 +26,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(crate) struct Table {
     hosts: HostMap<Vec<Arc<Entry>>>,
     upstreams: HashMap<Endpoint, Arc<Upstream>>,
+    pub(crate) counts: HashMap<String, Arc<ResponseCounts>>,
 }
 
 /// A route, prepared for serving.
@@ -46,6 +47,7 @@ pub(crate) struct Entry {
     pub(crate) compress: bool,
     pub(crate) object: String,
     pub(crate) action: Action,
+    pub(crate) counts: Arc<ResponseCounts>,
     pub(crate) metrics: Arc<HostMetrics>,
 }
 
@@ -110,6 +112,11 @@ impl Table {
                 identity_headers: identity_headers.get(&route.object).cloned(),
                 headers: route.headers.iter().filter_map(header).collect(),
                 compress: route.compress,
+                counts: Arc::clone(
+                    table.counts.entry(route.object.clone()).or_insert_with_key(|it| {
+                        previous.counts.get(it).cloned().unwrap_or_default()
+                    }),
+                ),
                 object: route.object,
                 action: table.add_target(route.target, tls_host, previous),
                 metrics,

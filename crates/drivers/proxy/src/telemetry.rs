@@ -1,6 +1,10 @@
 //! Metrics and the access log.
 
-use std::{net::IpAddr, sync::OnceLock, time::Duration};
+use std::{
+    net::IpAddr,
+    sync::{OnceLock, atomic::AtomicU32},
+    time::Duration,
+};
 
 use http::{Method, Version, request::Parts};
 use metrics::{Counter, Histogram};
@@ -63,6 +67,9 @@ impl HostMetrics {
         self.requests.write().push((status, counter));
     }
 }
+
+/// The responses of one object that have not been collected yet: those below 500, and the others.
+pub(crate) type ResponseCounts = [AtomicU32; 2];
 
 /// An entry of the access log. It omits the query and headers, which often contain secrets.
 pub(crate) struct LogRecord {

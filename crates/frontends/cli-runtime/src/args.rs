@@ -11,6 +11,7 @@ mod context;
 mod dashboard;
 mod env;
 mod gitops;
+mod history;
 mod image;
 mod import;
 mod job;
@@ -43,6 +44,7 @@ pub use context::*;
 pub use dashboard::*;
 pub use env::*;
 pub use gitops::*;
+pub use history::*;
 pub use image::*;
 pub use import::*;
 pub use job::*;
@@ -63,13 +65,13 @@ pub use volume::*;
 
 use crate::complete;
 
-/// Command-line client for simplecontainer clusters
+/// Deploy to a cluster of Docker hosts, and manage it
 #[derive(Debug, Parser)]
 #[command(
     name = "smrctl",
     version,
     arg_required_else_help = true,
-    after_help = "Start with `smrctl context`, `smrctl apply FILE --wait` and `smrctl ps`."
+    after_help = "Start with `smrctl machine add`, `smrctl apply FILE --wait` and `smrctl status`."
 )]
 pub struct Smrctl {
     #[command(flatten)]
@@ -83,6 +85,15 @@ pub struct Smrctl {
 pub enum SmrctlCommand {
     #[command(flatten)]
     Client(ClientCommand),
+    /// Show what is wrong, what has happened, and what runs; exits with 1 if something needs you
+    Status(OverviewArgs),
+    /// List all commands
+    Commands,
+    #[command(hide = true)]
+    Backup {
+        #[arg(allow_hyphen_values = true, hide = true)]
+        rest: Vec<String>,
+    },
     /// Stop one replica or all replicas of an object; they stay stopped until `start`, even across
     /// applies
     Stop(ReplicaStopArgs),
@@ -104,7 +115,7 @@ pub enum SmrctlCommand {
     name = "smr",
     version,
     arg_required_else_help = true,
-    after_help = "`smr start` runs a node. All `smrctl` commands also work here, except that `upgrade` applies to \
+    after_help = "`smr start` runs a node. All `smrctl` commands also work here, except that `status` and `upgrade` apply to \
         this machine only."
 )]
 pub struct Smr {

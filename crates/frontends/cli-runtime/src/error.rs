@@ -524,7 +524,7 @@ impl Error {
         let hint = match self {
             Self::Client(err) => return err.hint(),
             Self::Context(smr_pki::ContextError::NoActive) => {
-                "start a node with `smr start`, or, if one is running here, run the command as the node's user; \
+                "start a cluster with `smrctl machine add` or `smr start`, or, if a node is running here, run the command as the node's user; \
                  otherwise use `smrctl context switch NAME` or `smrctl context import`"
             }
             Self::Context(err) => return err.hint(),

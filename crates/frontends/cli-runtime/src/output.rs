@@ -22,7 +22,8 @@ pub use printer::Printer;
 pub use qr::qr_code;
 pub use table::{CellColour, Table};
 pub use tables::{
-    image_table, object_table, reason_lines, replica_table, sort_replicas, unavailable_node_notes,
+    image_table, object_table, project_table, reason_lines, replica_table, sort_replicas,
+    unavailable_node_notes,
 };
 
 use std::{collections::BTreeMap, fmt::Write as _, io::Write as _};

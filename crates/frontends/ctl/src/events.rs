@@ -4,13 +4,14 @@ mod current_state;
 mod follow;
 mod node_state;
 
+use jiff::{Timestamp, tz::TimeZone};
 use smr_cli_runtime::{
     args::{EventOutput, EventsArgs},
     error::Error,
     settings::{Settings, stderr_is_terminal},
 };
-use smr_model::{Event, Kind, ObjectRef, ReplicaKey};
-use smr_wire::EventQuery;
+use smr_model::{Event, Kind, ObjectKey, ObjectRef, ReplicaKey};
+use smr_wire::{EventList, EventQuery};
 
 use self::follow::EventFollower;
 use super::{DONE, Outcome, object_key};
@@ -141,17 +142,48 @@ async fn wait(
 /// Prints events.
 async fn show(settings: &Settings, args: &EventsArgs, target: Option<&Target>) -> Outcome {
     let client = settings.client()?;
-    let query = EventQuery {
+    /// How many past events a person sees before the new ones.
+    const RECENT: usize = 20;
+    let is_readable = args.output == EventOutput::Table
+        && (settings.printer.is_terminal() || args.since.is_some());
+    let (since, ends) =
+        (args.since.map(|it| it.seconds(Timestamp::now())), args.no_follow || args.since.is_some());
+    let mut query = EventQuery {
         from: args.from,
-        new: args.from.is_none() && !args.no_follow,
+        new: args.from.is_none() && !ends && !is_readable,
         resource: target.map(Target::short),
         ..EventQuery::default()
     };
-    if args.no_follow {
-        for event in client.events(&query).await?.items {
-            print(settings, args.output, &event)?;
+    let group = settings.only_group.as_ref().filter(|_| is_readable || since.is_some());
+    let is_shown = |it: &Event| {
+        !(is_readable && it.is_routine())
+            && Some(it.time.as_second()) >= since
+            && group.is_none_or(|group| it.object.group == *group)
+    };
+    let print = |event: &Event| {
+        if is_readable {
+            settings.printer.line(describe(event))
+        } else {
+            print(settings, args.output, event)
         }
-        return Ok(DONE);
+    };
+    if ends || is_readable {
+        let EventList { revision, mut items } = client.events(&query).await?;
+        items.retain(is_shown);
+        let skipped =
+            if ends || args.from.is_some() { 0 } else { items.len().saturating_sub(RECENT) };
+        items[skipped..].iter().try_for_each(print)?;
+        if is_readable && (items.is_empty() || !ends) {
+            settings.printer.note(if ends {
+                "note: no events found"
+            } else {
+                "note: following new events; `--since 24h` shows earlier ones"
+            });
+        }
+        if ends {
+            return Ok(DONE);
+        }
+        query.from = Some(revision + 1);
     }
     if !settings.printer.is_terminal() && stderr_is_terminal() {
         // Without this note, `smrctl events | tail` would appear to hang.
@@ -162,8 +194,40 @@ async fn show(settings: &Settings, args: &EventsArgs, target: Option<&Target>) -
     let mut events = EventFollower::new(client, settings.printer, query);
     loop {
         let event = events.next().await?;
-        print(settings, args.output, &event)?;
+        if is_shown(&event) {
+            print(&event)?;
+        }
     }
+}
+
+/// Formats a time of the last days, in the user's time zone.
+pub(crate) fn local_time(time: Timestamp) -> String {
+    time.to_zoned(TimeZone::system()).strftime("%b %d %H:%M:%S").to_string()
+}
+
+/// Returns the shortest name of an event's subject.
+pub(crate) fn subject(object: &ObjectKey) -> String {
+    match object.kind {
+        Kind::Containers => format!("{}/{}", object.group, object.name),
+        _ if is_of_cluster(object) => format!("{}/{}", object.group, object.name),
+        _ => object.short(),
+    }
+}
+
+/// Returns whether an event's subject is a node or the cluster itself.
+pub(crate) fn is_of_cluster(object: &ObjectKey) -> bool {
+    object.prefix == "cluster/v1"
+}
+
+fn describe(Event { time, kind, object, message, node, .. }: &Event) -> String {
+    let details = if message.is_empty() { &format!("on {node}") } else { message };
+    format!(
+        "{}  {:19}  {:24}  {details}",
+        local_time(*time),
+        kind.replace('_', " "),
+        subject(object)
+    )
+    .replace(char::is_control, " ")
 }
 
 fn print(settings: &Settings, output: EventOutput, event: &Event) -> Result<(), Error> {

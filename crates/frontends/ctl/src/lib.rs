@@ -10,6 +10,7 @@
 mod acme;
 mod alerts;
 mod apply;
+mod audit;
 mod cert;
 mod cluster;
 pub mod context;
@@ -38,6 +39,7 @@ mod operation;
 mod pack;
 mod placement;
 mod port_forward;
+mod projects;
 mod ps;
 mod registry;
 mod remove;
@@ -46,6 +48,7 @@ mod rollback;
 mod rollout;
 mod routes;
 mod source;
+pub mod status;
 mod template;
 mod token;
 mod top;
@@ -138,6 +141,7 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
             GetTarget::Routes => block_on(routes::list(settings, args.output)),
         },
         ClientCommand::Inspect(args) => block_on(inspect::inspect(settings, args)),
+        ClientCommand::Audit(args) => block_on(audit::run(settings, args)),
         ClientCommand::Edit(args) => block_on(edit::run(settings, &args.resource.resource)),
         ClientCommand::Restart(args) => block_on(lifecycle::restart(settings, &args)),
         ClientCommand::Scale(args) => block_on(lifecycle::scale(settings, &args)),

@@ -1,5 +1,6 @@
 //! `logs` and `trace`.
 
+mod history;
 mod merged;
 
 use futures_util::StreamExt as _;
@@ -21,8 +22,12 @@ const MAX_CHUNKS_PER_WRITE: usize = 4096;
 
 /// Prints a container's log, keeping standard output and standard error separate.
 pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
+    if let Some(code) = history::print(settings, &args).await? {
+        return Ok(code);
+    }
     let query = LogQuery {
         run: None,
+        removed: false,
         job: None,
         container: container_param(args.container),
         previous: args.previous,

@@ -9,8 +9,8 @@ use smr_cli_runtime::{
     args::{Output, ReplicaViewArgs},
     error::Error,
     output::{
-        image_table, legacy_replica_table, reason_lines, replica_table, sort_replicas,
-        unavailable_node_notes,
+        image_table, legacy_replica_table, project_table, reason_lines, replica_table,
+        sort_replicas, unavailable_node_notes,
     },
     settings::{Persona, Settings, stderr_is_terminal},
 };
@@ -100,23 +100,34 @@ async fn show(
 ) -> Result<usize, Error> {
     let query = ReplicaQuery { group: settings.only_group.clone(), name: None };
     let mut list = client.replicas(&query).await?;
+    let mut is_project = false;
     if let Some(resource) = only {
-        let selected = replica::select(settings, &list.items, resource)?;
+        let mut selected = replica::select(settings, &list.items, resource)?;
+        if selected.is_empty() {
+            selected = crate::projects::select(client, &list.items, resource).await?;
+            is_project = true;
+        }
         list.items.retain(|it| selected.contains(&it.key));
     }
     sort_replicas(&mut list.items);
-    print(settings, &list, output)?;
+    print(settings, &list, output, is_project)?;
     settings.note_stale(client, Some(list.revision));
     Ok(list.items.len())
 }
 
-fn print(settings: &Settings, found: &ReplicaList, output: Output) -> Result<(), Error> {
+fn print(
+    settings: &Settings,
+    found: &ReplicaList,
+    output: Output,
+    is_project: bool,
+) -> Result<(), Error> {
     let (printer, list) = (settings.printer, &found.items);
     match output {
         Output::Table | Output::Wide => {
             let wide = output == Output::Wide;
             let now = Timestamp::now();
             let table = match settings.persona {
+                _ if is_project && !wide => project_table(list, now),
                 Persona::Smr if !wide => legacy_replica_table(list, now),
                 _ => replica_table(list, &found.service_addresses, wide, now),
             };

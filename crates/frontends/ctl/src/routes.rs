@@ -125,7 +125,7 @@ fn problem(route: &RouteView) -> Option<String> {
     Some(format!("{} answers 503: {}", url(route), route.problem.as_ref()?))
 }
 
-fn is_leaderless(err: &smr_client::Error) -> bool {
+pub(crate) fn is_leaderless(err: &smr_client::Error) -> bool {
     matches!(err.code(), Some(Code::NoLeader | Code::NoQuorum))
 }
 
@@ -151,7 +151,7 @@ fn missing(routes: &[RouteView], now: Timestamp, zone: &TimeZone) -> Result<Vec<
     Ok(expected.into_iter().chain(failed).collect())
 }
 
-fn url(route: &RouteView) -> String {
+pub(crate) fn url(route: &RouteView) -> String {
     let RouteView { host, path, .. } = route;
     let scheme = if route.certificate.is_some() { "https" } else { "http" };
     if host.contains(':') {

@@ -2,18 +2,25 @@
 
 use std::cmp::Reverse;
 
+use jiff::{Timestamp, tz::TimeZone};
 use smr_cli_runtime::{
     args::{Output, TopArgs, TopKind, TopSort},
     output::Table,
     settings::Settings,
 };
-use smr_wire::{NodeUsage, ReplicaUsage, UsageQuery, UsageSample};
+use smr_client::Client;
+use smr_wire::{
+    NodeUsage, PastUsageQuery, ReplicaUsage, SilentNode, UsagePeriod, UsageQuery, UsageSample,
+};
 
 use super::{DONE, Outcome, names, with_progress_note};
 
 /// Runs `top`.
 pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
     let client = settings.client()?;
+    if let Some(since) = args.since {
+        return past(settings, &client, &args, since.seconds(Timestamp::now())).await;
+    }
     let query = UsageQuery::default();
     let mut report =
         with_progress_note(settings, "collecting usage from the nodes", client.usage(&query))
@@ -38,10 +45,90 @@ pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
             printer.table(&names::add_to(replicas(&report.replicas), &client).await)?
         }
     }
-    for silent in &report.silent {
-        printer.note(format_args!("no data from node `{}`: {}", silent.node, silent.message));
-    }
+    note_silent(settings, &report.silent);
     Ok(DONE)
+}
+
+pub(crate) fn note_silent(settings: &Settings, nodes: &[SilentNode]) {
+    for SilentNode { node, message } in nodes {
+        settings.printer.note(format_args!("no data from node `{node}`: {message}"));
+    }
+}
+
+/// Runs `top --since`.
+async fn past(settings: &Settings, client: &Client, args: &TopArgs, since: i64) -> Outcome {
+    let (printer, nodes) = (settings.printer, args.what == TopKind::Nodes);
+    let query = PastUsageQuery {
+        nodes,
+        of: settings.only_group.clone().unwrap_or_default(),
+        since,
+        ..PastUsageQuery::default()
+    };
+    let usage = client.past_usage(&query).await?;
+    let mut rows: Vec<_> = usage
+        .series
+        .iter()
+        .map(|(name, it)| {
+            past_row(if nodes { name.clone() } else { format!("containers/{name}") }, it, args.sort)
+        })
+        .collect();
+    rows.sort();
+    match args.output.output {
+        Output::Json => printer.json(&usage)?,
+        Output::Yaml => printer.yaml(&usage)?,
+        Output::Name => printer.lines(rows.iter().map(|it| &it.1[0]))?,
+        Output::Table | Output::Wide => {
+            let mut table = Table::new([
+                if nodes { "NODE" } else { "SERVICE" },
+                "FROM",
+                "CPU",
+                "PEAK",
+                "AT",
+                "MEMORY",
+                "PEAK",
+                "AT",
+                "REQUESTS",
+                "5XX",
+            ]);
+            for (_, row) in rows {
+                table.plain_row(row);
+            }
+            printer.table(&names::add_to(table, client).await)?;
+        }
+    }
+    note_silent(settings, &usage.silent);
+    Ok(DONE)
+}
+
+/// Returns a row with its sort key.
+fn past_row(name: String, periods: &[UsagePeriod], sort: TopSort) -> (Reverse<u64>, [String; 10]) {
+    let sum =
+        |value: fn(&UsagePeriod) -> u64| periods.iter().map(value).fold(0, u64::saturating_add);
+    let mean = |value| sum(value).checked_div(sum(|it| (it.peak_memory > 0).into()));
+    let peak = |value: fn(&UsagePeriod) -> u64| {
+        periods.iter().map(|it| (value(it), it.time)).max().unwrap_or_default()
+    };
+    let clock = |time| {
+        Timestamp::from_second(time)
+            .unwrap_or_default()
+            .to_zoned(TimeZone::system())
+            .strftime("%H:%M")
+            .to_string()
+    };
+    let (cpu_peak, memory_peak) = (peak(|it| it.peak_cpu_millis.into()), peak(|it| it.peak_memory));
+    let row = [
+        name,
+        clock(periods.first().map_or(0, |it| it.time)),
+        cpu(mean(|it| it.cpu_millis.into())),
+        cpu(Some(cpu_peak.0)),
+        clock(cpu_peak.1),
+        memory(mean(|it| it.memory)),
+        memory(Some(memory_peak.0)),
+        clock(memory_peak.1),
+        sum(|it| it.requests.into()).to_string(),
+        sum(|it| it.errors.into()).to_string(),
+    ];
+    (Reverse(if sort == TopSort::Cpu { cpu_peak.0 } else { memory_peak.0 }), row)
 }
 
 /// Returns the sort key: the latest sample, with the selected metric first.

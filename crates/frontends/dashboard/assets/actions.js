@@ -111,6 +111,18 @@ export function remove(kind, group, name, replicas = 0) {
   });
 }
 
+/** @param {Api.JobView} job */
+export const jobPath = ({ group, name, job }) => `jobs/${[group, name, job].map(part).join("/")}`;
+
+/** @param {Api.JobView} job @param {string} title */
+export const runJob = (job, title) => question({
+  title: `Run ${title} now?`,
+  effect: () => h("p", null, "Starts an extra run. The schedule stays as it is."),
+  action: "Run",
+  command: () => `smrctl job run ${job.group}/${job.name}${job.job === "-" ? "" : `/${job.job}`}`,
+  run: () => api(jobPath(job), { method: "POST", body: JSON.stringify({ action: "run" }) }),
+});
+
 /** Syncs a repository. @param {Api.GitopsView} view */
 export function sync(view) {
   const { group, name } = view.key;

@@ -6,7 +6,7 @@
  */
 
 /** The named top-level pages. */
-export const PAGES = ["workloads", "objects", "gitops", "nodes", "network", "routes", "alerts", "events", "settings"];
+export const PAGES = ["projects", "volumes", "workloads", "objects", "gitops", "nodes", "network", "routes", "alerts", "events", "settings"];
 
 /** @param {string} path @param {string} [search] @returns {Address} */
 export function read(path, search = "") {
@@ -16,7 +16,7 @@ export function read(path, search = "") {
     const page = first === "containers" ? "workload" : first === "gitops" ? "gitops" : "object";
     return { context, page, kind: first, group: second, name: third, view: fourth, query };
   }
-  if (first === "nodes" && second) return { context, page: "nodes", name: second, view: "", query };
+  if (["nodes", "projects"].includes(first) && second) return { context, page: first, name: second, view: "", query };
   const page = first === "" ? "overview" : PAGES.includes(first) ? first : "unknown";
   return { context, page, view: "", query };
 }

@@ -14,8 +14,10 @@ import { nodes } from "./pages/nodes.js";
 import { object } from "./pages/object.js";
 import { objects } from "./pages/objects.js";
 import { overview } from "./pages/overview.js";
+import { projects } from "./pages/projects.js";
 import { routes } from "./pages/routes.js";
 import { applyTheme, settings } from "./pages/settings.js";
+import { volumes } from "./pages/volumes.js";
 import { workload } from "./pages/workload.js";
 import { workloads as workloadPage } from "./pages/workloads.js";
 import { ago, command, go, problem, to } from "./parts.js";
@@ -23,7 +25,7 @@ import { atNode, linkCommand, openSession, session, signIn, token, userWith } fr
 import { changed, connect, derived, link, lists, onChange, polled, prepare, stream } from "./store.js";
 
 /** @type {Record<string, (address: import("./address.js").Address, known: Known) => import("./dom.js").Child>} */
-const PAGES = { overview, workloads: workloadPage, workload, objects, object, gitops, nodes, network, routes, alerts, events, settings };
+const PAGES = { overview, projects, volumes, workloads: workloadPage, workload, objects, object, gitops, nodes, network, routes, alerts, events, settings };
 
 /**
  * `uncertainty` is the reason why there may be problems that `needs` lacks, or "".
@@ -32,8 +34,8 @@ const PAGES = { overview, workloads: workloadPage, workload, objects, object, gi
 
 /** @type {[string, string][]} */
 const PLACES = [
-  ["", "Overview"], ["workloads", "Workloads"], ["nodes", "Nodes"], ["alerts", "Alerts"], ["routes", "Routes"], ["events", "Events"],
-  ["objects", "Objects"], ["gitops", "GitOps"], ["network", "Network"],
+  ["", "Overview"], ["projects", "Projects"], ["nodes", "Nodes"], ["alerts", "Alerts"], ["workloads", "Workloads"], ["routes", "Routes"],
+  ["volumes", "Volumes"], ["events", "Events"], ["objects", "Objects"], ["gitops", "GitOps"], ["network", "Network"],
 ];
 
 /** The number of pages that fit into the header of a narrow window. The others are in a menu. */

@@ -29,7 +29,7 @@ export function subjectOf({ object, node }) {
   const [type, group = "", name = ""] = object.split("/");
   const [, base, index] = name.slice(group.length + 1).match(/^(.+)-(\d+)$/) ?? [];
   if (type === "containers" && base) return { kind: type, group, name: base, title: `replica ${index}`, index: Number(index), replica: name };
-  if (type === "rollout" || type === "data") return { kind: "containers", group, name, title: type };
+  if (["rollout", "data", "job"].includes(type)) return { kind: "containers", group, name, title: type };
   if (type === "gitops") return { kind: type, group, name, title: "" };
   if (type === "route") return { kind: "routes", group: "", name: group, title: "" };
   if (node && ["node", "disk", "certificate"].includes(type)) return { kind: "nodes", group: "", name: node, title: type === "node" ? "" : type };

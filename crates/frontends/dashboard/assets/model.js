@@ -115,8 +115,8 @@ export function workloads(objects, replicas, rollouts, now) {
     const [group, name] = object ? [object.key.group, object.key.name] : [list[0].key.group, list[0].key.name];
     list.sort((one, other) => one.key.index - other.key.index);
     const each = spec.spread || spec.placement?.strategy === "global";
-    const stopped = list.filter((status) => status.state === "stopped").length;
-    const wanted = !object ? 0 : Math.max(0, (each ? list.length : (spec.replicas ?? 1)) - stopped);
+    const idle = list.filter((status) => ["stopped", "scheduled"].includes(status.state)).length;
+    const wanted = !object ? 0 : Math.max(0, (each ? list.length : (spec.replicas ?? 1)) - idle);
     const ready = list.filter((status) => status.ready || status.state === "completed").length;
     const rollout = rollouts.get(key)?.rollout;
     const levels = list.map((status) => levelOf(status, now));

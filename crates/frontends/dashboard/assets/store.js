@@ -183,6 +183,9 @@ export function ask(path, version = 0, options = {}) {
   return mine;
 }
 
+/** Returns a version for `ask` that changes at this interval. @param {number} seconds */
+export const every = (seconds) => Math.floor(Date.now() / 1000 / seconds);
+
 /** Invalidates all cached responses after a change made from this page. */
 export function outdated() {
   for (const known of answers.values()) known.version = undefined;

@@ -4,6 +4,7 @@
 import { points, processors, together } from "./curve.js";
 import { h } from "./dom.js";
 import { fullName, size } from "./model.js";
+import { bar } from "./parts.js";
 import { ask, lists } from "./store.js";
 
 /** @typedef {import("./curve.js").Sample} Sample */
@@ -28,6 +29,15 @@ const samplesOf = (node) => known("nodes", EVERY * Math.min(RARELY, Math.max(1, 
 export function usedOfNode(node) {
   const samples = samplesOf(node);
   return samples.length > 0 && both(samples, node.cpus * 1000, node.memory);
+}
+
+/** Renders how much of a node's CPUs and memory is in use. @param {any} node */
+export function barsOfNode(node) {
+  const last = samplesOf(node).at(-1);
+  return [
+    bar((last?.cpuMillis ?? 0) / 1000 / node.cpus, `${last ? processors(last.cpuMillis) : "?"} of ${node.cpus} CPUs`, true),
+    bar((last?.memory ?? 0) / node.memory, `${last ? size(last.memory) : "?"} of ${size(node.memory)}`, true),
+  ];
 }
 
 /** Renders a workload's usage next to its reservation. @param {import("./model.js").Workload} work */

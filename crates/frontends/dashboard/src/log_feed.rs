@@ -48,6 +48,9 @@ pub(crate) struct LogRequest {
     /// Whether to follow new output.
     #[serde(default)]
     follow: bool,
+    /// The job and number of a run, to read instead of the replica's own log.
+    #[serde(default)]
+    run: Option<(String, u64)>,
 }
 
 /// A batch of lines for a page.
@@ -182,10 +185,28 @@ impl Reader {
         let known = self.wait(|status| status.is_some());
         let _ = tokio::time::timeout(STATUS_TIMEOUT, known).await;
         let status = self.status();
+        if let Some((job, run)) = self.request.run.clone() {
+            if let Err(error) = self
+                .read(LogQuery { job: Some(job), run: Some(run), ..self.query(true, None) })
+                .await
+            {
+                self.note(&error.message);
+            }
+            return;
+        }
+        let looks_back = self.request.since.is_some() || self.filter.is_some();
+        let has_all = looks_back
+            && self.read(LogQuery { removed: true, ..self.query(true, None) }).await.is_ok();
         // The previous container's last output is often the interesting part.
-        if status.as_ref().is_some_and(|status| status.restarts > 0 || status.quick_deaths > 0) {
+        if !has_all
+            && status.as_ref().is_some_and(|status| status.restarts > 0 || status.quick_deaths > 0)
+        {
             let previous = LogQuery { previous: true, ..self.query(true, None) };
             let _ = self.read(previous).await;
+        }
+        // In a start-first update, the present container began before the previous one ended.
+        if has_all {
+            self.last_time.clear();
         }
         let mut first = true;
         loop {

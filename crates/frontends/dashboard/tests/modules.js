@@ -8,6 +8,7 @@ import { points, processors, together } from "./curve.js";
 import { certificateState, delivery, subjectOf, uncertainty, withAlerts, withNeeds } from "./health.js";
 import { pattern, plain } from "./log.js";
 import { canScale, gitopsTree, levelOf, matches, natural, needs, ranges, reuse, size, stateOf, streamProblem, withAbove, workloadState, workloads } from "./model.js";
+import { condensed, incidents, lines } from "./past.js";
 import { portText, publishedPorts, routeUrl } from "./published.js";
 
 const NOW = Date.parse("2026-01-31T10:00:00Z");
@@ -255,4 +256,15 @@ test("each published port is listed once, with the number that Docker chose", ()
   assert.deepEqual(listed([{ host: "53-54", container: "53-54/udp" }], [...on(53, 53, "udp"), ...on(54, 54, "udp"), ...on(53, 53)]), [":53-54->53-54/udp n1", ":53->53/tcp n1"]);
   assert.deepEqual(listed([{ host: "127.0.0.1:80", container: "80" }, { host: "0", container: "81" }]), ["127.0.0.1:80->80/tcp"], "without replicas");
   assert.equal(routeUrl({ host: "2001:db8::1", path: "/a" }, true), "https://[2001:db8::1]/a");
+});
+
+test("charts add up services, and leave a gap where nothing was sampled", () => {
+  const series = [[{ time: 0, memory: 9 }, { time: 300, memory: 1 }, { time: 900, memory: 2 }], [{ time: 900, memory: 4 }, { time: 1200, memory: 9 }]];
+  assert.deepEqual(lines(series, ["memory"], 310, 1000), [[300, 600, 900, 1001], [1, null, 6, 6]]);
+});
+
+test("a crash loop is one incident, and each change is one", () => {
+  const events = ["changed", "dead", "backoff", "running", "dead", "changed"].map((type, at) => ({ type, time: new Date(at * 1000).toISOString() }));
+  const found = condensed(incidents(events, () => "web"));
+  assert.deepEqual(found.map((it) => [it.type, it.first, it.last, it.count]), [["changed", 5, 5, 1], ["dead", 1, 4, 2], ["changed", 0, 0, 1]]);
 });

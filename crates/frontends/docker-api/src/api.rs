@@ -10,7 +10,9 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use percent_encoding::percent_decode_str;
-use smr_control::{Actor, Control, EngineRelay, RelayBody, Runtime, TUNNEL, TUNNEL_BODY_LENGTH};
+use smr_control::{
+    Actor, Control, EngineRelay, RelayBody, Runtime, TUNNEL, TUNNEL_BODY_LENGTH, audit::Audited,
+};
 use smr_docker_spec::{ApiVersion, Query};
 
 use crate::{
@@ -75,6 +77,27 @@ impl DockerApi {
     /// Handles a request from an authenticated caller. When `ended` resolves, the request's streams
     /// are terminated with the reason that it yields.
     pub async fn handle(
+        &self,
+        actor: Actor,
+        request: Request<RelayBody>,
+        ended: BoxFuture<'static, String>,
+    ) -> Response<RelayBody> {
+        let (method, path) =
+            (request.method().as_str(), ApiVersion::split_path(request.uri().path()).1);
+        // These only continue a request that is recorded.
+        let is_sequel = |path: &str| {
+            path.starts_with("/exec/") || path.ends_with("/resize") || path.ends_with("/wait")
+        };
+        let route = router::find(method, path).filter(|(it, _)| {
+            it.access != smr_wire::Access::Viewer && method != "HEAD" && !is_sequel(it.path)
+        });
+        match route.map(|_| Audited::new(&self.runtime.history, &actor, "docker", method, path)) {
+            Some(audited) => audited.run(self.respond(actor, request, ended)).await,
+            None => self.respond(actor, request, ended).await,
+        }
+    }
+
+    async fn respond(
         &self,
         actor: Actor,
         request: Request<RelayBody>,

@@ -22,7 +22,7 @@ use axum::{
 };
 use futures_util::FutureExt as _;
 use http::{HeaderName, HeaderValue, header};
-use smr_control::{Control, Runtime};
+use smr_control::{Control, History, Runtime, audit::Audited};
 use smr_pki::RevocationList;
 use smr_wire::{Access, Code, Route, endpoints};
 use tokio_util::sync::CancellationToken;
@@ -41,7 +41,8 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// The rules of one route.
 struct Rules {
-    access: Access,
+    route: &'static Route,
+    history: Arc<dyn History>,
     parameters: Vec<String>,
     timeout: Option<Duration>,
     /// This node, if it is a restricted worker and does not serve the route.
@@ -49,7 +50,7 @@ struct Rules {
 }
 
 /// The routes that a restricted worker serves: those about itself and its own containers.
-const WORKER_ROUTES: [&Route; 19] = [
+const WORKER_ROUTES: [&Route; 22] = [
     &endpoints::CONNECT.route,
     &endpoints::END_TRIAL.route,
     &endpoints::EXEC.route,
@@ -59,13 +60,16 @@ const WORKER_ROUTES: [&Route; 19] = [
     &endpoints::GET_NETWORK.route,
     &endpoints::GET_NODE.route,
     &endpoints::GET_OPENAPI.route,
+    &endpoints::GET_PAST_USAGE.route,
     &endpoints::GET_PROGRAM.route,
     &endpoints::GET_USAGE.route,
     &endpoints::GET_VERSION.route,
     &endpoints::PATCH_NODE.route,
     &endpoints::PUT_PROGRAM.route,
     &endpoints::REACH_HOST.route,
+    &endpoints::READ_AUDIT.route,
     &endpoints::READ_DEBUG_LOG.route,
+    &endpoints::READ_LINES.route,
     &endpoints::READ_LOGS.route,
     &endpoints::RUN.route,
     &endpoints::TRACE_NETWORK.route,
@@ -90,7 +94,8 @@ pub(crate) fn router(
         let rules = Arc::new(Rules {
             refused_by: Some(api.control.clone())
                 .filter(|it| it.is_restricted_worker() && !is_for_workers),
-            access: route.access,
+            route,
+            history: Arc::clone(&api.runtime.history),
             parameters: route.query_parameters().into_iter().map(|(name, _)| name).collect(),
             timeout: route.timeout.then_some(limit),
         });
@@ -197,7 +202,39 @@ fn foreign_origin(request: &Request) -> Option<Failure> {
 
 /// Authorizes the caller for the route and its parameters, and applies the request timeout.
 async fn guard(State(rules): State<Arc<Rules>>, request: Request, next: Next) -> Response {
-    if let Err(failure) = check(&rules, &request) {
+    match audit(&rules, &request) {
+        Some(audited) => audited.run(authorize(&rules, request, next)).await,
+        None => authorize(&rules, request, next).await,
+    }
+}
+
+/// Begins an entry of the audit log, unless the request only reads. Nodes pass on what is already recorded.
+fn audit(Rules { route, history, .. }: &Rules, request: &Request) -> Option<Audited> {
+    const PREVIEWS: [&Route; 2] =
+        [&endpoints::PLAN_PLACEMENT.route, &endpoints::PLAN_IMAGE_PUSH.route];
+    let caller = request.extensions().get::<Caller>().filter(|it| !it.role().is_node())?;
+    let parameters = parameters(request.uri().query().unwrap_or_default());
+    let is_set = |wanted| parameters.iter().any(|(name, value)| name == wanted && value != "false");
+    let enters = matches!(route.access, Access::Operator | Access::OperatorOrNode);
+    let method = match request.method().as_str() {
+        _ if is_set("reveal") || **route == endpoints::CREATE_BACKUP.route => "REVEAL",
+        _ if is_set("dry_run") || PREVIEWS.contains(route) || route.access == Access::Viewer => {
+            return None;
+        }
+        "GET" if !enters => return None,
+        method => method,
+    };
+    Some(Audited::new(
+        history,
+        &caller.actor(),
+        "smr",
+        method,
+        request.uri().path().trim_start_matches("/api/v1"),
+    ))
+}
+
+async fn authorize(rules: &Rules, request: Request, next: Next) -> Response {
+    if let Err(failure) = check(rules, &request) {
         return failure.into_response();
     }
     let Some(limit) = rules.timeout else { return next.run(request).await };
@@ -220,9 +257,9 @@ fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
         Failure::new(Code::Forbidden, message)
             .hint(format!("allowed for {}", access.roles().join(", ")))
     };
-    if !rules.access.allows(caller.role().as_str()) {
+    if !rules.route.access.allows(caller.role().as_str()) {
         let what = format!("{} {}", request.method(), request.uri().path());
-        return Err(forbidden(&what, rules.access));
+        return Err(forbidden(&what, rules.route.access));
     }
     if let Some(control) = &rules.refused_by {
         let managers = control.members()?.into_iter().filter(|it| !it.restricted).take(5);

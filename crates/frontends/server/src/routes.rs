@@ -6,6 +6,7 @@ mod cluster;
 mod dashboard;
 mod exec;
 mod gitops;
+mod history;
 mod http_routes;
 mod images;
 mod jobs;
@@ -48,6 +49,10 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::PUT_FILES, relayed::put_files),
         bind(&endpoints::CONNECT_PORT, relayed::port),
         bind(&endpoints::GET_USAGE, replicas::usage),
+        bind(&endpoints::GET_PAST_USAGE, history::usage),
+        bind(&endpoints::READ_LINES, history::lines),
+        bind(&endpoints::READ_AUDIT, history::audit),
+        bind(&endpoints::LIST_PROBLEMS, alerts::problems),
         bind(&endpoints::LIST_IMAGES, replicas::images),
         bind(&endpoints::LIST_EVENTS, streams::events),
         bind(&endpoints::WATCH, streams::watch),

@@ -41,7 +41,7 @@ pub fn main(
 
 /// Builds the clap command of `smrctl`.
 pub fn command() -> Command {
-    help::grouped(Smrctl::command(), &[])
+    help::short(Smrctl::command())
 }
 
 /// Runs a command of `smrctl`. `includes_node` is whether this binary can also run a node.
@@ -50,6 +50,15 @@ pub fn run(matches: &ArgMatches, includes_node: bool) -> Result<Outcome, clap::E
     let settings = Settings { includes_node, ..Settings::new(Persona::Smrctl, &global) };
     Ok(match command {
         SmrctlCommand::Client(command) => smr_ctl::client(&settings, command),
+        SmrctlCommand::Status(args) => block_on(smr_ctl::status::run(&settings, &args)),
+        SmrctlCommand::Commands => settings
+            .printer
+            .text(&help::grouped(Smrctl::command(), &[]).render_help().to_string())
+            .map(|()| exit::DONE),
+        SmrctlCommand::Backup { .. } => Err(Error::usage(
+            "there are two kinds of backup",
+            "`smrctl volume backup` saves data; `smr backup`, on a manager, saves the cluster's state",
+        )),
         SmrctlCommand::Stop(args) => block_on(smr_ctl::lifecycle::stop(&settings, &args)),
         SmrctlCommand::Start(args) => block_on(smr_ctl::lifecycle::start(&settings, &args)),
         SmrctlCommand::Upgrade(args) => block_on(smr_ctl::upgrade::run(&settings, &args)),

@@ -217,7 +217,21 @@ impl<R: Records> Controller<R> {
                 }
                 return;
             }
-            ContainerChange::OutOfMemory => observed.oom_killed = true,
+            ContainerChange::OutOfMemory => {
+                // The container may go on without that process, and then nothing else tells of it.
+                if !std::mem::replace(&mut observed.oom_killed, true) {
+                    let killed = self::event(
+                        &key,
+                        event.time,
+                        "out_of_memory",
+                        "a process was killed (out of memory)",
+                    );
+                    entry.changed_at = self.change_counter;
+                    self.report(&key, vec![killed]);
+                    self.dirty.insert(key);
+                    return;
+                }
+            }
             ContainerChange::Removed => {
                 *entry.replica.container_mut(part) = None;
                 entry.addresses.remove(id);

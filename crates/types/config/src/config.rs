@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    Alerts, ConfigErrors, Dashboard, Problem, cross_check,
+    Alerts, ConfigErrors, Dashboard, Logs, Problem, cross_check,
     gitops::{Gitops, Packs},
     host::Host,
     http::Http,
@@ -59,6 +59,8 @@ pub struct Config {
     pub packs: Packs,
     /// `[alerts]`
     pub alerts: Alerts,
+    /// `[logs]`
+    pub logs: Logs,
     /// `[acme]`
     pub acme: Acme,
     /// `[certificates]`
@@ -468,6 +470,7 @@ impl Config {
             gitops: Gitops::from_settings(s),
             packs: Packs::from_settings(s),
             alerts: Alerts::from_settings(s),
+            logs: Logs { keep: s.duration("logs.keep"), max_size: s.size("logs.max_size") },
             acme: Acme { dns_hook: s.optional_text("acme.dns_hook").map(PathBuf::from) },
             certificates: Certificates {
                 authority: s.duration("certificates.authority"),

@@ -597,6 +597,20 @@ pub(crate) const FIELDS: &[Field] = &[
         example: "\"1m\"",
     },
     Field {
+        key: "logs.keep",
+        kind: Kind::Duration { min: seconds(60), max: hours(24 * 365) },
+        default: Default::Literal("\"7d\""),
+        doc: "How long the log of a removed container is kept.",
+        example: "\"7d\"",
+    },
+    Field {
+        key: "logs.max_size",
+        kind: Kind::Size { min: 1 << 20, max: 4 << 30 },
+        default: Default::Literal("\"512MiB\""),
+        doc: "Disk space for these logs. The object that takes the most loses its oldest log first.",
+        example: "\"512MiB\"",
+    },
+    Field {
         key: "acme.dns_hook",
         kind: Kind::Path,
         default: Default::Unset,

@@ -64,6 +64,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         doc: "Alert receivers and timing. The leader's settings apply, so use the same ones on all voters.",
     },
     Section {
+        key: "logs",
+        doc: "The logs of removed containers, which each node keeps in its data directory.",
+    },
+    Section {
         key: "acme",
         doc: "Certificates for routes. The leader's settings apply, so use the same ones on all voters. Choose the CA \
             with `smrctl acme set`.",

@@ -52,6 +52,7 @@ features! {
     Recovery: Level(17), "loading a dump into a copy, and following a restored manager";
     Shipping: Level(18), "builds, and steps before a release";
     RouteGuards: Level(19), "the guards, headers, compression and maintenance pages of routes";
+    History: Level(20), "the history of logs, usage and changes";
 }
 
 /// The feature level of this binary.

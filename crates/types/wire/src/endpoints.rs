@@ -119,6 +119,26 @@ endpoints! {
         access: Viewer, since: EncryptedVariables, stale: false, timeout: true,
         query: UsageQuery, body: (), response: Json<UsageList>;
 
+    /// Get up to a day of usage, requests and errors.
+    GET_PAST_USAGE: Get "/api/v1/usage/past",
+        access: Viewer, since: History, stale: false, timeout: true,
+        query: crate::PastUsageQuery, body: (), response: Json<crate::PastUsage>;
+
+    /// Read the merged logs of replicas, one line per frame.
+    READ_LINES: Get "/api/v1/logs",
+        access: Viewer, since: History, stale: false, timeout: true,
+        query: crate::LinesQuery, body: (), response: Frames;
+
+    /// List who has changed, entered or revealed what.
+    READ_AUDIT: Get "/api/v1/audit",
+        access: AdminOrNode, since: History, stale: false, timeout: true,
+        query: crate::AuditQuery, body: (), response: Json<crate::AuditList>;
+
+    /// List what is wrong now, by the rules of alerts but without their delays.
+    LIST_PROBLEMS: Get "/api/v1/problems",
+        access: Viewer, since: History, stale: true, timeout: true,
+        query: (), body: (), response: Json<AlertList>;
+
     /// List the images replicas use.
     LIST_IMAGES: Get "/api/v1/images",
         access: Viewer, since: Base, stale: true, timeout: true,

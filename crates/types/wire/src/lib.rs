@@ -14,6 +14,7 @@ pub mod endpoints;
 mod error;
 mod exec;
 mod gitops;
+mod history;
 mod http_routes;
 mod images;
 mod jobs;
@@ -53,6 +54,10 @@ pub use gitops::{
     GitCommit, GitopsAction, GitopsCommit, GitopsCommitted, GitopsList, GitopsObject,
     GitopsObjectState, GitopsRequest, GitopsRequested, GitopsState, GitopsStatus, GitopsSync,
     GitopsView, PRUNE_LABEL,
+};
+pub use history::{
+    AuditEntry, AuditList, AuditQuery, LineKind, LinesQuery, LogLine, LogScope, PastUsage,
+    PastUsageQuery, UsagePeriod,
 };
 pub use http_routes::{
     AcmeSettings, AcmeSettingsPatch, CertificateProblem, CertificateProblemCode, CertificateSource,

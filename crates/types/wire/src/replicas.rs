@@ -62,6 +62,9 @@ pub struct LogQuery {
     /// replaced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub previous: bool,
+    /// Show the logs of all removed containers instead, each followed by how it ended.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub removed: bool,
     /// Keep streaming new output.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follow: bool,

@@ -22,6 +22,12 @@ pub struct EventQuery {
     /// Only events of this object or replica: `kind/group/name`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
+    /// Only events after this Unix time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<i64>,
+    /// Leave out the intermediate states of replicas, and successful runs of jobs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub brief: bool,
     /// Only this many of the most recent past events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,

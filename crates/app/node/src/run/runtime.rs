@@ -9,8 +9,8 @@ use smr_control::{Control, Runtime};
 use smr_engine::EngineInfo;
 use smr_pki::ensure_private_dir;
 use smr_runtime::{
-    AllReplicas, LeadersReceivers, NodeImages, NodePrograms, NodeRepositories, OtherNodes,
-    PeerImages, RunningNode, UsageSampler,
+    AllReplicas, LeadersReceivers, NodeHistory, NodeImages, NodePrograms, NodeRepositories,
+    OtherNodes, PeerImages, RunningNode, UsageSampler,
 };
 use smr_upgrade::Program;
 use tokio::sync::watch;
@@ -35,7 +35,23 @@ pub(super) fn assemble(
     let clients = others.clone();
     let clients = move |node| clients.client(node).map(|(client, member)| (client, member.name));
     let network_state = network.shared();
+    let local = LocalReplicas {
+        control: control.clone(),
+        engine: Arc::clone(engine),
+        debug: agent.debug_log().clone(),
+        one_offs: agent.one_offs(),
+        past_logs: past_logs.clone(),
+    };
+    let applied = peer_network.dns_revisions.get().cloned();
+    let take_responses =
+        move || applied.iter().flat_map(smr_network::AppliedRevisions::take_responses).collect();
     Ok(Runtime {
+        history: Arc::new(NodeHistory::start(
+            local.clone(),
+            others.clone(),
+            config.data.dir.join("audit"),
+            take_responses,
+        )),
         usage: Arc::new(UsageSampler::new(Arc::clone(engine), others.clone())),
         alerts: Arc::new(LeadersReceivers { own: alerting.clone(), others: others.clone() }),
         repositories: Arc::new(NodeRepositories(gitops.clone())),
@@ -46,16 +62,7 @@ pub(super) fn assemble(
             disk: disk.clone(),
             others: PeerImages { control: control.clone(), peers: peer_network.peers.clone() },
         }),
-        replicas: Arc::new(AllReplicas {
-            others: others.clone(),
-            local: LocalReplicas {
-                control: control.clone(),
-                engine: Arc::clone(engine),
-                debug: agent.debug_log().clone(),
-                one_offs: agent.one_offs(),
-                past_logs: past_logs.clone(),
-            },
-        }),
+        replicas: Arc::new(AllReplicas { others: others.clone(), local }),
         backups: Arc::new(OnlineBackups {
             control: control.clone(),
             identity: Arc::clone(identity),

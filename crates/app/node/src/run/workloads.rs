@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use smr_agent::{Agent, CleanupLimits, EngineDisk, EngineStatus, PastLogs, VolumeSeeds};
+use smr_agent::{Agent, CleanupLimits, EngineDisk, EngineStatus, LogLimits, PastLogs, VolumeSeeds};
 use smr_config::Config;
 use smr_control::Control;
 use smr_engine::{ContainerEngine, DockerEngine, Owner};
@@ -66,8 +66,11 @@ impl Workloads {
         if let Some(applied) = peer_network.dns_revisions.get() {
             applied.set_workers(Arc::new(OwnWorkers(peer_network.dispatcher.clone())));
         }
-        let past_logs = PastLogs::open(config.data.dir.join("logs"))
-            .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
+        let past_logs = PastLogs::open(
+            config.data.dir.join("logs"),
+            LogLimits { keep: config.logs.keep, max_size: config.logs.max_size },
+        )
+        .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
         let volume_seeds = VolumeSeeds::open(config.data.dir.join("seeds"))
             .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
         let agent = Agent::start(smr_agent::Options {

@@ -27,7 +27,7 @@ pub(super) const STAGING: &str = "next";
 const READY: &str = "next.ready";
 const MOVING: &str = "next.moving";
 /// The entries that belong to an identity. Other entries, such as the lock and the log, stay.
-const STATE: [&str; 12] = [
+const STATE: [&str; 13] = [
     crate::worker::MIRROR,
     "node.json",
     "pki",
@@ -36,6 +36,7 @@ const STATE: [&str; 12] = [
     "overlay.key.next",
     "overlay.subnet",
     "logs",
+    "audit",
     "seeds",
     "gitops",
     "removed",

@@ -33,7 +33,7 @@ impl ControlLoop {
                     self.deps.debug.add(&report.key, event.time, text.trim_end());
                 }
                 if report.status.is_none() {
-                    self.deps.past_logs.forget(&report.key);
+                    self.deps.past_logs.forget_removed(&self.deps.control);
                     self.deps.volume_seeds.forget(&report.key);
                 }
                 self.report(report);

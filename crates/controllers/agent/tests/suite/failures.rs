@@ -189,10 +189,14 @@ async fn a_container_that_cannot_be_restarted_is_recreated() {
 }
 
 #[tokio::test]
-async fn logs_of_a_dead_container_are_kept_until_the_replica_is_removed() {
+async fn logs_of_a_dead_container_are_kept_until_the_object_is_removed() {
     let dir = tempfile::TempDir::new().unwrap();
     let mut node = Node::without_agent().await;
-    node.past_logs = PastLogs::open(dir.path().join("logs")).unwrap();
+    node.past_logs = PastLogs::open(
+        dir.path().join("logs"),
+        smr_agent::LogLimits { keep: std::time::Duration::from_hours(1), max_size: 1 << 20 },
+    )
+    .unwrap();
     node.start_agent().await;
     node.engine.set_program("shop-web-1", Program::forever().with_output("begins"));
     node.apply(&containers("web", "1", 1, "")).await;

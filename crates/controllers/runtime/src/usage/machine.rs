@@ -7,15 +7,15 @@ const TICK_MILLIS: u64 = 10;
 
 /// The resource usage of the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Machine {
+pub(crate) struct Machine {
     /// Total busy CPU time.
-    pub(super) cpu: Duration,
+    pub(crate) cpu: Duration,
     /// Bytes of memory in use, excluding reclaimable memory.
-    pub(super) memory: u64,
+    pub(crate) memory: u64,
 }
 
 /// Reads the CPU and memory usage.
-pub(super) async fn read() -> io::Result<Machine> {
+pub(crate) async fn read() -> io::Result<Machine> {
     let stat = tokio::fs::read_to_string("/proc/stat").await?;
     let memory = tokio::fs::read_to_string("/proc/meminfo").await?;
     let unknown = || io::Error::new(io::ErrorKind::InvalidData, "unexpected format in /proc");

@@ -74,7 +74,7 @@ pub enum ClientCommand {
     Restart(RestartArgs),
     /// Change the number of replicas of an object
     Scale(super::ScaleArgs),
-    /// Show the logs of a replica, or of all replicas of an object
+    /// Show the logs of a project, a service or a replica
     Logs(LogsArgs),
     /// Show the steps that the node took to reconcile a replica
     #[command(visible_alias = "debug")]
@@ -91,7 +91,7 @@ Examples:
     Cp(super::CpArgs),
     /// Forward local TCP ports to a container
     PortForward(super::PortForwardArgs),
-    /// Follow events, or wait for one
+    /// Show or follow events, or wait for one
     Events(EventsArgs),
     /// Show and manage contexts (clusters and credentials)
     Context(ContextArgs),
@@ -109,6 +109,8 @@ Examples:
   smrctl alerts
   smrctl alerts test                # does every receiver get messages?")]
     Alerts(AlertsArgs),
+    /// Show who changed something, entered a container or revealed a secret
+    Audit(super::AuditArgs),
     /// Show the images of replicas
     Images(OutputArg),
     /// Push images to the cluster without a registry, and show which nodes have them
@@ -141,7 +143,7 @@ Examples:
     Acme(AcmeCommand),
     /// Open the live dashboard in a browser
     Dashboard(DashboardArgs),
-    /// Show the health of the node and its components
+    /// Check the components of one node
     Health(OutputArg),
     /// Explain the fields of a kind, or the placement of replicas
     Explain(ExplainArgs),
@@ -301,7 +303,7 @@ pub struct ConvertArgs {
 /// Arguments of `ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
-    /// Kind of object, or the replicas to show: GROUP/NAME or a Docker name
+    /// Kind of object, or the replicas to show: PROJECT, GROUP/NAME or a Docker name
     #[arg(default_value = "containers", value_name = "KIND", value_parser = super::resource,
           add = ArgValueCompleter::new(complete::kinds))]
     pub resource: ObjectRef,
@@ -446,13 +448,16 @@ pub struct LogsArgs {
     /// Show the logs of the previous container, for example after a crash
     #[arg(short, long, conflicts_with = "follow")]
     pub previous: bool,
-    /// Follow new output
+    /// Include replicas that have moved or are gone, from all nodes
+    #[arg(long, conflicts_with_all = ["previous", "container"])]
+    pub all: bool,
+    /// Follow new output, through restarts and releases
     #[arg(short, long, alias = "f")]
     pub follow: bool,
     /// Show only this many of the last lines
     #[arg(long, short = 'n', value_name = "LINES")]
     pub tail: Option<u64>,
-    /// Show only lines written after this time: `10m` ago, or `2026-01-31T10:00:00Z`
+    /// Show the lines after this time, also of earlier containers: `10m` ago, or `2026-01-31T10:00:00Z`
     #[arg(long, value_name = "TIME")]
     pub since: Option<crate::settings::Since>,
     /// Show only lines written up to this time: `10m` ago, or `2026-01-31T10:00:00Z`
@@ -533,6 +538,9 @@ pub struct EventsArgs {
     /// Start at this revision
     #[arg(long, value_name = "REVISION")]
     pub from: Option<u64>,
+    /// Show the events after this time and exit: `2h` ago, or `2026-01-31T10:00:00Z`
+    #[arg(long, value_name = "TIME", conflicts_with = "wait")]
+    pub since: Option<crate::settings::Since>,
     /// Show past events and exit
     #[arg(long, visible_alias = "past", conflicts_with = "wait")]
     pub no_follow: bool,
@@ -540,7 +548,7 @@ pub struct EventsArgs {
     /// `drain_success`
     #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(complete::nodes))]
     pub node: Option<String>,
-    /// Output format: JSON lines prefixed with `event: ` (table), or plain JSON lines
+    /// Output format
     #[arg(short, long, alias = "o", value_enum, default_value = "table", value_name = "FORMAT")]
     pub output: EventOutput,
 }
@@ -548,7 +556,7 @@ pub struct EventsArgs {
 /// Output format for events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum EventOutput {
-    /// JSON lines prefixed with `event: `
+    /// Text without routine steps; in a pipe without `--since`, JSON lines prefixed with `event: `
     Table,
     /// JSON lines
     Json,

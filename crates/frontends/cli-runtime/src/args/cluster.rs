@@ -171,7 +171,7 @@ argument.")]
 #[derive(Debug, Args)]
 pub struct TokenCreateArgs {
     /// Role of the nodes that join with this token
-    #[arg(long, value_enum, value_name = "ROLE", default_value = "voter")]
+    #[arg(long, value_enum, value_name = "ROLE", default_value = "manager")]
     pub role: RoleArg,
     /// Number of nodes that may join with this token
     #[arg(long, value_name = "N", default_value_t = 1,
@@ -227,7 +227,8 @@ impl WorkersArg {
 /// The role of a joining node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RoleArg {
-    /// May become a voter
+    /// May vote
+    #[value(name = "manager", alias = "voter")]
     Voter,
     /// Never votes
     Worker,

@@ -97,7 +97,7 @@ pub struct MachineSetupArgs {
     /// Label of the node; may be repeated
     #[arg(long = "label", value_name = "KEY=VALUE")]
     pub labels: Vec<String>,
-    /// With `restricted`, workers get only what they run; `trusted` changes nothing
+    /// What workers get: only what they run (`restricted`), or all secrets
     #[arg(long, value_enum, value_name = "TRUST", hide_possible_values = true)]
     pub workers: Option<super::WorkersArg>,
     /// Linux binary, release archive or release directory; needed if neither this binary nor a node
@@ -128,7 +128,7 @@ pub struct MachineAddArgs {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["name", "host", "address"])]
     pub file: Option<PathBuf>,
     /// Role of the node
-    #[arg(long, value_enum, value_name = "ROLE", default_value = "voter")]
+    #[arg(long, value_enum, value_name = "ROLE", default_value = "manager")]
     pub role: RoleArg,
     /// Inspect the host and show the steps, without changing anything
     #[arg(long, alias = "dry-run")]

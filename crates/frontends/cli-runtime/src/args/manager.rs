@@ -65,7 +65,7 @@ pub struct PrepareArgs {
     /// Role to join with
     #[arg(long, value_name = "ROLE", requires = "token_file")]
     pub role: Option<RoleArg>,
-    /// With `restricted`, workers get only what they run; `trusted` changes nothing
+    /// What workers get: only what they run (`restricted`), or all secrets
     #[arg(
         long,
         value_enum,
@@ -217,7 +217,7 @@ pub struct ManagerStartArgs {
     /// File with a join token; alternatively, set SMR_JOIN_TOKEN
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// With `restricted`, workers get only what they run; `trusted` changes nothing
+    /// What workers get: only what they run (`restricted`), or all secrets
     #[arg(long, value_enum, value_name = "TRUST", hide_possible_values = true)]
     pub workers: Option<super::WorkersArg>,
     /// Additional flags as a single string, for old scripts

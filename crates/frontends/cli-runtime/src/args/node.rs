@@ -71,7 +71,7 @@ pub struct OverrideArgs {
     /// Role to join with
     #[arg(long, value_enum, value_name = "ROLE")]
     pub role: Option<RoleArg>,
-    /// With `restricted`, workers get only what they run; `trusted` changes nothing
+    /// What workers get: only what they run (`restricted`), or all secrets
     #[arg(long, value_enum, value_name = "TRUST", hide_possible_values = true)]
     pub workers: Option<super::WorkersArg>,
     /// Address to listen on for other nodes; may be repeated

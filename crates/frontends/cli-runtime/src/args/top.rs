@@ -13,6 +13,9 @@ pub struct TopArgs {
     /// Column to sort by, highest first
     #[arg(long, value_name = "BY", default_value = "cpu")]
     pub sort: TopSort,
+    /// Show mean and peak, requests and errors of each service or node since this time, up to `24h` ago
+    #[arg(long, value_name = "TIME")]
+    pub since: Option<crate::settings::Since>,
     #[command(flatten)]
     pub output: OutputArg,
 }

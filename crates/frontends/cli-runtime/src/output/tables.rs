@@ -64,6 +64,23 @@ pub fn replica_table(
     table
 }
 
+/// Returns the table of `ps PROJECT`.
+pub fn project_table(replicas: &[ReplicaStatus], now: Timestamp) -> Table {
+    let mut table = Table::new(["RESOURCE", "NODE", "STATE", "RESTARTS", "IMAGE", "PORTS"]);
+    let plain = |text| (or_dash(text), CellColour::Plain);
+    for it in replicas {
+        table.row([
+            plain(it.key.to_string()),
+            plain(it.node.clone()),
+            (smr_state(it, now), replica_colour(it)),
+            plain(it.restarts.to_string()),
+            plain(it.image.clone()),
+            plain(ports(it)),
+        ]);
+    }
+    table
+}
+
 /// Shortens a digest to 12 hex digits.
 fn short_digest(digest: &str) -> String {
     digest.chars().take("sha256:".len() + 12).collect()

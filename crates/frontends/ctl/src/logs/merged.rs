@@ -1,4 +1,4 @@
-//! Merges the logs of all replicas of an object, prefixing each line with the replica name.
+//! Merges one container's log per replica, which older nodes can serve too.
 
 use futures_util::{StreamExt as _, future::join_all, stream, stream::BoxStream};
 use jiff::Timestamp;

@@ -3,9 +3,9 @@
 import { h } from "../dom.js";
 import { matches, word } from "../model.js";
 import { ago, check, find, isSingle, nameOf, nothing, objectLink, pill, select, to } from "../parts.js";
+import { isTrouble } from "../past.js";
 import { lists } from "../store.js";
 
-const BAD = ["depends_failed", "init_failed", "readiness_failed", "backoff", "daemon_failure", "failed", "dead", "node_down", "port_taken", "route_failed", "certificate_failed", "rollout_paused"];
 const GOOD = ["running", "completed", "applied", "changed", "insync", "node_ready", "readiness_ready", "rollout_completed"];
 
 /** Event types of intermediate states. */
@@ -24,7 +24,7 @@ function subject({ object: { kind, group, name } }) {
 }
 
 /** Returns the group and name that users know an event's subject by. @param {Api.Event} event */
-function shownSubject(event) {
+export function shownSubject(event) {
   const { kind, group, name } = subject(event);
   return nameOf(kind, group, name);
 }
@@ -38,7 +38,7 @@ export function isOf(event, group, name) {
 /** @param {Api.Event} event */
 export function eventLine(event) {
   const { kind, group, name, replica } = subject(event);
-  const level = BAD.includes(event.type) ? "bad" : GOOD.includes(event.type) ? "good" : "busy";
+  const level = isTrouble(event.type) ? "bad" : GOOD.includes(event.type) ? "good" : "busy";
   return h("div", { key: `${event.revision} ${event.type} ${event.object.name}`, class: "event" },
     ago(event.time), pill(level, event.type),
     h("span", { class: "about" }, event.object.prefix === "cluster/v1" ? h("a", { href: to("nodes", name) }, name) : objectLink(kind, group, name), replica && replica !== name && h("span", { class: "dim" }, ` ${replica}`)),

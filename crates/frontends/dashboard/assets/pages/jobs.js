@@ -1,40 +1,61 @@
-// The scheduled jobs, the backups and the copies of a workload.
+// Scheduled jobs with their runs. Backups, their checks and standby copies are jobs too.
 
-import { h } from "../dom.js";
-import { ago, pill } from "../parts.js";
-import { ask } from "../store.js";
+import { jobPath, runJob } from "../actions.js";
+import { withQuery } from "../address.js";
+import { age, h } from "../dom.js";
+import { size } from "../model.js";
+import { ago, answered, button, choose, link, nameOf, pill, table, to } from "../parts.js";
+import { may } from "../session.js";
+import { ask, every } from "../store.js";
 
 /** @type {Record<string, string>} */
-const TITLES = { "-": "Schedule", "volume.backup": "Backup", "volume.check": "Restore check", "volume.standby": "Standby" };
+const TITLES = { "-": "", "volume.backup": "backup", "volume.check": "restore check", "volume.standby": "standby copy" };
 
-/** Renders a line for each job, and one for each volume that is backed up. @param {import("../model.js").Workload} work */
-export function jobs(work) {
-  const spec = work.object?.definition.spec;
-  if (!spec?.schedule && !spec?.jobs && !spec?.backup && !spec?.standby) return null;
-  // Poll, because runs cannot be watched.
-  const version = `${work.object?.revision} ${Math.floor(Date.now() / 5_000)}`;
-  const items = (/** @type {string} */ path, list = "items") => /** @type {any[]} */ (/** @type {any} */ (ask(path, version).data)?.[list] ?? []).filter((it) => it.group === work.group);
-  const names = work.replicas.map((status) => `${work.group}-${work.name}-${status.key.index}`);
-  const volumes = spec.backup ? items("volumes").filter((it) => it.backup && names.includes(it.replica)) : [];
-  const copies = spec.standby ? items("volumes", "copies").filter((it) => names.includes(it.replica)) : [];
-  return [items("jobs").filter((it) => it.name === work.name && it.cron).map(jobLine), volumes.map(volumeLine), copies.map(copyLine)];
+const JOBS = [{ title: "Job" }, { title: "Next run" }, { title: "Last run", width: "minmax(0,3fr)" }, { title: "", width: "11rem", class: "buttons" }];
+const RUNS = [
+  { title: "Run", width: "4rem" }, { title: "Duration", width: "5rem" }, { title: "Node" }, { title: "Result", width: "minmax(0,4fr)" }, { title: "", width: "5rem", class: "buttons" },
+];
+
+/** Polls, because runs cannot be watched. @returns {Api.JobView[]} */
+export const allJobs = () => ask("jobs", every(5)).data?.items ?? [];
+
+/** @param {Api.JobRun} run */
+function result({ state = "waiting", due, message, snapshots = [] }) {
+  const level = ["failed", "lost", "missed"].includes(state) ? "bad" : state === "completed" ? "good" : "busy";
+  const made = snapshots.map(({ id = "", bytes = 0 }) => `snapshot ${id.slice(0, 8)}, ${size(bytes)}`).join("; ");
+  return [pill(level, state), h("span", { class: "dim" }, " ", ago(due), " ago "), level === "good" ? made || message : message];
 }
 
-/** @param {any} job */
-function jobLine({ job, cron, timeZone, next, paused, last }) {
-  const level = ["failed", "lost", "missed"].includes(last?.state) ? "bad" : last?.state === "completed" ? "good" : "busy";
-  return h("p", { class: "dim facts-line", key: job }, TITLES[job] ?? `Job ${job}`, " ", h("code", null, `${cron} ${timeZone}`.trim()),
-    paused ? ", paused" : next && [", next in ", ago(next)],
-    last && [", last ", ago(last.due), " ago ", pill(level, last.state), last.message && ` ${last.message}`]);
+/** Renders the jobs of workloads, if they have any. @param {import("../model.js").Workload[]} works @param {Record<string, string>} query */
+export function jobs(works, query) {
+  if (!works.some((work) => ["schedule", "jobs", "backup", "standby"].some((field) => work.object?.definition.spec[field]))) return null;
+  const found = allJobs().filter((job) => (job.cron || job.job === "volume.backup") && works.some((work) => work.key === `${job.group}/${job.name}`));
+  return found.length > 0 && h("section", { key: "jobs" }, h("h2", null, "Jobs"), table("Jobs", JOBS, found, (job) => {
+    const key = `${job.name}/${job.job}`;
+    const title = `${nameOf("containers", job.group, job.name).name} ${TITLES[job.job] ?? job.job}`.trim();
+    const isOpen = query.runs === key;
+    return {
+      key,
+      cells: [
+        h("span", { class: "name" }, title),
+        job.paused ? pill("warn", "paused") : job.next && h("span", { class: "dim", title: `${job.cron} ${job.timeZone ?? ""}` }, "in ", ago(job.next)),
+        job.last ? result(job.last) : h("span", { class: "dim" }, "never"),
+        [
+          job.last && h("button", { type: "button", "aria-expanded": String(isOpen), "aria-label": `Runs of ${title}`, onclick: () => choose({ runs: isOpen ? "" : key }) }, "Runs"),
+          may("change") && button("Run now", () => runJob(job, title), { label: `Run now: ${title}` }),
+        ],
+      ],
+      below: isOpen && runs(job),
+    };
+  }));
 }
 
-/** @param {any} volume */
-function volumeLine({ replica, source, backup }) {
-  const since = (/** @type {string | null} */ time) => (time ? [ago(time), " ago"] : "never");
-  return h("p", { class: "dim facts-line", key: `${replica} ${source}` }, "Volume ", h("span", { class: "address" }, source), ` of ${replica}: backed up `, since(backup.last), ", checked ", since(backup.checked));
-}
-
-/** @param {any} copy */
-function copyLine({ replica, node, state, asOf }) {
-  return h("p", { class: "dim facts-line", key: `${replica} ${node}` }, `Copy of ${replica} on ${node}: ${state}`, asOf && [", from ", ago(asOf), " ago"]);
-}
+/** @param {Api.JobView} job */
+const runs = (job) => answered(ask(jobPath(job), every(5)), (/** @type {Api.JobHistory} */ history) =>
+  table("Runs", RUNS, [...history.runs].sort((one, other) => Number(other.number) - Number(one.number)), (run) => ({
+    key: `${run.number} ${run.index}`,
+    cells: [
+      `#${run.number}`, run.started && run.finished && age(run.started, Date.parse(run.finished)), run.node, result(run),
+      run.started && link(withQuery(to("containers", job.group, job.name, "logs"), { r: `${job.group}-${job.name}-${run.index ?? 1}`, job: job.job, run: run.number }), "Logs"),
+    ],
+  })));

@@ -5,6 +5,7 @@ import { LogView } from "../log.js";
 import { fullName, shortName } from "../model.js";
 import { button, check, choose, find, select } from "../parts.js";
 import { changed, readLogs } from "../store.js";
+import { allJobs } from "./jobs.js";
 
 /** Total number of lines loaded initially. */
 const FIRST = 2000;
@@ -24,12 +25,13 @@ export function logs({ query }, work) {
   const { find: text = "", only = "", since = "", r = "", wrap = "", times = "1" } = query;
   const names = work.replicas.map(fullName);
   const chosen = names.includes(r) ? [r] : names.slice(0, MOST);
+  const run = chosenRun(query, work);
   const now = view;
   if (now) {
-    const wanted = JSON.stringify([work.key, chosen, since]);
+    const wanted = JSON.stringify([work.key, chosen, since, run]);
     if (wanted !== asked) {
       asked = wanted;
-      read(now, work.group, chosen, since);
+      read(now, work.group, chosen, run, since);
     }
     const filter = JSON.stringify([text, only]);
     if (filter !== shown) {
@@ -37,7 +39,7 @@ export function logs({ query }, work) {
       now.search(text, only === "1");
     }
   }
-  const search = () => now && read(now, work.group, chosen, "", text);
+  const search = () => now && read(now, work.group, chosen, run, "", text);
   const save = () => {
     const anchor = document.createElement("a");
     anchor.href = URL.createObjectURL(new Blob([now?.text ?? ""], { type: "text/plain" }));
@@ -49,6 +51,7 @@ export function logs({ query }, work) {
   const replicas = [["", names.length > MOST ? `first ${MOST}` : names.length > 1 ? `all ${names.length}` : names[0] ?? "none"], ...work.replicas.map((status) => /** @type {[string, string]} */ ([fullName(status), shortName(status)]))];
   return h("div", { class: "logs" },
     h("div", { class: "filters" },
+      run && h("strong", null, `Run ${run[1]}`, run[0] !== "-" && ` of ${run[0]}`),
       find(text, "Search logs"),
       text && h("span", { class: "dim", role: "status" }, `${now?.found ?? 0} found`),
       check("Only matches", "only", only === "1"),
@@ -74,15 +77,28 @@ export function logs({ query }, work) {
       now && now.lines.length === 0 && "No log output yet."));
 }
 
-/** @param {LogView} now @param {string} group @param {string[]} replicas @param {string} since @param {string} [find] read all lines that match this pattern */
-function read(now, group, replicas, since, find) {
+/**
+ * Returns the job and number of the run to show. A scheduled workload has no log but that of its runs.
+ * @param {Record<string, string>} query @param {import("../model.js").Workload} work @returns {[string, number] | undefined}
+ */
+function chosenRun({ job = "-", run }, work) {
+  const last = () => allJobs().find((it) => `${it.group}/${it.name}` === work.key && it.job === job)?.last?.number;
+  const number = parseInt(run) || (work.object?.definition.spec.schedule && last());
+  return number > 0 ? [job, number] : undefined;
+}
+
+/**
+ * @param {LogView} now @param {string} group @param {string[]} replicas @param {[string, number] | undefined} run @param {string} since
+ * @param {string} [find] read all lines that match this pattern
+ */
+function read(now, group, replicas, run, since, find) {
   now.clear();
   searched = find !== undefined;
   done = false;
   const units = { m: 60, h: 3600 };
   const seconds = since ? parseInt(since) * units[/** @type {"m"} */ (since.slice(-1))] : 0;
   const wanted = {
-    id: ++reads, group, replicas, find, follow: !searched,
+    id: ++reads, group, replicas, run, find, follow: !searched,
     since: seconds ? Math.floor(Date.now() / 1000) - seconds : undefined,
     tail: searched || seconds ? undefined : Math.ceil(FIRST / Math.max(1, replicas.length)),
   };

@@ -1,16 +1,23 @@
 // Nodes with their health, reserved resources and replicas.
 
 import { nodeAvailability } from "../actions.js";
+import { RESOURCES, charts } from "../charts.js";
 import { h } from "../dom.js";
 import { diskSpace, fullName, levelOf, matches, nodeState, reasonOf, size, stateOf } from "../model.js";
-import { ago, button, find, isSingle, link, nothing, objectLink, pill, select, table, to } from "../parts.js";
+import { ago, answered, bar, button, find, isSingle, link, nothing, objectLink, pill, select, table, to } from "../parts.js";
 import { may } from "../session.js";
-import { lists } from "../store.js";
+import { ask, every, lists } from "../store.js";
 import { usedAt, usedOfNode } from "../usage.js";
-import { needRow, usage } from "./overview.js";
+import { needRow } from "./overview.js";
 
 /** @param {any} node */
 const role = (node) => [node.leader && "leader", node.raft].filter(Boolean).join(", ");
+
+/** Renders the resources that replicas have reserved on a node. @param {Api.NodeView} node */
+const reserved = ({ cpus = 0, memory = 0, requestedCpuMillis = 0, requestedMemory = 0, reservedCpuMillis = 0, reservedMemory = 0 }) => [
+  bar(requestedCpuMillis / Math.max(1, cpus * 1000 - reservedCpuMillis), `${requestedCpuMillis / 1000} of ${cpus} CPUs`, true),
+  bar(requestedMemory / Math.max(1, memory - reservedMemory), `${size(requestedMemory)} of ${size(memory)}`, true),
+];
 
 /** @param {import("../address.js").Address} address @param {import("../app.js").Known} known */
 export function nodes({ name, query }, known) {
@@ -29,7 +36,7 @@ export function nodes({ name, query }, known) {
       const { level, state, text } = nodeState(node);
       return {
         key: String(node.id), level,
-        cells: [h("a", { class: "name", href: to("nodes", node.name) }, node.name), [pill(level, state), text && ` ${text}`], String(node.replicas), h("div", { class: "usage" }, usage(node)), h("div", { class: "usage" }, usedOfNode(node)), node.disk ? size(node.disk.free) : "unknown", role(node), `smr ${node.version}, ${node.engine}`],
+        cells: [h("a", { class: "name", href: to("nodes", node.name) }, node.name), [pill(level, state), text && ` ${text}`], String(node.replicas), h("div", { class: "usage" }, reserved(node)), h("div", { class: "usage" }, usedOfNode(node)), node.disk ? size(node.disk.free) : "unknown", role(node), `smr ${node.version}, ${node.engine}`],
       };
     }, usedAt),
   ];
@@ -42,7 +49,7 @@ function one(name, node, known) {
   const here = [...lists.replicas.values()].filter((status) => status.node === name);
   /** @type {[string, import("../dom.js").Child][]} */
   const facts = [
-    ["Role", role(node)], ["Reserved", h("div", { class: "usage" }, usage(node))], ["Used", h("div", { class: "usage" }, usedOfNode(node) || "no data yet")],
+    ["Role", role(node)], ["Reserved", h("div", { class: "usage" }, reserved(node))], ["Used", h("div", { class: "usage" }, usedOfNode(node) || "no data yet")],
     ["Hardware", `${node.cpus} CPUs (${node.arch}), ${size(node.memory)}`], ["Disk", diskSpace(node)],
     ["System", `${node.os}, kernel ${node.kernel}`], ["Version", `smr ${node.version}, ${node.engine}`], ["Uptime", ago(node.startedAt)],
     ["Labels", Object.entries(node.effectiveLabels ?? {}).map(([key, value]) => h("code", { key, class: "label" }, `${key}=${value}`))],
@@ -54,6 +61,7 @@ function one(name, node, known) {
         : [button("Cordon", () => nodeAvailability(node, "pause")), button("Drain", () => nodeAvailability(node, "drain"))])),
     known.needs.filter((need) => need.kind === "nodes" && need.name === name && need.state !== state).map((need) => needRow(need, known)),
     h("dl", { class: "facts" }, facts.flatMap(([title, value]) => [h("dt", null, title), h("dd", null, value)])),
+    answered(ask(`usage/past?nodes=true&of=${encodeURIComponent(name)}`, every(60)), (data) => charts(RESOURCES, [data.series[name] ?? []], [], 0)),
     h("h2", null, "Replicas"),
     here.length === 0 ? nothing(0, "replicas on this node") : table("Replicas", [
       { title: "Replica", width: "minmax(0,1.5fr)" }, { title: "State", width: "minmax(0,1fr)" }, { title: "Duration", width: "5rem" }, { title: "Reason", width: "minmax(0,2fr)" },

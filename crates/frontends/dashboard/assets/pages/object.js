@@ -6,6 +6,7 @@ import { brief } from "../model.js";
 import { answered, button, choose, command, field, link, problem, to } from "../parts.js";
 import { api, may } from "../session.js";
 import { ask, changed, outdated, versions } from "../store.js";
+import { volumeTable } from "./volumes.js";
 
 /** The current edit. @type {{of: string, text: string, was: string, result?: Api.ApplyResponse, plan?: Api.PlacementPlan, error?: any, busy: boolean, timer?: any}} */
 let draft = { of: "", text: "", was: "", busy: false };
@@ -15,6 +16,7 @@ export function object({ kind = "", group = "", name = "" }) {
   return [
     h("div", { class: "title" }, h("h1", null, h("span", { class: "dim" }, `${kind} / ${group} / `), name),
       may("change") && h("details", { class: "more" }, h("summary", null, "More"), h("div", null, button("Delete", () => remove(kind, group, name), { class: "danger" })))),
+    kind === "volume" && h("div", { class: "placement" }, volumeTable((it) => it.group === group && [name, `${group}_${name}`].includes(it.source))),
     definition(kind, group, name, versions.events),
   ];
 }

@@ -2,10 +2,11 @@
 
 import { goToLastGood, renewButton, rollout } from "../actions.js";
 import { h } from "../dom.js";
-import { gitopsLevel, nodeState, size } from "../model.js";
-import { ago, bar, button, choose, command, link, pill, subjectLink, to } from "../parts.js";
+import { gitopsLevel, nodeState } from "../model.js";
+import { ago, button, choose, command, link, pill, subjectLink, to } from "../parts.js";
 import { may } from "../session.js";
 import { lists, polled } from "../store.js";
+import { barsOfNode } from "../usage.js";
 import { why } from "../why.js";
 import { eventLine, isStep } from "./events.js";
 
@@ -85,17 +86,9 @@ const cluster = (all) => h("section", { "aria-labelledby": "cluster" },
   h("div", { class: "nodes" }, all.slice(0, 12).map((node) => {
     const { level, state } = nodeState(node);
     return h("div", { key: String(node.id), class: "node" },
-      h("a", { href: to("nodes", node.name), class: "name" }, node.name), pill(level, state), usage(node, " reserved"),
+      h("a", { href: to("nodes", node.name), class: "name" }, node.name), pill(level, state), barsOfNode(node),
       h("span", { class: "dim" }, `${node.replicas} replicas${node.leader ? ", leader" : ""}`));
   })), all.length > 12 && link(to("nodes"), `${all.length - 12} more`));
-
-/** Renders the resources that replicas have reserved on a node. @param {Api.NodeView} node @param {string} [suffix] for each bar's text */
-export function usage({ cpus = 0, memory = 0, requestedCpuMillis = 0, requestedMemory = 0, reservedCpuMillis = 0, reservedMemory = 0 }, suffix = "") {
-  return [
-    bar(requestedCpuMillis / Math.max(1, cpus * 1000 - reservedCpuMillis), `${requestedCpuMillis / 1000} of ${cpus} CPUs${suffix}`, true),
-    bar(requestedMemory / Math.max(1, memory - reservedMemory), `${size(requestedMemory)} of ${size(memory)}${suffix}`, true),
-  ];
-}
 
 const latest = () => h("section", { "aria-labelledby": "latest" },
   h("h2", { id: "latest" }, link(to("events"), "Recent events")),
@@ -104,7 +97,7 @@ const latest = () => h("section", { "aria-labelledby": "latest" },
 /** Renders the empty state of a new cluster. */
 const first = () => h("section", { class: "first" },
   h("h2", null, "No workloads yet"),
-  h("p", null, "Save this definition as web.yaml and apply it:"),
-  h("pre", null, "kind: containers\nmeta: {group: demo, name: web}\nspec:\n  image: nginx\n  ports: [{container: '80', host: '8080'}]\n"),
-  command("smrctl apply web.yaml --wait"), command("smrctl ps"),
+  h("p", null, "Save this as compose.yaml and apply it:"),
+  h("pre", null, "name: demo\nservices:\n  web: {image: nginx, ports: ['8080:80']}\n"),
+  command("smrctl apply compose.yaml --wait"), command("smrctl status"),
   may("change") && h("p", null, "Or ", link(`${to("objects")}?new=1`, "use the editor"), "."));

@@ -15,6 +15,7 @@ import { logs } from "./logs.js";
 import { definition } from "./object.js";
 import { needRow } from "./overview.js";
 import { certificateOf, publishedOn, routeLink } from "./routes.js";
+import { volumeSection } from "./volumes.js";
 
 /** @typedef {import("../model.js").Workload} Workload */
 
@@ -33,7 +34,7 @@ export function workload(address, known) {
   const needs = known.needs.filter((need) => need.workloads?.includes(work.key) || (need.kind === "containers" && need.group === group && need.name === name && need.state !== "paused")).slice(0, view === "" ? 5 : 0);
   const owner = work.object?.definition.meta.owner;
   const views = {
-    "": () => replicas(work, query.why),
+    "": () => [replicas(work, query.why), volumeSection([work]), jobs([work], query)],
     logs: () => logs(address, work),
     changes: () => changes(work),
     definition: () => definition("containers", group, name, work.object?.revision, owner),
@@ -41,9 +42,9 @@ export function workload(address, known) {
   };
   return [
     h("div", { class: "title" },
-      h("h1", null, h("a", { class: "dim", href: `${to("workloads")}?find=${encodeURIComponent(shown.group)}` }, shown.group), " / ", shown.name),
+      h("h1", null, h("a", { class: "dim", href: to("projects", shown.group) }, shown.group), " / ", shown.name),
       pill(work.level, state),
-      h("span", null, `${work.ready} of ${work.wanted} ready`),
+      !work.object?.definition.spec.schedule && h("span", null, `${work.ready} of ${work.wanted} ready`),
       may("change") && work.object && h("div", { class: "buttons" },
         button("Restart", () => restart(work)),
         canScale(work) && button("Scale", () => scale(work)),
@@ -55,7 +56,6 @@ export function workload(address, known) {
     ports(work),
     routes(work),
     certificates(work, needs, known.now),
-    jobs(work),
     usedByWorkload(work),
     tabs(view, VIEWS, ["containers", group, name]),
     needs.map((need) => needRow(need, known)),

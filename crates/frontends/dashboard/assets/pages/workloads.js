@@ -54,6 +54,9 @@ export function workloads({ query }, known) {
   ];
 }
 
+/** @param {string} label @param {Workload[]} works @param {import("../app.js").Known} known */
+export const workloadTable = (label, works, known) => table(label, COLUMNS, works, (work) => row(work, !known.uncertainty));
+
 /** Returns the hosts and ports at which clients reach a workload. @param {Workload} work */
 const addresses = (work) => [...new Set([...hostsOf(work), ...publishedPorts(work).map(listensAt)])];
 
@@ -75,7 +78,7 @@ function row(work, isCertain) {
     level: work.level,
     cells: [
       objectLink("containers", work.group, work.name),
-      [h("span", { class: "count" }, `${work.ready} of ${work.wanted}`), squares(work.replicas, (status) => levelOf(status, now))],
+      work.object?.definition.spec.schedule ? null : [h("span", { class: "count" }, `${work.ready} of ${work.wanted}`), squares(work.replicas, (status) => levelOf(status, now))],
       h("span", { class: "image" }, work.image),
       nodeLinks(work.nodes),
       [published.slice(0, 3).map((address) => h("div", { class: "address" }, address)), published.length > 3 && h("span", { class: "dim" }, `${published.length - 3} more`)],

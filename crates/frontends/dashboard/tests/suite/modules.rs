@@ -27,7 +27,9 @@ fn javascript_module_tests_pass() {
     // Node.js treats a file as a module based on the adjacent `package.json`.
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("package.json"), "{\"type\":\"module\"}").unwrap();
-    for name in ["address.js", "curve.js", "health.js", "log.js", "model.js", "published.js"] {
+    for name in
+        ["address.js", "curve.js", "health.js", "log.js", "model.js", "past.js", "published.js"]
+    {
         fs::copy(crate_dir.join("assets").join(name), dir.path().join(name)).unwrap();
     }
     fs::copy(crate_dir.join("tests/modules.js"), dir.path().join("modules.test.js")).unwrap();

@@ -24,6 +24,7 @@ use smr_swarm_spec::task::{
     logs::{LogConverter, LogFormat, task_details},
     node_id,
 };
+use smr_wire::{LineKind, LinesQuery, LogScope};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -155,6 +156,7 @@ impl Merger {
         let mut changes =
             self.call.control().reflector([statuses.range(), OBJECTS.key(&key).range()]);
         let mut expects_more = self.add_sources(&tasks, true) && self.follows;
+        self.send_removed(&tasks).await;
         drop(tasks);
         let mut refresh_at = Instant::now();
         loop {
@@ -183,6 +185,42 @@ impl Merger {
             let message = format!("incomplete log stream: {problems}\n");
             let _ = self.sender.send(multiplexed_frame(3, message.as_bytes())).await;
         }
+    }
+
+    /// With `since`, sends the lines of removed containers. Clients look each task up, so they get the slot's present one.
+    async fn send_removed(&self, tasks: &ServiceTasks) -> Option<()> {
+        let (asked, key) = (&self.call.query, self.service.object.key());
+        let since = asked.text("since").parse().ok().filter(|it| {
+            *it > 0.0 && self.task.is_none() && matches!(asked.text("tail"), "" | "all")
+        })?;
+        let since = Timestamp::from_duration(SignedDuration::try_from_secs_f64(since).ok()?).ok();
+        let query = LinesQuery {
+            of: format!("{}/{}", key.group, key.name),
+            containers: LogScope::Removed,
+            since,
+            ..LinesQuery::default()
+        };
+        let slots: BTreeMap<_, _> =
+            tasks.tasks().map(|it| (it.status.key.index, it.id.clone())).collect();
+        let mut converter = LogConverter::new(
+            LogFormat { is_terminal: false, has_timestamps: true, has_details: false },
+            self.output,
+        );
+        let mut lines = self.call.api.runtime.history.lines(query).ok()?;
+        while let Some(line) = lines.next().await {
+            let (channel, name) =
+                if line.kind == LineKind::Stdout { (1, "stdout") } else { (2, "stderr") };
+            let Some(task) = slots.get(&line.replica.index).filter(|_| asked.flag(name)) else {
+                continue;
+            };
+            let (details, mut converted) =
+                (task_details(&node_id(&line.node), &self.service.id, task), Vec::new());
+            converter
+                .push(&multiplexed_frame(channel, &line.shown(true)), &details, &mut converted)
+                .ok()?;
+            self.sender.send(converted.into()).await.ok()?;
+        }
+        Some(())
     }
 
     /// Reloads the service. Returns whether more containers may still appear.

@@ -18,3 +18,11 @@ pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<Alert
 pub(super) async fn test(State(api): State<Api>) -> Result<Json<AlertTest>, Failure> {
     Ok(Json(api.runtime.alerts.test().await?))
 }
+
+pub(super) async fn problems(
+    State(api): State<Api>,
+    control: ReadControl,
+) -> Result<Json<AlertList>, Failure> {
+    let Json(list) = list(control).await?;
+    Ok(Json(AlertList { items: api.runtime.alerts.problems().await?, ..list }))
+}

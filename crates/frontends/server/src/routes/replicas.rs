@@ -100,8 +100,9 @@ pub(super) async fn logs(
         return Err(Failure::new(Code::BadRequest, message).hint("use `previous` without `init`"));
     }
     let status = api.control.find_replica(&path.group, &path.replica).await?;
-    let mut response = if let Some(log) = super::relayed::logs(&api, &caller, &status, &query).await
-    {
+    let mut response = if query.removed {
+        super::history::removed_logs(&api, caller, &status.key, query)?
+    } else if let Some(log) = super::relayed::logs(&api, &caller, &status, &query).await {
         log
     } else {
         let chunks = api.runtime.replicas.logs(&status.key, &query, caller.role().is_node());

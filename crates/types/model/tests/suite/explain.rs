@@ -86,3 +86,41 @@ fn the_editor_schema_covers_every_kind() {
         "hostPath"
     );
 }
+
+#[test]
+fn the_field_reference_is_up_to_date() {
+    let mut lines = vec!["# Fields\n\nEvery field of the [objects](objects.md), as in `smrctl explain`. `cargo xtask generate` makes this page from the schema.".to_owned()];
+    for kind in Kind::ALL {
+        lines.push(format!("\n## {kind}\n\n| Field | Type | Meaning |\n| --- | --- | --- |"));
+        for path in explainable_paths(kind) {
+            // The other fields are the same for all kinds, and an init container has those of `spec`.
+            let Some(name) = path.strip_prefix(&format!("{kind}.spec.")) else { continue };
+            let field = explain(&path).unwrap();
+            let notes = [
+                Some(field.description),
+                field.required.then(|| "Required.".to_owned()),
+                field.default.map(|it| format!("Default: `{it}`.")),
+                (!field.allowed.is_empty()).then(|| format!("<br>{}", field.allowed.join("<br>"))),
+            ];
+            let meaning = notes
+                .into_iter()
+                .flatten()
+                .collect::<Vec<_>>()
+                .join(" ")
+                .replace('\n', " ")
+                .replace('|', "\\|");
+            lines.push(format!("| `{name}` | {} | {meaning} |", field.kind));
+        }
+        if lines.last().is_some_and(|it| it.ends_with("--- |")) {
+            lines.pop();
+        }
+    }
+    let (file, page) = ("../../../docs/reference/fields.md", lines.join("\n") + "\n");
+    if std::env::var_os("SMR_REGENERATE").is_some() {
+        std::fs::write(file, &page).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(file).unwrap() == page,
+        "{file} is stale; run `cargo xtask generate`"
+    );
+}

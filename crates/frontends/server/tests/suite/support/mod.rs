@@ -184,6 +184,7 @@ impl Pretend {
             repositories: self.clone(),
             alerts: self.clone(),
             usage: self.clone(),
+            history: self.clone(),
         }
     }
 }
@@ -323,9 +324,30 @@ impl Repositories for Pretend {
 
 #[async_trait]
 impl AlertReceivers for Pretend {
+    async fn problems(&self) -> Result<Vec<smr_wire::Alert>, ApiError> {
+        Ok(Vec::new())
+    }
+
     async fn test(&self) -> Result<AlertTest, ApiError> {
         Ok(AlertTest { node: "node-1".to_owned(), ..AlertTest::default() })
     }
+}
+
+#[async_trait]
+impl smr_control::History for Pretend {
+    fn lines(&self, _: smr_wire::LinesQuery) -> Result<smr_control::log_lines::Lines, ApiError> {
+        Ok(Box::pin(futures_util::stream::empty()))
+    }
+
+    async fn usage(&self, _: &smr_wire::PastUsageQuery) -> Result<smr_wire::PastUsage, ApiError> {
+        Ok(Default::default())
+    }
+
+    async fn audit(&self, _: &smr_wire::AuditQuery) -> Result<smr_wire::AuditList, ApiError> {
+        Ok(Default::default())
+    }
+
+    fn record(&self, _: smr_wire::AuditEntry) {}
 }
 
 #[async_trait]

@@ -1,0 +1,77 @@
+//! A node's audit log: JSON lines in files that replace each other.
+
+use std::{
+    fs,
+    io::{self, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
+    path::PathBuf,
+    sync::{Mutex, PoisonError},
+};
+
+use smr_wire::{AuditEntry, AuditList, AuditQuery};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+const MAX_FILE_BYTES: u64 = 4 << 20;
+const MAX_ENTRIES: usize = 1000;
+/// The present and the previous file. Refused requests have their own, so that they displace no others.
+const FILES: [[&str; 2]; 2] =
+    [["accepted.jsonl", "accepted.1.jsonl"], ["refused.jsonl", "refused.1.jsonl"]];
+
+pub(super) struct AuditLog {
+    dir: PathBuf,
+    writing: Mutex<()>,
+}
+
+impl AuditLog {
+    pub(super) fn new(dir: PathBuf) -> Self {
+        Self { dir, writing: Mutex::new(()) }
+    }
+
+    pub(super) fn append(&self, entry: &AuditEntry) -> io::Result<()> {
+        let [present, previous] =
+            FILES[usize::from((400..500).contains(&entry.status))].map(|it| self.dir.join(it));
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        match present.metadata() {
+            Ok(file) if file.len() >= MAX_FILE_BYTES => fs::rename(&present, previous)?,
+            Ok(_) => {}
+            Err(_) => fs::create_dir_all(&self.dir)?,
+        }
+        // The line break comes first, in case a power cut has left half a line.
+        let line = format!("\n{}", serde_json::to_string(entry)?);
+        fs::File::options()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(present)?
+            .write_all(line.as_bytes())
+    }
+
+    pub(super) async fn read(&self, query: &AuditQuery) -> io::Result<AuditList> {
+        let (mut list, group) = (AuditList::default(), format!("/{}/", query.group));
+        let is_wanted = |it: &AuditEntry| {
+            (query.since..query.until.unwrap_or(i64::MAX)).contains(&it.time.as_second())
+                && (query.user.is_empty() || it.user == query.user)
+                && (query.group.is_empty()
+                    || it.objects.iter().chain([&it.path]).any(|it| it.contains(&group)))
+        };
+        for name in FILES.as_flattened() {
+            let mut lines = match tokio::fs::File::open(self.dir.join(name)).await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                file => BufReader::new(file?).split(b'\n'),
+            };
+            while let Some(line) = lines.next_segment().await? {
+                list.items.extend(serde_json::from_slice(&line).ok().filter(is_wanted));
+                if list.items.len() > 2 * MAX_ENTRIES {
+                    keep_latest(&mut list);
+                }
+            }
+        }
+        keep_latest(&mut list);
+        Ok(list)
+    }
+}
+
+pub(super) fn keep_latest(list: &mut AuditList) {
+    list.items.sort_by_key(|it| it.time);
+    list.truncated |= list.items.drain(..list.items.len().saturating_sub(MAX_ENTRIES)).len() > 0;
+}

@@ -1,0 +1,131 @@
+//! Samples this node's usage once a minute.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use jiff::Timestamp;
+use smr_agent::LocalReplicas;
+use smr_keyspace::STATUSES;
+use smr_wire::PastUsageQuery;
+use tokio::time::timeout;
+
+use super::day::{Day, HOST, Series};
+use crate::usage::machine;
+
+const INTERVAL: Duration = Duration::from_mins(1);
+/// A request takes a sample itself if the last one is older than this, and waits a part of that time for it.
+const FRESH: Duration = Duration::from_secs(20);
+
+type TakeResponses = Box<dyn Fn() -> Vec<(String, [u32; 2])> + Send + Sync>;
+
+pub(super) struct Recorder {
+    local: Arc<LocalReplicas>,
+    take_responses: TakeResponses,
+    day: Mutex<Day>,
+    /// The last reading of each container's CPU time, and of the host's.
+    counters: tokio::sync::Mutex<BTreeMap<String, (Timestamp, Duration)>>,
+}
+
+impl Recorder {
+    pub(super) fn new(local: Arc<LocalReplicas>, take_responses: TakeResponses) -> Self {
+        Self { local, take_responses, day: Mutex::default(), counters: Default::default() }
+    }
+
+    pub(super) async fn run(self: Arc<Self>) {
+        loop {
+            self.sample().await;
+            self.count_responses();
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn read(self: &Arc<Self>, query: &PastUsageQuery) -> Series {
+        if !query.errors {
+            let this = Arc::clone(self);
+            let _ = timeout(FRESH / 10, tokio::spawn(async move { this.sample().await })).await;
+        }
+        self.count_responses();
+        self.with_day(|day, now| day.read(query, self.local.control.node_name(), now))
+    }
+
+    fn with_day<T>(&self, work: impl FnOnce(&mut Day, i64) -> T) -> T {
+        work(
+            &mut self.day.lock().unwrap_or_else(PoisonError::into_inner),
+            Timestamp::now().as_second(),
+        )
+    }
+
+    fn count_responses(&self) {
+        for (object, counts) in (self.take_responses)().into_iter().filter(|it| it.1 != [0; 2]) {
+            self.with_day(|day, now| {
+                day.add_responses(
+                    object.strip_prefix("containers/").unwrap_or(&object),
+                    now,
+                    counts,
+                );
+                day.add_responses(HOST, now, counts);
+            });
+        }
+    }
+
+    async fn sample(&self) {
+        let Ok(mut counters) = self.counters.try_lock() else { return };
+        if counters
+            .get(HOST)
+            .is_some_and(|it| Timestamp::now().duration_since(it.0).unsigned_abs() < FRESH)
+        {
+            return;
+        }
+        let (before, mut sums) =
+            (std::mem::take(&mut *counters), BTreeMap::<String, (f64, u64)>::new());
+        let mut add = |name: String,
+                       source: String,
+                       started: Option<Timestamp>,
+                       cpu: Duration,
+                       memory: u64| {
+            let now = Timestamp::now();
+            let last = before.get(&source).copied().filter(|it| Some(it.0) > started);
+            if let Some((then, used)) = last.or(started.map(|it| (it, Duration::ZERO))) {
+                let sum = sums.entry(name).or_default();
+                sum.0 += cpu.saturating_sub(used).as_secs_f64()
+                    / now.duration_since(then).as_secs_f64().max(1.0);
+                sum.1 += memory;
+            }
+            counters.insert(source, (now, cpu));
+        };
+        if let Ok(host) = machine::read().await {
+            add(HOST.to_owned(), HOST.to_owned(), None, host.cpu, host.memory);
+        }
+        let control = &self.local.control;
+        for (replica, node) in control
+            .keys(&STATUSES)
+            .unwrap_or_default()
+            .into_iter()
+            .filter(|it| it.1 == control.node_id())
+        {
+            let status = control.row(&STATUSES.key((&replica, node))).ok().flatten();
+            let Some(status) =
+                status.filter(|it| !it.container_id.is_empty() && !it.state.is_inactive())
+            else {
+                continue;
+            };
+            if let Ok(Some(used)) = self.local.engine.usage(&status.container_id).await {
+                add(
+                    format!("{}/{}", replica.group, replica.name),
+                    status.container_id,
+                    status.started_at,
+                    used.cpu,
+                    used.memory,
+                );
+            }
+        }
+        self.with_day(|day, now| {
+            for (name, (cores, memory)) in sums {
+                day.add_sample(&name, now, (cores * 1000.0).round() as u32, memory);
+            }
+        });
+    }
+}

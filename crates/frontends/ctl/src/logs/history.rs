@@ -1,0 +1,175 @@
+//! Logs that span containers or services. The cluster merges them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::StreamExt as _;
+use jiff::Timestamp;
+use smr_cli_runtime::{
+    args::{ContainerPart, LogsArgs},
+    error::{Error, exit},
+    settings::Settings,
+};
+use smr_client::Client;
+use smr_model::{Feature, ReplicaKey, ReplicaState, docker_names::GROUP};
+use smr_wire::{LineKind, LinesQuery, LogLine, LogScope, ReplicaQuery};
+
+use crate::{DONE, object_key, older_nodes, projects, replica};
+
+/// The replicas that an argument means.
+struct Selection {
+    of: BTreeSet<String>,
+    /// The names of those that exist.
+    names: BTreeMap<ReplicaKey, String>,
+    is_project: bool,
+}
+
+async fn select(
+    settings: &Settings,
+    client: &Client,
+    args: &LogsArgs,
+) -> Result<Option<Selection>, Error> {
+    let resource = &args.replica.replica;
+    let query = ReplicaQuery {
+        group: resource.group.clone().filter(|_| !resource.is_kind_implied),
+        name: None,
+    };
+    // A restricted worker lists nothing, but serves the logs of its own containers.
+    let Ok(mut all) = client.replicas(&query).await.map(|it| it.items) else { return Ok(None) };
+    let mut keys = replica::select(settings, &all, resource)?;
+    let is_project = keys.is_empty();
+    if is_project {
+        keys = projects::select(client, &all, resource).await?;
+    } else if keys.iter().any(|it| it.object() != keys[0].object() && it.group != GROUP) {
+        return Ok(None);
+    }
+    all.retain(|it| keys.contains(&it.key));
+    if !is_project && all.iter().all(|it| it.state == ReplicaState::Scheduled) {
+        let name = format!("{}/{}", keys[0].group, keys[0].name);
+        return Err(smr_wire::ApiError::new(
+            smr_wire::Code::NotFound,
+            format!("`{name}` is a job, and each run has its own log"),
+        )
+        .hint(format!("run `smrctl job logs {name}`"))
+        .into());
+    }
+    let path = |it: &ReplicaKey| match resource.field.as_ref().or(resource.name.as_ref()) {
+        _ if is_project && it.group != GROUP => it.group.clone(),
+        Some(name)
+            if *name == it.generated_name() || *name == format!("{}-{}", it.name, it.index) =>
+        {
+            LinesQuery::path(it)
+        }
+        _ => format!("{}/{}", it.group, it.name),
+    };
+    let mut of: BTreeSet<_> = keys.iter().map(path).collect();
+    if of.is_empty() && args.all {
+        let key = crate::inspect::fetch(client, &object_key(settings, resource)?, false).await?.key;
+        of.insert(format!("{}/{}", key.group, key.name));
+    }
+    let names = all
+        .into_iter()
+        .map(|it| {
+            (
+                it.key.clone(),
+                if it.key.group == GROUP && !it.docker_name.is_empty() {
+                    it.docker_name
+                } else {
+                    it.key.generated_name()
+                },
+            )
+        })
+        .collect();
+    Ok((!of.is_empty()).then_some(Selection { of, names, is_project }))
+}
+
+/// Prints the logs and returns the exit code, or `None` if they are to be read container by container.
+pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option<u8>, Error> {
+    if args.previous || args.container != ContainerPart::Main {
+        return Ok(None);
+    }
+    // Logs matter most when the cluster has no quorum.
+    let client = settings.client()?.with_stale_reads(true);
+    let Some(Selection { of, names, is_project }) = select(settings, &client, args).await? else {
+        return Ok(None);
+    };
+    let [since, until] = [args.since, args.until]
+        .map(|it| Timestamp::from_second(it?.seconds(Timestamp::now()).max(0)).ok());
+    let containers = match since.or(until) {
+        _ if args.all => LogScope::All,
+        Some(_) => LogScope::Both,
+        None if args.follow || is_project => LogScope::Current,
+        None => return Ok(None),
+    };
+    match older_nodes::require(
+        &client.nodes().await?.items,
+        Feature::History,
+        if args.all { "--all" } else { "logs PROJECT" },
+    ) {
+        Err(_) if !args.all && !is_project => return Ok(None),
+        other => other?,
+    }
+    let query = LinesQuery {
+        of: Vec::from_iter(of).join(","),
+        containers,
+        follow: args.follow,
+        tail: args.tail,
+        since,
+        until,
+        find: args.grep.clone(),
+        local: false,
+    };
+    let lines = client
+        .lines(&query)
+        .await
+        .map_err(|err| err.with_flag_names(&[("find", "--grep", None)]))?;
+    let width = names.values().map(String::len).max().unwrap_or_default();
+    let format = |line: &LogLine| {
+        let text = line.shown(args.timestamps);
+        if names.len() == 1 && names.contains_key(&line.replica) && !is_project && !args.all {
+            return text;
+        }
+        let name =
+            names.get(&line.replica).cloned().unwrap_or_else(|| line.replica.generated_name());
+        let node = if args.all { format!(" {}", line.node) } else { String::new() };
+        [
+            format!("{name:width$}{node} | ").as_bytes(),
+            text.strip_suffix(b"\n").unwrap_or(&text),
+            b"\n",
+        ]
+        .concat()
+    };
+    let (printer, mut batches, mut code, mut is_empty) =
+        (settings.printer, lines.ready_chunks(256), DONE, true);
+    while let Some(batch) = batches.next().await {
+        let mut out = Vec::new();
+        for line in batch {
+            is_empty = false;
+            if !line.as_ref().is_ok_and(|it| it.kind == LineKind::Stdout) {
+                printer.bytes(&std::mem::take(&mut out))?;
+            }
+            let line = line?;
+            match line.kind {
+                LineKind::Stdout => out.extend(format(&line)),
+                LineKind::Stderr | LineKind::End => printer.error_bytes(&format(&line)),
+                LineKind::Gap => {
+                    code = exit::REFUSED;
+                    printer.note(format_args!(
+                        "warning: lines of node `{}` are missing: {}",
+                        line.node,
+                        String::from_utf8_lossy(&line.text)
+                    ));
+                }
+                LineKind::Live => {}
+            }
+        }
+        printer.bytes(&out)?;
+    }
+    if is_empty {
+        printer.note(if args.all {
+            "note: no lines found"
+        } else {
+            "note: no lines found; `--all` adds replicas that have moved or are gone"
+        });
+    }
+    Ok(Some(code))
+}

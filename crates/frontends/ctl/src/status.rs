@@ -1,0 +1,180 @@
+//! `smrctl status`: what is wrong, what has happened, and what runs.
+
+mod report;
+
+use jiff::Timestamp;
+use smr_cli_runtime::{
+    args::{Output, OverviewArgs},
+    error::{Error, count, exit},
+    output::{CellColour, Printer, Table, age},
+    settings::Settings,
+};
+use smr_client::Client;
+use smr_wire::{ApiError, Code, EventQuery, ObjectQuery, PastUsageQuery, ReplicaQuery};
+
+use self::report::{Facts, Problem, Report};
+use crate::{DONE, Outcome, events::local_time, projects::Projects, routes::is_leaderless};
+
+/// How many lines a section has, without `--output wide`.
+const SECTION_LINES: usize = 12;
+
+/// Runs `smrctl status`.
+pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
+    let (client, now) = (settings.client()?, Timestamp::now());
+    let project = args.project.as_deref().or(settings.only_group.as_deref());
+    // This read brings the node's copy up to date for the others.
+    let outage = match client.alerts().await {
+        Err(error) if is_leaderless(&error) => Some(error.to_string()),
+        other => other.map(|_| None)?,
+    };
+    let mut report =
+        Report::new(&read(&client.with_stale_reads(true), args.since.seconds(now)).await?, project);
+    if let Some(reason) = outage {
+        report.problems.insert(
+            0,
+            Problem::new(
+                "cluster",
+                "no quorum",
+                format!("{reason}; the rest is what this node last knew"),
+                "smrctl cluster status --stale",
+            ),
+        );
+    }
+    if let Some(project) = project.filter(|_| report.is_unknown) {
+        return Err(ApiError::new(Code::NotFound, format!("project `{project}` not found"))
+            .hint("`smrctl status` lists the projects")
+            .into());
+    }
+    match args.output.output {
+        Output::Json => settings.printer.json(&report)?,
+        Output::Yaml => settings.printer.yaml(&report)?,
+        Output::Name => settings.printer.lines(report.problems.iter().map(|it| &it.object))?,
+        Output::Table => print(settings.printer, &report, project, SECTION_LINES)?,
+        Output::Wide => print(settings.printer, &report, project, usize::MAX)?,
+    }
+    Ok(if report.problems.is_empty() { DONE } else { exit::REFUSED })
+}
+
+async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
+    let problems = client.problems().await?.items;
+    let objects =
+        ObjectQuery { kind: Some("containers".to_owned()), names: true, ..ObjectQuery::default() };
+    let events = EventQuery { since: Some(since), brief: true, ..EventQuery::default() };
+    let (errors, replicas) = (
+        PastUsageQuery { since, errors: true, ..PastUsageQuery::default() },
+        ReplicaQuery::default(),
+    );
+    let (objects, replicas, nodes, routes, volumes, events, errors) = tokio::try_join!(
+        client.objects(&objects),
+        client.replicas(&replicas),
+        client.nodes(),
+        client.routes(),
+        client.volumes(),
+        client.events(&events),
+        client.past_usage(&errors),
+    )?;
+    let projects = Projects::read(client).await?;
+    Ok(Facts {
+        problems,
+        projects,
+        objects: objects.items,
+        replicas: replicas.items,
+        nodes: nodes.items,
+        routes: routes.items,
+        volumes: volumes.items,
+        events: events.items,
+        errors,
+    })
+}
+
+fn print(
+    printer: Printer,
+    report: &Report,
+    project: Option<&str>,
+    limit: usize,
+) -> Result<(), Error> {
+    let line = |text: String| printer.line(text.replace(char::is_control, " "));
+    let more = |total: usize| {
+        if total > limit {
+            line(format!("  and {} more: `--output wide`", total - limit))
+        } else {
+            Ok(())
+        }
+    };
+    line(if report.problems.is_empty() {
+        "No problems.".to_owned()
+    } else {
+        format!("{}:", count(report.problems.len(), "problem"))
+    })?;
+    for Problem { object, state, reason, help, since } in report.problems.iter().take(limit) {
+        let since = since.map(|it| format!(" since {}", local_time(it))).unwrap_or_default();
+        line(format!("  {object}: {}{since}: {reason}", state.replace('_', " ")))?;
+        line(format!("    next: {help}"))?;
+    }
+    more(report.problems.len())?;
+
+    let mut recent: Vec<_> = report.recent.iter().collect();
+    recent.sort_by_key(|it| std::cmp::Reverse((it.is_trouble, it.last)));
+    recent.truncate(limit);
+    recent.sort_by_key(|it| it.first);
+    printer.lines((!recent.is_empty()).then_some("\nRecently:"))?;
+    for it in recent {
+        let repeats = if it.count > 1 {
+            format!(" ({} times, until {})", it.count, local_time(it.last))
+        } else {
+            String::new()
+        };
+        line(format!(
+            "  {} {} {}: {}{repeats}",
+            local_time(it.first),
+            if it.is_trouble { '!' } else { ' ' },
+            it.subject,
+            it.text
+        ))?;
+    }
+    more(report.recent.len())?;
+
+    printer.line("")?;
+    let mut table = Table::new([
+        if project.is_some() { "SERVICE" } else { "PROJECT" },
+        "READY",
+        "RELEASE",
+        "URLS",
+    ]);
+    for it in report.items.iter().take(limit) {
+        let ready =
+            if it.wanted == 0 { it.idle.to_owned() } else { format!("{}/{}", it.ready, it.wanted) };
+        let urls = if it.urls.is_empty() { "-".to_owned() } else { it.urls.join(" ") };
+        let release = format!("{}, {} ago", it.release, age(it.changed, Timestamp::now()));
+        table.row([
+            (it.name.clone(), CellColour::Plain),
+            (ready, if it.ready < it.wanted { CellColour::Bad } else { CellColour::Good }),
+            (release, CellColour::Plain),
+            (urls, CellColour::Plain),
+        ]);
+    }
+    if report.items.is_empty() {
+        printer.line("No projects yet: `smrctl apply FILE --wait` deploys one.")?;
+    } else {
+        printer.table(&table)?;
+    }
+    more(report.items.len())?;
+
+    let list = |names: &[String]| {
+        if names.len() > limit {
+            format!("{} and {} more", names[..limit].join(", "), names.len() - limit)
+        } else {
+            names.join(", ")
+        }
+    };
+    let nodes: Vec<_> =
+        report.nodes.iter().map(|(state, names)| format!("{} {state}", list(names))).collect();
+    printer.line(format_args!("\nNodes: {}", nodes.join("; ")))?;
+    if !report.without_backup.is_empty() {
+        line(format!(
+            "Data without a backup: {} (`smrctl volume ls`)",
+            list(&report.without_backup)
+        ))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,312 @@
+//! Condenses the cluster's lists into the report of `smrctl status`. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use serde::Serialize;
+use smr_model::{
+    Availability, Event, Health, Kind, ObjectKey, ReplicaState, ReplicaStatus, docker_names::GROUP,
+};
+use smr_wire::{Alert, NodeView, Object, PastUsage, RouteView, VolumeView};
+
+use crate::{
+    events::{is_of_cluster, subject},
+    projects::Projects,
+    routes::url,
+};
+
+/// The events, besides failures, that may explain one.
+const CHANGES: [&str; 8] = [
+    "changed",
+    "deleted",
+    "stop_requested",
+    "start_requested",
+    "restart_requested",
+    "node_started",
+    "node_changed",
+    "node_removed",
+];
+
+pub(super) struct Facts {
+    pub(super) problems: Vec<Alert>,
+    pub(super) projects: Projects,
+    pub(super) objects: Vec<Object>,
+    pub(super) replicas: Vec<ReplicaStatus>,
+    pub(super) nodes: Vec<NodeView>,
+    pub(super) routes: Vec<RouteView>,
+    pub(super) volumes: Vec<VolumeView>,
+    pub(super) events: Vec<Event>,
+    pub(super) errors: PastUsage,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Report {
+    pub(super) problems: Vec<Problem>,
+    pub(super) recent: Vec<Incident>,
+    /// The projects, or the services of one.
+    pub(super) items: Vec<Item>,
+    /// Their names by state.
+    pub(super) nodes: BTreeMap<&'static str, Vec<String>>,
+    pub(super) without_backup: Vec<String>,
+    #[serde(skip)]
+    pub(super) is_unknown: bool,
+}
+
+#[derive(Serialize)]
+pub(super) struct Problem {
+    pub(super) object: String,
+    pub(super) state: String,
+    pub(super) reason: String,
+    pub(super) help: String,
+    pub(super) since: Option<Timestamp>,
+}
+
+impl Problem {
+    pub(super) fn new(object: &str, state: &str, reason: String, help: &str) -> Self {
+        Self {
+            object: object.to_owned(),
+            state: state.to_owned(),
+            reason,
+            help: help.to_owned(),
+            since: None,
+        }
+    }
+}
+
+/// Something that has happened once or repeatedly.
+#[derive(Serialize)]
+pub(super) struct Incident {
+    pub(super) subject: String,
+    pub(super) text: String,
+    pub(super) first: Timestamp,
+    pub(super) last: Timestamp,
+    pub(super) count: usize,
+    #[serde(rename = "failure")]
+    pub(super) is_trouble: bool,
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct Item {
+    pub(super) name: String,
+    pub(super) ready: usize,
+    pub(super) wanted: usize,
+    /// Why no replica is wanted.
+    #[serde(skip)]
+    pub(super) idle: &'static str,
+    pub(super) release: String,
+    pub(super) changed: Timestamp,
+    pub(super) urls: Vec<String>,
+}
+
+/// The facts, as far as they concern one project.
+struct View<'a> {
+    facts: &'a Facts,
+    project: Option<&'a str>,
+    /// `PROJECT/SERVICE` by the group and name of objects and replicas.
+    services: BTreeMap<(&'a str, String), String>,
+}
+
+impl Report {
+    pub(super) fn new(facts: &Facts, project: Option<&str>) -> Self {
+        let mut view = View { facts, project, services: BTreeMap::new() };
+        for ReplicaStatus { key, docker_name, .. } in &facts.replicas {
+            let name = if key.group == GROUP && !docker_name.is_empty() {
+                docker_name.clone()
+            } else {
+                format!("{}/{}", key.group, key.name)
+            };
+            view.services.extend(
+                [key.name.clone(), key.generated_name()]
+                    .map(|it| ((&*key.group, it), name.clone())),
+            );
+        }
+        let mut nodes = BTreeMap::<_, Vec<_>>::new();
+        for node in &facts.nodes {
+            nodes.entry(node_state(node)).or_default().push(node.status.name.clone());
+        }
+        let unprotected = facts.volumes.iter().filter(|it| {
+            view.includes(&it.group, &it.replica)
+                && it.backup.as_ref().is_none_or(|it| it.last.is_none())
+        });
+        let without_backup: BTreeSet<_> =
+            unprotected.map(|it| view.service(&it.group, &it.replica)).collect();
+        let items = view.items();
+        let is_unknown = items.is_empty()
+            && facts.events.iter().all(|it| !view.includes(&it.object.group, &it.object.name));
+        Self {
+            problems: view.problems(),
+            recent: view.recent(),
+            items,
+            nodes,
+            without_backup: without_backup.into_iter().collect(),
+            is_unknown,
+        }
+    }
+}
+
+fn node_state(node: &NodeView) -> &'static str {
+    match node.availability {
+        _ if node.health.as_ref().is_some_and(|it| it.state == Health::Down) => "down",
+        _ if !node.status.engine_ready => "not ready",
+        Availability::Active => "ready",
+        Availability::Pause => "cordoned",
+        Availability::Drain => "drained",
+    }
+}
+
+impl View<'_> {
+    fn includes(&self, group: &str, name: &str) -> bool {
+        self.project.is_none_or(|it| it == self.facts.projects.of(group, name))
+    }
+
+    fn service(&self, group: &str, name: &str) -> String {
+        self.services
+            .get(&(group, name.to_owned()))
+            .cloned()
+            .unwrap_or_else(|| format!("{group}/{name}"))
+    }
+
+    fn problems(&self) -> Vec<Problem> {
+        let Facts { problems, routes, replicas, .. } = self.facts;
+        let routes = routes.iter().filter(|it| self.includes(&it.object.group, &it.object.name));
+        let replicas = replicas.iter().filter(|it| self.includes(&it.key.group, &it.key.name));
+        let is_own = |alert: &&Alert| match alert.object.split('/').collect::<Vec<_>>()[..] {
+            _ if self.project.is_none() => true,
+            [_, group, name, ..] => self.includes(group, name),
+            ["route", host] => routes.clone().any(|it| it.host == host),
+            _ => replicas.clone().any(|it| it.node == alert.node),
+        };
+        let alerts = problems.iter().filter(is_own).map(|it| Problem {
+            since: Some(it.since),
+            ..Problem::new(&it.object, &it.state, it.reason.clone(), &it.help)
+        });
+        alerts
+            .chain(routes.clone().filter_map(|it| {
+                Some(Problem::new(
+                    &url(it),
+                    "unavailable",
+                    it.problem.clone()?,
+                    "smrctl get routes",
+                ))
+            }))
+            .collect()
+    }
+
+    fn recent(&self) -> Vec<Incident> {
+        let mut all = BTreeMap::new();
+        for (index, event @ Event { object, kind, message, time, .. }) in
+            self.facts.events.iter().enumerate()
+        {
+            // Each backoff repeats the `dead` before it.
+            let is_trouble = event.is_trouble() && kind != "backoff";
+            if !(is_trouble || CHANGES.contains(&&**kind))
+                || !(is_of_cluster(object) || self.includes(&object.group, &object.name))
+            {
+                continue;
+            }
+            let subject = if object.kind == Kind::Containers {
+                self.service(&object.group, &object.name)
+            } else {
+                subject(object)
+            };
+            let word = kind.trim_start_matches("node_").replace('_', " ");
+            let text = if message.is_empty() {
+                word
+            } else if message.contains(&word) || kind == "dead" {
+                message.clone()
+            } else {
+                format!("{word}: {message}")
+            };
+            // The time of each change matters. The messages of runs differ in their numbers.
+            let key = (
+                subject.clone(),
+                kind,
+                (kind == "dead").then_some(message),
+                (!is_trouble).then_some(index),
+            );
+            let known = all.entry(key).or_insert(Incident {
+                subject,
+                text: String::new(),
+                first: *time,
+                last: *time,
+                count: 0,
+                is_trouble,
+            });
+            (known.text, known.last, known.count) = (text, *time, known.count + 1);
+        }
+        let errors = self.facts.errors.series.iter().filter_map(|(name, periods)| {
+            let (group, name) =
+                name.split_once('/').filter(|(group, name)| self.includes(group, name))?;
+            let [first, last] = [periods.first()?.time, periods.last()?.time.saturating_add(300)]
+                .map(|it| Timestamp::from_second(it).unwrap_or_default());
+            let (errors, requests) = periods.iter().fold((0, 0), |sum, it| {
+                (sum.0 + u64::from(it.errors), sum.1 + u64::from(it.requests))
+            });
+            let text = format!(
+                "{errors} of {requests} requests got a 5xx status, in the next {} minutes",
+                last.duration_since(first).as_mins()
+            );
+            Some(Incident {
+                subject: self.service(group, name),
+                text,
+                first,
+                last,
+                count: 1,
+                is_trouble: true,
+            })
+        });
+        let mut all: Vec<_> = all.into_values().chain(errors).collect();
+        all.sort_by_key(|it| it.first);
+        all
+    }
+
+    fn items(&self) -> Vec<Item> {
+        let name_of = |key: &ObjectKey| {
+            if self.project.is_some() {
+                self.service(&key.group, &key.name)
+            } else {
+                self.facts.projects.of_object(key).to_owned()
+            }
+        };
+        let mut items = BTreeMap::<String, Item>::new();
+        for Object { key, updated, generation, .. } in
+            self.facts.objects.iter().filter(|it| self.includes(&it.key.group, &it.key.name))
+        {
+            let item = items.entry(name_of(key)).or_insert_with_key(|name| Item {
+                name: name.clone(),
+                idle: "0/0",
+                ..Item::default()
+            });
+            if *updated >= item.changed {
+                let service = if self.project.is_some() {
+                    String::new()
+                } else {
+                    self.service(&key.group, &key.name) + " "
+                };
+                (item.changed, item.release) =
+                    (*updated, format!("{service}generation {generation}"));
+            }
+        }
+        for replica in &self.facts.replicas {
+            let Some(item) = items.get_mut(&name_of(&replica.key.object())) else { continue };
+            if replica.state.is_inactive() && replica.state != ReplicaState::Failed {
+                item.idle = replica.state.as_str();
+            } else {
+                item.wanted += 1;
+                item.ready += usize::from(
+                    replica.ready
+                        && !replica.node_down
+                        && !replica.is_unhealthy()
+                        && !replica.is_not_listening(),
+                );
+            }
+        }
+        for route in self.facts.routes.iter().filter(|it| it.redirect.is_empty()) {
+            items.entry(name_of(&route.object)).and_modify(|it| it.urls.push(url(route)));
+        }
+        let mut items: Vec<_> = items.into_values().collect();
+        items.sort_by_key(|it| it.ready >= it.wanted);
+        items
+    }
+}
