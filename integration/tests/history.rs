@@ -68,7 +68,9 @@ fn stage_nights(lab: &Lab, node: &mut Node<'_>) -> Result<()> {
     ])?;
     assert!(node.ok(&["--context", "night", "audit"]).is_err());
     node.ok(&["context", "switch", own.trim()])?;
-    assert!(lab.curl(&["-H", "Host: shop.test", "http://127.0.0.1/cgi-bin/a"]).is_err());
+    let page =
+        lab.curl(&["--no-fail", "-i", "-H", "Host: shop.test", "http://127.0.0.1/cgi-bin/a"])?;
+    assert!(page.starts_with("HTTP/1.1 500"), "{page}");
     Ok(())
 }
 
@@ -99,12 +101,14 @@ fn one_look_explains_six_bad_nights() -> Result<()> {
     inspect_themes(&browser, "project")?;
     for [subject, cause] in NIGHTS {
         let line = format!(r"\d\d:\d\d(.*{subject}.*{cause}|.*{cause}.*{subject})");
-        assert!(regex::Regex::new(&line)?.is_match(&status), "{line}");
+        assert!(smr_model::pattern::trusted_regex(&line).is_match(&status), "{line}");
         browser.wait(&line, &format!("[...document.querySelectorAll('.event')].some((it) => /{line}/.test(it.textContent))"))?;
     }
     let logs = node.ok(&["logs", "shop", "--since", "1h", "--grep", "ERROR"])?;
     assert_eq!(logs.matches("ERROR").count(), 3, "{logs}");
     assert!(node.ok(&["audit", "--user", "night-shift"])?.contains("shop/web"));
+    node.docker_ok(&["exec", &node.containers("shop-db")?[0].id, "true"])?;
+    assert!(node.ok(&["audit", "shop"])?.contains("docker@"));
     assert!(node.ok(&["top", "--since", "1h"])?.contains("shop/web"));
 
     sh(&node, "shop/shop-db-1", "echo 1 >/data/rows")?;

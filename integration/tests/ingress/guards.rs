@@ -104,7 +104,7 @@ fn a_browser_logs_in_as_in_the_guide_through_a_manager_and_an_edge_worker() -> R
     wait_for_text("the auth server", || {
         node.ok(&["events", "--past"]).map_err(|it| it.to_string())
     });
-    assert!(node.ok(&["get", "routes", "-o", "json"])?.contains("has no ready replica"));
+    assert!(node.smrctl(&["status"])?.stdout.contains("has no ready replica"));
     node.ok(&["start", "shop/auth", "--wait"])?;
     wait_for_text("location: https://id.test/login", || get(2));
     Ok(())
@@ -125,7 +125,7 @@ fn a_kept_guard_can_be_removed_and_maintenance_outlasts_a_failed_release() -> Re
         node.docker_ok(&["stack", "deploy", "--resolve-image=never", "-c", &file, "shop"])
     };
     let (serve, open) = ("httpd -f -h /etc", "={host: a.test, port: 80, tls: 'off'}");
-    node.docker_ok(&["swarm", "init"])?;
+    node.docker_ok(&["swarm", "init", "--advertise-addr", "172.17.0.1"])?;
     assert!(format!("{:?}", deploy(serve, ".allow=192.0.2.1")).contains("would protect nothing"));
     deploy(serve, open)?;
     expect("200 OK");

@@ -41,6 +41,8 @@ pub(crate) struct ClusterView {
     pub(crate) authorities: Vec<AuthorityInfo>,
     /// The certificates of routes, by host.
     pub(crate) routes: BTreeMap<String, RouteCertificate>,
+    /// The routes whose auth server cannot answer.
+    pub(crate) unavailable: Vec<smr_wire::RouteView>,
 }
 
 /// A current problem.
@@ -81,7 +83,10 @@ impl Evaluation {
 impl ClusterView {
     /// Evaluates all conditions. `active` holds the objects that have an alert.
     pub(crate) fn evaluate(&self, active: &BTreeSet<String>, now: Timestamp) -> Evaluation {
-        let (of_data, others) = active.iter().cloned().partition(|it| it.starts_with("data/"));
+        let (of_data, others) = active
+            .iter()
+            .cloned()
+            .partition(|it| it.starts_with("data/") || it.starts_with("guard/"));
         let mut evaluation = Evaluation {
             removed: self.removed(&others),
             resolved_at_once: of_data,
@@ -105,6 +110,9 @@ impl ClusterView {
                 evaluation.unsettled.insert(name, None);
             }
         }
+        evaluation
+            .conditions
+            .extend(self.unavailable.iter().map(|it| routes::guard_condition(it, now)));
         for view in &self.gitops {
             // A single failed fetch is not conclusive, however long the server asks to delay the
             // next one.
@@ -115,6 +123,29 @@ impl ClusterView {
             }
         }
         evaluation
+    }
+
+    /// Returns the replicas that keep crashing. Between two crashes, a single look finds them running.
+    pub(crate) fn crash_loops(&self, now: Timestamp) -> impl Iterator<Item = (String, Condition)> {
+        self.replicas
+            .iter()
+            .filter(|it| it.quick_deaths >= 2 && !it.state.is_inactive() && !it.node_down)
+            .filter_map(move |status| {
+                let [.., before, last] = &status.past[..] else { return None };
+                let interval = last.ended_at.duration_since(before.ended_at).as_secs();
+                let is_due = status.state != ReplicaState::Running
+                    || now.duration_since(status.since).as_secs() < (2 * interval).clamp(30, 600);
+                let condition = Condition {
+                    is_waiting: false,
+                    node: status.node.clone(),
+                    state: "crashing".to_owned(),
+                    reason: format!("{} crashes in a row; {}", status.quick_deaths, last.message),
+                    help: format!("smrctl logs {} --since 1h", status.key),
+                    since: before.ended_at,
+                };
+                (is_due && last.generation == status.generation)
+                    .then(|| (status.key.to_string(), condition))
+            })
     }
 
     fn evaluate_replicas(
@@ -472,7 +503,10 @@ fn unhealthy_condition(status: &ReplicaStatus, now: Timestamp) -> Option<Conditi
         node: status.node.clone(),
         state: "unhealthy".to_owned(),
         reason: reason.map_or("its health check fails", |it| &it.message).to_owned(),
-        help: format!("smrctl logs {}", status.key),
+        help: format!(
+            "docker inspect --format '{{{{json .State.Health}}}}' {:.12}  # on {}",
+            status.container_id, status.node
+        ),
         since: now,
     })
 }

@@ -101,7 +101,10 @@ impl Alerting {
         let stored =
             self.control.stored_alerts()?.items.into_iter().filter(|it| it.ended.is_none());
         let mut all: BTreeMap<_, _> = stored.map(|it| (it.object.clone(), it)).collect();
-        let evaluation = view.evaluate(&all.keys().cloned().collect(), now);
+        let mut evaluation = view.evaluate(&all.keys().cloned().collect(), now);
+        for (object, condition) in view.crash_loops(now) {
+            evaluation.conditions.entry(object).or_insert(condition);
+        }
         all.retain(|object, _| !evaluation.is_healthy(object));
         for (object, it) in evaluation.conditions {
             let known = all.get(&object).map(|it| it.since);
@@ -172,7 +175,7 @@ impl ClusterView {
             // One damaged record must not silence all other alerts.
             Err(error) => tracing::debug!(%error, "cannot read the state of the volumes"),
         }
-        self.routes = smr_certificates::certificate_statuses(control, now)?;
+        (self.routes, self.unavailable) = smr_certificates::route_statuses(control, now).await?;
         Ok(())
     }
 }

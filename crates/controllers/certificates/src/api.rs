@@ -24,6 +24,20 @@ pub fn certificate_statuses(
     Ok(statuses(&HostCache::read(control)?, now))
 }
 
+/// Like [`certificate_statuses`], and also returns the routes whose auth server cannot answer.
+pub async fn route_statuses(
+    control: &Control,
+    now: Timestamp,
+) -> Result<(BTreeMap<String, RouteCertificate>, Vec<RouteView>), Error> {
+    let sites = HostCache::read(control)?;
+    let mut unavailable = Vec::new();
+    if sites.routes.iter().any(|it| it.route.forward_auth.is_some()) {
+        unavailable = describe(control, &sites, now).await?.items;
+        unavailable.retain(|it| it.problem.is_some() && it.maintenance.is_none());
+    }
+    Ok((statuses(&sites, now), unavailable))
+}
+
 fn statuses(sites: &HostCache, now: Timestamp) -> BTreeMap<String, RouteCertificate> {
     let wanted = sites.wanted().into_iter();
     wanted
@@ -34,8 +48,15 @@ fn statuses(sites: &HostCache, now: Timestamp) -> BTreeMap<String, RouteCertific
 /// Lists all routes with their replicas and certificates.
 pub async fn list_routes(control: &Control, now: Timestamp) -> Result<RouteList, Error> {
     control.barrier().await?;
-    let sites = HostCache::read(control)?;
-    let (certificates, local) = (statuses(&sites, now), control.with_stale_reads(true));
+    describe(control, &HostCache::read(control)?, now).await
+}
+
+async fn describe(
+    control: &Control,
+    sites: &HostCache,
+    now: Timestamp,
+) -> Result<RouteList, Error> {
+    let (certificates, local) = (statuses(sites, now), control.with_stale_reads(true));
     let mut items = Vec::new();
     for routes in sites.routes.chunk_by(|one, other| one.object == other.object) {
         let (group, name) = &routes[0].object;

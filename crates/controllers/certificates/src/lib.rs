@@ -37,7 +37,7 @@ mod status;
 mod term;
 mod web_authority;
 
-pub use api::{certificate_statuses, list_routes, request_renewal, web_root};
+pub use api::{certificate_statuses, list_routes, request_renewal, route_statuses, web_root};
 pub use controller::Controller;
 pub use rotation::replace_route_keys;
 pub use served::{Pem, Served, watch_served};

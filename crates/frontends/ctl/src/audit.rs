@@ -30,6 +30,10 @@ pub(crate) async fn run(settings: &Settings, args: AuditArgs) -> Outcome {
             printer.table(&table)?;
         }
     }
+    if list.items.is_empty() {
+        printer
+            .note("note: no entries found; check the names, or look further back with `--since`");
+    }
     if list.truncated {
         printer.note("note: these are the latest entries; `--until` shows earlier ones");
     }

@@ -216,7 +216,7 @@ pub(crate) fn subject(object: &ObjectKey) -> String {
 
 /// Returns whether an event's subject is a node or the cluster itself.
 pub(crate) fn is_of_cluster(object: &ObjectKey) -> bool {
-    object.prefix == "cluster/v1"
+    object.kind == Kind::Custom && matches!(&*object.group, "node" | "cluster")
 }
 
 fn describe(Event { time, kind, object, message, node, .. }: &Event) -> String {

@@ -102,11 +102,7 @@ pub(crate) async fn wait_and_print(
         }
     };
     let routes = with_progress_note(settings, "waiting for certificates", waiting).await?;
-    if let Some(message) = routes.iter().find_map(problem) {
-        return Err(smr_wire::ApiError::new(Code::Conflict, message)
-            .hint("apply the auth server, or correct the `url`")
-            .into());
-    }
+    require_auth_servers(&routes)?;
     for route in &routes {
         let state =
             if route.maintenance.is_some() { " (in maintenance until `smrctl start`)" } else { "" };
@@ -119,6 +115,13 @@ pub(crate) async fn wait_and_print(
             .note("note: clients must trust the cluster's web CA; `smrctl cert root` prints it");
     }
     Ok(())
+}
+
+pub(crate) fn require_auth_servers(routes: &[RouteView]) -> Result<(), Error> {
+    let Some(message) = routes.iter().find_map(problem) else { return Ok(()) };
+    Err(smr_wire::ApiError::new(Code::Conflict, message)
+        .hint("deploy or start the auth server, or correct the `url`")
+        .into())
 }
 
 fn problem(route: &RouteView) -> Option<String> {

@@ -23,7 +23,7 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
     let (client, now) = (settings.client()?, Timestamp::now());
     let project = args.project.as_deref().or(settings.only_group.as_deref());
     // This read brings the node's copy up to date for the others.
-    let outage = match client.alerts().await {
+    let outage = match client.with_stale_reads(false).alerts().await {
         Err(error) if is_leaderless(&error) => Some(error.to_string()),
         other => other.map(|_| None)?,
     };
@@ -75,6 +75,7 @@ async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
     )?;
     let projects = Projects::read(client).await?;
     Ok(Facts {
+        now: Timestamp::now(),
         problems,
         projects,
         objects: objects.items,

@@ -97,7 +97,7 @@ async fn past(settings: &Settings, client: &Client, args: &TopArgs, since: i64) 
         }
     }
     note_silent(settings, &usage.silent);
-    Ok(DONE)
+    Ok(if usage.silent.is_empty() { DONE } else { smr_cli_runtime::error::exit::REFUSED })
 }
 
 /// Returns a row with its sort key.

@@ -3,7 +3,7 @@
 import { processors } from "./curve.js";
 import { h } from "./dom.js";
 import { size, word } from "./model.js";
-import { lines } from "./past.js";
+import { clock, lines } from "./past.js";
 
 /**
  * @typedef {import("./past.js").Incident} Incident
@@ -30,9 +30,6 @@ export const TRAFFIC = [
   { title: "Requests per 5 min", measures: ["requests"], colour: "good", format: count, least: 4, steps: DECIMAL },
   { title: "5xx errors per 5 min", measures: ["errors"], colour: "bad", format: count, least: 4, steps: DECIMAL },
 ];
-
-/** Formats a time of day. @param {number} seconds */
-export const clock = (seconds) => new Date(seconds * 1000).toTimeString().slice(0, 5);
 
 /** The charts on the page, by title. @type {Map<string, {content: Content, plot?: any}>} */
 const shown = new Map();

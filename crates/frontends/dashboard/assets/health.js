@@ -22,14 +22,18 @@ export function uncertainty(isLive, alerts) {
 }
 
 /** @param {Api.Alert} alert @returns {{level: Level, state: string}} */
-export const alertState = ({ state }) => ({ level: WARNINGS.includes(state) ? "warn" : "bad", state: state === "ends" ? "expiring" : state });
+export function alertState({ object = "", state }) {
+  // A plain "failed" would read as if the service were down.
+  const part = object.startsWith("job/") ? `${object.match(/volume\.(\w+)$/)?.[1] ?? "job"} ` : "";
+  return { level: WARNINGS.includes(state) ? "warn" : "bad", state: state === "ends" ? "expiring" : part + state };
+}
 
 /** Returns what an alert is about. The kind is "alerts" if that has no page. @param {Api.Alert} alert @returns {Subject} */
 export function subjectOf({ object, node }) {
   const [type, group = "", name = ""] = object.split("/");
   const [, base, index] = name.slice(group.length + 1).match(/^(.+)-(\d+)$/) ?? [];
   if (type === "containers" && base) return { kind: type, group, name: base, title: `replica ${index}`, index: Number(index), replica: name };
-  if (["rollout", "data", "job"].includes(type)) return { kind: "containers", group, name, title: type };
+  if (["rollout", "data", "job", "guard"].includes(type)) return { kind: "containers", group, name, title: type };
   if (type === "gitops") return { kind: type, group, name, title: "" };
   if (type === "route") return { kind: "routes", group: "", name: group, title: "" };
   if (node && ["node", "disk", "certificate"].includes(type)) return { kind: "nodes", group: "", name: node, title: type === "node" ? "" : type };

@@ -227,7 +227,7 @@ export const worstFirst = (one, other) => ORDER[one.level] - ORDER[other.level] 
 export function workloadState(work, isCertain, now) {
   if (work.need) return { state: work.need.state, text: work.need.kind === "routes" ? `${work.need.name}: ${work.need.text}` : work.need.text };
   if (work.level === "good") {
-    const ended = ["stopped", "completed", "scheduled"].find((state) => work.replicas.length > 0 && work.replicas.every((status) => status.state === state));
+    const ended = ["stopped", "completed", "scheduled"].find((state) => work.replicas.every((status) => status.state === state));
     return { state: ended ?? (isCertain ? "healthy" : "ready"), text: "" };
   }
   const status = work.replicas.find((status) => levelOf(status, now) === "bad") ?? work.replicas.find((status) => levelOf(status, now) !== "good");

@@ -195,7 +195,9 @@ impl DockerApi {
     /// Finds a container by id, name, `node/name` or a unique prefix of its id.
     pub(crate) async fn find_container(&self, reference: &str) -> Result<Container, Failure> {
         self.catch_up().await;
-        self.find_local_container(reference).await
+        self.find_local_container(reference)
+            .await
+            .inspect(|it| smr_control::audit::note(&it.object.key()))
     }
 
     /// Like [`find_container`](Self::find_container), but reads the local copy without catching up.

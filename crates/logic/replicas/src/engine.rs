@@ -178,6 +178,7 @@ impl<R: Records> Controller<R> {
         let is_expected = entry.replica.is_changing();
         let is_kept = part == ContainerSlot::Main && entry.replica.status.run.is_some();
         let Some(observed) = entry.replica.container_mut(part).as_mut() else { return };
+        let mut notice = None;
         match event.change {
             // The engine's start time identifies a run of a kept container. An event does not carry
             // it, and may arrive after the next run has begun.
@@ -220,23 +221,20 @@ impl<R: Records> Controller<R> {
             ContainerChange::OutOfMemory => {
                 // The container may go on without that process, and then nothing else tells of it.
                 if !std::mem::replace(&mut observed.oom_killed, true) {
-                    let killed = self::event(
-                        &key,
-                        event.time,
-                        "out_of_memory",
-                        "a process was killed (out of memory)",
-                    );
-                    entry.changed_at = self.change_counter;
-                    self.report(&key, vec![killed]);
-                    self.dirty.insert(key);
-                    return;
+                    notice = Some(("out_of_memory", "a process was killed (out of memory)"));
                 }
             }
             ContainerChange::Removed => {
                 *entry.replica.container_mut(part) = None;
                 entry.addresses.remove(id);
             }
-            ContainerChange::Health(health) => observed.details.health = health,
+            ContainerChange::Health(health) => {
+                if std::mem::replace(&mut observed.details.health, health) == "healthy"
+                    && health == "unhealthy"
+                {
+                    notice = Some(("health_check_failed", "its health check failed"));
+                }
+            }
             ContainerChange::Paused => observed.state = EngineState::Paused,
             ContainerChange::Unpaused => observed.state = EngineState::Running,
             ContainerChange::Connected
@@ -249,6 +247,9 @@ impl<R: Records> Controller<R> {
             }
         }
         entry.changed_at = self.change_counter;
+        if let Some((kind, message)) = notice {
+            self.report(&key, vec![self::event(&key, event.time, kind, message)]);
+        }
         if matches!(
             event.change,
             ContainerChange::Started | ContainerChange::Connected | ContainerChange::Disconnected

@@ -1,7 +1,7 @@
 //! Builds the copy of a generation that a rollback stores, and checks that it can still start.
 
 use smr_keyspace::{MEMBERS, OBJECTS};
-use smr_model::{Definition, Kind, ObjectKey, Spec, keep_guards};
+use smr_model::{Definition, Kind, ObjectKey, Spec, keep_guards, spec::Route};
 use smr_placement::release::{Rollback, RollbackCause, differs_only_in_count, with_count_of};
 use smr_wire::FieldChange;
 
@@ -31,6 +31,20 @@ struct References {
     problem: Option<String>,
 }
 
+/// Gives a host that returns the guards of the host that it replaces. Returns the keys of the routes that changed.
+fn guard_renamed(routes: &mut Vec<Route>, current: &[Route]) -> Vec<String> {
+    let is_only_here = |it: &Route, others: &[Route]| {
+        it.uses_replicas()
+            && others.iter().all(|other| other.host != it.host || !other.uses_replicas())
+    };
+    let leaving: Vec<_> = current.iter().filter(|it| is_only_here(it, routes)).collect();
+    let returning = routes.iter().filter(|it| is_only_here(it, current));
+    let renamed: Vec<_> = returning
+        .flat_map(|old| leaving.iter().map(|it| Route { host: old.host.clone(), ..(*it).clone() }))
+        .collect();
+    keep_guards(routes, &renamed)
+}
+
 impl Control {
     pub(super) fn copy(
         &self,
@@ -55,7 +69,12 @@ impl Control {
         definition.meta.owner.clone_from(&current.definition.meta.owner);
         let guarded = match (&mut definition.spec, &current.definition.spec) {
             (Spec::Containers(old, _), Spec::Containers(new, _)) => {
-                keep_guards(&mut old.routes, &new.routes)
+                let mut kept = keep_guards(&mut old.routes, &new.routes);
+                // After a failed release, the old host has never stopped serving.
+                if cause != RollbackCause::Failure {
+                    kept.extend(guard_renamed(&mut old.routes, &new.routes));
+                }
+                kept
             }
             _ => Vec::new(),
         };

@@ -286,3 +286,13 @@ async fn no_site_can_take_the_place_of_an_auth_server() {
     );
     check_refused(&it, &object("b", "routes: [b.test]"), "would answer the `forwardAuth`").await;
 }
+
+#[tokio::test]
+async fn a_rollback_keeps_the_guard_of_a_renamed_host() {
+    let it = control().await;
+    apply(&it, &object("a", "routes: [a.test]")).await;
+    apply(&it, &object("a", "tag: '2', routes: [{host: b.test, allow: [10.0.0.1]}]")).await;
+    let undo =
+        it.change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim()).await.unwrap();
+    assert!(undo.warnings.iter().any(|it| it.message.contains("`a.test` keeps its guard")));
+}

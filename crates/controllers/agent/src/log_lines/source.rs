@@ -101,6 +101,8 @@ impl Source {
                 if let Some(error) = result
                     .err()
                     .filter(|it| !matches!(it.class(), ErrorClass::NotFound | ErrorClass::Conflict))
+                    // The engine breaks the stream of a container that is being removed, whose saved log follows.
+                    && !(follow && engine.inspect(&source.container).await.is_ok_and(|it| it.is_none_or(|it| it.state != EngineState::Running)))
                 {
                     let _ = lines
                         .out

@@ -12,6 +12,24 @@ pub(super) fn alert_name(host: &str) -> String {
     format!("route/{host}")
 }
 
+pub(super) fn guard_condition(route: &smr_wire::RouteView, now: Timestamp) -> (String, Condition) {
+    let reason = format!(
+        "{}{} answers 503: {}",
+        route.host,
+        route.path,
+        route.problem.as_deref().unwrap_or_default()
+    );
+    let condition = Condition {
+        is_waiting: false,
+        node: String::new(),
+        state: "unavailable".to_owned(),
+        reason,
+        help: "smrctl get routes".to_owned(),
+        since: now,
+    };
+    (format!("guard/{}/{}", route.object.group, route.object.name), condition)
+}
+
 /// Returns the condition of a certificate that is missing, fails to renew or expires soon.
 pub(super) fn condition(certificate: &RouteCertificate, now: Timestamp) -> Option<Condition> {
     let is_overdue = certificate.renew_at.is_none_or(|planned| planned < now);

@@ -350,3 +350,26 @@ fn a_ready_replica_that_refuses_its_route_is_detected() {
     let view = ClusterView { replicas: vec![replica], ..ClusterView::default() };
     assert_eq!(objects(&view), ["containers/shop/shop-web-1 not listening"]);
 }
+
+#[test]
+fn a_crash_loop_lasts_until_a_run_is_twice_as_long() {
+    let at = |seconds| now() + jiff::SignedDuration::from_secs(seconds);
+    let crash = |seconds| smr_model::PastContainer {
+        number: 1,
+        container_id: String::new(),
+        generation: 1,
+        end: smr_model::ContainerEnd::Failed,
+        exit_code: Some(1),
+        message: String::new(),
+        ended_at: at(seconds),
+    };
+    let replica = ReplicaStatus {
+        quick_deaths: 2,
+        generation: 1,
+        since: now(),
+        past: vec![crash(-60), crash(0)],
+        ..status(1, 1, ReplicaState::Running)
+    };
+    let view = ClusterView { replicas: vec![replica], ..ClusterView::default() };
+    assert_eq!([0, 119, 120].map(|it| view.crash_loops(at(it)).count()), [1, 1, 0]);
+}

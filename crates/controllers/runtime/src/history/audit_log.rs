@@ -28,6 +28,10 @@ impl AuditLog {
     }
 
     pub(super) fn append(&self, entry: &AuditEntry) -> io::Result<()> {
+        // Clients resolve short names by trying them.
+        if entry.status == 404 && entry.objects.is_empty() {
+            return Ok(());
+        }
         let [present, previous] =
             FILES[usize::from((400..500).contains(&entry.status))].map(|it| self.dir.join(it));
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -52,6 +56,7 @@ impl AuditLog {
             (query.since..query.until.unwrap_or(i64::MAX)).contains(&it.time.as_second())
                 && (query.user.is_empty() || it.user == query.user)
                 && (query.group.is_empty()
+                    || it.path.contains(&format!("/{}_", query.group))
                     || it.objects.iter().chain([&it.path]).any(|it| it.contains(&group)))
         };
         for name in FILES.as_flattened() {

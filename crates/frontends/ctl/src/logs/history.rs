@@ -34,7 +34,14 @@ async fn select(
         name: None,
     };
     // A restricted worker lists nothing, but serves the logs of its own containers.
-    let Ok(mut all) = client.replicas(&query).await.map(|it| it.items) else { return Ok(None) };
+    let Ok(mut all) = client.replicas(&query).await.map(|it| it.items) else {
+        if args.all || args.since.is_some() {
+            settings
+                .printer
+                .note("warning: only a manager can show the lines of earlier containers");
+        }
+        return Ok(None);
+    };
     let mut keys = replica::select(settings, &all, resource)?;
     let is_project = keys.is_empty();
     if is_project {
@@ -62,8 +69,12 @@ async fn select(
         _ => format!("{}/{}", it.group, it.name),
     };
     let mut of: BTreeSet<_> = keys.iter().map(path).collect();
-    if of.is_empty() && args.all {
-        let key = crate::inspect::fetch(client, &object_key(settings, resource)?, false).await?.key;
+    // It may be scaled to 0.
+    if of.is_empty()
+        && (args.all || args.since.is_some())
+        && let Ok(key) = object_key(settings, resource)
+        && let Ok(smr_wire::Object { key, .. }) = crate::inspect::fetch(client, &key, false).await
+    {
         of.insert(format!("{}/{}", key.group, key.name));
     }
     let names = all
@@ -95,7 +106,7 @@ pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option
     let [since, until] = [args.since, args.until]
         .map(|it| Timestamp::from_second(it?.seconds(Timestamp::now()).max(0)).ok());
     let containers = match since.or(until) {
-        _ if args.all => LogScope::All,
+        _ if args.all || names.is_empty() => LogScope::All,
         Some(_) => LogScope::Both,
         None if args.follow || is_project => LogScope::Current,
         None => return Ok(None),

@@ -10,24 +10,26 @@ use smr_model::{
 use smr_wire::{Alert, NodeView, Object, PastUsage, RouteView, VolumeView};
 
 use crate::{
-    events::{is_of_cluster, subject},
+    events::{is_of_cluster, local_time, subject},
     projects::Projects,
     routes::url,
 };
 
 /// The events, besides failures, that may explain one.
-const CHANGES: [&str; 8] = [
+const CHANGES: [&str; 9] = [
     "changed",
     "deleted",
     "stop_requested",
     "start_requested",
     "restart_requested",
     "node_started",
+    "node_ready",
     "node_changed",
     "node_removed",
 ];
 
 pub(super) struct Facts {
+    pub(super) now: Timestamp,
     pub(super) problems: Vec<Alert>,
     pub(super) projects: Projects,
     pub(super) objects: Vec<Object>,
@@ -181,16 +183,7 @@ impl View<'_> {
             since: Some(it.since),
             ..Problem::new(&it.object, &it.state, it.reason.clone(), &it.help)
         });
-        alerts
-            .chain(routes.clone().filter_map(|it| {
-                Some(Problem::new(
-                    &url(it),
-                    "unavailable",
-                    it.problem.clone()?,
-                    "smrctl get routes",
-                ))
-            }))
-            .collect()
+        alerts.collect()
     }
 
     fn recent(&self) -> Vec<Incident> {
@@ -198,9 +191,9 @@ impl View<'_> {
         for (index, event @ Event { object, kind, message, time, .. }) in
             self.facts.events.iter().enumerate()
         {
-            // Each backoff repeats the `dead` before it.
-            let is_trouble = event.is_trouble() && kind != "backoff";
-            if !(is_trouble || CHANGES.contains(&&**kind))
+            // `backoff` and `failed` repeat the `dead` before them. A replica is `deleted` without a message when it moves.
+            let is_trouble = event.is_trouble() && !matches!(&**kind, "backoff" | "failed");
+            if !(is_trouble || (CHANGES.contains(&&**kind) && !message.is_empty()))
                 || !(is_of_cluster(object) || self.includes(&object.group, &object.name))
             {
                 continue;
@@ -211,7 +204,9 @@ impl View<'_> {
                 subject(object)
             };
             let word = kind.trim_start_matches("node_").replace('_', " ");
-            let text = if message.is_empty() {
+            let text = if kind == "node_started" {
+                "started (the machine, or only smr)".to_owned()
+            } else if message.is_empty() {
                 word
             } else if message.contains(&word) || kind == "dead" {
                 message.clone()
@@ -244,9 +239,13 @@ impl View<'_> {
                 (sum.0 + u64::from(it.errors), sum.1 + u64::from(it.requests))
             });
             let text = format!(
-                "{errors} of {requests} requests got a 5xx status, in the next {} minutes",
-                last.duration_since(first).as_mins()
+                "{errors} of {requests} requests got a 5xx status, between {} and {}",
+                local_time(first),
+                local_time(last)
             );
+            // Listed at the end of their first period, errors follow the release that caused them.
+            let first =
+                first.checked_add(jiff::SignedDuration::from_mins(5)).ok()?.min(self.facts.now);
             Some(Incident {
                 subject: self.service(group, name),
                 text,

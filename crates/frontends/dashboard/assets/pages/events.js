@@ -41,7 +41,7 @@ export function eventLine(event) {
   const level = isTrouble(event.type) ? "bad" : GOOD.includes(event.type) ? "good" : "busy";
   return h("div", { key: `${event.revision} ${event.type} ${event.object.name}`, class: "event" },
     ago(event.time), pill(level, event.type),
-    h("span", { class: "about" }, event.object.prefix === "cluster/v1" ? h("a", { href: to("nodes", name) }, name) : objectLink(kind, group, name), replica && replica !== name && h("span", { class: "dim" }, ` ${replica}`)),
+    h("span", { class: "about" }, kind === "custom" && group === "node" ? h("a", { href: to("nodes", name) }, name) : objectLink(kind, group, name), replica && replica !== name && h("span", { class: "dim" }, ` ${replica}`)),
     h("span", { class: "message" }, event.message || h("span", { class: "dim" }, event.node && `on ${event.node}`)));
 }
 

@@ -1,10 +1,10 @@
 // The projects, and everything about one: problems, services, the last day, data and jobs.
 
-import { RESOURCES, TRAFFIC, charts, clock } from "../charts.js";
+import { RESOURCES, TRAFFIC, charts } from "../charts.js";
 import { h } from "../dom.js";
 import { matches, workloadState, worst } from "../model.js";
 import { ago, answered, button, choose, command, find, link, nodeLinks, nothing, pill, select, table, to } from "../parts.js";
-import { condensed, incidents, serverErrors } from "../past.js";
+import { clock, condensed, incidents, serverErrors } from "../past.js";
 import { ask, every, lists } from "../store.js";
 import { shownSubject } from "./events.js";
 import { jobs } from "./jobs.js";
@@ -16,7 +16,7 @@ import { workloadTable } from "./workloads.js";
 /** @typedef {import("../model.js").Workload} Workload @typedef {import("../app.js").Known} Known */
 
 /** Number of incidents shown before the user asks for all. */
-const FIRST = 12;
+const FIRST = 10;
 
 const COLUMNS = [
   { title: "Project" }, { title: "State", width: "10rem" }, { title: "Ready", width: "6rem" }, { title: "URLs", width: "minmax(0,2fr)" },
@@ -55,7 +55,7 @@ function summary(works, known) {
     ready: `${sum("ready")} of ${sum("wanted")}`,
     urls: routes.map((route) => routeLink(route, route.tls !== "off")),
     nodes: nodeLinks([...new Set(works.flatMap((work) => work.nodes))].sort()),
-    changed: changed && [ago(changed), " ago"],
+    changed: changed && h("span", { class: "dim" }, ago(changed), " ago"),
   };
 }
 
@@ -69,8 +69,8 @@ function project(name, works, query, known) {
     h("div", { class: "title" }, h("h1", null, name), state, h("span", null, `${ready} ready`, nodes.length > 0 && [" on ", nodes])),
     h("p", { class: "urls" }, urls),
     known.needs.filter(isOwn).slice(0, 20).map((need) => needRow(need, known, query.why)),
-    h("section", { key: "services" }, h("h2", null, "Services"), workloadTable("Services", works, known)),
     past(name, works, query),
+    h("section", { key: "services" }, h("h2", null, "Services"), workloadTable("Services", works, known)),
     volumeSection(works),
     jobs(works, query),
   ];
@@ -87,9 +87,9 @@ function past(name, all, { service = "", hours = "24", more }) {
   const events = [...(stored?.items ?? []), ...[...lists.events.values()].filter((it) => (it.revision ?? 0) > (stored?.revision ?? 0))];
   const isOwn = (/** @type {import("../model.js").Name} */ it) => it.group === name && (!service || it.name === service);
   const marks = incidents(events.filter((it) => Date.parse(it.time) / 1000 > since && (it.type.startsWith("node_") || isOwn(shownSubject(it)))), (it) => shownSubject(it).name);
-  const found = condensed([...marks, ...works.flatMap((work, at) => serverErrors(work.shown.name, series[at]))]);
+  const found = condensed([...marks, ...works.flatMap((work, at) => serverErrors(work.shown.name, series[at], Date.now() / 1000))]);
   // A day of releases must not hide a failure.
-  const first = new Set([...found].sort((one, other) => Number(other.level === "bad") - Number(one.level === "bad")).slice(0, FIRST));
+  const first = new Set([...found].sort((one, other) => Number(one.level === "busy") - Number(other.level === "busy")).slice(0, FIRST));
   const hasRoutes = works.some((work) => work.object?.definition.spec.routes);
   return h("section", { key: "past" },
     h("div", { class: "title section" }, h("h2", null, "Usage"),

@@ -55,7 +55,7 @@ export function workloads({ query }, known) {
 }
 
 /** @param {string} label @param {Workload[]} works @param {import("../app.js").Known} known */
-export const workloadTable = (label, works, known) => table(label, COLUMNS, works, (work) => row(work, !known.uncertainty));
+export const workloadTable = (label, works, known) => table(label, COLUMNS, works, (work) => row(work, !known.uncertainty, work.level === "busy"));
 
 /** Returns the hosts and ports at which clients reach a workload. @param {Workload} work */
 const addresses = (work) => [...new Set([...hostsOf(work), ...publishedPorts(work).map(listensAt)])];
@@ -68,7 +68,7 @@ function searchable(work) {
 }
 
 /** @param {Workload} work @param {boolean} isCertain whether all alerts are known */
-function row(work, isCertain) {
+function row(work, isCertain, showsReason = true) {
   const now = Date.now();
   const { state, text } = workloadState(work, isCertain, now);
   const changing = work.level !== "good" && work.changed < work.replicas.length ? `updated: ${work.changed} of ${work.replicas.length}` : "";
@@ -82,7 +82,7 @@ function row(work, isCertain) {
       h("span", { class: "image" }, work.image),
       nodeLinks(work.nodes),
       [published.slice(0, 3).map((address) => h("div", { class: "address" }, address)), published.length > 3 && h("span", { class: "dim" }, `${published.length - 3} more`)],
-      [pill(work.level, state), text && ` ${text}`, changing && h("span", { class: "dim" }, ` ${changing}`)],
+      [pill(work.level, state), showsReason && text && ` ${text}`, changing && h("span", { class: "dim" }, ` ${changing}`)],
       workloadActions(work),
     ],
   };

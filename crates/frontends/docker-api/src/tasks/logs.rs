@@ -215,9 +215,11 @@ impl Merger {
             };
             let (details, mut converted) =
                 (task_details(&node_id(&line.node), &self.service.id, task), Vec::new());
-            converter
-                .push(&multiplexed_frame(channel, &line.shown(true)), &details, &mut converted)
-                .ok()?;
+            let mut text = line.shown(true);
+            if !text.ends_with(b"\n") {
+                text.push(b'\n');
+            }
+            converter.push(&multiplexed_frame(channel, &text), &details, &mut converted).ok()?;
             self.sender.send(converted.into()).await.ok()?;
         }
         Some(())
