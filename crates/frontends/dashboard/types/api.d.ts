@@ -60,6 +60,7 @@ declare namespace Api {
   }
   type ApplyAction = "created" | "updated" | "unchanged";
   interface ApplyResponse {
+    displaced?: Array<ObjectKey>;
     followers?: Array<ApplyResult>;
     left?: Array<ObjectKey>;
     results: Array<ApplyResult>;
@@ -71,6 +72,22 @@ declare namespace Api {
     changes?: Array<FieldChange>;
     generation: number;
     key: ObjectKey;
+  }
+  interface AuditEntry {
+    api: string;
+    method: string;
+    node: string;
+    objects: Array<string>;
+    path: string;
+    role: string;
+    status: number;
+    time: string;
+    user: string;
+  }
+  interface AuditList {
+    items: Array<AuditEntry>;
+    silent: Array<SilentNode>;
+    truncated: boolean;
   }
   interface AuthoritiesInfo {
     authorities: Array<AuthorityInfo>;
@@ -282,6 +299,10 @@ declare namespace Api {
   interface FilterRefusal {
     filter: string;
     message: string;
+  }
+  interface ForwardAuth {
+    headers?: Array<string>;
+    url?: string;
   }
   interface GitCommit {
     author?: string;
@@ -870,6 +891,10 @@ declare namespace Api {
     message?: string;
     number?: number;
   }
+  interface PastUsage {
+    series: Record<string, Array<UsagePeriod>>;
+    silent: Array<SilentNode>;
+  }
   interface PlacedReplica {
     name: string;
     node?: string;
@@ -1106,8 +1131,12 @@ declare namespace Api {
   }
   type RotationState = "stable" | "begun" | "switched";
   interface Route {
+    allow?: Array<string>;
     auth?: ObjectNameRef | null;
     certificate?: ObjectNameRef | null;
+    compress?: boolean;
+    forwardAuth?: ForwardAuth | null;
+    headers?: Record<string, string>;
     host?: string;
     maxBody?: Size | null;
     path?: string;
@@ -1140,9 +1169,13 @@ declare namespace Api {
   type RouteTls = "acme" | "internal" | "off";
   interface RouteView {
     certificate?: RouteCertificate | null;
+    guards?: Array<string>;
     host: string;
+    maintenance?: string | null;
     object: ObjectKey;
     path?: string;
+    ports?: Array<number>;
+    problem?: string | null;
     ready: number;
     redirect?: string;
     replicas: number;
@@ -1263,6 +1296,15 @@ declare namespace Api {
     nodes: Array<NodeUsage>;
     replicas: Array<ReplicaUsage>;
     silent?: Array<SilentNode>;
+  }
+  interface UsagePeriod {
+    cpuMillis: number;
+    errors: number;
+    memory: number;
+    peakCpuMillis: number;
+    peakMemory: number;
+    requests: number;
+    time: number;
   }
   interface UsageSample {
     cpuMillis: number;
