@@ -22,6 +22,7 @@ fn answer(request: &Request) -> (u16, String) {
             let items = [replica("docker", CONTAINER, "front"), replica("store", "web", "")];
             ok(&json!({ "revision": 7, "items": items }))
         }
+        "GET /api/v1/objects" => ok(&json!({ "revision": 7, "items": [] })),
         line if line.starts_with("DELETE") => ok(&json!({ "revision": 8, "deleted": [] })),
         _ => error(404, "not_found", "nothing is there"),
     }

@@ -98,6 +98,8 @@ pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option
     if args.previous || args.container != ContainerPart::Main {
         return Ok(None);
     }
+    // A wrong argument is reported without a node.
+    crate::replica_name(settings, &args.replica.replica)?;
     // Logs matter most when the cluster has no quorum.
     let client = settings.client()?.with_stale_reads(true);
     let Some(Selection { of, names, is_project }) = select(settings, &client, args).await? else {

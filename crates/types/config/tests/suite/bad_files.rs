@@ -29,7 +29,7 @@ fn every_error_has_its_message() {
         ("[data]\nquota = 3", "smr.toml:2:1: data.quota: unknown key; [data] accepts dir"),
         (
             "ingress = 1",
-            "smr.toml:1:1: ingress: unknown key; the file accepts acme, alerts, api, bootstrap, certificates, cluster, contexts, dashboard, data, dns, docker, docker_api, etcd, gitops, http, node, overlay, packs, store, telemetry",
+            "smr.toml:1:1: ingress: unknown key; the file accepts acme, alerts, api, bootstrap, certificates, cluster, contexts, dashboard, data, dns, docker, docker_api, etcd, gitops, http, logs, node, overlay, packs, store, telemetry",
         ),
         (
             "[packs]\nrequire_signature = true",
