@@ -13,8 +13,8 @@ const PATHS: &str = "access alerts backup backups::coverage backups::recipes::ev
     gitops image_nodes image_copies images lab network nix released rig rollbacks \
     shipping::a_step_runs_once_per_release_and_never_in_a_rollback \
     shipping::builds_of_the_containerd_store_outlive_their_node \
-    shop swarm::import swarm::tasks usage workers::recovery ingress::acme ingress::guards ingress::traefik \
-    history ingress::releases \
+    shop swarm::import swarm::tasks usage workers::recovery ingress::acme \
+    history::one_look_explains_six_bad_nights ingress::releases \
     ingress::ports::every_node_answers_with_the_clients_address_behind_firewalls";
 
 /// Parts of test names, in any module.

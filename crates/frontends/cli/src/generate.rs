@@ -153,8 +153,11 @@ fn argument(arg: &Arg) -> String {
         line.push_str(&format!(" (default `{}`)", defaults.join(" ")));
     }
     let possible = arg.get_possible_values();
-    let possible: Vec<_> =
-        possible.iter().filter(|v| !v.is_hide_set()).map(|v| v.get_name()).collect();
+    let possible: Vec<_> = possible
+        .iter()
+        .filter(|v| !v.is_hide_set())
+        .flat_map(|v| v.get_name_and_aliases())
+        .collect();
     if takes_value && !possible.is_empty() {
         line.push_str(&format!(" [{}]", possible.join(", ")));
     }
