@@ -127,6 +127,10 @@ fn serve(listener: TcpListener) -> Receiver<Result<TcpStream>> {
     let (sender, receiver) = mpsc::channel();
     let accept = move || {
         let (mut stream, _) = listener.accept()?;
+        // The node checks the port of a route with an empty connection.
+        while stream.peek(&mut [0]).unwrap_or(0) == 0 {
+            (stream, _) = listener.accept()?;
+        }
         read_head(&mut stream)?;
         let response = format!("HTTP/1.1 101 Switching Protocols\r\n{UPGRADE}{ACCEPT}\r\n");
         stream.write_all(response.as_bytes())?;
