@@ -107,6 +107,7 @@ fn container(
         ("POST", ["exec"]) => Ok(state.exec(id, &request.json()["Cmd"])),
         ("POST", ["rename"]) => state.rename(id, request.parameter("name")),
         ("POST", ["update"]) => Ok(Reply::Json(200, json!({"Warnings": []}))),
+        ("GET", ["stats"]) => Ok(Reply::Json(200, json!({}))),
         ("GET", ["logs"]) => Ok(Reply::Bytes(Vec::new())),
         ("PUT", ["archive"]) => state.containers[id].unpack(request),
         ("GET", ["archive"]) => state.containers[id].archive(request.parameter("path")),
