@@ -189,12 +189,14 @@ impl Accepted {
             is_draining: AtomicBool::new(false),
             tunnel: Mutex::new(None),
         });
-        let service = service_fn({
+        let handle = {
             let client = Arc::clone(&client);
             move |request| handler::handle(Arc::clone(&client), request)
-        });
+        };
         if is_http2 {
             client.activity.set_idle(Instant::now());
+            // Boxed, because each request becomes a task, which copies its future several times.
+            let service = service_fn(move |request| Box::pin(handle(request)));
             // Extended CONNECT is not offered, so browsers use HTTP/1.1 for WebSockets.
             let connection = http2::Builder::new(TokioExecutor::new())
                 .max_concurrent_streams(MAX_STREAMS)
@@ -213,7 +215,7 @@ impl Accepted {
                 .preserve_header_case(true)
                 .max_header_size(max_header_bytes)
                 .max_buf_size(LARGE_WINDOW.max(max_header_bytes))
-                .serve_connection(TokioIo::new(stream), service)
+                .serve_connection(TokioIo::new(stream), service_fn(handle))
                 .with_upgrades();
             let close = http1::UpgradeableConnection::graceful_shutdown;
             drive(pin!(connection), close, &client, &shutdown, DRAIN_DELAY).await;

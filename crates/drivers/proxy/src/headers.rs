@@ -53,11 +53,18 @@ pub(crate) fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) {
         matches!(name, "expect" | "proxy")
             || (describes_client(name) && !(origin.is_trusted && is_set_by_proxies(name)))
     });
+    // The map would otherwise grow twice for the headers below.
+    let _ = headers.try_reserve(7);
     // A proxy that appends to `X-Forwarded-For` passes on the visitor's own `X-Real-IP`. Only if it
     // does not, that header is its way of naming the visitor.
-    if let Some(visitor) = last_untrusted(headers, origin.options) {
+    if origin.is_trusted
+        && let Some(visitor) = last_untrusted(headers, origin.options)
+    {
         headers.insert(X_REAL_IP, visitor);
-    } else if headers.contains_key(X_FORWARDED_FOR) || !headers.contains_key(X_REAL_IP) {
+    } else if !origin.is_trusted
+        || headers.contains_key(X_FORWARDED_FOR)
+        || !headers.contains_key(X_REAL_IP)
+    {
         headers.insert(X_REAL_IP, origin.address.clone());
     }
     if accepts_trailers {
@@ -81,7 +88,7 @@ pub(crate) fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) {
     };
     headers.entry(X_FORWARDED_PROTO).or_insert(scheme);
     headers.entry(X_FORWARDED_HOST).or_insert_with(|| origin.authority.clone());
-    if !headers.contains_key(X_FORWARDED_PORT) {
+    if !origin.is_trusted || !headers.contains_key(X_FORWARDED_PORT) {
         let port = requested_port(headers);
         headers.insert(X_FORWARDED_PORT, port);
     }
