@@ -484,6 +484,7 @@ impl Controller {
                 policy: &current.policy,
                 rollback_policy: &object.rollback_policy().unwrap_or_default(),
                 is_rollback: current.is_rollback,
+                is_unchecked: current.is_unchecked,
                 ready_within: self.ready_within.saturating_add(current.readiness_timeout),
                 equivalent_generations: &equivalent,
                 retained_generations: &retained,

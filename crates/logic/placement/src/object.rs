@@ -122,6 +122,8 @@ pub(crate) struct CurrentGeneration {
     /// Whether a user asked for this generation as a rollback.
     pub(crate) is_rollback: bool,
     pub(crate) cause: GenerationCause,
+    /// Whether it is a change without a readiness check or a route.
+    pub(crate) is_unchecked: bool,
     /// How long its readiness checks may take.
     pub(crate) readiness_timeout: Duration,
     /// Highest index; `None` if indexes are node ids.
@@ -413,6 +415,9 @@ impl CurrentGeneration {
             policy,
             is_rollback: object.is_rollback,
             cause: object.cause,
+            is_unchecked: object.cause == GenerationCause::Change
+                && spec.readiness.is_empty()
+                && spec.routes.is_empty(),
             readiness_timeout: readiness_timeout(spec),
             replicas: (!spec.is_global()).then(|| spec.replica_count()),
             is_pinned,

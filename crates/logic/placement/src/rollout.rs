@@ -42,6 +42,8 @@ pub(crate) struct RolloutInput<'a> {
     pub(crate) rollback_policy: &'a UpdatePolicy,
     /// Whether a user asked for the current generation as a rollback, which ends a pause.
     pub(crate) is_rollback: bool,
+    /// Whether this is a new release whose replicas are ready as soon as their process starts.
+    pub(crate) is_unchecked: bool,
     /// How long after its change a replica may take to become ready.
     pub(crate) ready_within: Duration,
     /// Earlier generations that differ from the current one at most in the replica count.
@@ -507,6 +509,12 @@ impl RolloutPass<'_> {
             let message =
                 format!("{before}; the rollback to generation {target} also failed: {why}");
             self.enter(RolloutState::Paused, message);
+            return;
+        }
+        // Without a check, a release that crashes at its start is ready for a moment, and would reach
+        // further replicas before its first exit is reported.
+        let has_survivor = changed.iter().any(|it| matches!(it.2, Verdict::Healthy(_)));
+        if self.input.is_unchecked && !self.is_backwards() && monitored > 0 && !has_survivor {
             return;
         }
         // Wait for the configured delay between batches.

@@ -12,6 +12,7 @@ const NONE: [u32; 0] = [];
 /// An object with its replicas, simulated nodes and a clock.
 pub(super) struct Story {
     jobs: AwaitedJobs,
+    is_unchecked: bool,
     pub(super) now: Timestamp,
     pub(super) generation: u64,
     pub(super) policy: UpdatePolicy,
@@ -55,6 +56,7 @@ impl Story {
             replicas: (1..=count).map(|index| (index, replica.clone())).collect(),
             bad: BTreeSet::new(),
             jobs: AwaitedJobs::Done,
+            is_unchecked: false,
         }
     }
 
@@ -71,6 +73,7 @@ impl Story {
             policy: &self.policy,
             rollback_policy: self.rollback_policy.as_ref().unwrap_or(&self.policy),
             is_rollback: false,
+            is_unchecked: self.is_unchecked,
             ready_within: Duration::from_secs(60),
             equivalent_generations: &self.same,
             retained_generations: &self.known,
@@ -598,4 +601,23 @@ fn a_job_that_times_out_leaves_all_replicas_in_their_release() {
     }
     story.jobs = AwaitedJobs::Done;
     assert_eq!(story.step(), [1]);
+}
+
+#[test]
+fn without_a_check_only_the_first_replica_must_survive_before_the_next() {
+    for crashes in [true, false] {
+        let mut story = Story { is_unchecked: true, ..Story::new(3) };
+        assert_eq!(story.step(), [1]);
+        story.obey();
+        story.pass(4);
+        assert_eq!(story.step(), NONE);
+        if crashes {
+            story.set(1, 2, ReplicaState::Dead);
+        }
+        story.pass(1);
+        for next in [2, 3] {
+            assert_eq!(story.step(), Vec::from_iter((!crashes).then_some(next)));
+            story.obey();
+        }
+    }
 }
