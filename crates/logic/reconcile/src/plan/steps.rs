@@ -480,13 +480,19 @@ impl<'a> Planner<'a> {
         }
         let reason = match killed {
             Some((_, reason)) => reason,
-            None => Reason::new("Exited", text.clone()),
+            None if self.replica.status.interrupted => Reason::new(
+                "Exited",
+                format!("{text} (stopped from outside, or while the node was down)"),
+            ),
+            None => Reason::new("Exited", text),
         };
         self.enter(ReplicaState::Dead, Some(reason.clone()));
         if policy == RestartPolicy::Never && !self.replica.memory.exit_excused {
             return self.enter(ReplicaState::Failed, Some(reason));
         }
         if std::mem::take(&mut self.replica.memory.exit_excused) {
+            // Otherwise this exit would look like the latest of a crash loop that has ended.
+            self.replica.status.quick_deaths = self.replica.status.quick_deaths.min(1);
             return;
         }
         let ran = match (main.started_at, main.finished_at) {

@@ -56,6 +56,25 @@ fn a_reboot_is_no_restart_attempt() {
 }
 
 #[test]
+fn an_outage_of_the_engine_does_not_continue_a_crash_loop() {
+    let mut story = Story::new(rendered("a"));
+    for _ in 0..3 {
+        story.run();
+        story.die(7);
+        story.run();
+        story.advance(Duration::from_secs(60));
+    }
+    story.run();
+    story.die(137);
+    let main = story.replica.main.clone();
+    story.replica.apply_listed(ContainerSlot::Main, main, true);
+    story.run();
+    let status = &story.replica.status;
+    assert_eq!(status.quick_deaths, 1);
+    assert!(status.past.last().unwrap().message.ends_with("while the node was down)"));
+}
+
+#[test]
 fn the_last_containers_are_recorded_with_their_causes() {
     let mut story = Story::new(rendered("a"));
     for code in [9, 9, 0, 3] {
