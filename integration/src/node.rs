@@ -190,14 +190,17 @@ impl<'lab> Node<'lab> {
         self.ready = Some(ReadySocket::bind(&self.dir().join("ready"))?);
         let out = fs::File::options().create(true).append(true).open(self.log_path())?;
         let mut command = match self.form {
-            NodeForm::Native => self.program("smr"),
-            form => form.container(self.lab, self.dir())?,
+            NodeForm::Native => {
+                let mut command = self.program("smr");
+                command.envs(self.variables.clone());
+                command
+            }
+            form => form.container(self.lab, self.dir(), &self.variables)?,
         };
         command
             .args(["start", "--config"])
             .arg(self.dir().join("smr.toml"))
             .env("NOTIFY_SOCKET", self.dir().join("ready"))
-            .envs(self.variables.clone())
             .stdout(out.try_clone()?)
             .stderr(out);
         self.child = Some(command.spawn().context("cannot run smr")?);

@@ -1,6 +1,6 @@
 //! Runs a test's node in a container, as the image's guide does. `SMR_NODES=image` selects that for all.
 
-use std::{fs, path::Path, process::Command};
+use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
 use anyhow::Result;
 
@@ -31,7 +31,12 @@ impl NodeForm {
 
     /// Returns the command that runs `dir/bin/smr` in the foreground. The image is empty and the
     /// binary is mounted, because importing it would take each host several seconds.
-    pub(crate) fn container(self, lab: &Lab, dir: &Path) -> Result<Command> {
+    pub(crate) fn container(
+        self,
+        lab: &Lab,
+        dir: &Path,
+        variables: &[(String, String)],
+    ) -> Result<Command> {
         let (binary, archive) = (fs::canonicalize(dir.join("bin/smr"))?, dir.join("empty.tar"));
         if !archive.exists() {
             fs::write(&archive, [0; 1024])?;
@@ -46,11 +51,22 @@ impl NodeForm {
             let flags = "--pid host --cap-add SYS_ADMIN --cap-add SYS_PTRACE --security-opt apparmor=unconfined";
             command.args(flags.split(' '));
         }
-        let libraries = String::from_utf8(Command::new("ldd").arg(&binary).output()?.stdout)?;
+        let preloaded = variables.iter().filter(|it| it.0 == "LD_PRELOAD").map(|it| &it.1);
+        let libraries =
+            String::from_utf8(Command::new("ldd").arg(&binary).args(preloaded).output()?.stdout)?;
         let libraries =
             libraries.split_whitespace().filter(|it| it.starts_with('/')).map(Path::new);
-        let token = lab.dir().join("token");
-        for path in libraries.chain([dir, lab.docker().socket(), &token]).filter(|it| it.exists()) {
+        // The guide asks to mount the files that `smr.toml` names.
+        let config = fs::read_to_string(dir.join("smr.toml"))?;
+        let named = config
+            .split(['"', '\''])
+            .chain(variables.iter().map(|it| it.1.as_str()))
+            .map(Path::new);
+        let named = named.filter(|it| it.is_absolute() && it.is_file() && !it.starts_with(dir));
+        command.args(variables.iter().map(|(name, value)| format!("--env={name}={value}")));
+        let paths: BTreeSet<_> =
+            libraries.chain(named).chain([dir, lab.docker().socket()]).collect();
+        for path in paths.into_iter().filter(|it| it.exists()) {
             command.arg(format!("--volume={0}:{0}", path.display()));
         }
         command.arg(format!("--volume={}:/smr:ro", binary.display()));

@@ -45,3 +45,19 @@ fn the_client_sends_a_linux_binary_and_applies() {
     laptop.ok("smrctl apply web.yaml --wait");
     laptop.until("smrctl ps | grep -c running", "2");
 }
+
+#[test]
+fn a_binary_that_runs_only_on_the_laptop_is_replaced_by_that_of_a_node() {
+    let Some(mut laptop) = Laptop::require_with_client() else { return };
+    let _hosts = [1, 2].map(|number| laptop.rent(number));
+    // Like a build of Nix, it names a loader that other machines lack.
+    let relink = "sed '0,/ld-linux-/s//ld-local-/' /opt/release/smr >/usr/local/bin/smrctl
+        for loader in /lib*/ld-linux-*; do ln -s $loader $(echo $loader | sed s/linux/local/); done";
+    laptop.system.sh(relink).unwrap();
+    let first = "smrctl machine add a --host root@10.77.0.1";
+    let (code, printed) = laptop.run(first);
+    assert!(code == 1 && printed.contains("the binary does not run"), "{printed}");
+    laptop.ok(&format!("{first} --program /opt/release"));
+    laptop.ok("smrctl machine add b --host root@10.77.0.2");
+    laptop.wait_for_nodes(&["a", "b"]);
+}
