@@ -154,3 +154,27 @@ fn the_pages_fit_without_projects_and_with_fifty() -> Result<()> {
     browser.wait("50 rows", "document.querySelectorAll('.block .row').length === 50")?;
     inspect_themes(&browser, "fifty")
 }
+
+#[test]
+fn endless_logs_stay_within_their_limit_and_outlive_the_last_replica() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "[logs]\nmax_size = \"2MiB\"")?;
+    for (name, script) in [
+        ("quiet", "echo early; echo last; exec sleep 3600"),
+        ("loud", "while :; do yes $(seq 400) | head -1000; sleep 1; done"),
+    ] {
+        node.apply(&format!("{{kind: containers, meta: {{group: shop, name: {name}}}, spec: {{image: busybox, stopSignal: SIGKILL, args: [sh, -c, '{script}']}}}}"))?;
+    }
+    wait_output(&node, &["logs", "shop/quiet"], "last", true)?;
+    node.ok(&["scale", "shop/quiet", "0", "--wait"])?;
+    for _ in 0..4 {
+        wait_output(&node, &["logs", "shop/loud", "--tail", "1"], "400", true)?;
+        node.ok(&["restart", "shop/loud", "--wait"])?;
+    }
+    node.ok(&["stop", "shop/loud", "--wait"])?;
+    let saved = node.ok(&["logs", "shop/loud", "--since", "1h"])?.len();
+    assert!((1 << 19..=2 << 20).contains(&saved), "{saved}");
+    let quiet = node.ok(&["logs", "shop/quiet", "--all", "--tail", "1"])?;
+    assert!(quiet.contains("last") && !quiet.contains("early"), "{quiet}");
+    Ok(())
+}

@@ -38,7 +38,7 @@ spec:
 #[test]
 fn the_busy_container_comes_first_with_its_limit() {
     let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
+    let node = Node::start(&lab, "[telemetry]\nlisten = [\"127.0.0.1:9443\"]").unwrap();
     node.apply(PAIR).unwrap();
     let top = wait("use of both", Duration::from_mins(1), || {
         let text = node.ok(&["top", "-o", "json"]).map_err(|error| format!("{error:#}"))?;
@@ -54,6 +54,15 @@ fn the_busy_container_comes_first_with_its_limit() {
     let nodes: Value =
         serde_json::from_str(&node.ok(&["top", "nodes", "-o", "json"]).unwrap()).unwrap();
     assert!(nodes[0]["samples"][0]["memory"].as_u64().unwrap() > 0, "{nodes}");
+
+    wait("the metrics of a replica", Duration::from_mins(2), || {
+        node.ok(&["top", "--since", "1h"]).unwrap();
+        let text = lab.curl(&["http://127.0.0.1:9443/metrics"]).unwrap();
+        let has =
+            |name| text.contains(&format!(r#"smr_replica_{name}{{object="use/busy",index="1"}} "#));
+        if has("cpu_seconds_total") && has("memory_bytes") { Ok(()) } else { Err(text) }
+    })
+    .unwrap();
 
     // Dashboard pages query only what they display.
     within(&node, async |api| {

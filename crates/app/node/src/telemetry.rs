@@ -14,7 +14,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use smr_control::Control;
+use smr_control::{Control, History, ReplicaSample};
 use smr_network::NetworkShared;
 use smr_server::RenderMetrics;
 use tokio::runtime::Handle;
@@ -53,7 +53,11 @@ pub(crate) fn install_recorder() {
 
 /// Returns a function that renders all metrics: those recorded by components and those derived from
 /// the keyspace.
-pub(crate) fn renderer(control: Control, network: Arc<NetworkShared>) -> RenderMetrics {
+pub(crate) fn renderer(
+    control: Control,
+    network: Arc<NetworkShared>,
+    history: Arc<dyn History>,
+) -> RenderMetrics {
     let recorder = RECORDER.get().cloned().flatten();
     Arc::new(move || {
         let mut text = String::new();
@@ -65,8 +69,26 @@ pub(crate) fn renderer(control: Control, network: Arc<NetworkShared>) -> RenderM
         write_gitops_metrics(&control, &mut text);
         write_job_metrics(&control, &mut text);
         write_network_metrics(&network, &mut text);
+        write_replica_metrics(&history.latest_samples(), &mut text);
         text
     })
+}
+
+fn write_replica_metrics(samples: &[ReplicaSample], text: &mut String) {
+    let mut write = |name: &str, kind: &str, value: fn(&ReplicaSample) -> f64| {
+        let _ = writeln!(text, "# TYPE {name} {kind}");
+        for sample @ ReplicaSample { replica, .. } in samples {
+            let labels = format!(
+                "object=\"{}/{}\",index=\"{}\"",
+                replica.group, replica.name, replica.index
+            );
+            let _ = writeln!(text, "{name}{{{labels}}} {}", value(sample));
+        }
+    };
+    if !samples.is_empty() {
+        write("smr_replica_cpu_seconds_total", "counter", |it| it.cpu.as_secs_f64());
+        write("smr_replica_memory_bytes", "gauge", |it| it.memory as f64);
+    }
 }
 
 fn write_network_metrics(network: &NetworkShared, text: &mut String) {

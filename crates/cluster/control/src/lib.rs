@@ -126,7 +126,8 @@ pub use report::Report;
 pub use rollouts::Rollouts;
 pub use runtime::{
     AlertReceivers, Backups, ExecInput, ExecOutput, ExecSession, History, Images, LogChunk,
-    NetworkControl, NodeState, Programs, ReplicaStreams, Repositories, ResourceUsage, Runtime,
+    NetworkControl, NodeState, Programs, ReplicaSample, ReplicaStreams, Repositories,
+    ResourceUsage, Runtime,
 };
 pub use selector::Selector;
 pub use smr_placement::{

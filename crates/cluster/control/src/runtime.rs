@@ -43,6 +43,17 @@ pub struct Runtime {
     pub history: Arc<dyn History>,
 }
 
+/// What a replica used at one moment.
+#[derive(Debug, Clone)]
+pub struct ReplicaSample {
+    /// The replica.
+    pub replica: ReplicaKey,
+    /// The CPU time since its container started.
+    pub cpu: std::time::Duration,
+    /// Its memory in bytes.
+    pub memory: u64,
+}
+
 /// What the nodes remember outside the keyspace. Each response names the nodes that are missing from it.
 #[async_trait]
 pub trait History: Send + Sync {
@@ -51,6 +62,9 @@ pub trait History: Send + Sync {
 
     /// Returns past usage.
     async fn usage(&self, query: &PastUsageQuery) -> Result<PastUsage, ApiError>;
+
+    /// Returns the latest sample of each replica that runs on this node.
+    fn latest_samples(&self) -> Vec<ReplicaSample>;
 
     /// Returns entries of the audit log.
     async fn audit(&self, query: &AuditQuery) -> Result<AuditList, ApiError>;

@@ -153,20 +153,24 @@ impl LocalReplicas {
     }
 }
 
-/// Joins the logs of one replica, and applies `tail` to the whole.
+/// Joins the logs of one replica, and applies `tail` to the whole. Only output counts towards it.
 fn concatenate(logs: Vec<Lines>, query: &LinesQuery) -> Lines {
     let mut lines = stream::iter(logs).flatten().boxed();
     let Some(tail) = query.tail.filter(|_| query.containers != LogScope::Current) else {
         return lines;
     };
     let last = async move {
-        let (mut kept, mut bytes) = (VecDeque::new(), 0);
+        let (mut kept, mut bytes, mut count) = (VecDeque::new(), 0, 0);
+        let output =
+            |it: &LogLine| u64::from(matches!(it.kind, LineKind::Stdout | LineKind::Stderr));
         while let Some(line) = lines.next().await {
             bytes += size_of::<LogLine>() + line.text.len();
+            count += output(&line);
             kept.push_back(line);
-            while (kept.len() as u64 > tail || bytes > MAX_BYTES)
+            while (count > tail || bytes > MAX_BYTES)
                 && let Some(first) = kept.pop_front()
             {
+                count -= output(&first);
                 bytes -= size_of::<LogLine>() + first.text.len();
             }
         }

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use futures_util::{StreamExt as _, stream};
 use smr_agent::LocalReplicas;
 use smr_client::Client;
-use smr_control::{History, log_lines::Lines};
+use smr_control::{History, ReplicaSample, log_lines::Lines};
 use smr_keyspace::{HEALTH, NODES};
 use smr_model::{Feature, Health, NodeFeatures};
 use smr_wire::{
@@ -140,6 +140,10 @@ impl History for NodeHistory {
                 self.ask_all(|client| async move { client.past_usage(query).await }, add).await?;
         }
         Ok(all)
+    }
+
+    fn latest_samples(&self) -> Vec<ReplicaSample> {
+        self.recorder.latest.borrow().clone()
     }
 
     async fn audit(&self, query: &AuditQuery) -> Result<AuditList, ApiError> {

@@ -33,12 +33,12 @@ impl Projects {
         Ok(Self(all))
     }
 
-    pub(crate) fn of<'a>(&'a self, group: &'a str, name: &str) -> &'a str {
+    pub(crate) fn containing<'a>(&'a self, group: &'a str, name: &str) -> &'a str {
         self.0.get(name).filter(|_| group == GROUP).map_or(group, String::as_str)
     }
 
-    pub(crate) fn of_object<'a>(&'a self, key: &'a ObjectKey) -> &'a str {
-        self.of(&key.group, &key.name)
+    pub(crate) fn containing_object<'a>(&'a self, key: &'a ObjectKey) -> &'a str {
+        self.containing(&key.group, &key.name)
     }
 }
 
@@ -57,7 +57,7 @@ pub(crate) async fn select(
     Ok(replicas
         .iter()
         .map(|it| &it.key)
-        .filter(|it| projects.of(&it.group, &it.name) == name)
+        .filter(|it| projects.containing(&it.group, &it.name) == name)
         .cloned()
         .collect())
 }

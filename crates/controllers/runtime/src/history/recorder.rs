@@ -1,4 +1,4 @@
-//! Samples this node's usage once a minute.
+//! Samples this node's usage.
 
 use std::{
     collections::BTreeMap,
@@ -8,16 +8,22 @@ use std::{
 
 use jiff::Timestamp;
 use smr_agent::LocalReplicas;
+use smr_control::ReplicaSample;
 use smr_keyspace::STATUSES;
 use smr_wire::PastUsageQuery;
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 
 use super::day::{Day, HOST, Series};
 use crate::usage::machine;
 
-const INTERVAL: Duration = Duration::from_mins(1);
-/// A request takes a sample itself if the last one is older than this, and waits a part of that time for it.
-const FRESH: Duration = Duration::from_secs(20);
+/// How long a request waits for a new sample.
+const SAMPLE_WAIT: Duration = Duration::from_secs(2);
+
+/// Returns the time between two samples. Each container costs the engine milliseconds of CPU time, so
+/// a node reads at most a hundred a minute, as long as each period still gets a sample.
+fn interval(containers: usize) -> Duration {
+    Duration::from_millis(600 * containers.clamp(100, 400) as u64)
+}
 
 type TakeResponses = Box<dyn Fn() -> Vec<(String, [u32; 2])> + Send + Sync>;
 
@@ -25,27 +31,34 @@ pub(super) struct Recorder {
     local: Arc<LocalReplicas>,
     take_responses: TakeResponses,
     day: Mutex<Day>,
+    pub(super) latest: watch::Sender<Vec<ReplicaSample>>,
     /// The last reading of each container's CPU time, and of the host's.
     counters: tokio::sync::Mutex<BTreeMap<String, (Timestamp, Duration)>>,
 }
 
 impl Recorder {
     pub(super) fn new(local: Arc<LocalReplicas>, take_responses: TakeResponses) -> Self {
-        Self { local, take_responses, day: Mutex::default(), counters: Default::default() }
+        Self {
+            local,
+            take_responses,
+            day: Mutex::default(),
+            latest: watch::Sender::default(),
+            counters: Default::default(),
+        }
     }
 
     pub(super) async fn run(self: Arc<Self>) {
         loop {
-            self.sample().await;
+            self.sample(1).await;
             self.count_responses();
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(interval(0)).await;
         }
     }
 
     pub(super) async fn read(self: &Arc<Self>, query: &PastUsageQuery) -> Series {
         if !query.errors {
             let this = Arc::clone(self);
-            let _ = timeout(FRESH / 10, tokio::spawn(async move { this.sample().await })).await;
+            let _ = timeout(SAMPLE_WAIT, tokio::spawn(async move { this.sample(3).await })).await;
         }
         self.count_responses();
         self.with_day(|day, now| day.read(query, self.local.control.node_name(), now))
@@ -71,11 +84,13 @@ impl Recorder {
         }
     }
 
-    async fn sample(&self) {
+    /// Takes a sample, unless that would make more than `per_interval`.
+    async fn sample(&self, per_interval: u32) {
         let Ok(mut counters) = self.counters.try_lock() else { return };
+        let min_age = interval(self.latest.borrow().len()) / per_interval;
         if counters
             .get(HOST)
-            .is_some_and(|it| Timestamp::now().duration_since(it.0).unsigned_abs() < FRESH)
+            .is_some_and(|it| Timestamp::now().duration_since(it.0).unsigned_abs() < min_age)
         {
             return;
         }
@@ -99,7 +114,7 @@ impl Recorder {
         if let Ok(host) = machine::read().await {
             add(HOST.to_owned(), HOST.to_owned(), None, host.cpu, host.memory);
         }
-        let control = &self.local.control;
+        let (control, mut latest) = (&self.local.control, Vec::new());
         for (replica, node) in control
             .keys(&STATUSES)
             .unwrap_or_default()
@@ -120,8 +135,10 @@ impl Recorder {
                     used.cpu,
                     used.memory,
                 );
+                latest.push(ReplicaSample { replica, cpu: used.cpu, memory: used.memory });
             }
         }
+        self.latest.send_replace(latest);
         self.with_day(|day, now| {
             for (name, (cores, memory)) in sums {
                 day.add_sample(&name, now, (cores * 1000.0).round() as u32, memory);

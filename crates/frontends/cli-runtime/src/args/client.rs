@@ -75,6 +75,7 @@ pub enum ClientCommand {
     /// Change the number of replicas of an object
     Scale(super::ScaleArgs),
     /// Show the logs of a project, a service or a replica
+    #[command(mut_arg("replica", |it| it.value_name("NAME").help("A project (`shop`), a service (`shop/web`), a replica (`shop/web-1`) or a Docker name")))]
     Logs(LogsArgs),
     /// Show the steps that the node took to reconcile a replica
     #[command(visible_alias = "debug")]

@@ -159,7 +159,7 @@ fn node_state(node: &NodeView) -> &'static str {
 
 impl View<'_> {
     fn includes(&self, group: &str, name: &str) -> bool {
-        self.project.is_none_or(|it| it == self.facts.projects.of(group, name))
+        self.project.is_none_or(|it| it == self.facts.projects.containing(group, name))
     }
 
     fn service(&self, group: &str, name: &str) -> String {
@@ -265,7 +265,7 @@ impl View<'_> {
             if self.project.is_some() {
                 self.service(&key.group, &key.name)
             } else {
-                self.facts.projects.of_object(key).to_owned()
+                self.facts.projects.containing_object(key).to_owned()
             }
         };
         let mut items = BTreeMap::<String, Item>::new();

@@ -343,6 +343,10 @@ impl smr_control::History for Pretend {
         Ok(Default::default())
     }
 
+    fn latest_samples(&self) -> Vec<smr_control::ReplicaSample> {
+        Vec::new()
+    }
+
     async fn audit(&self, _: &smr_wire::AuditQuery) -> Result<smr_wire::AuditList, ApiError> {
         Ok(Default::default())
     }
