@@ -415,9 +415,7 @@ impl CurrentGeneration {
             policy,
             is_rollback: object.is_rollback,
             cause: object.cause,
-            is_unchecked: object.cause == GenerationCause::Change
-                && spec.readiness.is_empty()
-                && spec.routes.is_empty(),
+            is_unchecked: object.cause == GenerationCause::Change && !spec.has_readiness_signal(),
             readiness_timeout: readiness_timeout(spec),
             replicas: (!spec.is_global()).then(|| spec.replica_count()),
             is_pinned,

@@ -437,7 +437,7 @@ impl Planner<'_> {
             let probe = Action::Readiness { id: main.id.clone(), target: Arc::clone(target) };
             return self.start_action(probe, &target.main_hash);
         }
-        if self.waits_for_routes(target, main) {
+        if self.waits_for_routes(target, main) || self.waits_for_uptime(target) {
             return;
         }
         if !self.replica.status.ready || self.replica.status.state != ReplicaState::Running {

@@ -55,6 +55,15 @@ pub enum ProbeCheck {
     Healthcheck,
 }
 
+fn min_uptime(spec: &ContainersSpec) -> Duration {
+    /// Enough for most errors in a command or configuration, and little for each replica of a rollout.
+    const DEFAULT: Duration = Duration::from_secs(2);
+    if spec.has_readiness_signal() {
+        return Duration::ZERO;
+    }
+    spec.update.as_ref().and_then(|it| it.monitor).map_or(DEFAULT, |it| it.0.min(DEFAULT))
+}
+
 /// A rendered readiness or liveness probe. It may contain secrets, so it does not implement
 /// `Debug`.
 #[derive(Clone, PartialEq, Eq)]
@@ -90,6 +99,8 @@ pub struct Rendered {
     pub init_pull: PullPolicy,
     /// Readiness probes, in order.
     pub readiness: Vec<Probe>,
+    /// How long a successor must run before it takes over. It stands in for checks and routes.
+    pub min_uptime: Duration,
     /// Liveness probes.
     pub liveness: Vec<Probe>,
     /// Restart policy of the main container.
@@ -251,6 +262,7 @@ fn rendered(
         restart_delay: spec.restart_delay.map(|it| it.0),
         complete_on_success: spec.complete_on_success,
         is_scheduled: spec.schedule.is_some(),
+        min_uptime: min_uptime(spec),
         is_skipped: definition.meta.annotations.contains_key(smr_model::annotations::SKIPPED),
         stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, |t| t.0),
         ports: smr_model::port_mappings(spec),

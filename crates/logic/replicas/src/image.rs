@@ -123,6 +123,7 @@ mod tests {
             complete_on_success: false,
             is_scheduled: false,
             is_skipped: false,
+            min_uptime: std::time::Duration::ZERO,
             stop_timeout: std::time::Duration::ZERO,
             ports: Vec::new(),
             route_ports: std::collections::BTreeMap::new(),

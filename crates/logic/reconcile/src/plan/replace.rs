@@ -122,6 +122,23 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns whether a successor must run for longer. One that crashes at its start would otherwise be
+    /// ready for a moment, which is enough to remove the container that works.
+    pub(super) fn waits_for_uptime(&mut self, target: &RenderedTarget) -> bool {
+        let Replica { status, memory, .. } = &*self.replica;
+        // Among many retries, one may be slow to fail.
+        let factor = if status.quick_deaths > 0 { 5 } else { 1 };
+        let due = memory.port_checks.first_at + to_signed(target.rendered.min_uptime * factor);
+        let waits = !status.ready
+            && self.keeps_previous()
+            && (memory.port_checks.first_at..due).contains(&self.now);
+        if waits {
+            self.enter(ReplicaState::ReadinessCheck, None);
+            self.wake_at(due);
+        }
+        waits
+    }
+
     /// Returns whether the previous container stays when the others are removed.
     pub(super) fn keeps_previous(&self) -> bool {
         let is_start_first = |desired: &DesiredReplica| desired.order == UpdateOrder::StartFirst;

@@ -21,7 +21,8 @@ const LISTEN_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PortChecks {
     container: String,
-    first_at: Timestamp,
+    /// When it was first seen to pass its own checks.
+    pub(super) first_at: Timestamp,
     /// When the last attempt ended.
     last_at: Option<Timestamp>,
     /// Whether each port has accepted or refused. One that has never answered is absent.

@@ -480,7 +480,7 @@ impl<'a> Planner<'a> {
         }
         let reason = match killed {
             Some((_, reason)) => reason,
-            None if self.replica.status.interrupted => Reason::new(
+            None if self.replica.status.interrupted && !main.oom_killed => Reason::new(
                 "Exited",
                 format!("{text} (stopped from outside, or while the node was down)"),
             ),

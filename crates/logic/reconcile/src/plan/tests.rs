@@ -50,6 +50,7 @@ fn rendered(image: &str) -> Rendered {
         complete_on_success: false,
         is_scheduled: false,
         is_skipped: false,
+        min_uptime: Duration::ZERO,
         stop_timeout: Duration::from_secs(10),
         ports: Vec::new(),
         route_ports: std::collections::BTreeMap::new(),

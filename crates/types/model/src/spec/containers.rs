@@ -241,6 +241,11 @@ pub struct ContainersSpec {
 }
 
 impl ContainersSpec {
+    /// Returns whether a check or a route shows that a replica works. Otherwise only its running process does.
+    pub fn has_readiness_signal(&self) -> bool {
+        !self.readiness.is_empty() || !self.routes.is_empty()
+    }
+
     /// Returns the key of the target of its backups.
     pub fn backup_target(&self) -> Option<crate::ObjectKey> {
         let (group, name) = self.backup.as_ref()?.target();

@@ -451,3 +451,24 @@ fn after_a_restart_of_smr_only_a_container_that_served_before_serves() {
         assert_eq!(story.replica.serving().is_some(), did_serve);
     }
 }
+
+#[test]
+fn a_successor_that_crashes_at_its_start_never_takes_over() {
+    let mut story = Story::changed();
+    let old = story.replica.main.clone().unwrap().id;
+    let release = Rendered { min_uptime: Duration::from_secs(2), ..rendered("b") };
+    story.replica.wanted =
+        Some(DesiredReplica { order: UpdateOrder::StartFirst, ..wanted(release) });
+    for uptime in [1, 3, 1] {
+        story.run();
+        story.advance(Duration::from_secs(uptime));
+        story.run();
+        assert_eq!(story.replica.serving(), Some(&*old));
+        story.die(1);
+        story.run();
+        story.advance(Duration::from_secs(5));
+    }
+    story.now = story.run().wake_at.unwrap();
+    story.run();
+    story.check_replaced("hash of b");
+}
