@@ -45,9 +45,9 @@ export function charts(kinds, series, marks, since) {
     const chart = Object.assign(shown.get(kind.title) ?? {}, { content });
     shown.set(kind.title, chart);
     shown.get(kind.title)?.plot?.setData(content.data);
-    const peak = Math.max(...content.data[kind.measures.length].map(Number));
+    const peaks = content.data[kind.measures.length].filter((it) => it !== null).map(Number);
     return h("figure", { key: kind.title },
-      h("figcaption", null, h("strong", null, kind.title), h("span", { class: "dim" }, `peak ${kind.format(peak)}`)),
+      h("figcaption", null, h("strong", null, kind.title), h("span", { class: "dim" }, peaks.length === 0 ? "no samples yet" : `peak ${kind.format(Math.max(...peaks))}`)),
       h("div", { class: "plot", "aria-hidden": "true", mount: (/** @type {HTMLElement} */ place) => mount(place, kind, chart) }));
   }));
 }

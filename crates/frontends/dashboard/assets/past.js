@@ -9,7 +9,7 @@
 const PERIOD = 300;
 
 const TROUBLE = ["dead", "backoff", "daemon_failure", "out_of_memory", "node_down", "port_taken", "job_lost", "job_missed", "operation_lost",
-  "operation_missed", "rollout_paused", "rollout_rolled_back", "volume_failover", "git_invalid", "definitions_invalid"];
+  "operation_missed", "rollout_paused", "rollout_rolled_back", "volume_deleted", "volume_failover", "git_invalid", "definitions_invalid"];
 
 /** The events, besides failures, that may explain one. */
 const CHANGES = ["applied", "changed", "deleted", "stop_requested", "start_requested", "restart_requested", "node_started", "node_changed", "node_removed"];

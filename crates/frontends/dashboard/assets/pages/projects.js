@@ -15,8 +15,8 @@ import { workloadTable } from "./workloads.js";
 
 /** @typedef {import("../model.js").Workload} Workload @typedef {import("../app.js").Known} Known */
 
-/** Number of incidents shown before the user asks for all. */
-const FIRST = 10;
+/** Numbers of incidents shown before the user asks for all. Neither kind must hide the other. */
+const FIRST = { failures: 12, changes: 3 };
 
 const COLUMNS = [
   { title: "Project" }, { title: "State", width: "10rem" }, { title: "Ready", width: "6rem" }, { title: "URLs", width: "minmax(0,2fr)" },
@@ -88,8 +88,7 @@ function past(name, all, { service = "", hours = "24", more }) {
   const isOwn = (/** @type {import("../model.js").Name} */ it) => it.group === name && (!service || it.name === service);
   const marks = incidents(events.filter((it) => Date.parse(it.time) / 1000 > since && (it.type.startsWith("node_") || isOwn(shownSubject(it)))), (it) => shownSubject(it).name);
   const found = condensed([...marks, ...works.flatMap((work, at) => serverErrors(work.shown.name, series[at], Date.now() / 1000))]);
-  // A day of releases must not hide a failure.
-  const first = new Set([...found].sort((one, other) => Number(one.level === "busy") - Number(other.level === "busy")).slice(0, FIRST));
+  const first = new Set([...found.filter((it) => it.level !== "busy").slice(0, FIRST.failures), ...found.filter((it) => it.level === "busy").slice(0, FIRST.changes)]);
   const hasRoutes = works.some((work) => work.object?.definition.spec.routes);
   return h("section", { key: "past" },
     h("div", { class: "title section" }, h("h2", null, "Usage"),
@@ -106,5 +105,5 @@ function past(name, all, { service = "", hours = "24", more }) {
       h("div", { class: "event" },
         h("span", { class: "dim" }, clock(it.first)), pill(it.level, it.type), h("span", { class: "about" }, it.subject),
         h("span", { class: "message" }, it.text, it.count > 1 && h("span", { class: "dim" }, ` (${it.count} times, until ${clock(it.last)})`))))),
-    !more && found.length > FIRST && h("p", null, button(`Show all ${found.length}`, () => choose({ more: "1" }))));
+    !more && found.length > first.size && h("p", null, button(`Show all ${found.length}`, () => choose({ more: "1" }))));
 }
