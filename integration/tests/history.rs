@@ -171,10 +171,57 @@ fn endless_logs_stay_within_their_limit_and_outlive_the_last_replica() -> Result
         wait_output(&node, &["logs", "shop/loud", "--tail", "1"], "400", true)?;
         node.ok(&["restart", "shop/loud", "--wait"])?;
     }
-    node.ok(&["stop", "shop/loud", "--wait"])?;
+    node.ok(&["scale", "shop/loud", "0", "--wait"])?;
     let saved = node.ok(&["logs", "shop/loud", "--since", "1h"])?.len();
     assert!((1 << 19..=2 << 20).contains(&saved), "{saved}");
     let quiet = node.ok(&["logs", "shop/quiet", "--all", "--tail", "1"])?;
     assert!(quiet.contains("last") && !quiet.contains("early"), "{quiet}");
     Ok(())
+}
+
+#[test]
+fn status_tells_of_a_crashing_release_a_pause_a_pruned_volume_and_a_removal() -> Result<()> {
+    const FILE: &str = "name: shop
+services:
+  web: {image: busybox, stop_signal: SIGKILL, command: httpd -f}
+  db: {image: busybox, stop_signal: SIGKILL, command: sleep 3600, volumes: ['rows:/data']}
+  report: {image: busybox, x-schedule: '0 3 29 2 *'}
+volumes: {rows: {}}";
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let wait_status = |text: &str, code| {
+        smr_integration::wait(text, std::time::Duration::from_mins(1), || {
+            let output = node.smrctl(&["status", "shop"]).map_err(|it| it.to_string())?;
+            if output.stdout.contains(text) && output.code == code {
+                Ok(())
+            } else {
+                Err(output.stdout)
+            }
+        })
+    };
+    let file = node.file("compose.yaml", FILE)?;
+    node.ok(&["apply", &file, "--wait"])?;
+    assert!(node.smrctl(&["logs", "shop"])?.stderr.contains("job logs shop/report"));
+    let web = node.containers("shop-web")?.remove(0).id;
+
+    node.file("compose.yaml", &FILE.replace("httpd -f", "sh -c 'sleep 0.3; exit 3'"))?;
+    assert_eq!(node.smrctl(&["apply", &file, "--wait"])?.code, 1);
+    wait_status("times, until", 1)?;
+    node.ok(&["rollback", "shop/web", "--wait"])?;
+    assert_eq!(node.containers("shop-web")?[0].id, web);
+
+    let docker = |words: &[&str]| assert!(lab.docker_cli().args(words).status().unwrap().success());
+    docker(&["pause", &web]);
+    let paused = wait_status("docker unpause", 1);
+    docker(&["unpause", &web]);
+    paused?;
+
+    node.ok(&["stop", "shop/db"])?;
+    docker(&["container", "prune", "-f"]);
+    docker(&["volume", "rm", "shop_rows"]);
+    wait_status("! shop/db: volume deleted", 0)?;
+    assert!(node.ok(&["events", "--since", "1h", "--resource", "shop"])?.contains("shop_rows"));
+
+    node.ok(&["remove", &file, "--wait"])?;
+    wait_status("no services", 1)
 }

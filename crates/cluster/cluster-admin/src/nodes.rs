@@ -97,11 +97,16 @@ impl ClusterAdmin<'_> {
                     tx.put(&member_key, &Member { role, ..member });
                 }
                 if tx.has_writes() {
+                    let verb = if new.availability == old.availability {
+                        "changed".to_owned()
+                    } else {
+                        format!("changed to `{}`", new.availability.as_str())
+                    };
                     tx.event(self.control.cluster_event(
                         "node_changed",
                         "node",
                         &name,
-                        "changed",
+                        &verb,
                         actor,
                     ));
                 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use smr_control::Control;
+use smr_control::{Control, Report};
 use smr_engine::{ContainerEngine, Error, VolumeRequest};
 use smr_keyspace::{OBJECTS, VOLUME_DATA};
 use smr_model::{
-    Definition, Kind, LocatedVolume, Mount, MountKind, Reason, ReplicaKey, Spec, VolumeClaim,
-    VolumeContents, VolumeData, VolumeOrigin,
+    Definition, Event, Kind, LocatedVolume, Mount, MountKind, ObjectKey, Reason, ReplicaKey, Spec,
+    VolumeClaim, VolumeContents, VolumeData, VolumeOrigin,
 };
 use smr_operations::{Plan, StartVerdict};
 use smr_reconcile::{ActionError, ActionErrorKind};
@@ -167,7 +167,28 @@ pub(crate) async fn create_declared(
 
 /// Records that a volume of this node was deleted. If that fails, its replicas wait for it and say so.
 pub(crate) async fn report_deletion(control: &Control, name: &str, was_requested: bool) {
-    let stored = control.store_decision(name, |plan| plan.volume_deleted(name, was_requested));
+    let holders = control.data_plan().holders(control.node_id(), name).unwrap_or_default();
+    let events: Vec<_> = holders
+        .iter()
+        .filter(|(replica, _)| {
+            !was_requested && control.has_row(&OBJECTS.key(replica.object())).unwrap_or(false)
+        })
+        .map(|(replica, _)| Event {
+            revision: 0,
+            kind: "volume_deleted".to_owned(),
+            object: ObjectKey::new(Kind::Containers, &replica.group, replica.generated_name()),
+            time: Timestamp::now(),
+            node: String::new(),
+            message: format!("`{name}` and its data are gone from {}", control.node_name()),
+        })
+        .collect();
+    let stored = async {
+        control.store_decision(name, |plan| plan.volume_deleted(name, was_requested)).await?;
+        if !events.is_empty() {
+            control.report(Report { events, ..Report::default() }).await?;
+        }
+        Ok::<_, smr_control::Error>(())
+    };
     if let Err(error) = stored.await {
         tracing::warn!(volume = name, %error, "failed to record the removal of a volume");
     }

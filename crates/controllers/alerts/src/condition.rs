@@ -139,7 +139,7 @@ impl ClusterView {
                     is_waiting: false,
                     node: status.node.clone(),
                     state: "crashing".to_owned(),
-                    reason: format!("{} crashes in a row; {}", status.quick_deaths, last.message),
+                    reason: last.message.clone(),
                     help: format!("smrctl logs {} --since 1h", status.key),
                     since: before.ended_at,
                 };
@@ -486,6 +486,16 @@ fn replica_condition(status: &ReplicaStatus) -> Option<Condition> {
 }
 
 fn unhealthy_condition(status: &ReplicaStatus, now: Timestamp) -> Option<Condition> {
+    if status.engine_state == Some(smr_model::EngineState::Paused) {
+        return Some(Condition {
+            is_waiting: false,
+            node: status.node.clone(),
+            state: "paused".to_owned(),
+            reason: "its container does not respond while it is paused".to_owned(),
+            help: format!("docker unpause {:.12}  # on {}", status.container_id, status.node),
+            since: now,
+        });
+    }
     if let Some(reason) = status.reason.as_ref().filter(|_| status.is_not_listening()) {
         return Some(Condition {
             // It may be a slow starter.

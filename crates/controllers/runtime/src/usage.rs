@@ -247,6 +247,10 @@ impl ResourceUsage for UsageSampler {
                 Ok(list) => {
                     all.nodes.extend(list.nodes);
                     all.replicas.extend(list.replicas);
+                    if !node.status.engine_ready {
+                        let message = "its engine is not responding".to_owned();
+                        all.silent.push(SilentNode { node: node.status.name.clone(), message });
+                    }
                 }
                 Err(error) => all
                     .silent

@@ -238,15 +238,43 @@ impl FromStr for Since {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let age = duration(text).map(Self::Ago);
-        age.or_else(|| text.parse().ok().map(Self::At)).ok_or_else(|| {
-            "expected an age such as `10m` or a time such as `2026-01-31T10:00:00Z`".into()
+        age.or_else(|| past_time(text, &jiff::Zoned::now()).map(Self::At)).ok_or_else(|| {
+            "expected an age such as `10m` or a time such as `03:15` or `2026-01-31T10:00:00Z`"
+                .into()
         })
     }
+}
+
+/// Parses a time. Without an offset it is local, and without a date it is the latest that is past.
+fn past_time(text: &str, now: &jiff::Zoned) -> Option<Timestamp> {
+    let local = || {
+        let time = text.parse().ok().or_else(|| {
+            let time = text.parse::<jiff::civil::Time>().ok().filter(|_| text.contains(':'))?;
+            let date = if time > now.time() { now.date().yesterday().ok()? } else { now.date() };
+            Some(date.to_datetime(time))
+        })?;
+        now.time_zone().to_timestamp(time).ok()
+    };
+    text.parse().ok().or_else(local)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_without_an_offset_is_local_and_past() {
+        let now = "2027-01-02T12:00+09:00[+09:00]".parse().unwrap();
+        for (text, expected) in [
+            ("10:00", "2027-01-02T01:00:00Z"),
+            ("23:00:05", "2027-01-01T14:00:05Z"),
+            ("2027-01-02", "2027-01-01T15:00:00Z"),
+            ("2027-01-01 12:00", "2027-01-01T03:00:00Z"),
+            ("2027-01-01T12:00:00Z", "2027-01-01T12:00:00Z"),
+        ] {
+            assert_eq!(past_time(text, &now).unwrap().to_string(), expected);
+        }
+    }
 
     #[test]
     fn the_name_of_the_program_decides() {

@@ -9,7 +9,9 @@ use smr_cli_runtime::{
 };
 use smr_wire::{AuditEntry, AuditQuery};
 
-use crate::{DONE, Outcome, events::local_time, top::note_silent};
+use crate::{
+    DONE, Outcome, events::local_time, names, older_nodes::with_history, top::note_silent,
+};
 
 pub(crate) async fn run(settings: &Settings, args: AuditArgs) -> Outcome {
     let (printer, now) = (settings.printer, Timestamp::now());
@@ -20,14 +22,15 @@ pub(crate) async fn run(settings: &Settings, args: AuditArgs) -> Outcome {
         group: args.project.or_else(|| settings.only_group.clone()).unwrap_or_default(),
         local: false,
     };
-    let list = settings.client()?.audit(&query).await?;
+    let client = settings.client()?;
+    let list = with_history(&client, "audit", client.audit(&query)).await?;
     match args.output.output {
         Output::Json => printer.json(&list)?,
         Output::Yaml => printer.yaml(&list)?,
         Output::Name | Output::Table | Output::Wide => {
             let mut table = Table::new(["TIME", "USER", "VIA", "RESULT", "REQUEST", "OBJECTS"]);
             list.items.iter().for_each(|it| table.plain_row(row(it)));
-            printer.table(&table)?;
+            printer.table(&names::add_to(table, &client).await)?;
         }
     }
     if list.items.is_empty() {

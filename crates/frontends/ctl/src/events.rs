@@ -11,13 +11,25 @@ use smr_cli_runtime::{
     settings::{Settings, stderr_is_terminal},
 };
 use smr_model::{Event, Kind, ObjectKey, ObjectRef, ReplicaKey};
-use smr_wire::{EventList, EventQuery};
+use smr_wire::{EventList, EventQuery, ReplicaQuery};
 
 use self::follow::EventFollower;
 use super::{DONE, Outcome, object_key};
 
 /// Runs `events`.
 pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
+    // A single word is a project, unless it names a replica or an object that is awaited.
+    if let Some(resource) = args
+        .resource
+        .as_ref()
+        .filter(|it| args.wait.is_none() && it.is_kind_implied && it.group.is_none())
+    {
+        let replicas = settings.client()?.replicas(&ReplicaQuery::default()).await?.items;
+        let is_group = replicas.iter().any(|it| Some(&it.key.group) == resource.name.as_ref());
+        if is_group && super::replica::select(settings, &replicas, resource)?.is_empty() {
+            return show(settings, &args, None, resource.name.as_ref()).await;
+        }
+    }
     let resource = match &args.resource {
         Some(resource) => {
             Some(Target::new(settings, &super::names::resolve(settings, resource).await?)?)
@@ -45,7 +57,7 @@ pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
                 Err(Error::WaitTimeout { what, seconds: timeout.0.as_secs(), missing: Vec::new() })
             })
         }
-        None => show(settings, &args, resource.as_ref()).await,
+        None => show(settings, &args, resource.as_ref(), None).await,
     }
 }
 
@@ -140,7 +152,12 @@ async fn wait(
 }
 
 /// Prints events.
-async fn show(settings: &Settings, args: &EventsArgs, target: Option<&Target>) -> Outcome {
+async fn show(
+    settings: &Settings,
+    args: &EventsArgs,
+    target: Option<&Target>,
+    project: Option<&String>,
+) -> Outcome {
     let client = settings.client()?;
     /// How many past events a person sees before the new ones.
     const RECENT: usize = 20;
@@ -154,7 +171,7 @@ async fn show(settings: &Settings, args: &EventsArgs, target: Option<&Target>) -
         resource: target.map(Target::short),
         ..EventQuery::default()
     };
-    let group = settings.only_group.as_ref().filter(|_| is_readable || since.is_some());
+    let group = project.or(settings.only_group.as_ref().filter(|_| is_readable || since.is_some()));
     let is_shown = |it: &Event| {
         !(is_readable && it.is_routine())
             && Some(it.time.as_second()) >= since

@@ -29,3 +29,16 @@ pub(crate) async fn check_routes(client: &Client, text: &str) -> Result<(), Erro
         None => Ok(()),
     }
 }
+
+/// Awaits a request for history, whose path an older node does not know.
+pub(crate) async fn with_history<T>(
+    client: &Client,
+    what: &str,
+    request: impl Future<Output = Result<T, smr_client::Error>>,
+) -> Result<T, Error> {
+    let result = request.await;
+    if result.as_ref().is_err_and(|it| it.code() == Some(Code::NotFound)) {
+        require(&client.nodes().await?.items, Feature::History, what)?;
+    }
+    Ok(result?)
+}

@@ -13,7 +13,10 @@ use smr_client::Client;
 use smr_wire::{ApiError, Code, EventQuery, ObjectQuery, PastUsageQuery, ReplicaQuery};
 
 use self::report::{Facts, Problem, Report};
-use crate::{DONE, Outcome, events::local_time, projects::Projects, routes::is_leaderless};
+use crate::{
+    DONE, Outcome, events::local_time, older_nodes::with_history, projects::Projects,
+    routes::is_leaderless,
+};
 
 /// How many lines a section has, without `--output wide`.
 const SECTION_LINES: usize = 12;
@@ -56,7 +59,7 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
 }
 
 async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
-    let problems = client.problems().await?.items;
+    let problems = with_history(client, "status", client.problems()).await?.items;
     let objects =
         ObjectQuery { kind: Some("containers".to_owned()), names: true, ..ObjectQuery::default() };
     let events = EventQuery { since: Some(since), brief: true, ..EventQuery::default() };
@@ -114,8 +117,12 @@ fn print(
     }
     more(report.problems.len())?;
 
-    let mut recent: Vec<_> = report.recent.iter().collect();
-    recent.sort_by_key(|it| std::cmp::Reverse((it.is_trouble, it.last)));
+    let (mut failures, mut recent): (Vec<_>, Vec<_>) =
+        report.recent.iter().rev().partition(|it| it.is_trouble);
+    failures.sort_by_key(|it| std::cmp::Reverse(it.last));
+    // Failures take precedence, but not over the latest changes, which may explain them.
+    let older_changes = recent.split_off(recent.len().min(3));
+    recent.extend(failures.into_iter().chain(older_changes));
     recent.truncate(limit);
     recent.sort_by_key(|it| it.first);
     printer.lines((!recent.is_empty()).then_some("\nRecently:"))?;
@@ -154,10 +161,10 @@ fn print(
             (urls, CellColour::Plain),
         ]);
     }
-    if report.items.is_empty() {
-        printer.line("No projects yet: `smrctl apply FILE --wait` deploys one.")?;
-    } else {
+    if !report.items.is_empty() {
         printer.table(&table)?;
+    } else if project.is_none() {
+        printer.line("No projects yet: `smrctl apply FILE --wait` deploys one.")?;
     }
     more(report.items.len())?;
 

@@ -13,7 +13,7 @@ use smr_wire::{
     NodeUsage, PastUsageQuery, ReplicaUsage, SilentNode, UsagePeriod, UsageQuery, UsageSample,
 };
 
-use super::{DONE, Outcome, names, with_progress_note};
+use super::{DONE, Outcome, names, older_nodes::with_history, with_progress_note};
 
 /// Runs `top`.
 pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
@@ -64,7 +64,7 @@ async fn past(settings: &Settings, client: &Client, args: &TopArgs, since: i64) 
         since,
         ..PastUsageQuery::default()
     };
-    let usage = client.past_usage(&query).await?;
+    let usage = with_history(client, "--since", client.past_usage(&query)).await?;
     let mut rows: Vec<_> = usage
         .series
         .iter()

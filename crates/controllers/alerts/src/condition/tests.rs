@@ -373,3 +373,13 @@ fn a_crash_loop_lasts_until_a_run_is_twice_as_long() {
     let view = ClusterView { replicas: vec![replica], ..ClusterView::default() };
     assert_eq!([0, 119, 120].map(|it| view.crash_loops(at(it)).count()), [1, 1, 0]);
 }
+
+#[test]
+fn a_paused_container_is_a_problem() {
+    let replica = ReplicaStatus {
+        engine_state: Some(smr_model::EngineState::Paused),
+        ..status(1, 1, ReplicaState::Running)
+    };
+    let view = ClusterView { replicas: vec![replica], ..ClusterView::default() };
+    assert_eq!(objects(&view), ["containers/shop/shop-web-1 paused"]);
+}

@@ -529,7 +529,7 @@ pub struct EventsArgs {
     /// Wait for an event of this type; return immediately if that state is already reached
     #[arg(long, value_name = "TYPE")]
     pub wait: Option<String>,
-    /// Show only events of this resource
+    /// Show only events of this resource or project
     #[arg(long, value_name = "RESOURCE", value_parser = super::resource,
           add = ArgValueCompleter::new(complete::replicas))]
     pub resource: Option<ObjectRef>,

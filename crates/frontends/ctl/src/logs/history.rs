@@ -10,7 +10,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Feature, ReplicaKey, ReplicaState, docker_names::GROUP};
+use smr_model::{Feature, ReplicaKey, ReplicaState, ReplicaStatus, docker_names::GROUP};
 use smr_wire::{LineKind, LinesQuery, LogLine, LogScope, ReplicaQuery};
 
 use crate::{DONE, object_key, older_nodes, projects, replica};
@@ -21,6 +21,8 @@ struct Selection {
     /// The names of those that exist.
     names: BTreeMap<ReplicaKey, String>,
     is_project: bool,
+    /// Why some of them have no lines.
+    notes: BTreeSet<String>,
 }
 
 async fn select(
@@ -77,6 +79,7 @@ async fn select(
     {
         of.insert(format!("{}/{}", key.group, key.name));
     }
+    let notes = all.iter().filter_map(why_silent).collect();
     let names = all
         .into_iter()
         .map(|it| {
@@ -90,7 +93,17 @@ async fn select(
             )
         })
         .collect();
-    Ok((!of.is_empty()).then_some(Selection { of, names, is_project }))
+    Ok((!of.is_empty()).then_some(Selection { of, names, is_project, notes }))
+}
+
+fn why_silent(status: &ReplicaStatus) -> Option<String> {
+    let name = format!("{}/{}", status.key.group, status.key.name);
+    if status.state == ReplicaState::Scheduled {
+        return Some(format!("the runs of `{name}` have their own logs: `smrctl job logs {name}`"));
+    }
+    let reason =
+        status.reason.as_ref().filter(|_| status.started_at.is_none() && status.past.is_empty())?;
+    Some(format!("`{name}` has not started: {}", reason.message))
 }
 
 /// Prints the logs and returns the exit code, or `None` if they are to be read container by container.
@@ -102,7 +115,8 @@ pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option
     crate::replica_name(settings, &args.replica.replica)?;
     // Logs matter most when the cluster has no quorum.
     let client = settings.client()?.with_stale_reads(true);
-    let Some(Selection { of, names, is_project }) = select(settings, &client, args).await? else {
+    let Some(Selection { of, names, is_project, notes }) = select(settings, &client, args).await?
+    else {
         return Ok(None);
     };
     let [since, until] = [args.since, args.until]
@@ -177,7 +191,10 @@ pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option
         }
         printer.bytes(&out)?;
     }
-    if is_empty {
+    for note in &notes {
+        printer.note(format_args!("note: {note}"));
+    }
+    if is_empty && notes.is_empty() {
         printer.note(if args.all {
             "note: no lines found"
         } else {

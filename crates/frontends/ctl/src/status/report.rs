@@ -136,8 +136,18 @@ impl Report {
         let items = view.items();
         let is_unknown = items.is_empty()
             && facts.events.iter().all(|it| !view.includes(&it.object.group, &it.object.name));
+        let mut problems = view.problems();
+        if let Some(project) = project.filter(|_| items.is_empty()) {
+            let reason = "they were removed, or never applied".to_owned();
+            problems.push(Problem::new(
+                project,
+                "no services",
+                reason,
+                &format!("smrctl audit {project}"),
+            ));
+        }
         Self {
-            problems: view.problems(),
+            problems,
             recent: view.recent(),
             items,
             nodes,
@@ -179,9 +189,13 @@ impl View<'_> {
             ["route", host] => routes.clone().any(|it| it.host == host),
             _ => replicas.clone().any(|it| it.node == alert.node),
         };
-        let alerts = problems.iter().filter(is_own).map(|it| Problem {
-            since: Some(it.since),
-            ..Problem::new(&it.object, &it.state, it.reason.clone(), &it.help)
+        let names = crate::names::by_resource(&self.facts.replicas);
+        let alerts = problems.iter().filter(is_own).map(|it| {
+            let name = names.get(&it.object).map(|name| format!("`{name}`: ")).unwrap_or_default();
+            Problem {
+                since: Some(it.since),
+                ..Problem::new(&it.object, &it.state, name + &it.reason, &it.help)
+            }
         });
         alerts.collect()
     }
@@ -296,6 +310,7 @@ impl View<'_> {
                 item.ready += usize::from(
                     replica.ready
                         && !replica.node_down
+                        && replica.engine_state != Some(smr_model::EngineState::Paused)
                         && !replica.is_unhealthy()
                         && !replica.is_not_listening(),
                 );
