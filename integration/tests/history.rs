@@ -172,6 +172,7 @@ fn endless_logs_stay_within_their_limit_and_outlive_the_last_replica() -> Result
         node.ok(&["restart", "shop/loud", "--wait"])?;
     }
     node.ok(&["scale", "shop/loud", "0", "--wait"])?;
+    node.wait_running("shop-loud", 0, std::time::Duration::from_mins(1))?;
     let saved = node.ok(&["logs", "shop/loud", "--since", "1h"])?.len();
     assert!((1 << 19..=2 << 20).contains(&saved), "{saved}");
     let quiet = node.ok(&["logs", "shop/quiet", "--all", "--tail", "1"])?;

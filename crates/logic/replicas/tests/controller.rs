@@ -449,7 +449,10 @@ fn a_replica_starts_after_the_owner_of_its_network_and_is_recreated_with_it() {
     let text = |tag| {
         let app = definition("1").replace("name: web", "name: app");
         let app = app.replace("image: i", "image: i, network_mode: 'container:g-web-1'");
-        format!("{app}---\n{}", definition(tag))
+        format!(
+            "{app}---\n{}",
+            definition(tag).replace("image: i", "image: i, update: {monitor: 0s}")
+        )
     };
     let mut node = Node::ready(&text("1"));
     node.put(assignment("app", |_| {}));

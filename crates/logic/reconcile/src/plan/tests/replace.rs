@@ -470,5 +470,5 @@ fn a_successor_that_crashes_at_its_start_never_takes_over() {
     }
     story.now = story.run().wake_at.unwrap();
     story.run();
-    story.check_replaced("hash of b");
+    assert!(story.replica.status.ready && story.replica.previous.is_none());
 }
