@@ -20,7 +20,7 @@ const FAILING: &str = "{host: pay.test, tls: acme}";
 fn web(more: &str) -> String {
     format!(
         "kind: containers\nmeta: {{group: shop, name: web}}\nspec:\n  image: busybox\n  tag: latest\n  \
-         stopSignal: SIGKILL\n  args: [sleep, '3600']\n  ports: [{{container: '80', host: '8101', mode: ingress}}]\n  \
+         stopSignal: SIGKILL\n  args: [httpd, -f]\n  ports: [{{container: '80', host: '8101', mode: ingress}}]\n  \
          routes: [shop.test, {{host: www.shop.test, redirect: shop.test}}, {{host: plain.test, tls: 'off'}}, {more}]\n"
     )
 }

@@ -88,6 +88,17 @@ mod from_6f08f85 {
             let written = (copy.ino(), copy.ctime(), copy.ctime_nsec());
             Ok((started(1, "site-web-1")?, started(2, "shop-db-1")?, written))
         };
+        // The copier distrusts a timestamp of the last seconds, and visits that file again in the next update.
+        let settled = |client: &Client| -> Result<_> {
+            for _ in 0..10 {
+                let before = state()?;
+                update_standby(client, "db")?;
+                if state()? == before {
+                    return Ok(before);
+                }
+            }
+            anyhow::bail!("every update writes the file")
+        };
         let restore = |client: &Client| -> Result<()> {
             sh(client, db, "echo damaged > /data/file")?;
             operate(client, "restore", "shop/db", &["--yes"])?;
@@ -96,13 +107,13 @@ mod from_6f08f85 {
         };
 
         // The standby's node is still of the release.
-        let before = state()?;
+        let before = settled(&cluster[1])?;
         (1..=2).try_for_each(|host| upgrade(&mut cluster, host))?;
         update_standby(&cluster[1], "db")?;
         assert_eq!(state()?, before);
         restore(&cluster[1])?;
 
-        let before = state()?;
+        let before = settled(&cluster[1])?;
         upgrade(&mut cluster, 3)?;
         let client = &cluster[1];
         for printed in [apply_shop(client, "db")?, apply_site(client)?] {
