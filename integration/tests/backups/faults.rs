@@ -56,6 +56,21 @@ fn assert_recovers(
 }
 
 #[test]
+fn a_restart_of_the_node_is_not_blamed_on_the_target() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (mut node, server) = start(&lab)?;
+    server.set_frozen(true)?;
+    node.apply(&files(""))?;
+    // The second container tries the new target.
+    node.wait_running("shop-", 2, LIMIT)?;
+    node.kill()?;
+    node.restart()?;
+    server.set_frozen(false)?;
+    node.ok(&["operation", "wait", "shop/files/snapshots/1"])?;
+    wait_output(&node, &["status"], "No problems", true)
+}
+
+#[test]
 fn no_fault_leaves_the_service_paused_or_stopped() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
     let (mut node, server) = start(&lab)?;

@@ -9,6 +9,7 @@ use crate::{paths::root, tidy::documents::guards};
 const PATHS: &str = "access alerts backup backups::coverage backups::recipes::everything_is_lost \
     backups::restores::a_load_that_fails_or_is_cancelled_leaves_the_data_as_it_was \
     backups::restores::a_volume_that_is_mounted_twice_is_restored \
+    backups::faults::a_restart_of_the_node_is_not_blamed_on_the_target \
     bad_input project_files compose dependencies dns_queries etcd examples \
     gitops image_nodes image_copies images lab network nix released rig rollbacks \
     shipping::a_step_runs_once_per_release_and_never_in_a_rollback \

@@ -13,9 +13,8 @@ use crate::data::{Backups, Result, Work};
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Run<'_> {
-    /// Claims the run at once, so that whatever keeps it from working ends it with a reason.
-    pub(super) async fn operate(&self, task: &Task) -> Option<RunResult> {
-        self.claim().await.then_some(())?;
+    /// Carries out a claimed run.
+    pub(super) async fn operate(&self, task: &Task) -> RunResult {
         let work = Work::new(self.jobs, &self.key);
         let mut guard = None;
         let operation = async {
@@ -51,10 +50,10 @@ impl Run<'_> {
             let _ = work.take_log().save(&path).await;
         }
         let result = RunResult { step: work.step(), ..RunResult::default() };
-        Some(match outcome {
+        match outcome {
             Ok(snapshots) => RunResult { exit_code: Some(0), snapshots, ..result },
             Err(failure) => RunResult { message: work.message(&failure), ..result },
-        })
+        }
     }
 
     /// Without a quorum, the operation continues but reports no progress.

@@ -8,6 +8,7 @@ use smr_operations::{Failure, RunKey, RunResult};
 use tokio::{sync::watch, time::timeout};
 
 use super::Jobs;
+use crate::data::Work;
 
 pub(super) struct Run<'a> {
     pub(super) jobs: &'a Jobs,
@@ -18,14 +19,7 @@ pub(super) struct Run<'a> {
 
 impl Run<'_> {
     pub(super) async fn carry_out(self) -> RunKey {
-        let result = match self.row() {
-            Some(run) if run.is_owed_by(self.jobs.control.node_id()) => Some(self.resume().await),
-            Some(run) => match run.decode_task(&self.key.job) {
-                Task::Command => self.run_command().await,
-                task => self.operate(&task).await,
-            },
-            None => None,
-        };
+        let result = self.start_or_resume().await;
         // The run may have been claimed, and marked as lost before it could start.
         let not_started = || RunResult {
             message: Failure::CountedAsDown.message(&Mask::default()),
@@ -37,6 +31,25 @@ impl Run<'_> {
         }
         self.remove_container().await;
         self.key
+    }
+
+    async fn start_or_resume(&self) -> Option<RunResult> {
+        let run = self.row()?;
+        let was_interrupted = run.is_owed_by(self.jobs.control.node_id());
+        match run.decode_task(&self.key.job) {
+            // Their failure would be reported as one of the target, and they touch no data.
+            task @ (Task::ProbeTarget | Task::List { .. }) if was_interrupted => {
+                Work::new(self.jobs, &self.key).remove_containers(&["helper"]).await;
+                Some(self.operate(&task).await)
+            }
+            _ if was_interrupted => Some(self.resume().await),
+            Task::Command => self.run_command().await,
+            task => {
+                // Claimed at once, so that whatever keeps it from working ends it with a reason.
+                self.claim().await.then_some(())?;
+                Some(self.operate(&task).await)
+            }
+        }
     }
 
     fn row(&self) -> Option<JobRun> {
