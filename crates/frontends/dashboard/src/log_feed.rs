@@ -180,6 +180,12 @@ fn run_id(status: Option<&ReplicaStatus>) -> Option<(Option<Timestamp>, String)>
     status.map(|status| (status.started_at, status.container_id.clone()))
 }
 
+/// Returns whether a status has yet to tell that its container has ended.
+fn may_be_running(status: &ReplicaStatus) -> bool {
+    use ReplicaState::{ReadinessCheck, ReadinessReady, Running, Start};
+    matches!(status.state, Start | ReadinessCheck | ReadinessReady | Running)
+}
+
 impl Reader {
     async fn run(mut self) {
         let known = self.wait(|status| status.is_some());
@@ -220,8 +226,7 @@ impl Reader {
             match outcome {
                 Ok(()) => {
                     let ended = self.wait(|status| {
-                        status.is_none_or(|it| it.state != ReplicaState::Running)
-                            || run_id(status) != run
+                        status.is_none_or(|it| !may_be_running(it)) || run_id(status) != run
                     });
                     if tokio::time::timeout(STATUS_TIMEOUT, ended).await.is_err() {
                         // The container is still running; only the stream was interrupted.
