@@ -76,6 +76,9 @@ fn a_client_hears_about_names_ports_and_paths_that_are_not_its_own() {
         let (_, text) = run(node, &format!("{second} -p {port}:80 busybox sleep 600"));
         assert!(text.contains(&format!("port `{port}/tcp` is published by")), "{text}");
     }
+    fs::write(&file, format!("{web}    ports: ['8002:80']\n")).unwrap();
+    let taken = node.smrctl(&["apply", file.to_str().unwrap(), "-p", "blog"]).unwrap();
+    assert!(taken.code != 0 && taken.stderr.contains("would lose clients"), "{taken:?}");
 
     ok(node, &format!("{container} --name db -e constraint:node==n2 -v /data busybox sleep 600"));
     let backup = format!("-v {}:/backup", rig.dir().display());

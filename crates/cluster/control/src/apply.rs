@@ -149,14 +149,17 @@ impl Control {
     }
 
     /// Like [`apply_definitions`](Self::apply_definitions), for definitions converted from a
-    /// Compose file. New services get a virtual address.
+    /// Compose file. New services get a virtual address, and may take the ports of the objects that are
+    /// `pruned` afterwards.
     pub async fn apply_project(
         &self,
         definitions: Vec<Definition>,
+        pruned: &[ObjectKey],
         owner: &Owner,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        self.apply_owned(definitions, Some(owner), HomePolicy::KeptForProject, false, actor).await
+        self.apply_owned(definitions, Some(owner), HomePolicy::KeptForProject(pruned), false, actor)
+            .await
     }
 
     /// Returns how many of the first warnings of an apply concern the definitions alone, not the cluster.

@@ -8,6 +8,7 @@
 mod certificates;
 mod default_mode;
 mod shared_ports;
+mod taken_ports;
 mod terms;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,9 @@ pub(crate) struct Admission {
     /// The objects that claim routes, or the ports that routes need.
     claimants: BTreeSet<ObjectKey>,
     pub(crate) warnings: Vec<Warning>,
+    /// The oldest object of each port that the request starts to share.
+    port_owners: BTreeSet<ObjectKey>,
+    /// Those of them that are not in the request.
     pub(crate) displaced: Vec<ObjectKey>,
 }
 
@@ -157,7 +161,8 @@ impl Control {
         let (shared, mut displaced): (Vec<_>, Vec<_>) =
             self.shared_port_warnings(request, &all)?.into_iter().unzip();
         warnings.extend(shared);
+        let port_owners = displaced.iter().cloned().collect();
         displaced.retain(|key| request.iter().all(|it| it.wanted.key() != *key));
-        Ok(Admission { seen, claimants, warnings, displaced })
+        Ok(Admission { seen, claimants, warnings, port_owners, displaced })
     }
 }

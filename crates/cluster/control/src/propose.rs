@@ -45,8 +45,8 @@ pub(crate) enum HomePolicy<'a> {
     Applied(ApplyOptions<'a>),
     /// Existing objects keep their home; new ones get this node.
     Kept,
-    /// Like `Kept`, for definitions converted from a Compose file.
-    KeptForProject,
+    /// Like `Kept`, for definitions converted from a Compose file. These objects are pruned afterwards.
+    KeptForProject(&'a [ObjectKey]),
     /// Like `Kept`, if the stored object has this revision; 0 if there must be none.
     KeptAt(Revision),
     /// Like `KeptAt`. These users of the object get the change only with their next update.
@@ -64,7 +64,7 @@ impl HomePolicy<'_> {
             Self::Kept | Self::KeptAt(_) | Self::KeptAtDeferring(..) | Self::KeptAtClaiming(..) => {
                 false
             }
-            Self::KeptForProject => true,
+            Self::KeptForProject(_) => true,
         }
     }
 }
@@ -188,6 +188,11 @@ impl Control {
             let replacements: Vec<_> = comparisons.iter().map(|(_, it)| it.replacement()).collect();
             crate::socket_roles::check_socket_roles(&replacements, actor)?;
             let mut admission = self.admit_ingress(&replacements).await?;
+            let as_written: Vec<_> = comparisons
+                .iter()
+                .map(|(index, it)| (&definitions[*index], it.replacement()))
+                .collect();
+            self.refuse_taken_ports(&admission, &as_written, home).await?;
             if let HomePolicy::KeptAtClaiming(_, claim) = home {
                 admission.claim_ports(&replacements, claim)?;
             }

@@ -398,7 +398,7 @@ impl Round<'_> {
         // The notes have these first warnings already, with their positions and without decrypted values.
         let remarks_on_files = Control::count_remarks(&definitions);
         let applied = if wanted.iter().any(|it| it.is_from_compose) {
-            control.apply_project(definitions, &me, &actor(&me)).await?
+            control.apply_project(definitions, &extra, &me, &actor(&me)).await?
         } else {
             control.apply_definitions(definitions, Some(&me), false, &actor(&me)).await?
         };

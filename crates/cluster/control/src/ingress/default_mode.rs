@@ -14,11 +14,11 @@ use crate::{Control, Error, HostReservations};
 /// only for a local replica, so it cannot forward them to other nodes.
 const NODE_DEFAULT_PORTS: [u16; 3] = [smr_mesh::DEFAULT_PORT, 8472, 10053];
 
-fn is_auto(port: &Port) -> bool {
+pub(super) fn is_auto(port: &Port) -> bool {
     port.mode == Some(PortMode::Auto)
 }
 
-fn bindings(port: &Port) -> impl Iterator<Item = PortBinding> {
+pub(super) fn bindings(port: &Port) -> impl Iterator<Item = PortBinding> {
     published_ports(std::slice::from_ref(port))
 }
 

@@ -225,6 +225,36 @@ async fn a_new_object_gets_ingress_ports_where_they_are_possible_and_useful() {
 }
 
 #[tokio::test]
+async fn another_project_takes_a_served_port_only_if_its_file_says_so() {
+    let it = forwarding_node().await;
+    assert_eq!(modes(&it, "shop", "8080>80", "").await, "ingress");
+    let blog = |host: &str, mode: &str, more: &str| {
+        let spec = format!("ports: [{{host: '{host}', container: 80, mode: {mode}}}], {more}");
+        object("web", &spec).replace("group: g", "group: blog")
+    };
+    for host in ["8080", "0.0.0.0:8080"] {
+        check_refused(&it, &blog(host, "auto", ""), "on every node by `containers/g/shop`").await;
+    }
+    let named = |name| object(name, "ports: [{host: 8080, container: 80, mode: auto}]");
+    check_refused(&it, &(named("shop") + &named("second")), "by `containers/g/shop`").await;
+    for text in [
+        blog("8080", "host", ""),
+        named("renamed"),
+        blog("8080", "auto", "placement: {constraints: [node.id==2]}"),
+        blog("127.0.0.1:8080", "auto", ""),
+        blog("8080", "auto", "").replace("80,", "80/udp,"),
+        blog("8080", "auto", "") + &object("shop", "replicas: 1"),
+    ] {
+        it.apply(&text, "1.yaml", true, &kim()).await.expect(&text);
+    }
+    it.set_stopped("g", "shop", true, &kim()).await.unwrap();
+    apply(&it, &blog("8080", "auto", "")).await;
+    // Projects that share the port already can still change.
+    it.set_stopped("g", "shop", false, &kim()).await.unwrap();
+    apply(&it, &blog("8080", "auto", "").replace("80,", "81,")).await;
+}
+
+#[tokio::test]
 async fn a_stored_object_keeps_its_port_mode_until_it_names_another() {
     let it = forwarding_node().await;
     apply(&it, &object("old", "ports: ['81:80']")).await;

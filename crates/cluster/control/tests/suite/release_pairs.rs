@@ -195,7 +195,7 @@ async fn deploy(it: &Control, way: &str, mut objects: Vec<Definition>, service: 
     let owner = Owner { kind: Kind::Gitops, group: "g".to_owned(), name: "app".to_owned() };
     let options = ApplyOptions { is_project: way == "compose", ..ApplyOptions::default() };
     match way {
-        "gitops" => it.apply_project(objects, &owner, &actor).await.unwrap(),
+        "gitops" => it.apply_project(objects, &[], &owner, &actor).await.unwrap(),
         _ => it.apply_parsed(objects, Vec::new(), options, false, &actor).await.unwrap(),
     };
 }

@@ -243,3 +243,28 @@ configs:
     let refused = it.control.apply(&direct, "s.yaml", false, &super::support::kim()).await;
     assert!(matches!(refused, Err(smr_control::Error::Invalid { .. })), "{refused:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_port_passes_to_a_renamed_service_but_not_to_a_second_one() {
+    const WEB: &str =
+        "web: {image: busybox, ports: [{target: 80, published: 8080, mode: ingress}]}";
+    const BLOG: &str = "blog: {image: busybox, ports: ['8080:80']}";
+    let Some(it) = Fixture::new().await else { return };
+    let repository = it.server.repository("apps").unwrap();
+    let commit = |services: &[&str]| {
+        let file = format!("name: shop\nservices: {{{}}}", services.join(", "));
+        repository.commit("Change", &[("compose.yaml", &file)]).unwrap();
+    };
+    commit(&[WEB]);
+    it.apply(&format!(
+        "kind: gitops\nmeta: {{group: g, name: app}}\nspec: {{repoURL: 'file://{}', automaticSync: true}}",
+        repository.bare().display()
+    ))
+    .await;
+    assert_eq!(it.refresh("app").await.state, GitopsState::InSync);
+    commit(&[WEB, BLOG]);
+    let status = it.refresh("app").await;
+    assert!(format!("{status:?}").contains("would lose clients"), "{status:?}");
+    commit(&[BLOG]);
+    assert_eq!(it.refresh("app").await.state, GitopsState::InSync);
+}
