@@ -10,6 +10,7 @@ const PATHS: &str = "access alerts backup backups::coverage backups::recipes::ev
     backups::restores::a_load_that_fails_or_is_cancelled_leaves_the_data_as_it_was \
     backups::restores::a_volume_that_is_mounted_twice_is_restored \
     backups::faults::a_restart_of_the_node_is_not_blamed_on_the_target \
+    faults::a_leader_with_a_stalled_disk_is_replaced_and_its_replicas_run_elsewhere \
     bad_input project_files compose dependencies dns_queries etcd examples \
     gitops image_nodes image_copies images lab network nix released rig rollbacks \
     shipping::a_step_runs_once_per_release_and_never_in_a_rollback \

@@ -52,7 +52,7 @@ impl NodeHistory {
             local,
             others,
             recorder,
-            audit: Arc::new(AuditLog::new(audit_dir)),
+            audit: Arc::new(AuditLog::start(audit_dir)),
             _recording: Arc::new(stop.drop_guard()),
         }
     }
@@ -167,8 +167,6 @@ impl History for NodeHistory {
 
     fn record(&self, entry: AuditEntry) {
         let entry = AuditEntry { node: self.others.control.node_name().to_owned(), ..entry };
-        if let Err(error) = self.audit.append(&entry) {
-            tracing::warn!(%error, ?entry, "cannot write the audit log");
-        }
+        self.audit.append(entry);
     }
 }
