@@ -48,4 +48,8 @@ fn the_guide_leads_from_three_files_to_an_upgrade_and_a_restore() {
     wait_for_site(&one);
     assert_eq!(one.ok(replica), started);
     assert_eq!(three.ok("docker ps --all --quiet"), "");
+
+    one.lab.kill_dockerd().unwrap();
+    one.lab.start_dockerd().unwrap();
+    wait_for_site(&one);
 }

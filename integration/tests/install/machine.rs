@@ -14,7 +14,7 @@ const FOLDERS: [&str; 5] = ["/etc/smr", "/var/lib/smr", "/usr/local/bin", "/root
 
 /// A machine with Docker.
 pub(crate) struct Machine {
-    lab: Lab,
+    pub(super) lab: Lab,
     /// The UID of a non-root user, and the GID of the engine's socket.
     user: Option<(u32, u32)>,
 }

@@ -261,18 +261,19 @@ impl NodeContainer {
             .await
     }
 
-    /// Sets the restart policy `unless-stopped`, so that the engine restarts the container after an
-    /// exit or a reboot.
+    /// Has the engine restart the container after an exit or a reboot. An engine that has crashed
+    /// stops its containers when it returns, and `unless-stopped` would leave it at that.
     ///
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn enable_restart(&self) -> Result<(), Error> {
+        self.set_restart_policy(RestartPolicyNameEnum::ALWAYS).await
+    }
+
+    async fn set_restart_policy(&self, name: RestartPolicyNameEnum) -> Result<(), Error> {
         let context = OperationContext::container("update", &self.name);
         let update = ContainerUpdateBody {
-            restart_policy: Some(RestartPolicy {
-                name: Some(RestartPolicyNameEnum::UNLESS_STOPPED),
-                maximum_retry_count: None,
-            }),
+            restart_policy: Some(RestartPolicy { name: Some(name), maximum_retry_count: None }),
             ..ContainerUpdateBody::default()
         };
         self.connection
@@ -283,11 +284,13 @@ impl NodeContainer {
             .await
     }
 
-    /// Stops the node gracefully. Succeeds if it is not running.
+    /// Stops the node gracefully, also beyond a reboot. Succeeds if it is not running.
     ///
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn stop(&self, timeout: Duration) -> Result<(), Error> {
+        // The engine refuses this for a container with `--rm`, which does not return anyway.
+        let _ = self.set_restart_policy(RestartPolicyNameEnum::UNLESS_STOPPED).await;
         let context = OperationContext::container("stop", &self.name);
         let seconds = i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX);
         let options = StopContainerOptionsBuilder::new().t(seconds).build();
