@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
-use crate::http::Connection;
+use crate::{NodeForm, http::Connection, node_image};
 
 /// A client for one engine's socket. Each call opens a new connection; use a [`Connection`] where
 /// speed matters.
@@ -87,6 +87,9 @@ impl Docker {
                     .unwrap_or_default(),
             })
             .collect();
+        if NodeForm::selected() == NodeForm::Image {
+            containers.retain(|container| container.name != node_image::NAME);
+        }
         containers.sort();
         Ok(containers)
     }

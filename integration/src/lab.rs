@@ -19,7 +19,9 @@ use std::{
 use anyhow::{Context, Result, bail};
 use serde_json::json;
 
-use crate::{Docker, DockerPrograms, DockerVersion, cpu, images, process, ready::tail, wait};
+use crate::{
+    Docker, DockerPrograms, DockerVersion, cpu, images, node_image, process, ready::tail, wait,
+};
 
 /// The parent directory of all labs. Short, because socket paths are limited to 108 bytes.
 pub(crate) const ROOT: &str = "/tmp/smr-lab";
@@ -266,6 +268,7 @@ impl Lab {
 
     /// Stops the engine gracefully, as a service manager would. This stops all containers.
     pub fn stop_dockerd(&self) -> Result<()> {
+        node_image::restart_with_engine(self)?;
         let Some(mut child) = self.running().take() else { return Ok(()) };
         process::signal(child.id(), "TERM")?;
         let ended = wait("dockerd to end", Duration::from_secs(30), || match child.try_wait() {
@@ -282,6 +285,7 @@ impl Lab {
     /// Kills the engine and waits for its containerd to exit, since a dockerd started earlier would
     /// hang waiting for it.
     pub fn kill_dockerd(&self) -> Result<()> {
+        node_image::restart_with_engine(self)?;
         let Some(mut child) = self.running().take() else { return Ok(()) };
         child.kill()?;
         child.wait()?;

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    io::Read as _,
     ops::Deref,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
@@ -189,6 +190,12 @@ impl<'lab> Node<'lab> {
     pub fn spawn(&mut self) -> Result<()> {
         self.ready = Some(ReadySocket::bind(&self.dir().join("ready"))?);
         let out = fs::File::options().create(true).append(true).open(self.log_path())?;
+        let mut start = [0; 2];
+        fs::File::open(self.dir().join("bin/smr"))?.read_exact(&mut start)?;
+        // Some tests wrap the binary in a script, and the image has no shell.
+        if &start == b"#!" {
+            self.form = NodeForm::Native;
+        }
         let mut command = match self.form {
             NodeForm::Native => {
                 let mut command = self.program("smr");
@@ -257,6 +264,7 @@ impl<'lab> Node<'lab> {
     /// Returns whether the node's process is running.
     pub fn is_running(&mut self) -> bool {
         self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+            || (self.form != NodeForm::Native && self.lab.container_pid(node_image::NAME).is_ok())
     }
 
     /// Kills the node with SIGKILL.
@@ -273,6 +281,11 @@ impl<'lab> Node<'lab> {
     /// Sends SIGTERM and waits for the node to exit. Fails unless it exits successfully.
     pub fn stop(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
+        // `docker run` ends with a restart of the engine, and then passes no signal on.
+        if self.form != NodeForm::Native && child.try_wait()?.is_some() {
+            self.lab.docker_cli().args(["stop", node_image::NAME]).output()?;
+            return Ok(());
+        }
         process::signal(child.id(), "TERM")?;
         let status = wait("the node to stop", Duration::from_secs(30), || match child.try_wait() {
             Ok(Some(status)) => Ok(status),

@@ -34,7 +34,8 @@ fn come_back_after(failure: impl FnOnce(&Lab) -> anyhow::Result<()>) {
     let names: BTreeSet<_> = back.iter().map(|it| &it.name).collect();
     assert_eq!(names.len(), REPLICAS, "each once");
     assert!(node.is_running(), "the node never ended");
-    assert_eq!(node.pid(), pid);
+    // A container ends with its engine.
+    assert_eq!(node.pid() == pid, node.form == smr_integration::NodeForm::Native);
 }
 
 #[test]

@@ -91,6 +91,7 @@ fn a_rollout_survives_a_restart_of_the_engine_and_a_power_cut() {
     let first = replicas(&node, "web")[0]["containerId"].clone();
     lab.stop_dockerd().unwrap();
     lab.start_dockerd().unwrap();
+    wait("the node", LIMIT, || node.ok(&["ps"]).map_err(|it| it.to_string())).unwrap();
     let second = recovers(&node, &first);
 
     node.kill().unwrap();

@@ -33,7 +33,7 @@ fn files(name: &str, volume: &str, fields: &str) -> String {
 pub(crate) fn docker(host: &Lab, arguments: &[&str]) -> Result<String> {
     let output = host.docker_cli().args(arguments).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+    Ok(host.without_node(&String::from_utf8(output.stdout)?).trim().to_owned())
 }
 
 pub(crate) fn directory(host: &Lab, volume: &str) -> Result<PathBuf> {
@@ -43,6 +43,9 @@ pub(crate) fn directory(host: &Lab, volume: &str) -> Result<PathBuf> {
 /// Restarts a node without a view of its engine's volumes, as in a container. Its copies then use the
 /// engine's streams instead of a socket.
 fn hide_volumes(host: &Lab, node: &mut Node) -> Result<()> {
+    if node.form != smr_integration::NodeForm::Native {
+        return Ok(());
+    }
     let (root, script) =
         (docker(host, &["info", "-f", "{{.DockerRootDir}}"])?, host.dir().join("hidden"));
     let line =

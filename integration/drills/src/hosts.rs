@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
-use smr_integration::{Node, RELEASES, Rig, wait};
+use smr_integration::{Node, NodeForm, RELEASES, Rig, wait};
 
 use crate::{
     memory::MemoryEngine,
@@ -157,7 +157,11 @@ impl<'a> Hosts<'a> {
         if self.spared == Some(number) {
             config += &format!("[telemetry]\nlisten = [\"{TELEMETRY}\"]\n");
         }
-        let node = Node::prepare(host, binary, &config)?;
+        let mut node = Node::prepare(host, binary, &config)?;
+        // An engine in memory runs no processes.
+        if self.engines.contains_key(&number) {
+            node.form = NodeForm::Native;
+        }
         if RELEASES[FIRST_WITH_ALL_WAYS..].iter().any(|release| binary == release.binary_path()) {
             give_own_socket(&node)?;
         }

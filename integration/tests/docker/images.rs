@@ -157,7 +157,8 @@ fn only_unused_images_are_removed(rig: &Rig, cluster: &Cluster<'_>) {
     assert!(refused(&cluster[3], "rmi absent").contains("No such image: absent:latest"));
     let foreign = rig[3].docker().run("foreign", "imported", &["true"]).unwrap();
     docker(&cluster[1], "image prune -af");
-    assert_eq!(tags(&cluster[2], "--filter dangling=false"), ["imported:latest", "saved:1"]);
+    let left = tags(&cluster[2], "--filter dangling=false").join("\n");
+    assert_eq!(rig[2].without_node(&left).trim(), "imported:latest\nsaved:1");
     assert_eq!(docker(&cluster[3], "exec older ls /words/one"), "/words/one");
     rig[3].docker().remove(&foreign).unwrap();
     docker(&cluster[1], "rmi imported");

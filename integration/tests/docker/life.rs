@@ -43,7 +43,7 @@ fn inspect(client: &Client, name: &str, field: &str) -> String {
 #[track_caller]
 fn on_engine(rig: &Rig, host: u32, line: &str) -> String {
     let output = rig[host].docker_cli().args(words(line)).output().unwrap();
-    String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    rig[host].without_node(&String::from_utf8_lossy(&output.stdout)).trim().to_owned()
 }
 
 #[track_caller]

@@ -72,7 +72,7 @@ fn env_selects_the_cluster_and_leaves_the_engine_reachable(node: &Client, rig: &
         "unix://{}\nshop-web-1\ntcp://localhost:1443\nshop-web-1\n{engine}\n",
         socket.display()
     );
-    assert_eq!(shell(node, &script), expected);
+    assert_eq!(rig[1].without_node(&shell(node, &script)), expected);
     let key = node.dir().join("home/.smrctl/docker/n1/key.pem");
     assert_eq!(fs::metadata(key).unwrap().permissions().mode() & 0o777, 0o600);
 

@@ -161,7 +161,14 @@ fn a_websocket_stays_open_while_other_replicas_are_replaced() {
 
     let file = cluster[1].file("chat.yaml", &chat(&[1, 2, 3], 2)).unwrap();
     cluster[1].ok(&["apply", &file]).unwrap();
+    let mut listeners = Vec::new();
     wait("two new replicas", LIMIT, || {
+        // A successor is ready only once it listens, if its predecessor was seen to.
+        for new in
+            sockets.iter().filter_map(|(host, old, _)| pid(*host).filter(|new| Some(*new) != *old))
+        {
+            listeners.extend(in_network(new, || TcpListener::bind("0.0.0.0:80")));
+        }
         let is_replaced =
             |(host, old, _): &&(u32, _, _)| pid(*host).is_some_and(|new| Some(new) != *old);
         let (replaced, running) =

@@ -205,7 +205,7 @@ fn a_member_that_smrctl_joined_leaves_for_good_and_keeps_its_volumes() {
     wait_for(&cluster[2], "ps --format {{.State}}", "running");
     assert_refused(&cluster[2], "swarm leave", "has data in a volume on this node");
     ok(&cluster[2], "swarm leave --force");
-    assert_eq!(rig[2].docker_cli().args(["ps", "-aq"]).output().unwrap().stdout, b"");
+    assert_eq!(cluster[2].containers("").unwrap(), []);
 
     // Its configuration still says to join, and to apply the cluster's definitions.
     let manifests = cluster[2].dir().join("manifests");

@@ -199,6 +199,10 @@ fn secrets_are_back_after_a_reboot_and_never_come_from_a_disk() {
     assert_eq!((files_below(&dir), &state()["State"]["Running"]), (Vec::new(), &false.into()));
 
     run("mount", &["-t", "tmpfs", "smr-secrets"]);
+    // A container does not see later mounts.
+    if node.form != smr_integration::NodeForm::Native {
+        node.restart().unwrap();
+    }
     wait_for("the secret", MARK, || shell(&lab, "safe-kept-1", "cat /run/secrets/pw"));
     assert_eq!(state()["Id"], id);
 }

@@ -130,7 +130,7 @@ fn after_swarm_init_and_join_a_worker_has_only_its_own_secrets() -> Result<()> {
         )
         .with_context(|| worker.log())?;
     }
-    let task = docker(&worker, "ps -q")?;
+    let task = docker(&worker, "ps -q --filter name=near")?;
     assert_eq!(
         docker(&worker, &format!("exec {task} cat /run/secrets/near-secret"))?,
         "secret-of-near"
