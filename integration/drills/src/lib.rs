@@ -33,3 +33,6 @@ mod tests;
 pub use campaign::Campaign;
 pub use hosts::Engines;
 pub use sequence::Sequence;
+
+/// The seeds up to this one contain every pair and combination of operations.
+pub const DEFAULT_SEEDS: u64 = 500;

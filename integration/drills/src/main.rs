@@ -28,7 +28,7 @@ fn run() -> Result<()> {
     let (engines, mut count) = match (has("--real"), has("--swarm")) {
         (_, true) => (Engines::Swarm, 5),
         (true, _) => (Engines::Real, 15),
-        _ => (Engines::Memory, 300),
+        _ => (Engines::Memory, smr_drills::DEFAULT_SEEDS),
     };
     let (mut campaign, mut first, mut given) = (Campaign::new(engines)?, 1, Vec::new());
     let generate = match engines {

@@ -17,11 +17,8 @@ fn parse(texts: &[&str]) -> Vec<Sequence> {
 #[test]
 fn the_default_seeds_cover_every_pair_and_combination() {
     let mut coverage = Coverage::default();
-    let needed = (1..=1000).find(|seed| {
-        coverage.add(&Sequence::generate(*seed));
-        seed % 50 == 0 && coverage.missing().iter().all(|(.., missing)| missing.is_empty())
-    });
-    assert!(needed.is_some_and(|it| it <= 300), "they need {needed:?}: {coverage}");
+    (1..=crate::DEFAULT_SEEDS).for_each(|seed| coverage.add(&Sequence::generate(seed)));
+    assert!(coverage.missing().iter().all(|(.., missing)| missing.is_empty()), "{coverage}");
 }
 
 #[test]
