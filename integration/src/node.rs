@@ -188,7 +188,6 @@ impl<'lab> Node<'lab> {
 
     /// Starts the node without waiting for anything.
     pub fn spawn(&mut self) -> Result<()> {
-        self.ready = Some(ReadySocket::bind(&self.dir().join("ready"))?);
         let out = fs::File::options().create(true).append(true).open(self.log_path())?;
         let mut start = [0; 2];
         fs::File::open(self.dir().join("bin/smr"))?.read_exact(&mut start)?;
@@ -204,6 +203,8 @@ impl<'lab> Node<'lab> {
             }
             form => form.container(self.lab, self.dir(), &self.variables)?,
         };
+        // Only now is an earlier container gone, which would report to this socket too.
+        self.ready = Some(ReadySocket::bind(&self.dir().join("ready"))?);
         command
             .args(["start", "--config"])
             .arg(self.dir().join("smr.toml"))

@@ -90,8 +90,9 @@ fn env_selects_the_cluster_and_leaves_the_engine_reachable(node: &Client, rig: &
             "{table}"
         );
     }
-    let script = format!("smrctl env --default --unset >/dev/null; docker context ls -q; {names}");
-    assert_eq!(shell(node, &script), "default\nown\n");
+    let script = "smrctl env --default --unset >/dev/null; docker context ls -q";
+    assert_eq!(shell(node, script), "default\nown\n");
+    assert_eq!(rig[1].without_node(&shell(node, names)), "");
 }
 
 fn a_viewer_sees_no_values(node: &Client) {
