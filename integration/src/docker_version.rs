@@ -3,19 +3,13 @@
 //! A version other than the installed one is a directory with the binaries and their libraries.
 //! Prepending it to `PATH` is enough for the engine and its client; nothing is installed.
 
-use std::{
-    env, fmt, fs,
-    path::{Path, PathBuf},
-    process::Command,
-    sync::OnceLock,
-    thread,
-};
+use std::{env, fmt, path::PathBuf, process::Command, sync::OnceLock, thread};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 
 use crate::{
     cache::cached_build,
-    packages::{Selection, Source, WorkDir, download, expand, make_merged_usr, run, unpack},
+    packages::{extract_programs, run},
 };
 
 /// The environment variable that selects the version for all test hosts.
@@ -86,8 +80,15 @@ impl DockerVersion {
         let prefix = format!("docker-{suite}");
         let recipe = format!("1 {PROGRAMS:?}");
         let what = format!("Docker {number} from packages of Debian {suite}");
-        cached_build(&prefix, &recipe, &what, progress, |place| extract(suite, place))
-            .map(|tree| DockerPrograms { version: self, tree: Some(tree) })
+        let mut packages = vec!["docker.io", "containerd", "runc"];
+        if suite != "bookworm" {
+            // The client has been a separate package since Debian 13.
+            packages.push("docker-cli");
+        }
+        cached_build(&prefix, &recipe, &what, progress, |place| {
+            extract_programs(suite, &packages, PROGRAMS, place)
+        })
+        .map(|tree| DockerPrograms { version: self, tree: Some(tree) })
     }
 
     /// Returns the major version and the variant suffix.
@@ -149,51 +150,6 @@ fn own_version() -> &'static str {
         let output = run(Command::new("dockerd").arg("--version")).unwrap_or_default();
         output.strip_prefix("Docker version ").unwrap_or_default().to_owned()
     })
-}
-
-/// Extracts the binaries and their libraries from a suite's packages.
-fn extract(suite: &'static str, place: &Path) -> Result<()> {
-    // The directory loses its `.part` suffix once it is complete.
-    let last = place.with_extension("");
-    let work = WorkDir::create(&format!("docker-{suite}"))?;
-    let mut programs = Selection { from: work.0.join("unpacked"), to: place.to_owned() };
-    for tree in [&programs.from, &programs.to] {
-        make_merged_usr(tree)?;
-    }
-    let mut packages = vec!["docker.io", "containerd", "runc"];
-    if suite != "bookworm" {
-        // The client has been a separate package since Debian 13.
-        packages.push("docker-cli");
-    }
-    let archives = work.0.join("archives");
-    for package in download(Source::Suite(suite), &packages, &archives, &work.0)? {
-        unpack(&archives.join(package), &programs.from)?;
-    }
-    for program in PROGRAMS {
-        programs.keep(Path::new(program))?;
-        bind_to_libraries(place, program, &last)?;
-    }
-    Ok(())
-}
-
-/// Patches a binary to use the bundled loader and libraries. A wrapper script would not work,
-/// because shims and engines re-execute themselves through `/proc/self/exe`.
-fn bind_to_libraries(place: &Path, program: &str, last: &Path) -> Result<()> {
-    let file = fs::canonicalize(place.join(program))?;
-    let Ok(loader) = run(Command::new("patchelf").arg("--print-interpreter").arg(&file)) else {
-        // The binary is statically linked.
-        return Ok(());
-    };
-    let loader = loader.trim().trim_start_matches('/');
-    let libraries = expand(place, "usr/lib/*-linux-gnu")?;
-    let Some(libraries) = libraries.first() else { bail!("`{program}` came without libraries") };
-    run(Command::new("patchelf")
-        .arg("--set-interpreter")
-        .arg(last.join(loader))
-        .args(["--force-rpath", "--set-rpath"])
-        .arg(last.join(libraries))
-        .arg(&file))
-    .map(drop)
 }
 
 #[cfg(test)]

@@ -228,6 +228,51 @@ impl Selection {
     }
 }
 
+/// Extracts programs and their libraries from a suite's packages, so that they run on any release.
+pub(crate) fn extract_programs(
+    suite: &'static str,
+    packages: &[&str],
+    programs: &[&str],
+    place: &Path,
+) -> Result<()> {
+    // The directory loses its `.part` suffix once it is complete.
+    let last = place.with_extension("");
+    let work = WorkDir::create(&format!("{}-{suite}", packages[0]))?;
+    let mut selection = Selection { from: work.0.join("unpacked"), to: place.to_owned() };
+    for tree in [&selection.from, &selection.to] {
+        make_merged_usr(tree)?;
+    }
+    let archives = work.0.join("archives");
+    for package in download(Source::Suite(suite), packages, &archives, &work.0)? {
+        unpack(&archives.join(package), &selection.from)?;
+    }
+    for program in programs {
+        selection.keep(Path::new(program))?;
+        bind_to_libraries(place, program, &last)?;
+    }
+    Ok(())
+}
+
+/// Patches a binary to use the bundled loader and libraries. A wrapper script would not work,
+/// because shims and engines re-execute themselves through `/proc/self/exe`.
+fn bind_to_libraries(place: &Path, program: &str, last: &Path) -> Result<()> {
+    let file = fs::canonicalize(place.join(program))?;
+    let Ok(loader) = run(Command::new("patchelf").arg("--print-interpreter").arg(&file)) else {
+        // The binary is statically linked.
+        return Ok(());
+    };
+    let loader = loader.trim().trim_start_matches('/');
+    let libraries = expand(place, "usr/lib/*-linux-gnu")?;
+    let Some(libraries) = libraries.first() else { bail!("`{program}` came without libraries") };
+    run(Command::new("patchelf")
+        .arg("--set-interpreter")
+        .arg(last.join(loader))
+        .args(["--force-rpath", "--set-rpath"])
+        .arg(last.join(libraries))
+        .arg(&file))
+    .map(drop)
+}
+
 /// Maps a path under `/lib*` to its merged-`/usr` location.
 fn merged(path: &str) -> PathBuf {
     if path.starts_with("lib") { Path::new("usr").join(path) } else { PathBuf::from(path) }

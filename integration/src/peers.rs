@@ -1,15 +1,15 @@
 //! Programs that tests run beside a node, unpacked into the cache.
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Command},
 };
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
 use crate::{
     cache::cached_build,
-    packages::{Source, WorkDir, download, make_merged_usr, run, unpack},
+    packages::{Source, WorkDir, download, extract_programs, make_merged_usr, run, unpack},
 };
 
 /// A package of conda-forge for x86-64, which Debian lacks.
@@ -48,6 +48,43 @@ impl CondaPackage {
         })?;
         Ok(tree.join("bin").join(name))
     }
+}
+
+/// A program from Debian testing. Benchmarks compare with these, because the machine's own may be years old.
+#[derive(Debug, Clone, Copy)]
+pub struct CurrentProgram {
+    package: &'static str,
+    path: &'static str,
+}
+
+impl CurrentProgram {
+    /// Caddy.
+    pub const CADDY: Self = Self { package: "caddy", path: "usr/bin/caddy" };
+    /// HAProxy.
+    pub const HAPROXY: Self = Self { package: "haproxy", path: "usr/sbin/haproxy" };
+    /// nginx.
+    pub const NGINX: Self = Self { package: "nginx", path: "usr/sbin/nginx" };
+    /// wireguard-go.
+    pub const WIREGUARD_GO: Self = Self { package: "wireguard-go", path: "usr/bin/wireguard-go" };
+
+    /// Returns its path.
+    pub fn program(self) -> Result<PathBuf> {
+        const SUITE: &str = "forky";
+        let Self { package, path } = self;
+        let tree = cached_build(&format!("{package}-{SUITE}"), path, package, &|_| (), |place| {
+            extract_programs(SUITE, &[package], &[path], place)
+        })?;
+        Ok(tree.join(path))
+    }
+}
+
+/// Returns the first version number that a program prints for `argument`.
+pub fn program_version(program: &Path, argument: &str) -> Result<String> {
+    let output = Command::new(program).arg(argument).output()?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    let mut numbers = text.split(|it: char| !it.is_ascii_digit() && it != '.');
+    let found = numbers.find(|it| it.trim_matches('.').contains('.'));
+    Ok(found.with_context(|| format!("no version in `{text}`"))?.to_owned())
 }
 
 /// Returns the unpacked files of a Debian package and its dependencies, by default from the machine's release.

@@ -13,21 +13,17 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-use smr_integration::{Cluster, Rig, in_network, wait};
+use smr_integration::{Cluster, Rig, in_network};
 
 use super::{
     hosts::say_load,
     stats::{percentile, table, verdict, verdict_at_least},
-    traffic::{self, PATIENCE, Rounds, Server, command, first_response},
+    traffic::{self, PATIENCE, Rounds, Server, first_response},
 };
-use crate::{
-    apt,
-    run::{output, timed},
-};
+use crate::{apt, run::timed};
 
 /// Tools that this benchmark needs besides those of the tests.
-const TOOLS: &[apt::Tool] = &[("haproxy", "haproxy"), ("wrk", "wrk")];
+const TOOLS: &[apt::Tool] = &[("wrk", "wrk")];
 
 /// Requests per latency measurement.
 const REQUESTS: usize = 2000;
@@ -161,22 +157,8 @@ impl Path {
 
     /// Returns the throughput of one TCP stream to the replica, in Gbit/s.
     fn throughput(&self, rig: &Rig, seconds: u32) -> Result<f64> {
-        let port = self.iperf_port.to_string();
-        let mut server = command(self.replica, "iperf3");
-        server.args(["--server", "--port", &port]);
-        let _server = Server::start(&mut server, &rig.dir().join("iperf3.log"))?;
-        wait("iperf3 to listen", PATIENCE, || {
-            let filter = format!("sport = :{port}");
-            let sockets = output(command(self.replica, "ss").args(["-Hltn", &filter]));
-            let sockets = sockets.map_err(|error| format!("{error:#}"))?;
-            if sockets.is_empty() { Err("no socket".to_owned()) } else { Ok(()) }
-        })?;
-        let mut client = command(self.client, "iperf3");
-        client.args(["--client", &self.nginx.ip().to_string(), "--port", &port, "--json"]);
-        client.args(["--time", &seconds.to_string(), "--connect-timeout", "10000"]);
-        let report: Value = serde_json::from_slice(&client.output()?.stdout)?;
-        let bits = report["end"]["sum_received"]["bits_per_second"].as_f64();
-        Ok(bits.with_context(|| format!("iperf3 to port {port}: {}", report["error"]))? / 1e9)
+        let address = SocketAddr::new(self.nginx.ip(), self.iperf_port);
+        traffic::iperf(rig, self.client, (self.replica, address), 1, seconds)
     }
 
     /// Returns the 99th percentile of sequential requests, in milliseconds. Each opens a new

@@ -1,33 +1,100 @@
-//! Benchmarks the overlay device against wireguard-go and the plain link, over the same link.
+//! Benchmarks the overlay between two real nodes against wireguard-go on the same hosts.
 
-use anyhow::{Result, bail};
+use std::{net::SocketAddr, path::Path};
 
-use crate::{
-    apt,
-    run::{cargo, output, run, timed},
+use anyhow::{Context as _, Result};
+use serde_json::Value;
+use smr_integration::{Cluster, CurrentProgram, Rig, cpu, program_version, wait};
+
+use super::{
+    hosts::say_load,
+    stats::{Spread, table},
+    traffic::{self, PATIENCE, Rounds, Server, command},
 };
+use crate::run::output;
 
-/// Tools that only this benchmark needs.
-const TOOLS: &[apt::Tool] = &[
-    ("ip", "iproute2"),
-    ("nsenter", "util-linux"),
-    ("ping", "iputils-ping"),
-    ("iperf3", "iperf3"),
-    ("wg", "wireguard-tools"),
-    ("wireguard-go", "wireguard-go"),
-];
+/// wireguard-go's hosts have this address and their number.
+const PEER_NETWORK: &str = "10.89.0.";
+
+/// A tunnel from the first host to the second.
+struct Tunnel {
+    address: String,
+    /// The processes at both ends.
+    pids: [u32; 2],
+}
 
 /// Runs the benchmark. `rest` holds the seconds per measurement and the number of rounds.
 pub(super) fn overlay(rest: &[&str]) -> Result<()> {
-    apt::ensure(&[TOOLS])?;
-    if !apt::is_root() {
-        bail!("network namespaces need root");
+    let rounds = Rounds::parse(rest)?;
+    super::prepare()?;
+    let program = CurrentProgram::WIREGUARD_GO.program()?;
+    let rig = Rig::start(2).context("cannot start a rig")?;
+    let cluster = Cluster::form_binary(&rig, &super::binary()?, "")?;
+    eventually(&rig, 1, "umask 077; wg genkey >key1; wg genkey >key2")?;
+    let peers = [start_peer(&rig, &program, 1)?, start_peer(&rig, &program, 2)?];
+    let link: Value =
+        serde_json::from_str(&eventually(&rig, 2, "ip -4 -j address show smr0 | grep local")?)?;
+    let address = link[0]["addr_info"][0]["local"].as_str().context("`smr0` has no address")?;
+    let tunnels = [
+        Tunnel { address: address.to_owned(), pids: [1, 2].map(|host| cluster[host].pid()) },
+        Tunnel { address: format!("{PEER_NETWORK}2"), pids: peers.each_ref().map(Server::pid) },
+    ];
+    for tunnel in &tunnels {
+        eventually(&rig, 1, &format!("ping -c1 -W1 {}", tunnel.address))?;
     }
-    let package = ["--profile", "staging", "--package", "smr-overlay"];
-    timed("building the device (profile staging)", || {
-        let examples = ["--example", "device", "--example", "device_bench"];
-        output(cargo().args(["build", "--quiet"]).args(package).args(examples))
-    })?;
-    let bench = ["--example", "device_bench", "--"];
-    run(cargo().args(["run", "--quiet"]).args(package).args(bench).args(rest))
+    say_load();
+    let mut rows = Vec::new();
+    for (name, streams) in [("1 stream", 1), ("4 streams", 4)] {
+        let samples = rounds.samples(&tunnels, |it| it.measure(&rig, streams, rounds.seconds))?;
+        for (figure, unit) in ["Gbit/s", "CPU seconds per Gbit"].into_iter().enumerate() {
+            let of = |tunnel: usize| samples[tunnel].iter().map(move |sample| sample[figure]);
+            let ratios = of(0).zip(of(1)).map(|(ours, theirs)| ours / theirs);
+            let cells = [Spread::of(of(0)), Spread::of(of(1)), Spread::of(ratios)];
+            rows.push(
+                [format!("{name}, {unit}")]
+                    .into_iter()
+                    .chain(cells.map(|it| it.to_string()))
+                    .collect(),
+            );
+        }
+    }
+    let peer = format!("wireguard-go {}", program_version(&program, "--version")?);
+    table(&["TCP", "smr", &peer, "Ratio"], &rows);
+    Ok(())
+}
+
+impl Tunnel {
+    /// Returns the throughput, and the CPU time of both ends per Gbit.
+    fn measure(&self, rig: &Rig, streams: u32, seconds: u32) -> Result<[f64; 2]> {
+        let used = || -> Result<f64> {
+            self.pids.iter().map(|pid| Ok(cpu::process_cpu_time(*pid)?.as_secs_f64())).sum()
+        };
+        let server = (rig[2].namespace(), SocketAddr::new(self.address.parse()?, 5201));
+        let before = used()?;
+        let rate = traffic::iperf(rig, rig[1].namespace(), server, streams, seconds)?;
+        Ok([rate, (used()? - before) / (rate * f64::from(seconds))])
+    }
+}
+
+fn start_peer(rig: &Rig, program: &Path, host: u32) -> Result<Server> {
+    // All hosts share the directory of the control sockets, which are named after their devices.
+    let (device, other) = (format!("smr-bench{host}"), 3 - host);
+    let mut peer = command(rig[host].namespace(), program);
+    let server = Server::start(peer.args(["-f", &device]), &rig.dir().join(&device))?;
+    let script = format!(
+        "wg set {device} private-key key{host} listen-port 51821 peer $(wg pubkey <key{other}) \
+         endpoint {}:51821 allowed-ips {PEER_NETWORK}{other}
+         ip address replace {PEER_NETWORK}{host}/24 dev {device}; ip link set {device} up",
+        rig[other].address()
+    );
+    eventually(rig, host, &script)?;
+    Ok(server)
+}
+
+/// Repeats a script on a host until it succeeds, and returns its output.
+fn eventually(rig: &Rig, host: u32, script: &str) -> Result<String> {
+    wait(script, PATIENCE, || {
+        let mut shell = command(rig[host].namespace(), "sh");
+        output(shell.args(["-ec", script]).current_dir(rig.dir())).map_err(|it| format!("{it:#}"))
+    })
 }

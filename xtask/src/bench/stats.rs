@@ -1,6 +1,6 @@
 //! Statistics and table output for benchmarks.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 const NOT_MET: &str = ", **not met**";
 
@@ -14,6 +14,34 @@ pub(super) fn percentile(samples: &[Duration], share: f64) -> Duration {
 
 pub(super) fn median(samples: &[Duration]) -> Duration {
     percentile(samples, 0.5)
+}
+
+/// The results of several rounds. It prints as `median (lowest to highest)`, with the given precision.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Spread {
+    pub(super) median: f64,
+    lowest: f64,
+    highest: f64,
+}
+
+impl Spread {
+    /// Takes at least one result.
+    pub(super) fn of(results: impl IntoIterator<Item = f64>) -> Self {
+        let mut sorted: Vec<_> = results.into_iter().collect();
+        sorted.sort_by(f64::total_cmp);
+        Self {
+            median: sorted[sorted.len() / 2],
+            lowest: sorted[0],
+            highest: sorted[sorted.len() - 1],
+        }
+    }
+}
+
+impl fmt::Display for Spread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self { median, lowest, highest }, digits) = (self, f.precision().unwrap_or(2));
+        write!(f, "{median:.digits$} ({lowest:.digits$} to {highest:.digits$})")
+    }
 }
 
 /// Returns `ours / peer`, which is infinite if `peer` is zero.
@@ -68,6 +96,11 @@ mod tests {
         assert_eq!(percentile(&samples, 0.99), Duration::from_millis(99));
         assert_eq!(median(&samples), Duration::from_millis(50));
         assert_eq!(median(&[Duration::from_secs(3)]), Duration::from_secs(3));
+    }
+
+    #[test]
+    fn a_spread_shows_its_median_and_range() {
+        assert_eq!(format!("{:.1}", Spread::of([9.0, 1.0, 2.0])), "2.0 (1.0 to 9.0)");
     }
 
     #[test]

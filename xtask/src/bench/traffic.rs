@@ -1,16 +1,20 @@
-//! What the `ingress` and `http` benchmarks share: alternating rounds, the nginx backend, and
+//! What the network benchmarks share: alternating rounds, the nginx backend, and
 //! clients and servers in the network namespaces of a rig.
 
 use std::{
+    ffi::OsStr,
     fs::{self, File},
+    net::SocketAddr,
     path::Path,
     process::{Child, Command, Stdio},
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use smr_integration::{Rig, wait};
+use serde_json::Value;
+use smr_integration::{CurrentProgram, Rig, wait};
 
+use super::stats::Spread;
 use crate::run::output;
 
 /// Timeout for a server to answer its first request, and for any single read.
@@ -57,23 +61,30 @@ impl Rounds {
         Ok(Self { seconds: number(0, 2)?, count: number(1, 5)? })
     }
 
-    /// Returns the median of each subject's measurements. Subjects take turns, so that other load
-    /// on the machine affects them equally.
-    pub(super) fn medians<T, const N: usize>(
+    /// Returns each subject's measurements. Subjects take turns, so that other load on the machine
+    /// affects them equally.
+    pub(super) fn samples<T, S>(
         self,
-        subjects: [T; N],
-        mut measure: impl FnMut(&T) -> Result<f64>,
-    ) -> Result<[f64; N]> {
-        let mut samples = [const { Vec::new() }; N];
+        subjects: &[T],
+        mut measure: impl FnMut(&T) -> Result<S>,
+    ) -> Result<Vec<Vec<S>>> {
+        let mut samples: Vec<_> = subjects.iter().map(|_| Vec::new()).collect();
         for _ in 0..self.count {
             for (subject, samples) in subjects.iter().zip(&mut samples) {
                 samples.push(measure(subject)?);
             }
         }
-        Ok(samples.map(|mut samples| {
-            samples.sort_by(f64::total_cmp);
-            samples[samples.len() / 2]
-        }))
+        Ok(samples)
+    }
+
+    /// Returns the median of each subject's [`samples`](Self::samples).
+    pub(super) fn medians<T, const N: usize>(
+        self,
+        subjects: [T; N],
+        measure: impl FnMut(&T) -> Result<f64>,
+    ) -> Result<[f64; N]> {
+        let samples = self.samples(&subjects, measure)?;
+        Ok(std::array::from_fn(|index| Spread::of(samples[index].iter().copied()).median))
     }
 }
 
@@ -106,10 +117,10 @@ pub(super) fn address(rig: &Rig, host: u32, container: &str, network: &str) -> R
 
 /// Builds a command that runs in the network namespace of the process `namespace`, and is killed
 /// when the spawning thread exits.
-pub(super) fn command(namespace: u32, program: &str) -> Command {
+pub(super) fn command(namespace: u32, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/proc/{namespace}/ns/net"));
-    command.args(["--", "setpriv", "--pdeathsig", "KILL", "--", program]).stdin(Stdio::null());
+    command.args(["--", "setpriv", "--pdeathsig", "KILL", "--"]).arg(program).stdin(Stdio::null());
     // A machine's OpenSSL settings may prefer P-384, which is so slow that it would hide every
     // other cost of a handshake. OpenSSL's default is X25519, as in browsers.
     command.env("OPENSSL_CONF", "/dev/null");
@@ -123,6 +134,32 @@ pub(super) fn first_response(client: u32, arguments: &[&str]) -> Result<String> 
         curl.args(["-sS", "--fail", "--noproxy", "*", "--max-time", "2"]).args(arguments);
         output(&mut curl).map_err(|error| format!("{error:#}"))
     })
+}
+
+/// Returns the TCP throughput in Gbit/s, from the namespace `client` to an address of the namespace `server`.
+pub(super) fn iperf(
+    rig: &Rig,
+    client: u32,
+    (server, address): (u32, SocketAddr),
+    streams: u32,
+    seconds: u32,
+) -> Result<f64> {
+    let port = address.port().to_string();
+    let mut listener = command(server, "iperf3");
+    let _server =
+        Server::start(listener.args(["--server", "--port", &port]), &rig.dir().join("iperf3.log"))?;
+    wait("iperf3 to listen", PATIENCE, || {
+        let sockets = output(command(server, "ss").args(["-Hltn", &format!("sport = :{port}")]));
+        let sockets = sockets.map_err(|error| format!("{error:#}"))?;
+        if sockets.is_empty() { Err("no socket".to_owned()) } else { Ok(()) }
+    })?;
+    let mut client = command(client, "iperf3");
+    client.args(["--client", &address.ip().to_string(), "--port", &port, "--json"]);
+    client.args(["--time", &seconds.to_string(), "--parallel", &streams.to_string()]);
+    let report: Value =
+        serde_json::from_slice(&client.args(["--connect-timeout", "10000"]).output()?.stdout)?;
+    let bits = report["end"]["sum_received"]["bits_per_second"].as_f64();
+    Ok(bits.with_context(|| format!("iperf3 to {address}: {}", report["error"]))? / 1e9)
 }
 
 /// Sends requests with `wrk` and returns how many were answered. Fails if any request failed.
@@ -165,8 +202,9 @@ impl Server {
              defaults\n timeout connect 10s\n timeout client 10m\n timeout server 10m\n{sections}"
         );
         fs::write(config, text)?;
-        output(command(namespace, "haproxy").args(["-c", "-f"]).arg(config))?;
-        let mut haproxy = command(namespace, "haproxy");
+        let program = CurrentProgram::HAPROXY.program()?;
+        output(command(namespace, &program).args(["-c", "-f"]).arg(config))?;
+        let mut haproxy = command(namespace, &program);
         Self::start(haproxy.args(["-db", "-f"]).arg(config), &config.with_extension("log"))
     }
 

@@ -26,30 +26,17 @@ pub(super) const LOADS: [Load; 5] = [
     Load { name: "HTTPS, HTTP/2, 1 MB", uses_tls: true, is_http2: true, path: "/large" },
 ];
 
-/// Where `h2load` runs.
-pub(super) struct Client<'a> {
-    /// A process in its network namespace.
-    pub(super) namespace: u32,
-    /// The directory for its log.
-    pub(super) dir: &'a Path,
-}
-
 impl Load {
     /// Returns the latency of each request. Fails if any request failed.
-    pub(super) fn run(
-        &self,
-        client: &Client<'_>,
-        proxy: &Proxy,
-        seconds: u32,
-    ) -> Result<Vec<Duration>> {
+    pub(super) fn run(&self, dir: &Path, proxy: &Proxy, seconds: u32) -> Result<Vec<Duration>> {
         let (origin, port) = if self.uses_tls {
             (format!("https://{TLS_HOST}"), proxy.https_port)
         } else {
             (format!("http://{PLAIN_HOST}"), proxy.http_port)
         };
-        let log = client.dir.join("requests.tsv");
+        let log = dir.join("requests.tsv");
         fs::write(&log, "")?;
-        let mut h2load = command(client.namespace, "h2load");
+        let mut h2load = command(proxy.client, "h2load");
         h2load.args(["--clients", CONNECTIONS, "--duration", &seconds.to_string()]);
         h2load.args((!self.is_http2).then_some("--h1")).arg("--log-file").arg(&log);
         h2load.args(["--tls13-ciphers", "TLS_AES_128_GCM_SHA256"]);

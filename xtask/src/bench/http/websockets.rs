@@ -17,7 +17,7 @@ use smr_integration::{Rig, cpu, in_network, wait};
 use super::Proxy;
 use crate::{
     bench::{
-        stats::{table, verdict},
+        stats::table,
         traffic::{PATIENCE, Server, command},
     },
     run::output,
@@ -27,7 +27,7 @@ use crate::{
 pub(super) const HOST: &str = "websockets.test";
 pub(super) const PORT: u16 = 7000;
 
-/// The number of WebSockets that the target applies to.
+/// The number of WebSockets for which the growth is stated.
 const TARGET_COUNT: usize = 10_000;
 
 /// The open file limit in `packaging/smr.service`.
@@ -98,7 +98,7 @@ pub(super) fn measure(
         &[
             vec!["before".to_owned(), format!("{before:.1}")],
             vec![format!("with {count} WebSockets"), format!("{after:.1}")],
-            vec![format!("growth per {TARGET_COUNT}"), verdict(growth, 200.0)],
+            vec![format!("growth per {TARGET_COUNT}"), format!("{growth:.1}")],
         ],
     );
     if count < TARGET_COUNT {
