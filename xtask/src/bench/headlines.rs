@@ -85,7 +85,7 @@ fn render(results: &str) -> Result<String> {
             [ours, theirs].map(|(row, column)| page::cell(results, section, row, column));
         writeln!(
             table,
-            "| [{label}]({}#{section}) | {} | {} with {peer} |",
+            "| [{label}]({}#{section}) | {} | {peer}: {} |",
             page::PATH,
             ours?,
             theirs?
