@@ -85,7 +85,13 @@ fn a_node_follows_the_new_socket_of_an_engine_with_live_restore() -> Result<()> 
     let mut node = Node::prepare(&lab, &smr_binary()?, "")?;
     node.form = NodeForm::Image;
     node.restart()?;
-    docker(&lab, &["update", "--restart", "unless-stopped", "smr"])?;
+    for (policy, warns) in [("always", false), ("unless-stopped", true)] {
+        docker(&lab, &["update", "--restart", policy, "smr"])?;
+        eventually("the warning to follow the policy", || {
+            let health = node.ok(&["health", "--output", "json"])?;
+            Ok(health.contains("docker update --restart always smr") == warns)
+        })?;
+    }
     restart_engine()?;
     eventually("the engine, through the node", || {
         Ok(node.docker(&["run", "--rm", "busybox", "true"])?.code == 0)

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use smr_config::Config;
-use smr_engine::{NodeContainer, container_of};
+use smr_engine::NodeContainer;
 
 /// The message that explains the limitation and its remedy.
 pub(crate) const NO_HOST_NETWORK_MESSAGE: &str = "smr runs in a container without host networking, so containers get neither the \
@@ -15,9 +15,7 @@ const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns whether this process runs in a container that does not use the host's network.
 pub async fn has_own_network(config: &Config) -> bool {
-    let own = i32::try_from(std::process::id()).ok().and_then(container_of);
-    let Some(id) = own else { return false };
-    let container = NodeContainer::named(&config.docker.host, &id);
+    let Some(container) = NodeContainer::own(&config.docker.host) else { return false };
     let response = tokio::time::timeout(ENGINE_TIMEOUT, container.network_mode()).await;
     matches!(response, Ok(Ok(Some(mode))) if mode != "host")
 }

@@ -67,5 +67,5 @@ async fn remove_bridge(config: &Config, owner: Owner) -> anyhow::Result<()> {
 
 /// Removes the socket for `wg show`, which is useless without a device.
 fn remove_socket(interface: &str) {
-    let _ = std::fs::remove_file(Path::new("/var/run/wireguard").join(format!("{interface}.sock")));
+    let _ = std::fs::remove_file(Path::new("/run/wireguard").join(format!("{interface}.sock")));
 }

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::future::join_all;
 use smr_agent::EngineStatus;
 use smr_control::{Control, NodeState};
-use smr_engine::EngineInfo;
+use smr_engine::{EngineInfo, NodeContainer};
 use smr_model::{DiskSpace, DiskState};
 use smr_peer::Peers;
 use smr_wire::{
@@ -28,6 +28,8 @@ pub struct RunningNode {
     pub engine_status: watch::Receiver<EngineStatus>,
     /// The engine's system information.
     pub engine_info: watch::Receiver<EngineInfo>,
+    /// The container that the node runs in, if any.
+    pub container: Option<NodeContainer>,
     /// The space on the engine's disk, if it is known.
     pub disk: watch::Receiver<Option<DiskSpace>>,
     /// Returns what is wrong with the host's firewall.
@@ -129,9 +131,13 @@ impl NodeState for RunningNode {
             ok: false,
             message: message.to_owned(),
         });
+        let restart = match &self.container {
+            Some(container) => container.restart_warning().await,
+            None => None,
+        };
         Health {
             // No failed check, because most nodes work without what a confined container lacks.
-            notes: smr_host::Host::get().problem().into_iter().collect(),
+            notes: smr_host::Host::get().problem().into_iter().chain(restart).collect(),
             ok: checks.iter().all(|check| check.ok),
             checks: checks
                 .into_iter()

@@ -79,6 +79,7 @@ pub(super) fn assemble(
             peers: peer_network.peers.clone(),
             engine_status: agent.engine_status(),
             engine_info,
+            container: smr_engine::NodeContainer::own(&config.docker.host),
             disk: agent.disk_space(),
             firewall_problem: Box::new(move || network_state.docker_rules_problem()),
             settled: agent.settled(),

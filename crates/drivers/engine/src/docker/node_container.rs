@@ -1,5 +1,4 @@
-//! Management of the container that an smr node itself runs in. It is used by administrator
-//! commands, not by the node.
+//! Management of the container that an smr node itself runs in.
 
 use std::{fs, time::Duration};
 
@@ -36,6 +35,8 @@ const CAPABILITIES: [&str; 3] = ["NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE"];
 const TUN_DEVICE: &str = "/dev/net/tun";
 /// Number of log lines shown to explain an exit.
 const LAST_LINES: &str = "12";
+/// A hung engine must not delay a health check for long.
+const WARNING_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time allowed for the engine's response in addition to the container's stop timeout.
 const RESPONSE_GRACE: Duration = Duration::from_secs(20);
 
@@ -108,6 +109,24 @@ impl NodeContainer {
     /// Returns a handle to any container, by name or id.
     pub fn named(endpoint: &str, name: &str) -> Self {
         Self { connection: Connection::new(Endpoint::parse(endpoint)), name: name.to_owned() }
+    }
+
+    /// Returns a handle to the container that this process runs in, if any.
+    pub fn own(endpoint: &str) -> Option<Self> {
+        Some(Self::named(endpoint, &container_of(std::process::id().try_into().ok()?)?))
+    }
+
+    /// Returns a warning if the container is meant to restart, but would not after a crash of the engine.
+    pub async fn restart_warning(&self) -> Option<String> {
+        let found = tokio::time::timeout(WARNING_TIMEOUT, self.inspect()).await.ok()?.ok()??;
+        let (policy, name) = (found.host_config?.restart_policy?.name?, found.name?);
+        (policy == RestartPolicyNameEnum::UNLESS_STOPPED).then(|| {
+            format!(
+                "with `--restart unless-stopped`, the node can stay down after a crash of dockerd; run \
+                 `docker update --restart always {}` on its host",
+                name.trim_start_matches('/')
+            )
+        })
     }
 
     /// Returns the container's name or id.

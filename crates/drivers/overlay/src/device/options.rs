@@ -45,7 +45,7 @@ impl DeviceOptions {
             mtu: 1420,
             workers: 0,
             offload: true,
-            uapi: Some(PathBuf::from("/var/run/wireguard")),
+            uapi: Some(PathBuf::from("/run/wireguard")),
             persist: false,
             grace: Duration::from_secs(180),
         }
