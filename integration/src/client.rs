@@ -86,7 +86,17 @@ impl Client {
     /// Builds a command for one of the binary's names, to run in the lab with the node's home
     /// directory.
     pub fn program(&self, name: &str) -> Command {
-        let mut command = in_namespace(self.namespace, self.dir.join("bin").join(name));
+        self.program_with_mount(name, None)
+    }
+
+    pub(crate) fn program_with_mount(&self, name: &str, mount: Option<&[PathBuf; 2]>) -> Command {
+        let program = self.dir.join("bin").join(name);
+        let mut command = in_namespace(self.namespace, &program);
+        if let Some(paths) = mount {
+            let script = r#"mount --bind "$0" "$1" && shift && exec "$@""#;
+            command = in_namespace(self.namespace, "unshare");
+            command.args(["--mount", "sh", "-c", script]).args(paths).arg(program);
+        }
         command
             .env("HOME", self.dir.join("home"))
             .env("NO_COLOR", "1")
@@ -105,6 +115,17 @@ impl Client {
         let link = fs::File::open(format!("/proc/{}/ns/net", self.namespace))?;
         let network = Some(LinkNameSpaceType::Network);
         Ok(move_into_link_name_space(link.as_fd(), network)?)
+    }
+
+    /// Changes a small object `count` times, each with a revision and an event. Each `writer` has its own.
+    pub fn repeat_writes(&self, writer: u32, count: usize) -> Result<()> {
+        for number in 0..count {
+            let object = format!(
+                "kind: configuration\nmeta: {{group: written, name: c{writer}}}\nspec: {{data: {{key: v{number}}}}}\n"
+            );
+            self.ok(&["apply", &self.file("written.yaml", &object)?])?;
+        }
+        Ok(())
     }
 
     /// Runs `smrctl` with these arguments.

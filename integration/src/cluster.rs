@@ -33,13 +33,17 @@ impl<'rig> Cluster<'rig> {
 
     /// Like [`form`](Self::form), with a specific binary.
     pub fn form_binary(rig: &'rig Rig, binary: &Path, extra: &str) -> Result<Self> {
-        let mut cluster = Self::prepare_binary(rig, binary, extra)?;
-        cluster.bootstrap()?;
-        for number in 2..=cluster.nodes.len() as u32 {
-            cluster.node(number).restart()?;
+        Self::prepare_binary(rig, binary, extra)?.start()
+    }
+
+    /// Starts the nodes of a prepared cluster, and waits until all have joined.
+    pub fn start(mut self) -> Result<Self> {
+        self.bootstrap()?;
+        for number in 2..=self.nodes.len() as u32 {
+            self.node(number).restart()?;
         }
-        cluster.wait_ready()?;
-        Ok(cluster)
+        self.wait_ready()?;
+        Ok(self)
     }
 
     /// Like [`form`](Self::form), but the nodes join concurrently.

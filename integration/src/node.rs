@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    io::Read as _,
     ops::Deref,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
@@ -38,6 +37,8 @@ pub struct Node<'lab> {
     variables: Vec<(String, String)>,
     /// How the node runs from its next start on.
     pub form: NodeForm,
+    /// A path, and where only the node sees it from its next start on. Hosts share one file system.
+    pub mount: Option<[PathBuf; 2]>,
 }
 
 impl Deref for Node<'_> {
@@ -145,6 +146,7 @@ impl<'lab> Node<'lab> {
             ready: None,
             variables: Vec::new(),
             form: NodeForm::selected(),
+            mount: None,
         })
     }
 
@@ -189,19 +191,13 @@ impl<'lab> Node<'lab> {
     /// Starts the node without waiting for anything.
     pub fn spawn(&mut self) -> Result<()> {
         let out = fs::File::options().create(true).append(true).open(self.log_path())?;
-        let mut start = [0; 2];
-        fs::File::open(self.dir().join("bin/smr"))?.read_exact(&mut start)?;
-        // Some tests wrap the binary in a script, and the image has no shell.
-        if &start == b"#!" {
-            self.form = NodeForm::Native;
-        }
         let mut command = match self.form {
             NodeForm::Native => {
-                let mut command = self.program("smr");
+                let mut command = self.program_with_mount("smr", self.mount.as_ref());
                 command.envs(self.variables.clone());
                 command
             }
-            form => form.container(self.lab, self.dir(), &self.variables)?,
+            form => form.container(self.lab, self.dir(), &self.variables, self.mount.as_ref())?,
         };
         // Only now is an earlier container gone, which would report to this socket too.
         self.ready = Some(ReadySocket::bind(&self.dir().join("ready"))?);

@@ -43,6 +43,7 @@ impl NodeForm {
         lab: &Lab,
         dir: &Path,
         variables: &[(String, String)],
+        mount: Option<&[PathBuf; 2]>,
     ) -> Result<Command> {
         let (binary, archive) = (fs::canonicalize(dir.join("bin/smr"))?, dir.join("image.tar"));
         if !archive.exists() {
@@ -87,6 +88,8 @@ impl NodeForm {
         for path in paths.into_iter().filter(|it| it.exists()) {
             command.arg(format!("--volume={0}:{0}", path.display()));
         }
+        command
+            .args(mount.map(|[from, to]| format!("--volume={}:{}", from.display(), to.display())));
         // A private binary is in `dir`, where an upgrade can replace it.
         if !binary.starts_with(dir) {
             command.arg(format!("--volume={0}:{0}:ro", binary.display()));

@@ -1,6 +1,6 @@
 //! Certificates from a real ACME server, pebble, which runs on the client's machine.
 
-use std::{fs, net::Ipv4Addr, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command};
+use std::{fs, net::Ipv4Addr, os::unix::fs::PermissionsExt as _, process::Command};
 
 use smr_integration::{
     Cluster, Daemon, Lab, Node, NodeForm, Pebble, PebbleOptions, Rig, debian_tree, smr_binary,
@@ -19,19 +19,14 @@ fn web(host: &str) -> String {
     )
 }
 
-/// Returns a script that runs the program with pebble's DNS server as its only resolver.
-fn with_pebble_as_resolver(rig: &Rig) -> PathBuf {
-    let (script, resolver) = (rig.dir().join("smr"), rig.dir().join("resolv.conf"));
-    fs::write(&resolver, format!("nameserver {}\n", rig.address_of(CLIENT))).unwrap();
-    let text = format!(
-        "#!/bin/bash\nexec unshare --mount bash -c 'mount --bind \"$1\" /etc/resolv.conf && exec -a \"$0\" \"${{@:2}}\"' \
-         \"$0\" '{}' '{}' \"$@\"\n",
-        resolver.display(),
-        smr_binary().unwrap().display()
-    );
-    fs::write(&script, text).unwrap();
-    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
-    script
+/// Forms a cluster whose only resolver is pebble's DNS server.
+fn form_with_pebble_as_resolver(rig: &Rig) -> Cluster<'_> {
+    let (mut cluster, file) = (Cluster::prepare(rig, "").unwrap(), rig.dir().join("resolv.conf"));
+    fs::write(&file, format!("nameserver {}\n", rig.address_of(CLIENT))).unwrap();
+    for host in 1..=3 {
+        cluster.node(host).mount = Some([file.clone(), "/etc/resolv.conf".into()]);
+    }
+    cluster.start().unwrap()
 }
 
 #[test]
@@ -51,7 +46,7 @@ fn a_certificate_survives_the_loss_of_the_leader_and_is_renewed() {
         ..PebbleOptions::loopback(80, 443)
     };
     let Some(pebble) = Pebble::require(rig.dir(), &launch, &options) else { return };
-    let mut cluster = Cluster::form_binary(&rig, &with_pebble_as_resolver(&rig), "").unwrap();
+    let mut cluster = form_with_pebble_as_resolver(&rig);
     cluster.wait_voters(3).unwrap();
     let leader = cluster.leader(1).unwrap();
     let entry = leader % 3 + 1;

@@ -4,7 +4,7 @@ use std::{
     io::{self, BufRead as _, BufReader, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
     sync::{
-        Mutex,
+        Mutex, RwLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread::{self, Scope},
@@ -64,6 +64,8 @@ struct Load {
     is_ended: AtomicBool,
     answered: AtomicUsize,
     failed: Mutex<Vec<String>>,
+    /// Each request holds it for reading.
+    in_flight: RwLock<()>,
 }
 
 /// Stops the clients on drop, even if the test fails.
@@ -78,7 +80,13 @@ impl Drop for Running<'_> {
 impl Load {
     fn new(cluster: &Cluster<'_>) -> Self {
         let tls = TlsClient::trusting(cluster);
-        Self { tls, is_ended: false.into(), answered: 0.into(), failed: Mutex::default() }
+        Self {
+            tls,
+            is_ended: false.into(),
+            answered: 0.into(),
+            failed: Mutex::default(),
+            in_flight: RwLock::default(),
+        }
     }
 
     /// Starts a client for each host, port and path, once all of them are served.
@@ -108,6 +116,7 @@ impl Load {
         while !self.is_ended.load(Ordering::Relaxed) {
             // Pace the clients, or the test would only measure CPU starvation of the nodes.
             pace(Duration::from_millis(50));
+            let _in_flight = self.in_flight.read().unwrap();
             match request(&self.tls, address, path) {
                 Ok(text) if text.contains("served") => {
                     self.answered.fetch_add(1, Ordering::Relaxed);
@@ -126,7 +135,10 @@ impl Load {
         .unwrap();
     }
 
+    /// Waits for the open requests first. One that a restart has delayed would otherwise run into the
+    /// next change, and be blamed on it.
     fn assert_nothing_lost(&self, when: &str) {
+        drop(self.in_flight.write().unwrap());
         let failed = self.failed.lock().unwrap();
         let answered = self.answered.load(Ordering::Relaxed);
         let first: Vec<_> = failed.iter().take(9).collect();

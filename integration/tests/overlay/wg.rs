@@ -2,37 +2,21 @@
 
 use std::{
     fs,
-    os::unix::fs::{PermissionsExt as _, symlink},
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use smr_integration::{Cluster, Rig, smr_binary, wait};
+use smr_integration::{Cluster, Rig, wait};
 
 use super::support::{LIMIT, MARKER, eventually, status, wait_mesh, web};
 
-/// Gives the node a private `/var/run/wireguard` from its next start on, since the hosts of a rig
-/// share a file system.
-fn own_sockets(cluster: &Cluster<'_>, host: u32) {
-    let folder = cluster[host].dir().join("bin");
-    let real = folder.join("real");
-    fs::create_dir_all(&real).unwrap();
-    symlink(smr_binary().unwrap(), real.join("smr")).unwrap();
-    let mount = "mkdir -p /var/run/wireguard && mount -t tmpfs none /var/run/wireguard";
-    let script = format!(
-        "#!/bin/sh\nexec unshare --mount sh -c '{mount} && exec \"$0\" \"$@\"' {}/smr \"$@\"\n",
-        real.display()
-    );
-    let program = folder.join("smr");
-    fs::remove_file(&program).unwrap();
-    fs::write(&program, script).unwrap();
-    fs::set_permissions(program, fs::Permissions::from_mode(0o755)).unwrap();
-}
+const SOCKETS: &str = "/run/wireguard";
 
 /// Runs `wg` on a host and returns its output.
 fn wg(rig: &Rig, cluster: &Cluster<'_>, host: u32, arguments: &[&str]) -> Result<String, String> {
-    let mounts = format!("--mount=/proc/{}/ns/mnt", cluster[host].pid());
-    let mut command = rig[host].command("nsenter");
-    let output = command.args([&mounts, "--", "wg"]).args(arguments).output().unwrap();
+    let script = format!(r#"mount --bind "$0/wireguard" {SOCKETS} && exec wg "$@""#);
+    let mut command = rig[host].command("unshare");
+    command.args(["--mount", "sh", "-c", &script]).arg(cluster[host].dir());
+    let output = command.args(arguments).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     let message = String::from_utf8_lossy(&output.stderr);
     if output.status.success() { Ok(printed) } else { Err(format!("{printed}{message}")) }
@@ -42,11 +26,13 @@ fn wg(rig: &Rig, cluster: &Cluster<'_>, host: u32, arguments: &[&str]) -> Result
 fn stock_wg_lists_the_peers_of_a_node() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
-    (1..=3).for_each(|host| own_sockets(&cluster, host));
-    cluster.bootstrap().unwrap();
-    cluster.node(2).restart().unwrap();
-    cluster.node(3).restart().unwrap();
-    cluster.wait_ready().unwrap();
+    fs::create_dir_all(SOCKETS).unwrap();
+    for host in 1..=3 {
+        let own = cluster[host].dir().join("wireguard");
+        fs::create_dir(&own).unwrap();
+        cluster.node(host).mount = Some([own, SOCKETS.into()]);
+    }
+    let cluster = cluster.start().unwrap();
     wait_mesh(&cluster, 3);
     cluster[1].apply(&web("1, 2, 3", "first")).unwrap();
     let each = |found: &[(String, u32)]| found.len() == 3;
