@@ -8,16 +8,19 @@ use smr_data_dir::NodeRecord;
 use smr_keyspace::MEMBERS;
 use tokio_util::sync::CancellationToken;
 
+use crate::peers::members_changed;
+
 /// Watches the members and updates the file until `stop`.
 pub(crate) async fn keep_updated(control: Control, data: PathBuf, stop: CancellationToken) {
     let mut changes = Reflector::new(control.store(), [MEMBERS.range()]);
-    let mut written = BTreeMap::new();
+    let (mut written, mut count) = (BTreeMap::new(), 0);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = changes.changed() => {}
+            () = members_changed(&mut changes, count) => {}
         }
         let Ok(members) = control.members() else { continue };
+        count = members.len();
         if members.is_empty() {
             continue;
         }

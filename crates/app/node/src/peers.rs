@@ -182,12 +182,14 @@ impl MembershipCache {
         changed: impl Fn(),
         stop: CancellationToken,
     ) {
-        let ranges = [MEMBERS.range(), REMOVED.range(), REVOKED.range()];
-        let mut changes = Reflector::new(control.store(), ranges);
+        let mut changes = control.reflector([MEMBERS.range()]);
+        let mut exclusions = control.reflector([REMOVED.range(), REVOKED.range()]);
         loop {
+            let count = self.roster.read().unwrap_or_else(PoisonError::into_inner).members.len();
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = changes.changed() => {}
+                () = exclusions.changed() => {}
+                () = members_changed(&mut changes, count) => {}
             }
             match self.refresh(&control) {
                 Ok(()) => changed(),
@@ -198,6 +200,18 @@ impl MembershipCache {
             }
         }
     }
+}
+
+/// Returns whether a node may read any image. One that is not known yet may be a new restricted worker.
+fn is_trusted(control: &Control, node: u64) -> bool {
+    matches!(control.member(node), Ok(Some(member)) if !member.restricted)
+}
+
+/// Waits for a change among `count` members. Rereading all of them for each would occupy a manager
+/// while hundreds join, so it first pauses for a millisecond per four members.
+pub(crate) async fn members_changed(changes: &mut Reflector, count: usize) {
+    tokio::time::sleep(Duration::from_millis(count as u64 / 4)).await;
+    changes.changed().await;
 }
 
 /// This node's implementation of the peer service.
@@ -332,7 +346,7 @@ impl Service for NodeService {
     }
 
     async fn images(&self, from: u64, query: ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
-        if self.peers.is_worker(from) {
+        if !is_trusted(&self.control, from) {
             worker::check_image_query(&self.control, from, &query).await?;
         }
         match self.images.get() {
@@ -343,7 +357,7 @@ impl Service for NodeService {
 
     async fn image(&self, from: u64, request: ImageRequest) -> Result<ImageStream, ServiceError> {
         let images = self.images.get().ok_or(ServiceError("the node is starting".to_owned()))?;
-        if self.peers.is_worker(from) {
+        if !is_trusted(&self.control, from) {
             worker::check_image_request(&self.control, from, &request, images).await?;
         }
         images.open(&request).await

@@ -110,7 +110,7 @@ impl ClusterAdmin<'_> {
             token.check_uses_left(None)?;
         }
         let id = self.control.store().leader();
-        let leader = self.control.members()?.into_iter().find(|member| Some(member.id) == id);
+        let leader = id.map(|id| self.control.member(id)).transpose()?.flatten();
         let (leader, peer) = leader.map(|it| (it.name, it.peer)).unwrap_or_default();
         let overlay = self.control.network().state()?.config;
         Ok(JoinRequirements {

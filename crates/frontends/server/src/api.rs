@@ -22,6 +22,8 @@ pub(crate) struct Inner {
     pub(crate) runtime: Runtime,
     pub(crate) relays: Relays,
     pub(crate) config: ServerConfig,
+    /// Joins wait here. Concurrent ones would all choose the same id, and all but one would start over.
+    pub(crate) join_queue: tokio::sync::Mutex<()>,
     /// Ends streams when the server stops.
     pub(crate) stop: CancellationToken,
 }

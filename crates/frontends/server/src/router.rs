@@ -85,7 +85,14 @@ pub(crate) fn router(
 ) -> Router {
     let limit = config.request_timeout;
     let revoked = config.revoked.clone();
-    let api = Api(Arc::new(Inner { control, runtime, relays, config, stop }));
+    let api = Api(Arc::new(Inner {
+        control,
+        runtime,
+        relays,
+        config,
+        join_queue: Default::default(),
+        stop,
+    }));
     let mut router = Router::new();
     for binding in routes::bindings() {
         let route = binding.route;

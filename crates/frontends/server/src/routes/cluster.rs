@@ -49,6 +49,7 @@ pub(super) async fn join(
     Json(request): Json<JoinRequest>,
 ) -> Result<Json<JoinResponse>, Failure> {
     let lifetime = api.config.node_lifetime;
+    let _turn = api.join_queue.lock().await;
     let joined = api.control.admin().join(&request, caller.identity(), lifetime, Timestamp::now());
     Ok(Json(joined.await?))
 }

@@ -55,6 +55,17 @@ fn refusal<T: std::fmt::Debug>(answer: Result<T, Error>) -> (Code, String) {
 }
 
 #[tokio::test]
+async fn many_machines_join_at_once() {
+    let lab = lab().await;
+    let admin = lab.api(Role::Admin);
+    let machines: Vec<_> = (0..100).map(|number| machine(&format!("m{number}"))).collect();
+    let joins = machines.iter().map(|it| admin.join(&it.request));
+    let answers = futures_util::future::try_join_all(joins).await.unwrap();
+    let ids: std::collections::BTreeSet<u64> = answers.iter().map(|it| it.id).collect();
+    assert!(ids.into_iter().eq(2..102));
+}
+
+#[tokio::test]
 async fn a_machine_joins_with_a_token_and_nothing_else() {
     let life = Duration::from_hours(48);
     let lab = lab_with(|config| config.node_lifetime = life).await;
