@@ -11,13 +11,39 @@ use tokio::sync::broadcast;
 
 /// Lines kept for each replica.
 const MAX_LINES: usize = 200;
-/// Maximum number of replicas kept. The least recently updated is evicted first.
-const MAX_REPLICAS: usize = 4096;
+/// The text kept for all replicas together. The least recently updated one is evicted first.
+const MAX_BYTES: usize = 512 << 10;
+
+#[derive(Default)]
+struct Lines {
+    by_replica: BTreeMap<ReplicaKey, VecDeque<String>>,
+    bytes: usize,
+}
+
+impl Lines {
+    fn push(&mut self, key: &ReplicaKey, line: String) {
+        let own = self.by_replica.entry(key.clone()).or_default();
+        if own.len() == MAX_LINES {
+            self.bytes -= own.pop_front().map_or(0, |it| it.len());
+        }
+        self.bytes += line.len();
+        own.push_back(line);
+        while self.bytes > MAX_BYTES {
+            // Lines begin with their time.
+            let others = self.by_replica.iter().filter(|it| it.0 != key);
+            let Some(oldest) = others.min_by_key(|it| it.1.back()).map(|it| it.0.clone()) else {
+                return;
+            };
+            let evicted = self.by_replica.remove(&oldest).unwrap_or_default();
+            self.bytes -= evicted.iter().map(String::len).sum::<usize>();
+        }
+    }
+}
 
 /// Lines by replica. Clones share them.
 #[derive(Clone)]
 pub struct DebugLog {
-    inner: Arc<Mutex<BTreeMap<ReplicaKey, VecDeque<String>>>>,
+    inner: Arc<Mutex<Lines>>,
     feed: broadcast::Sender<(ReplicaKey, String)>,
 }
 
@@ -35,18 +61,7 @@ impl DebugLog {
         let text = text.replace(|c: char| c.is_control(), " ");
         let line = format!("{time:.3} {text}");
         let mut lines = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        if lines.len() >= MAX_REPLICAS && !lines.contains_key(key) {
-            let oldest =
-                lines.iter().min_by(|a, b| a.1.back().cmp(&b.1.back())).map(|(k, _)| k.clone());
-            if let Some(oldest) = oldest {
-                lines.remove(&oldest);
-            }
-        }
-        let buffer = lines.entry(key.clone()).or_default();
-        if buffer.len() == MAX_LINES {
-            buffer.pop_front();
-        }
-        buffer.push_back(line.clone());
+        lines.push(key, line.clone());
         // Having no receivers is fine. Send under the lock, so that `read` neither misses nor
         // duplicates a line.
         let _ = self.feed.send((key.clone(), line));
@@ -58,7 +73,8 @@ impl DebugLog {
         key: &ReplicaKey,
     ) -> (Vec<String>, broadcast::Receiver<(ReplicaKey, String)>) {
         let lines = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        let history = lines.get(key).map(|l| l.iter().cloned().collect()).unwrap_or_default();
+        let history =
+            lines.by_replica.get(key).map(|l| l.iter().cloned().collect()).unwrap_or_default();
         (history, self.feed.subscribe())
     }
 }
@@ -66,6 +82,16 @@ impl DebugLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn old_replicas_make_room_for_new_ones() {
+        let (log, key) = (DebugLog::default(), |index| ReplicaKey::new("a", "b", index));
+        for index in 1..=5 {
+            let time = Timestamp::from_second(index.into()).unwrap();
+            log.add(&key(index), time, &"x".repeat(MAX_BYTES / 4));
+        }
+        assert_eq!([1, 2, 3, 4, 5].map(|it| log.read(&key(it)).0.len()), [0, 0, 1, 1, 1]);
+    }
 
     #[test]
     fn keeps_the_last_lines_and_feeds_new_ones() {
