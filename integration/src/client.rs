@@ -117,13 +117,19 @@ impl Client {
         Ok(move_into_link_name_space(link.as_fd(), network)?)
     }
 
-    /// Changes a small object `count` times, each with a revision and an event. Each `writer` has its own.
+    /// Changes the four small objects of this `writer` `count` times. Each time takes a revision, and a
+    /// slot of events that is about as large as one of a rollout.
     pub fn repeat_writes(&self, writer: u32, count: usize) -> Result<()> {
         for number in 0..count {
-            let object = format!(
-                "kind: configuration\nmeta: {{group: written, name: c{writer}}}\nspec: {{data: {{key: v{number}}}}}\n"
-            );
-            self.ok(&["apply", &self.file("written.yaml", &object)?])?;
+            let object = |name| {
+                format!(
+                    "---\nkind: configuration\nmeta: {{group: written, name: {name}{writer}}}\nspec: {{data: {{key: v{number}}}}}\n"
+                )
+            };
+            self.ok(&[
+                "apply",
+                &self.file("written.yaml", &["a", "b", "c", "d"].map(object).concat())?,
+            ])?;
         }
         Ok(())
     }

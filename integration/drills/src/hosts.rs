@@ -19,7 +19,7 @@ use crate::{
     operator::Operator,
     registry::{ADDRESS, Registry},
     setup::Setup,
-    soak::TELEMETRY,
+    soak::{SMALL_RETENTION, TELEMETRY},
 };
 
 /// The number of hosts. The cluster begins with all but the last.
@@ -153,6 +153,9 @@ impl<'a> Hosts<'a> {
             let file = host.dir().join("token");
             fs::write(&file, token.stdout)?;
             config += &format!("token_file = \"{}\"\n", file.display());
+        }
+        if self.spared.is_some() {
+            config += SMALL_RETENTION;
         }
         if self.spared == Some(number) {
             config += &format!("[telemetry]\nlisten = [\"{TELEMETRY}\"]\n");

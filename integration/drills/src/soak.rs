@@ -21,8 +21,14 @@ pub(crate) const SPARED: u32 = 1;
 /// Where it serves its metrics.
 pub(crate) const TELEMETRY: &str = "127.0.0.1:9464";
 
-const MEASURED: [&str; 4] = ["heap, MB", "open files", "threads", "async tasks"];
-const MAX_GROWTH: f64 = 1.1;
+/// The lines of `smr.toml` with which the history and the log are full within minutes.
+pub(crate) const SMALL_RETENTION: &str = "[store]\nkeep_revisions = 300\nsnapshot_every = 300\n";
+/// The size of each node's ring of events, which has no setting.
+const EVENT_SLOTS: usize = 2048;
+
+/// Each figure, and by what factor it may grow.
+const MEASURED: [(&str, f64); 4] =
+    [("heap, MB", 1.05), ("open files", 1.1), ("threads", 1.1), ("async tasks", 1.1)];
 
 /// The figures after one step.
 struct Sample {
@@ -55,6 +61,9 @@ pub(crate) fn soak(
     hosts: &mut Hosts,
     mut take: impl FnMut(&Step, &mut Hosts) -> Result<()>,
 ) -> Result<()> {
+    for member in hosts.members() {
+        hosts.node(member)?.repeat_writes(member, EVENT_SLOTS)?;
+    }
     let (mut random, started) = (Random::new(sequence.seed.unwrap_or(1)), Instant::now());
     let (pid, mut samples) = (hosts.node(SPARED)?.pid(), Vec::new());
     while started.elapsed() < length {
@@ -63,7 +72,7 @@ pub(crate) fn soak(
         take(&step, hosts)?;
         let it = sample(hosts, pid, started.elapsed())?;
         println!(
-            "{} s, after `{step}`: {:.0?}, {:.0} MiB",
+            "{} s, after `{step}`: {:.1?}, {:.0} MiB",
             it.at.as_secs(),
             it.figures,
             it.data_mib
@@ -91,9 +100,9 @@ pub(crate) fn soak(
         minutes / 6
     );
     println!("| --- | --- | --- | --- |");
-    for (index, name) in MEASURED.iter().enumerate() {
+    for (index, (name, limit)) in MEASURED.into_iter().enumerate() {
         let (early, late) = (median(index, length / 6)?, median(index, length)?);
-        println!("| {name} | {early:.0} | {late:.0} | {} |", verdict(late / early, MAX_GROWTH));
+        println!("| {name} | {early:.1} | {late:.1} | {} |", verdict(late / early, limit));
     }
     let largest = samples.iter().map(|it| it.data_mib).fold(0.0, f64::max);
     let snapshots = fs::read_dir(hosts.node(SPARED)?.data_dir().join("store/snapshots"))?;
