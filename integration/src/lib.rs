@@ -20,6 +20,7 @@ mod developer;
 pub mod docker;
 mod docker_version;
 pub mod events;
+pub mod figures;
 mod firewalld;
 mod git_server;
 pub mod http;

@@ -60,6 +60,8 @@ pub struct CurrentProgram {
 impl CurrentProgram {
     /// Caddy.
     pub const CADDY: Self = Self { package: "caddy", path: "usr/bin/caddy" };
+    /// etcd.
+    pub const ETCD: Self = Self { package: "etcd-server", path: "usr/bin/etcd" };
     /// HAProxy.
     pub const HAPROXY: Self = Self { package: "haproxy", path: "usr/sbin/haproxy" };
     /// nginx.

@@ -1,6 +1,7 @@
 //! etcd members as child processes, and the two API calls that the benchmarks need.
 
 use std::{
+    fs,
     net::TcpListener,
     path::Path,
     process::{Child, Command, Stdio},
@@ -10,11 +11,20 @@ use std::{
 use anyhow::Context;
 use http::uri::PathAndQuery;
 use prost::Message;
-use tonic::{Request, client::Grpc, transport::Channel};
+use smr_integration::CurrentProgram;
+use tonic::{
+    Request,
+    client::Grpc,
+    transport::{Certificate, Channel, ClientTlsConfig, Identity},
+};
 use tonic_prost::ProstCodec;
 
 /// The timeout for a new cluster to accept writes.
 const START: Duration = Duration::from_secs(30);
+
+/// Mutual TLS for clients and between members, as the store has it.
+const TLS_FLAGS: &str = "--client-cert-auth --cert-file=own.pem --key-file=own.key --trusted-ca-file=ca.pem \
+    --peer-client-cert-auth --peer-cert-file=own.pem --peer-key-file=own.key --peer-trusted-ca-file=ca.pem";
 
 /// `etcdserverpb.PutRequest`, the fields used here.
 #[derive(Clone, PartialEq, Message)]
@@ -61,17 +71,21 @@ pub struct Etcd {
 impl Etcd {
     /// Starts `members` members with their data under `dir`, and waits until each accepts writes.
     pub async fn start(dir: &Path, members: usize) -> anyhow::Result<Self> {
+        let program = CurrentProgram::ETCD.program()?;
+        let tls = create_certificates(dir)?;
         let ports = free_ports(2 * members)?;
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
+        let url = |port: u16| format!("https://127.0.0.1:{port}");
         let (clients, peers) = ports.split_at(members);
         let initial: Vec<String> =
             peers.iter().enumerate().map(|(i, port)| format!("m{i}={}", url(*port))).collect();
         let mut etcd = Self { children: Vec::new(), channels: Vec::new() };
         for (i, (client, peer)) in clients.iter().zip(peers).enumerate() {
             let (client, peer) = (url(*client), url(*peer));
-            let child = Command::new("etcd")
+            let child = Command::new(&program)
+                .current_dir(dir)
+                .args(TLS_FLAGS.split(' '))
                 .args(["--name", &format!("m{i}"), "--data-dir"])
-                .arg(dir.join(format!("m{i}")))
+                .arg(format!("m{i}"))
                 .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
                 .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
                 .args(["--initial-cluster", &initial.join(",")])
@@ -80,9 +94,10 @@ impl Etcd {
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .spawn()
-                .context("cannot run `etcd`; install the package etcd-server")?;
+                .context("cannot run `etcd`")?;
             etcd.children.push(child);
-            etcd.channels.push(Channel::from_shared(client)?.connect_lazy());
+            etcd.channels
+                .push(Channel::from_shared(client)?.tls_config(tls.clone())?.connect_lazy());
         }
         let deadline = Instant::now() + START;
         for member in 0..members {
@@ -120,6 +135,22 @@ impl Etcd {
     pub fn pids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()
     }
+}
+
+/// Writes a CA and one certificate for all, and returns a client's settings.
+fn create_certificates(dir: &Path) -> anyhow::Result<ClientTlsConfig> {
+    const SCRIPT: &str =
+        "new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+        $new -subj /CN=ca -keyout ca.key -out ca.pem
+        $new -subj /CN=own -keyout own.key -out own.pem -CA ca.pem -CAkey ca.key \
+            -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
+    fs::create_dir_all(dir)?;
+    let output = Command::new("sh").args(["-ec", SCRIPT]).current_dir(dir).output()?;
+    anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let read = |name| fs::read(dir.join(name));
+    Ok(ClientTlsConfig::new()
+        .ca_certificate(Certificate::from_pem(read("ca.pem")?))
+        .identity(Identity::from_pem(read("own.pem")?, read("own.key")?)))
 }
 
 impl Drop for Etcd {

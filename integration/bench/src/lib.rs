@@ -5,4 +5,3 @@
 pub mod etcd;
 pub mod load;
 pub mod member;
-pub mod raw;

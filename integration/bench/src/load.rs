@@ -7,8 +7,6 @@ use std::time::{Duration, Instant};
 pub struct Figures {
     /// Acknowledged writes per second.
     pub per_second: f64,
-    /// Median latency.
-    pub p50: Duration,
     /// 99th percentile latency.
     pub p99: Duration,
 }
@@ -44,22 +42,12 @@ where
 }
 
 /// Summarizes latencies measured over `elapsed`.
-pub fn figures(mut latencies: Vec<Duration>, elapsed: Duration) -> Figures {
+fn figures(mut latencies: Vec<Duration>, elapsed: Duration) -> Figures {
     latencies.sort_unstable();
     let at = |share: f64| {
         let index =
             ((latencies.len() as f64 * share) as usize).min(latencies.len().saturating_sub(1));
         latencies.get(index).copied().unwrap_or_default()
     };
-    Figures {
-        per_second: latencies.len() as f64 / elapsed.as_secs_f64(),
-        p50: at(0.50),
-        p99: at(0.99),
-    }
-}
-
-/// Returns the round with the median throughput.
-pub fn median(mut rounds: Vec<Figures>) -> Option<Figures> {
-    rounds.sort_by(|a, b| a.per_second.total_cmp(&b.per_second));
-    rounds.get(rounds.len() / 2).copied()
+    Figures { per_second: latencies.len() as f64 / elapsed.as_secs_f64(), p99: at(0.99) }
 }

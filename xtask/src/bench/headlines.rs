@@ -2,70 +2,50 @@
 
 use std::{fmt::Write as _, fs};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
 use super::page;
 use crate::paths;
 
-/// A figure of `smr` beside that of a peer, in the same unit.
+/// The least favourable of the ratios that a section has for one thing.
 struct Headline {
     label: &'static str,
     section: &'static str,
-    /// The start of a row, and a column.
-    ours: (&'static str, usize),
-    theirs: (&'static str, usize),
-    peer: &'static str,
+    /// The starts of the rows, and the columns.
+    cells: (&'static [&'static str], &'static [usize]),
+    is_rate: bool,
 }
 
-const HEADLINES: [Headline; 7] = [
+const HEADLINES: [Headline; 5] = [
     Headline {
-        label: "move the replicas of a failed worker",
+        label: "time to start replicas, to Docker Swarm",
+        section: "services",
+        cells: (&["`"], &[3]),
+        is_rate: false,
+    },
+    Headline {
+        label: "time to recover from a lost node, to Docker Swarm",
         section: "failover",
-        ours: ("worker cut", 2),
-        theirs: ("worker cut", 1),
-        peer: "Docker Swarm",
+        cells: (&["worker cut", "leader cut"], &[3]),
+        is_rate: false,
     },
     Headline {
-        label: "accept writes after the leader fails",
-        section: "failover",
-        ours: ("leader cut, writes", 2),
-        theirs: ("leader cut, writes", 1),
-        peer: "Docker Swarm",
-    },
-    Headline {
-        label: "start 50 replicas",
-        section: "deploy",
-        ours: ("smrctl apply", 1),
-        theirs: ("Docker API", 1),
-        peer: "Docker alone",
-    },
-    Headline {
-        label: "CPU per replicated write, 64 clients",
-        section: "raft",
-        ours: ("64 ", 8),
-        theirs: ("64 ", 7),
-        peer: "etcd",
-    },
-    Headline {
-        label: "CPU per small HTTPS request, µs",
+        label: "CPU per HTTPS request, to HAProxy or nginx",
         section: "http",
-        ours: ("smr ", 3),
-        theirs: ("nginx ", 3),
-        peer: "nginx",
+        cells: (&["CPU, to HAProxy"], &[1, 2, 3]),
+        is_rate: false,
     },
     Headline {
-        label: "CPU per HTTPS download of 1 MB, µs",
+        label: "CPU per HTTPS request, to Traefik or Caddy",
         section: "http",
-        ours: ("smr ", 5),
-        theirs: ("Traefik ", 5),
-        peer: "Traefik",
+        cells: (&["CPU, to Traefik"], &[1, 2, 3]),
+        is_rate: false,
     },
     Headline {
-        label: "TCP through the overlay, Gbit/s",
+        label: "throughput of the overlay, to wireguard-go",
         section: "overlay",
-        ours: ("1 stream, Gbit/s", 1),
-        theirs: ("1 stream, Gbit/s", 2),
-        peer: "wireguard-go",
+        cells: (&["1 stream, Gbit/s", "4 streams, Gbit/s"], &[3]),
+        is_rate: true,
     },
 ];
 
@@ -79,17 +59,20 @@ pub(super) fn write(results: &str) -> Result<()> {
 }
 
 fn render(results: &str) -> Result<String> {
-    let mut table = "| Measurement | smr | Comparison |\n| --- | --- | --- |\n".to_owned();
-    for Headline { label, section, ours, theirs, peer } in HEADLINES {
-        let [ours, theirs] =
-            [ours, theirs].map(|(row, column)| page::cell(results, section, row, column));
-        writeln!(
-            table,
-            "| [{label}]({}#{section}) | {} | {peer}: {} |",
-            page::PATH,
-            ours?,
-            theirs?
-        )?;
+    let mut table =
+        "| Ratio of smr | Median and range | Better is |\n| --- | --- | --- |\n".to_owned();
+    for Headline { label, section, cells: (starts, columns), is_rate } in HEADLINES {
+        let rows = page::rows(results, section)?;
+        let rows = rows.iter().filter(|row| starts.iter().any(|it| row[0].starts_with(it)));
+        let ratios =
+            rows.flat_map(|row| columns.iter().filter_map(|it| row.get(*it)?.split(';').next()));
+        let (sign, better) = if is_rate { (-1.0, "higher") } else { (1.0, "lower") };
+        let costs =
+            ratios.filter_map(|it| Some((sign * it.split(' ').next()?.parse::<f64>().ok()?, it)));
+        let worst = costs
+            .max_by(|a, b| a.0.total_cmp(&b.0))
+            .with_context(|| format!("no ratio for `{label}`"))?;
+        writeln!(table, "| [{label}]({}#{section}) | {} | {better} |", page::PATH, worst.1)?;
     }
     Ok(table)
 }

@@ -38,7 +38,17 @@ pub(super) fn others(rig: &Rig, host: u32) -> Vec<u32> {
 
 /// Returns a definition of sleeping replicas, spread evenly over all nodes.
 pub(super) fn definition(name: &str, replicas: usize) -> String {
-    format!("{}  spread: {{spread: uniform}}\n", super::deploy::definition(name, replicas))
+    format!(
+        "kind: containers\nmeta: {{group: bench, name: {name}}}\nspec:\n  image: busybox\n  tag: latest\n  \
+         replicas: {replicas}\n  args: [sleep, '3600']\n  stopSignal: SIGKILL\n  spread: {{spread: uniform}}\n"
+    )
+}
+
+/// Returns the definition of a small object.
+pub(super) fn configuration(number: usize) -> String {
+    format!(
+        "kind: configuration\nmeta: {{group: bench, name: c{number}}}\nspec: {{data: {{key: value {number}}}}}\n"
+    )
 }
 
 /// Returns the host and name of every container on these hosts with this prefix, running or not.

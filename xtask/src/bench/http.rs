@@ -11,7 +11,10 @@ mod websockets;
 use std::{env, path::Path};
 
 use anyhow::{Context, Result, ensure};
-use smr_integration::{Cluster, Rig, cpu};
+use smr_integration::{
+    Cluster, Rig, cpu,
+    figures::{Target, comparison, table},
+};
 
 use self::{
     load::{LOADS, Load},
@@ -19,7 +22,6 @@ use self::{
 };
 use super::{
     hosts::say_load,
-    stats::{percentile, table},
     traffic::{self, CONNECTIONS, Rounds, command, first_response},
 };
 use crate::{
@@ -115,21 +117,17 @@ fn start_node<'rig>(rig: &'rig Rig, binary: &Path) -> Result<Cluster<'rig>> {
 
 fn compare_handshakes(proxies: [&Proxy; 2], rounds: Rounds) -> Result<()> {
     let mut parameters = None;
-    let [ours, haproxy] = timed("measuring TLS handshakes", || {
-        rounds.medians(proxies, |proxy| {
+    let rates = timed("measuring TLS handshakes", || {
+        rounds.samples(&proxies, |proxy| {
             let (rate, used) = proxy.handshakes(rounds.seconds)?;
             let first = parameters.get_or_insert_with(|| used.clone());
             ensure!(*first == used, "{} negotiated `{used}` instead of `{first}`", proxy.name);
             Ok(rate)
         })
     })?;
-    let row = vec![
-        "full handshakes per CPU second".to_owned(),
-        format!("{ours:.0}"),
-        format!("{haproxy:.0}"),
-        format!("{:.2}", ours / haproxy),
-    ];
-    table(&["TLS 1.3", "smr", "HAProxy", "Ratio"], &[row]);
+    let rates = [0, 1].map(|proxy| rates[proxy].clone());
+    let row = comparison("full handshakes per CPU second", rates, Target::None);
+    table(&["TLS 1.3", "smr", &proxies[1].name, "Ratio"], &[row]);
     Ok(())
 }
 
@@ -156,11 +154,12 @@ impl Proxy {
     }
 
     fn sample(&self, load: &Load, dir: &Path, seconds: u32) -> Result<Sample> {
-        let (latencies, used) = self.cpu_seconds(|| load.run(dir, self, seconds))?;
+        let (mut latencies, used) = self.cpu_seconds(|| load.run(dir, self, seconds))?;
+        latencies.sort_unstable();
         Ok(Sample {
             cpu_micros: used * 1e6 / latencies.len() as f64,
             rate: latencies.len() as f64 / f64::from(seconds),
-            p99_millis: percentile(&latencies, 0.99).as_secs_f64() * 1e3,
+            p99_millis: latencies[latencies.len() * 99 / 100].as_secs_f64() * 1e3,
         })
     }
 

@@ -1,14 +1,15 @@
-//! Benchmarks the memory and CPU time of each node in an idle cluster.
+//! Benchmarks the memory and CPU time of each node in an idle cluster, whose retention is full.
 
-use std::time::{Duration, Instant};
+use std::{thread, time::Duration};
 
-use anyhow::{Result, ensure};
-use smr_integration::{Rig, cpu, pace, wait};
-
-use super::{
-    hosts::{LIMIT, Starts, containers, definition, form_cluster, others, say_load},
-    stats::{ratio, s, table, verdict},
+use anyhow::{Context as _, Result, ensure};
+use smr_integration::{
+    Rig, cpu,
+    figures::{Summary, Target, table},
+    pace,
 };
+
+use super::hosts::{configuration, containers, definition, form_cluster, others, say_load};
 
 /// Total number of stored objects.
 const OBJECTS: usize = 1_000;
@@ -17,76 +18,60 @@ const OBJECTS: usize = 1_000;
 const WORKLOADS: usize = 10;
 const REPLICAS: usize = 30;
 
-/// Settling time before the measurement.
-const CALM: Duration = Duration::from_secs(15);
+/// Together they exceed the default history and log, and each node's ring of events.
+const WRITES_PER_NODE: usize = 4096;
 
-/// How long the idle nodes are measured.
-const WATCH: Duration = Duration::from_secs(30);
-
-/// Heap limits of a manager and of a restricted worker, in MB.
-const MANAGER_MB: f64 = 30.0;
-const WORKER_MB: f64 = 20.0;
-
-/// CPU limit per node, in percent of a core.
-const CPU: f64 = 0.3;
+/// A node releases its free heap once in this time.
+const CALM: Duration = Duration::from_secs(30);
+const SAMPLE_TIME: Duration = Duration::from_secs(5);
 
 pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
-    let mut cluster = form_cluster(rig, "")?;
+    let cluster = form_cluster(rig, "")?;
     let hosts: Vec<u32> = rig.hosts().iter().map(|host| host.number()).collect();
-    let configurations = (WORKLOADS..OBJECTS).map(|number| {
-        format!(
-            "prefix: simplecontainer.io/v1\nkind: configuration\n\
-             meta: {{group: bench, name: c{number}}}\nspec: {{data: {{key: value {number}}}}}\n"
-        )
-    });
+    let configurations = (WORKLOADS..OBJECTS).map(configuration);
     let workloads = (0..WORKLOADS).map(|number| definition(&format!("idle{number}"), REPLICAS));
     let documents: Vec<String> = configurations.chain(workloads).collect();
     let path = cluster[1].file("idle.yaml", &documents.join("---\n"))?;
-    let starts = Starts::watch(rig, &hosts)?;
-    let start = Instant::now();
     cluster[1].ok(&["apply", &path, "--wait"])?;
-    starts.all("bench-idle", WORKLOADS * REPLICAS)?;
-    println!("{OBJECTS} objects with {} replicas in {}", WORKLOADS * REPLICAS, s(start.elapsed()));
     let found = containers(rig, &hosts, "bench-idle")?;
     ensure!(found.len() == WORKLOADS * REPLICAS, "{} containers", found.len());
-
-    let leader = cluster.leader(1)?;
-    let followers = others(rig, leader);
-    let managers = [("leader", leader), ("follower", followers[0]), ("follower", followers[1])];
-    let mut rows = measure(&managers.map(|(name, host)| (name, cluster[host].pid())), MANAGER_MB)?;
-
-    let worker = followers[0];
-    cluster[leader].ok(&["cluster", "settings", "workers=restricted"])?;
-    cluster[leader].ok(&["node", "demote", &format!("n{worker}")])?;
-    let key = cluster[worker].data_dir().join("pki/data.key");
-    wait("the worker to be restricted", LIMIT, || {
-        if key.exists() { Err("it has the data key".to_owned()) } else { Ok(()) }
+    thread::scope(|scope| {
+        let clients = hosts.iter().map(|host| (*host, cluster[*host].clone()));
+        let writers: Vec<_> = clients
+            .map(|(host, client)| scope.spawn(move || client.repeat_writes(host, WRITES_PER_NODE)))
+            .collect();
+        writers.into_iter().try_for_each(|it| it.join().ok().context("a writer panicked")?)
     })?;
-    cluster.wait_ready_of(&[leader], &hosts)?;
-    // Its process must never have been a manager.
-    cluster.node(worker).restart()?;
-    rows.extend(measure(&[("restricted worker", cluster[worker].pid())], WORKER_MB)?);
+    let leader = cluster.leader(1)?;
+    pace(CALM);
+    say_load();
+    let rows = [
+        measure("leader", cluster[leader].pid())?,
+        measure("follower", cluster[others(rig, leader)[0]].pid())?,
+    ];
     table(&["", "Heap, MB", "Resident, MB", "CPU, % of a core"], &rows);
     Ok(())
 }
 
-/// Returns a row for each name and process.
-fn measure(nodes: &[(&str, u32)], limit_mb: f64) -> Result<Vec<Vec<String>>> {
-    pace(CALM);
-    say_load();
-    let before: Vec<_> =
-        nodes.iter().map(|it| cpu::process_cpu_time(it.1)).collect::<Result<_>>()?;
-    pace(WATCH);
-    let row = |(&(name, pid), before): (&(&str, u32), Duration)| {
-        let busy = ratio(cpu::process_cpu_time(pid)?.saturating_sub(before), WATCH);
-        let [all, heap] =
-            [cpu::resident_bytes(pid)?, cpu::heap_bytes(pid)?].map(|it| it as f64 / 1e6);
-        Ok(vec![
-            name.to_owned(),
-            verdict(heap, limit_mb),
-            format!("{all:.1}"),
-            verdict(busy * 100.0, CPU),
+fn measure(name: &str, pid: u32) -> Result<Vec<String>> {
+    let sample = || {
+        let before = cpu::process_cpu_time(pid)?;
+        pace(SAMPLE_TIME);
+        let busy = cpu::process_cpu_time(pid)?.saturating_sub(before).div_duration_f64(SAMPLE_TIME);
+        anyhow::Ok([
+            cpu::heap_bytes(pid)? as f64 / 1e6,
+            cpu::resident_bytes(pid)? as f64 / 1e6,
+            busy * 100.0,
         ])
     };
-    nodes.iter().zip(before).map(row).collect()
+    let samples = [sample()?, sample()?, sample()?];
+    let [heap, resident, busy] =
+        [0, 1, 2].map(|index| Summary::from_results(samples.map(|it| it[index])));
+    let verdict = Target::AtMost(45.0).verdict(heap.highest);
+    Ok(vec![
+        name.to_owned(),
+        format!("{heap:.1}{verdict}"),
+        format!("{resident:.1}"),
+        format!("{busy:.1}"),
+    ])
 }

@@ -4,11 +4,14 @@ use std::{net::SocketAddr, path::Path};
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
-use smr_integration::{Cluster, CurrentProgram, Rig, cpu, program_version, wait};
+use smr_integration::{
+    Cluster, CurrentProgram, Rig, cpu,
+    figures::{Target, comparison, table},
+    program_version, wait,
+};
 
 use super::{
     hosts::say_load,
-    stats::{Spread, table},
     traffic::{self, PATIENCE, Rounds, Server, command},
 };
 use crate::run::output;
@@ -46,16 +49,10 @@ pub(super) fn overlay(rest: &[&str]) -> Result<()> {
     let mut rows = Vec::new();
     for (name, streams) in [("1 stream", 1), ("4 streams", 4)] {
         let samples = rounds.samples(&tunnels, |it| it.measure(&rig, streams, rounds.seconds))?;
-        for (figure, unit) in ["Gbit/s", "CPU seconds per Gbit"].into_iter().enumerate() {
-            let of = |tunnel: usize| samples[tunnel].iter().map(move |sample| sample[figure]);
-            let ratios = of(0).zip(of(1)).map(|(ours, theirs)| ours / theirs);
-            let cells = [Spread::of(of(0)), Spread::of(of(1)), Spread::of(ratios)];
-            rows.push(
-                [format!("{name}, {unit}")]
-                    .into_iter()
-                    .chain(cells.map(|it| it.to_string()))
-                    .collect(),
-            );
+        let units = [("Gbit/s", Target::AtLeast(2.5)), ("CPU seconds per Gbit", Target::None)];
+        for (figure, (unit, target)) in units.into_iter().enumerate() {
+            let figures = [0, 1].map(|tunnel| samples[tunnel].iter().map(|it| it[figure]));
+            rows.push(comparison(&format!("{name}, {unit}"), figures, target));
         }
     }
     let peer = format!("wireguard-go {}", program_version(&program, "--version")?);

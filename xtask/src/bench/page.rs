@@ -38,13 +38,10 @@ pub(super) fn with_tables(page: &str, name: &str, printed: &str) -> Result<Strin
     Ok(format!("{}\n{}\n{}", &page[..range.start], blocks.join("\n\n"), &page[range.end..]))
 }
 
-/// Returns the cell of a section that is in the first row that starts with `row`, and in `column` from 0.
-pub(super) fn cell<'a>(page: &'a str, name: &str, row: &str, column: usize) -> Result<&'a str> {
-    let mut rows = page[section(page, name)?].lines().filter_map(|it| it.strip_prefix("| "));
-    let found = rows.find(|it| it.starts_with(row)).and_then(|it| it.split('|').nth(column));
-    found
-        .map(str::trim)
-        .with_context(|| format!("`{name}` has no row `{row}` with a column {column}"))
+/// Returns the cells of each row in a section.
+pub(super) fn rows<'a>(page: &'a str, name: &str) -> Result<Vec<Vec<&'a str>>> {
+    let rows = page[section(page, name)?].lines().filter_map(|it| it.strip_prefix("| "));
+    Ok(rows.map(|row| row.split('|').map(str::trim).collect()).collect())
 }
 
 #[cfg(test)]
@@ -62,8 +59,8 @@ mod tests {
         let tables = "| x | y |\n| --- | --- |\n| one | 2 s |\n\n| z |\n| --- |";
         assert_eq!(new, format!("# A\n\n## a\n\nHow.\n\n{tables}\n\nWhy.\n\n## ab\n\n| kept |\n"));
         assert_eq!(with_tables(&new, "a", printed).unwrap(), new);
-        assert_eq!(cell(&new, "a", "one", 1).unwrap(), "2 s");
-        assert!(with_tables(page, "a", "nothing").is_err() && cell(&new, "ab", "one", 1).is_err());
+        assert_eq!(rows(&new, "a").unwrap()[2][1], "2 s");
+        assert!(with_tables(page, "a", "nothing").is_err() && rows(&new, "b").is_err());
     }
 
     #[test]

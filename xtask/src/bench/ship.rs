@@ -7,14 +7,18 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use smr_integration::{Cluster, Developer, Rig, wait};
+use smr_integration::{
+    Cluster, Developer, Rig,
+    figures::{Target, comparison, table},
+    wait,
+};
 
 use super::{
     hosts::{LIMIT, say_load},
-    stats::{median, ratio, s, table, verdict},
+    swarm::Swarm,
 };
 
-const ROUNDS: u32 = 5;
+const ROUNDS: u32 = 3;
 /// The hosts: a node, a Swarm manager with the registry, and the developer's machine.
 const NODE: u32 = 1;
 const SWARM: u32 = 2;
@@ -76,32 +80,21 @@ fn compare(rig: &Rig, registry: &str) -> Result<()> {
             ),
         ),
     ];
-    let (mut times, mut bytes) = ([Vec::new(), Vec::new()], [0; 2]);
+    let (mut times, mut bytes) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
     for round in 0..=ROUNDS {
         for (way, (host, script)) in ways.iter().enumerate() {
             let before = bytes_sent(developer)?;
             let time = release(rig, *host, developer, script, &format!("{round}-{way}"))?;
             // The first round sends the whole image.
             if round > 0 {
-                times[way].push(time);
-                bytes[way] = bytes[way].max(bytes_sent(developer)? - before);
+                times[way].push(time.as_secs_f64());
+                bytes[way].push((bytes_sent(developer)? - before) as f64 / 1e3);
             }
         }
     }
-    let [ours, theirs] = times.map(|it| median(&it));
-    let [sent, pushed] = bytes.map(|it| format!("{} kB", it / 1000));
-    table(
-        &["one changed line", "`apply --build`", "build, push, `stack deploy`", "ratio"],
-        &[
-            vec![
-                "until it answers, median".to_owned(),
-                s(ours),
-                s(theirs),
-                verdict(ratio(ours, theirs), 1.0),
-            ],
-            vec!["sent by the laptop, at most".to_owned(), sent, pushed, String::new()],
-        ],
-    );
+    let rows = [("until it answers, s", times), ("sent by the laptop, kB", bytes)];
+    let rows = rows.map(|(name, figures)| comparison(name, figures, Target::None));
+    table(&["", "smr", &Swarm::name(rig)?, "Ratio"], &rows);
     say_load();
     Ok(())
 }

@@ -34,6 +34,13 @@ impl<'rig> Swarm<'rig> {
         Ok(swarm)
     }
 
+    /// Returns a heading with the engines' version.
+    pub(super) fn name(rig: &Rig) -> Result<String> {
+        let found = rig[1].docker().call("GET", "/version", None)?;
+        let version = found["Version"].as_str().and_then(|it| it.split('+').next());
+        Ok(format!("Swarm {}", version.context("the engine has no version")?))
+    }
+
     /// Forces every host to leave the swarm, regardless of its state.
     pub(super) fn dissolve(self) -> Result<()> {
         for host in self.rig.hosts() {
@@ -71,12 +78,11 @@ impl<'rig> Swarm<'rig> {
     }
 
     /// Runs `docker service create` for sleeping replicas, which waits until the service is stable.
-    pub(super) fn create(&self, by: u32, name: &str, replicas: usize, more: &[&str]) -> Result<()> {
+    pub(super) fn create(&self, by: u32, name: &str, replicas: usize) -> Result<()> {
         let mut command: Command = self.rig[by].docker_cli();
         command
             .args(["service", "create", "--quiet", "--no-resolve-image", "--name", name])
             .args(["--replicas", &replicas.to_string(), "--stop-signal", "SIGKILL"])
-            .args(more)
             .args(["busybox:latest", "sleep", "3600"]);
         let output = command.output().context("cannot run docker")?;
         if !output.status.success() {

@@ -10,11 +10,10 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use smr_integration::{CurrentProgram, Rig, wait};
 
-use super::stats::Spread;
 use crate::run::output;
 
 /// Timeout for a server to answer its first request, and for any single read.
@@ -34,7 +33,6 @@ http {
   keepalive_requests 1000000000;
   server {
     listen 80 backlog=4096;
-    listen 81 backlog=4096;
     location / { return 200 $remote_addr; }
     location /large { root /; sendfile on; }
   }
@@ -58,7 +56,7 @@ impl Rounds {
                 .filter(|number| (1..=60).contains(number))
                 .with_context(|| format!("`{word}` is not a number from 1 to 60")),
         };
-        Ok(Self { seconds: number(0, 2)?, count: number(1, 5)? })
+        Ok(Self { seconds: number(0, 1)?, count: number(1, 7)? })
     }
 
     /// Returns each subject's measurements. Subjects take turns, so that other load on the machine
@@ -76,19 +74,9 @@ impl Rounds {
         }
         Ok(samples)
     }
-
-    /// Returns the median of each subject's [`samples`](Self::samples).
-    pub(super) fn medians<T, const N: usize>(
-        self,
-        subjects: [T; N],
-        measure: impl FnMut(&T) -> Result<f64>,
-    ) -> Result<[f64; N]> {
-        let samples = self.samples(&subjects, measure)?;
-        Ok(std::array::from_fn(|index| Spread::of(samples[index].iter().copied()).median))
-    }
 }
 
-/// Returns the definition of one nginx replica on a host, listening on ports 80 and 81. `extra` is
+/// Returns the definition of one nginx replica on a host, listening on port 80. `extra` is
 /// appended to its `spec`.
 pub(super) fn nginx(rig: &Rig, host: u32, name: &str, extra: &str) -> Result<String> {
     rig[host].image("nginx")?;
@@ -162,23 +150,6 @@ pub(super) fn iperf(
     Ok(bits.with_context(|| format!("iperf3 to {address}: {}", report["error"]))? / 1e9)
 }
 
-/// Sends requests with `wrk` and returns how many were answered. Fails if any request failed.
-pub(super) fn wrk(client: u32, url: &str, header: &str, seconds: u32) -> Result<f64> {
-    let mut wrk = command(client, "wrk");
-    wrk.args(["--threads", "1", "--connections", CONNECTIONS, "--timeout", "10s"]);
-    wrk.args(["--duration", &format!("{seconds}s"), "--header", header, url]);
-    wrk_requests(&output(&mut wrk)?).with_context(|| format!("load on `{url}`"))
-}
-
-fn wrk_requests(report: &str) -> Result<f64> {
-    let has_failures = report.contains("Socket errors") || report.contains("Non-2xx");
-    let line = report.lines().find_map(|line| line.split_once(" requests in "));
-    match line.and_then(|(count, _)| count.trim().parse::<u32>().ok()) {
-        Some(count) if count > 0 && !has_failures => Ok(count.into()),
-        _ => bail!("requests failed:\n{report}"),
-    }
-}
-
 /// A server process. Dropping it kills it.
 pub(super) struct Server(Child);
 
@@ -226,20 +197,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subjects_take_turns_and_each_gets_its_own_median() {
-        let mut values = [9.0, 20.0, 1.0, 30.0, 5.0, 10.0].into_iter();
-        let rounds = Rounds::parse(&["1", "3"]).unwrap();
-        let medians = rounds.medians(["a", "b"], |_| Ok(values.next().unwrap())).unwrap();
-        assert_eq!(medians.map(|median| median as u32), [5, 20]);
+    fn subjects_take_turns() {
+        let (mut values, rounds) = (1.., Rounds::parse(&["1", "2"]).unwrap());
+        let samples = rounds.samples(&["a", "b"], |_| Ok(values.next().unwrap())).unwrap();
+        assert_eq!(samples, [[1, 3], [2, 4]]);
         assert!(Rounds::parse(&["1", "0"]).is_err());
-    }
-
-    #[test]
-    fn a_load_with_failed_requests_is_not_a_result() {
-        let report = "  5120 requests in 1.00s, 0.75MB read\n";
-        assert_eq!(wrk_requests(report).unwrap() as u32, 5120);
-        assert!(wrk_requests(&format!("{report}  Non-2xx or 3xx responses: 3\n")).is_err());
-        assert!(wrk_requests(&format!("{report}  Socket errors: connect 0, read 1\n")).is_err());
-        assert!(wrk_requests("  0 requests in 1.00s, 0.00B read\n").is_err());
     }
 }

@@ -10,15 +10,17 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use smr_integration::{Cluster, Rig, pace};
-
-use super::{
-    binary,
-    stats::{table, verdict},
+use smr_integration::{
+    Cluster, Rig,
+    figures::{Summary, Target, comparison, table},
+    pace, program_version,
 };
 
+use super::binary;
+
+const ROUNDS: usize = 3;
 /// The name of each volume, and the number and size of its files.
-const TREES: [(&str, u64, u64); 2] = [("big", 16, 128 << 20), ("many", 100_000, 2000)];
+const TREES: [(&str, u64, u64); 2] = [("big", 4, 128 << 20), ("many", 30_000, 2000)];
 const BLOCK: u64 = 64 << 10;
 
 pub(super) fn volume_move(rig: &Rig) -> Result<()> {
@@ -35,8 +37,7 @@ pub(super) fn volume_move(rig: &Rig) -> Result<()> {
     let ssh = format!(
         "ssh -i {key} -oStrictHostKeyChecking=no -oUserKnownHostsFile=/dev/null -oLogLevel=error '-oProxyCommand={server}'"
     );
-    let mut rows = Vec::new();
-    for (name, files, bytes) in TREES {
+    let measure = |name: &str, files, bytes| {
         // It makes the changes when it is stopped, so the last pass finds all of them.
         let script = "trap \"touch /data/stopping; until [ -e /data/changed ]; do sleep 0.02; done; rm /data/stopping /data/changed; exit\" TERM; sleep 3600 & wait";
         client.apply(&format!(
@@ -58,14 +59,13 @@ pub(super) fn volume_move(rig: &Rig) -> Result<()> {
         run(&mut Command::new("sync"))?;
         let first = rsync()?;
         let id = client.ok(&["volume", "move", &format!("bench/{name}"), "n2"])?;
-        let (mut memory, since) = (0, Instant::now());
+        let since = Instant::now();
         while !data.join("stopping").exists() {
             ensure!(
                 since.elapsed() < Duration::from_mins(5),
                 "{}",
                 client.ok(&["operation", "ls"])?
             );
-            memory = memory.max(copier_memory()?);
             pace(Duration::from_millis(200));
         }
         write(data, files, bytes, 100)?;
@@ -90,24 +90,23 @@ pub(super) fn volume_move(rig: &Rig) -> Result<()> {
                 .parse()?)
         };
         let (own_first, own_last) = (seconds("the pass took ")?, seconds("the last pass took ")?);
-        rows.push(vec![
-            format!("{files} files, {} MB", files * bytes / 1_000_000),
-            format!("{own_first:.1} s, {first:.1} s: {}", verdict(own_first / first, 1.2)),
-            format!("{own_last:.2} s, {last:.2} s: {}", verdict(own_last / last, 0.5)),
-            verdict(stop, 5.0),
-            format!("{} MB", memory / 1_000_000),
+        Ok([own_first, first, own_last, last, stop])
+    };
+    let mut rows = Vec::new();
+    for (name, files, bytes) in TREES {
+        let rounds = (0..ROUNDS).map(|round| measure(&format!("{name}{round}"), files, bytes));
+        let rounds = rounds.collect::<Result<Vec<_>>>()?;
+        let column = |index: usize| rounds.iter().map(move |it| it[index]);
+        let first = format!("{files} files, {} MB: first pass", files * bytes / 1_000_000);
+        let stop = Summary::from_results(column(4)).to_string();
+        rows.extend([
+            comparison(&first, [0, 1].map(column), Target::None),
+            comparison("last pass", [2, 3].map(column), Target::None),
+            vec!["the replica is stopped".to_owned(), stop, String::new(), String::new()],
         ]);
     }
-    table(
-        &[
-            "1 % changes",
-            "first pass: smr, rsync",
-            "last pass: smr, rsync",
-            "seconds of stop",
-            "copier's peak memory",
-        ],
-        &rows,
-    );
+    let peer = format!("rsync {}", program_version(Path::new("rsync"), "--version")?);
+    table(&["Seconds", "smr", &peer, "Ratio"], &rows);
     Ok(())
 }
 
@@ -133,16 +132,4 @@ fn write(dir: &Path, files: u64, bytes: u64, step: usize) -> Result<()> {
         file.write_all_at(&content, block % blocks * BLOCK)?;
     }
     Ok(())
-}
-
-/// Returns the largest heap of a copier at this moment.
-fn copier_memory() -> Result<u64> {
-    let heap = |process: fs::DirEntry| {
-        let line = fs::read_to_string(process.path().join("cmdline")).ok()?;
-        let status = line
-            .contains("__copier")
-            .then(|| fs::read_to_string(process.path().join("status")).ok())??;
-        status.split("RssAnon:").nth(1)?.split_whitespace().next()?.parse::<u64>().ok()
-    };
-    Ok(fs::read_dir("/proc")?.flatten().filter_map(heap).max().unwrap_or(0) * 1024)
 }

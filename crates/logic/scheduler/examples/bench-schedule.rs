@@ -1,4 +1,4 @@
-//! `cargo xtask bench schedule`: schedules 100,000 replicas on 1,000 nodes, from scratch and after
+//! Schedules 100,000 replicas on 1,000 nodes, from scratch and after
 //! a node loss. It measures CPU time, so that other load does not matter, and also prints wall
 //! time.
 #![allow(clippy::print_stdout, reason = "a bench prints")]

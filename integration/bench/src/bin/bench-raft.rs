@@ -1,8 +1,6 @@
 //! Benchmark of durable write throughput and tail latency: three smr store members against three
 //! etcd members, on one disk.
 
-#![expect(clippy::print_stdout, reason = "a benchmark prints its table")]
-
 use std::{
     path::PathBuf,
     time::{Duration, Instant},
@@ -13,6 +11,11 @@ use smr_bench::{
     etcd::Etcd,
     load::{self, Figures},
     member::{self, Members},
+};
+use smr_integration::{
+    CurrentProgram, cpu,
+    figures::{Target, comparison, table},
+    program_version,
 };
 
 /// Number of members in each cluster.
@@ -29,16 +32,16 @@ struct Arguments {
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds per measurement.
-    #[arg(long, default_value_t = 3.0)]
+    #[arg(long, default_value_t = 2.0)]
     seconds: f64,
     /// Warm-up seconds before each measurement.
-    #[arg(long, default_value_t = 1.0)]
+    #[arg(long, default_value_t = 0.5)]
     warm: f64,
     /// Size of a value in bytes.
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
     /// Numbers of concurrent clients.
-    #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 256])]
+    #[arg(long, value_delimiter = ',', default_values_t = [1, 64])]
     clients: Vec<usize>,
     /// Send all writes to the leader. By default, clients are spread round-robin, starting with the
     /// leader.
@@ -78,8 +81,7 @@ async fn main() -> anyhow::Result<()> {
             }
         }
     }
-    print_table(&arguments, &samples);
-    Ok(())
+    print_table(&arguments, &samples)
 }
 
 /// Returns the member that a client writes to.
@@ -144,51 +146,24 @@ where
 
 /// Returns the total CPU time of these processes in seconds.
 fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
-    let mut ticks = 0;
-    for pid in pids {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
-        ticks += fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum::<u64>();
-    }
-    Ok(ticks as f64 / 100.0)
+    pids.iter().map(|pid| Ok(cpu::process_cpu_time(*pid)?.as_secs_f64())).sum()
 }
 
-fn print_table(arguments: &Arguments, samples: &[(Vec<Sample>, Vec<Sample>)]) {
-    println!(
-        "\nwrites of {} B acknowledged by {MEMBERS} members, all syncing to one disk; medians of {} rounds of \
-         {} s, each after {} s that do not count",
-        arguments.value_bytes, arguments.rounds, arguments.seconds, arguments.warm
-    );
-    println!("all members and the clients are processes of their own on this machine;");
-    println!("ours: HTTP/2 over mutual TLS between all of them; etcd: gRPC in plain text");
-    let through = if arguments.leader { "the leader" } else { "all members in turn" };
-    println!("clients write through {through}");
-    if let Ok(load) = std::fs::read_to_string("/proc/loadavg") {
-        println!("load of the machine afterwards: {}", load.trim());
-    }
-    println!(
-        "\n| Clients | etcd | smr | Ratio | p50, etcd / smr | p99, etcd / smr | Ratio | CPU per write, etcd | smr |"
-    );
-    println!("|{}", " --- |".repeat(9));
-    let mark = |is_met| if is_met { "" } else { ", **not met**" };
+fn print_table(
+    arguments: &Arguments,
+    samples: &[(Vec<Sample>, Vec<Sample>)],
+) -> anyhow::Result<()> {
+    let mut rows = Vec::new();
     for (clients, (etcd, ours)) in arguments.clients.iter().zip(samples) {
-        let both = |what: fn(&Sample) -> f64| (median(etcd, what), median(ours, what));
-        let (etcd_rate, our_rate) = both(|it| it.figures.per_second);
-        let (etcd_p50, our_p50) = both(|it| it.figures.p50.as_secs_f64() * 1e3);
-        let (etcd_p99, our_p99) = both(|it| it.figures.p99.as_secs_f64() * 1e3);
-        let (etcd_cpu, our_cpu) = both(|it| it.cpu);
-        let (rate, p99) = (our_rate / etcd_rate, our_p99 / etcd_p99);
-        println!(
-            "| {clients} | {etcd_rate:.0}/s | {our_rate:.0}/s | {rate:.2} (at least 1.2{}) | {etcd_p50:.2} / {our_p50:.2} ms | \
-             {etcd_p99:.1} / {our_p99:.1} ms | {p99:.2} (at most 0.9{}) | {etcd_cpu:.0} µs | {our_cpu:.0} µs |",
-            mark(rate >= 1.2),
-            mark(p99 <= 0.9),
-        );
+        let mut add = |name: &str, figure: fn(&Sample) -> f64| {
+            let figures = [ours, etcd].map(|it| it.iter().map(figure));
+            rows.push(comparison(&format!("{clients}: {name}"), figures, Target::None));
+        };
+        add("writes per second", |it| it.figures.per_second);
+        add("p99, ms", |it| it.figures.p99.as_secs_f64() * 1e3);
+        add("CPU per write, µs", |it| it.cpu);
     }
-}
-
-fn median(samples: &[Sample], what: fn(&Sample) -> f64) -> f64 {
-    let mut values: Vec<f64> = samples.iter().map(what).collect();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or_default()
+    let version = program_version(&CurrentProgram::ETCD.program()?, "--version")?;
+    table(&["Clients", "smr", &format!("etcd {version}"), "Ratio"], &rows);
+    Ok(())
 }

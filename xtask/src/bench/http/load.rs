@@ -4,36 +4,33 @@ use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 
-use super::{PLAIN_HOST, Proxy, TLS_HOST};
+use super::{Proxy, TLS_HOST};
 use crate::{
     bench::traffic::{CONNECTIONS, command},
     run::output,
 };
 
-/// Requests for one path, one at a time on each connection.
+/// HTTPS requests for one path, one at a time on each connection.
 pub(super) struct Load {
     pub(super) name: &'static str,
-    uses_tls: bool,
     is_http2: bool,
     path: &'static str,
 }
 
-pub(super) const LOADS: [Load; 5] = [
-    Load { name: "HTTP/1.1", uses_tls: false, is_http2: false, path: "/" },
-    Load { name: "HTTPS, HTTP/1.1", uses_tls: true, is_http2: false, path: "/" },
-    Load { name: "HTTPS, HTTP/2", uses_tls: true, is_http2: true, path: "/" },
-    Load { name: "HTTPS, HTTP/1.1, 1 MB", uses_tls: true, is_http2: false, path: "/large" },
-    Load { name: "HTTPS, HTTP/2, 1 MB", uses_tls: true, is_http2: true, path: "/large" },
+pub(super) const LOADS: [Load; 3] = [
+    Load { name: "HTTP/1.1", is_http2: false, path: "/" },
+    Load { name: "HTTP/2", is_http2: true, path: "/" },
+    Load { name: "HTTP/2, 1 MB", is_http2: true, path: "/large" },
 ];
 
 impl Load {
+    pub(super) fn is_small(&self) -> bool {
+        self.path == "/"
+    }
+
     /// Returns the latency of each request. Fails if any request failed.
     pub(super) fn run(&self, dir: &Path, proxy: &Proxy, seconds: u32) -> Result<Vec<Duration>> {
-        let (origin, port) = if self.uses_tls {
-            (format!("https://{TLS_HOST}"), proxy.https_port)
-        } else {
-            (format!("http://{PLAIN_HOST}"), proxy.http_port)
-        };
+        let (origin, port) = (format!("https://{TLS_HOST}"), proxy.https_port);
         let log = dir.join("requests.tsv");
         fs::write(&log, "")?;
         let mut h2load = command(proxy.client, "h2load");

@@ -12,14 +12,11 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, ensure};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use smr_integration::{Rig, cpu, in_network, wait};
+use smr_integration::{Rig, cpu, figures::table, in_network, wait};
 
 use super::Proxy;
 use crate::{
-    bench::{
-        stats::table,
-        traffic::{PATIENCE, Server, command},
-    },
+    bench::traffic::{PATIENCE, Server, command},
     run::output,
 };
 

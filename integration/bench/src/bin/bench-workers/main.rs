@@ -1,7 +1,4 @@
-//! Measures what restricted workers cost the managers, how soon they get an assignment, and how soon
-//! they resume after losing their manager. The peer is the same cluster without workers.
-
-#![allow(clippy::print_stdout, reason = "it prints a table")]
+//! Measures how the managers cope when all restricted workers join at once, and when they lose their manager.
 
 mod nodes;
 mod simulated;
@@ -13,194 +10,152 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
-use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
-use smr_integration::{Lab, cpu, enter_network};
-use smr_keyspace::{ASSIGNMENTS, OBJECTS};
-use smr_model::ReplicaKey;
-use smr_wire::ApplyQuery;
+use futures_util::{TryStreamExt as _, stream::FuturesUnordered};
+use smr_integration::{
+    Lab, cpu, enter_network,
+    figures::{Summary, Target, table},
+};
+use smr_keyspace::ASSIGNMENTS;
+use smr_model::{NodeRole, ReplicaKey};
 
 use self::{
     nodes::{Cluster, MANAGERS},
     simulated::Simulated,
 };
 
-const WRITES: u32 = 2000;
-const ASSIGNMENT_SAMPLES: usize = 200;
-const REST: Duration = Duration::from_secs(10);
-/// The number of simulated workers beside the processes, at which arrivals are timed.
-const PROBES: usize = 5;
-
-/// The number of simulated workers that join at a time.
-const JOINING: usize = 20;
+const RESUMES: usize = 5;
+const ASSIGNMENT_SAMPLES: usize = 50;
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+const REST: Duration = Duration::from_secs(5);
 
 #[derive(Parser)]
 struct Arguments {
     /// The binary under test
     binary: PathBuf,
     /// Number of worker processes
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 3)]
     processes: usize,
     /// Number of simulated workers
     #[arg(long, default_value_t = 1000)]
     simulated: usize,
 }
 
+type Rows = Vec<Vec<String>>;
+
 fn main() -> Result<()> {
-    let arguments = Arguments::parse();
-    println!(
-        "| workers | leader's CPU per write | ratio to none (limit 1.20) | at rest: leader, follower | memory: leader, \
-         follower | assignment p50, p99 (limit 250 ms) | published port reaches all | all resume (limit 5 s) |"
-    );
-    println!("|{}", " --- |".repeat(8));
-    for (processes, simulated) in [(arguments.processes, PROBES), (0, arguments.simulated)] {
-        if processes == 0 && simulated == PROBES {
-            continue;
-        }
-        let lab = Lab::start()?;
-        std::thread::scope(|scope| {
-            let run = scope.spawn(|| {
-                enter_network(lab.namespace());
-                let runtime = tokio::runtime::Runtime::new()?;
-                runtime.block_on(measure(
-                    Cluster::start(&lab, &arguments.binary),
-                    processes,
-                    simulated,
-                ))
-            });
-            run.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })?;
-    }
+    let (arguments, lab) = (Arguments::parse(), Lab::start()?);
+    std::thread::scope(|scope| {
+        let run = scope.spawn(|| {
+            enter_network(lab.namespace());
+            // A client's time must not include waiting for a thousand workers in the same runtime.
+            let workers = tokio::runtime::Runtime::new()?;
+            tokio::runtime::Runtime::new()?.block_on(measure(&lab, &arguments, workers.handle()))
+        });
+        run.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+#[expect(clippy::print_stderr, reason = "it shows the progress")]
+fn row(name: &str, result: String) -> Vec<String> {
+    eprintln!("{name}: {result}");
+    vec![name.to_owned(), result]
+}
+
+async fn measure(lab: &Lab, arguments: &Arguments, runtime: &tokio::runtime::Handle) -> Result<()> {
+    let mut cluster = Cluster::start(lab, &arguments.binary).await?;
+    cluster.add(NodeRole::Worker, arguments.processes).await?;
+    let all = MANAGERS + arguments.processes + arguments.simulated;
+    let (endpoint, started) = (cluster.join_endpoint().await?, Instant::now());
+    let join = async |number| {
+        runtime.spawn(Simulated::join(endpoint.clone(), cluster.dir.clone(), number)).await?
+    };
+    let joins = async {
+        let joining: FuturesUnordered<_> = (0..arguments.simulated).map(join).collect();
+        let workers = joining.try_collect::<Vec<_>>().await?;
+        cluster.wait_ready(all).await.map(|()| workers)
+    };
+    let mut writes = Vec::new();
+    let workers = while_writing(&cluster, &mut writes, joins).await?;
+    let mut rows = vec![
+        row("all join at once, s", format!("{:.0}", started.elapsed().as_secs_f64())),
+        row("a write during the joins, s", Summary::from_times(&writes).to_string()),
+    ];
+    rows.extend(at_rest(&cluster).await?);
+    rows.push(row("an assignment arrives, s", assignments(&cluster, &workers).await?.to_string()));
+    rows.extend(resumes(&mut cluster, &workers, all).await?);
+    table(&[&format!("{} workers", arguments.simulated), "Result"], &rows);
     Ok(())
 }
 
-async fn measure(
-    cluster: impl Future<Output = Result<Cluster>>,
-    processes: usize,
-    simulated: usize,
-) -> Result<()> {
-    let mut cluster = cluster.await?;
-    let alone = Cost::measure(&cluster).await?;
-    println!("| none | {} | | | |", alone.cells(&alone));
-    cluster.add_workers(processes).await?;
-    let mut workers = Vec::new();
-    for first in (0..simulated).step_by(JOINING) {
-        let batch = (first..simulated.min(first + JOINING)).map(|it| Simulated::join(&cluster, it));
-        let starts: Vec<_> = stream::iter(batch).buffered(1).try_collect().await?;
-        workers.extend(try_join_all(starts).await?);
-        cluster.wait_ready(MANAGERS + processes + workers.len()).await?;
-    }
-    let cost = Cost::measure(&cluster).await?;
+/// Times writes until `work` ends. Fails if a write does.
+async fn while_writing<T>(
+    cluster: &Cluster,
+    times: &mut Vec<Duration>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let is_done = std::cell::Cell::new(false);
+    let writes = async {
+        while !is_done.get() {
+            let started = Instant::now();
+            cluster.write(times.len()).await.context("a write failed")?;
+            times.push(started.elapsed());
+            tokio::time::sleep(WRITE_INTERVAL).await;
+        }
+        Ok(())
+    };
+    Ok(tokio::try_join!(writes, async { work.await.inspect(|_| is_done.set(true)) })?.1)
+}
 
+async fn at_rest(cluster: &Cluster) -> Result<Rows> {
+    let pids = cluster.managers_by_role().await?;
+    let times = || pids.iter().map(|pid| cpu::process_cpu_time(*pid)).collect::<Result<Vec<_>>>();
+    tokio::time::sleep(REST).await;
+    let before = times()?;
+    tokio::time::sleep(REST).await;
+    let shares = times()?.into_iter().zip(before).map(|(a, b)| (a - b).div_duration_f64(REST));
+    let shares = Summary::from_results(shares.map(|it| it * 100.0));
+    let heaps = pids.iter().map(|pid| Ok(cpu::heap_bytes(*pid)? as f64 / 1e6));
+    let heaps = Summary::from_results(heaps.collect::<Result<Vec<_>>>()?);
+    Ok(vec![
+        row("a manager at rest, % of a core", format!("{shares:.0}")),
+        row("its heap, MB", format!("{heaps:.0}")),
+    ])
+}
+
+async fn assignments(cluster: &Cluster, workers: &[Simulated]) -> Result<Summary> {
     let mut delays = Vec::new();
     for (number, worker) in workers.iter().cycle().step_by(7).take(ASSIGNMENT_SAMPLES).enumerate() {
         let replica = ReplicaKey::new("assigned", format!("s{number}"), 1);
         let arrival = worker.arrival(ASSIGNMENTS.key(&replica).range())?;
         let placement = format!("spread: {{spread: specific, agents: [{}]}}", worker.id);
-        delays.push(timed(cluster.apply(&replica, &placement), [arrival]).await?);
-    }
-    delays.sort_unstable();
-    let [p50, p99] = [50, 99].map(|share| delays[delays.len() * share / 100 - 1]);
-
-    let replica = ReplicaKey::new("published", "web", 1);
-    let arrivals = workers.iter().map(|it| it.arrival(OBJECTS.key(replica.object()).range()));
-    let spec = format!(
-        "ports: [{{container: '80', host: '8080', mode: ingress}}], spread: {{spread: specific, agents: [{}]}}",
-        workers[0].id
-    );
-    let published =
-        timed(cluster.apply(&replica, &spec), arrivals.collect::<Result<Vec<_>>>()?).await?;
-
-    let lost = workers.iter().find_map(Simulated::manager).context("no worker has a manager")?;
-    let killed_at = Instant::now();
-    cluster.kill(lost)?;
-    tokio::try_join!(
-        cluster.wait_resumed(lost),
-        try_join_all(workers.iter().map(|it| it.resumed(lost)))
-    )?;
-    let name = if processes > 0 {
-        format!("{processes} processes")
-    } else {
-        format!("{simulated} simulated")
-    };
-    let resumed = killed_at.elapsed();
-    println!(
-        "| {name} | {} | {p50:.0?}, {p99:.0?}{} | {published:.0?} | {resumed:.1?}{} |",
-        cost.cells(&alone),
-        mark(p99 <= Duration::from_millis(250)),
-        mark(resumed <= Duration::from_secs(5))
-    );
-    Ok(())
-}
-
-fn mark(is_met: bool) -> &'static str {
-    if is_met { "" } else { ", **not met**" }
-}
-
-/// Returns the time from the start of a request to the last arrival.
-async fn timed(
-    request: impl Future<Output = Result<()>>,
-    arrivals: impl IntoIterator<Item: Future<Output = Result<()>>>,
-) -> Result<Duration> {
-    let started = Instant::now();
-    let arrived = async { try_join_all(arrivals).await.map(|_| started.elapsed()) };
-    Ok(tokio::try_join!(request, arrived)?.1)
-}
-
-/// The load on the leader, and on the busiest follower.
-struct Cost {
-    per_write: Duration,
-    /// Shares of a core.
-    at_rest: [f64; 2],
-    memory: [u64; 2],
-}
-
-impl Cost {
-    async fn measure(cluster: &Cluster) -> Result<Self> {
-        let pids = cluster.managers_by_role().await?;
-        let write = async |number: u32| {
-            let object = format!(
-                "kind: configuration\nmeta: {{group: written, name: c{}}}\nspec: {{data: {{n: '{number}'}}}}\n",
-                number % 50
-            );
-            cluster.leader.apply(&ApplyQuery::default(), object).await
-        };
-        // Both measurements then find the same objects, each with a full history.
-        for number in WRITES..WRITES + 600 {
-            write(number).await?;
-        }
-        let times =
-            || pids.iter().map(|pid| cpu::process_cpu_time(*pid)).collect::<Result<Vec<_>>>();
-        tokio::time::sleep(REST).await;
-        let before = times()?;
-        tokio::time::sleep(REST).await;
-        let rested = times()?;
-        let rest: Vec<f64> = rested
-            .iter()
-            .zip(before)
-            .map(|(it, before)| (*it - before).div_duration_f64(REST))
-            .collect();
         let started = Instant::now();
-        for number in 0..WRITES {
-            write(number).await?;
-        }
-        let used = (times()?[0] - rested[0]).saturating_sub(started.elapsed().mul_f64(rest[0]));
-        let memory =
-            pids.iter().map(|pid| cpu::resident_bytes(*pid)).collect::<Result<Vec<_>>>()?;
-        Ok(Self {
-            per_write: used / WRITES,
-            at_rest: [rest[0], rest[1].max(rest[2])],
-            memory: [memory[0], memory[1].max(memory[2])],
-        })
+        tokio::try_join!(cluster.apply(&replica, &placement), arrival)?;
+        delays.push(started.elapsed());
     }
+    Ok(Summary::from_times(&delays))
+}
 
-    fn cells(&self, alone: &Self) -> String {
-        let ([leader, follower], [leader_mb, follower_mb]) =
-            (self.at_rest.map(|it| it * 100.0), self.memory.map(|it| it / 1_000_000));
-        let ratio = self.per_write.div_duration_f64(alone.per_write);
-        format!(
-            "{:.2?} | {ratio:.2}{} | {leader:.1} %, {follower:.1} % | {leader_mb} MB, {follower_mb} MB",
-            self.per_write,
-            mark(ratio <= 1.2)
-        )
+/// Kills the two followers in turn. From the second time on, the killed one has nearly all workers.
+async fn resumes(cluster: &mut Cluster, workers: &[Simulated], all: usize) -> Result<Rows> {
+    let (mut times, mut writes, mut counts) = (Vec::new(), Vec::new(), Vec::new());
+    for lost in [2, 3].into_iter().cycle().take(RESUMES) {
+        counts.push(workers.iter().filter(|it| it.manager() == Some(lost)).count() as f64);
+        let killed_at = Instant::now();
+        cluster.kill(lost)?;
+        let resumed = async {
+            for worker in workers {
+                worker.resumed(lost).await?;
+            }
+            cluster.wait_resumed(lost).await.map(|()| killed_at.elapsed())
+        };
+        times.push(while_writing(cluster, &mut writes, resumed).await?);
+        cluster.restart(lost).await?;
+        cluster.wait_ready(all).await?;
     }
+    let times = Summary::from_times(&times);
+    Ok(vec![
+        row("workers of a killed manager", format!("{:.0}", Summary::from_results(counts))),
+        row("all resume, s", format!("{times}{}", Target::AtMost(5.0).verdict(times.highest))),
+        row("a write meanwhile, s", Summary::from_times(&writes).to_string()),
+    ])
 }

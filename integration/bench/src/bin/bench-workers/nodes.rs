@@ -11,15 +11,28 @@ use anyhow::{Context as _, Result, bail, ensure};
 use smr_client::{Client, Options};
 use smr_integration::Lab;
 use smr_model::{Health, NodeRole, ReplicaKey};
-use smr_pki::{ContextStore, write_private};
+use smr_pki::{Context, ContextStore, JoinToken, write_private};
 use smr_wire::{ApplyQuery, TokenCreate};
 
 pub(crate) const MANAGERS: usize = 3;
-const LIMIT: Duration = Duration::from_mins(3);
+pub(crate) const LIMIT: Duration = Duration::from_mins(3);
+
+/// Gives the connections on loopback many source addresses. A manager limits the handshakes of one
+/// address, which real machines do not share.
+fn vary_source_addresses(lab: &Lab) -> Result<()> {
+    let addresses: Vec<_> = (0..256).map(|it| format!("{it} : 127.1.{it}.1")).collect();
+    let rules = format!(
+        "add table ip bench; add chain ip bench out {{ type nat hook postrouting priority 90; }}; \
+         add rule ip bench out oifname lo snat to numgen inc mod 256 map {{ {} }}",
+        addresses.join(", ")
+    );
+    ensure!(lab.command("nft").arg(rules).status()?.success(), "cannot add the NAT rule");
+    Ok(())
+}
 
 pub(crate) struct Cluster {
     /// A client of the first node, which founded the cluster and so leads it.
-    pub(crate) leader: Client,
+    leader: Client,
     pub(crate) dir: PathBuf,
     nodes: Nodes,
 }
@@ -61,19 +74,26 @@ impl Nodes {
             23_000 + number,
         );
         fs::write(dir.join("smr.toml"), config)?;
+        if let Some(token) = token {
+            write_private(&dir.join("token"), token.as_bytes())?;
+        }
+        self.children.push(self.spawn(number)?);
+        let healthy = until("a node", async || self.healthy(number).await).await;
+        healthy.with_context(|| fs::read_to_string(dir.join("log")).unwrap_or_default())
+    }
+
+    fn spawn(&self, number: usize) -> Result<Child> {
+        let dir = self.dir.join(format!("n{number}"));
         let (mut command, log) = (Command::new(&self.binary), File::create(dir.join("log"))?);
         command
             .args(["start", "--config"])
             .arg(dir.join("smr.toml"))
             .env("HOME", &dir)
             .env("SMR_NO_DEFAULT_CA", "1");
-        if let Some(token) = token {
-            write_private(&dir.join("token"), token.as_bytes())?;
+        if dir.join("token").exists() {
             command.arg("--token-file").arg(dir.join("token"));
         }
-        self.children.push(command.stdout(log.try_clone()?).stderr(log).spawn()?);
-        let healthy = until("a node", async || self.healthy(number).await).await;
-        healthy.with_context(|| fs::read_to_string(dir.join("log")).unwrap_or_default())
+        Ok(command.stdout(log.try_clone()?).stderr(log).spawn()?)
     }
 
     /// Returns a client of a node that has just passed a read barrier.
@@ -95,6 +115,7 @@ impl Drop for Nodes {
 
 impl Cluster {
     pub(crate) async fn start(lab: &Lab, binary: &Path) -> Result<Self> {
+        vary_source_addresses(lab)?;
         let (dir, engine) = (lab.dir().to_owned(), lab.docker().socket().to_owned());
         let mut nodes =
             Nodes { dir: dir.clone(), engine, binary: binary.to_owned(), children: Vec::new() };
@@ -108,17 +129,21 @@ impl Cluster {
         Ok(cluster)
     }
 
-    pub(crate) async fn add_workers(&mut self, count: usize) -> Result<()> {
-        self.add(NodeRole::Worker, count).await
+    async fn token(&self, role: NodeRole) -> Result<String> {
+        let request = TokenCreate { role, uses: 1000, ..TokenCreate::default() };
+        Ok(self.leader.create_token(&request).await?.token.expose().to_owned())
     }
 
-    async fn add(&mut self, role: NodeRole, count: usize) -> Result<()> {
-        let token = self
-            .leader
-            .create_token(&TokenCreate { role, uses: 1000, ..TokenCreate::default() })
-            .await?;
+    /// Returns the leader's address, with the credentials of a new token for workers.
+    pub(crate) async fn join_endpoint(&self) -> Result<Context> {
+        let token = JoinToken::parse(&self.token(NodeRole::Worker).await?, jiff::Timestamp::now())?;
+        Ok(Context::new("join", &token.apis()[0], token.credentials().bundle())?)
+    }
+
+    pub(crate) async fn add(&mut self, role: NodeRole, count: usize) -> Result<()> {
+        let token = self.token(role).await?;
         for _ in 0..count {
-            self.nodes.start(Some(token.token.expose())).await?;
+            self.nodes.start(Some(&token)).await?;
         }
         Ok(())
     }
@@ -152,6 +177,22 @@ impl Cluster {
         );
         self.leader.apply(&ApplyQuery::default(), object).await?;
         Ok(())
+    }
+
+    /// Changes a small object.
+    pub(crate) async fn write(&self, value: usize) -> Result<()> {
+        let object = format!(
+            "kind: configuration\nmeta: {{group: written, name: c}}\nspec: {{data: {{n: '{value}'}}}}\n"
+        );
+        self.leader.apply(&ApplyQuery::default(), object).await?;
+        Ok(())
+    }
+
+    /// Starts a killed node again.
+    pub(crate) async fn restart(&mut self, id: u64) -> Result<()> {
+        let number = id as usize;
+        self.nodes.children[number - 1] = self.nodes.spawn(number)?;
+        until("a node", async || self.nodes.healthy(number).await).await.map(drop)
     }
 
     pub(crate) fn kill(&mut self, id: u64) -> Result<()> {

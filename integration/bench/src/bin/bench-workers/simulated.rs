@@ -1,18 +1,27 @@
 //! A worker without an agent or a listener: it joins, follows its feed, and sends heartbeats.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
+use smr_client::{Client, Options};
 use smr_keyspace::NODES;
 use smr_model::NodeRole;
 use smr_peer::{Peers, PeersConfig, RegisterRequest, Run, Timeouts};
-use smr_pki::{DataKey, ExpectedPeer, NodeKey, Subject, TlsMaterial};
+use smr_pki::{Context, DataKey, ExpectedPeer, NodeKey, Subject, TlsMaterial};
 use smr_store::{KeyRange, Store, Txn};
-use smr_wire::JoinRequest;
+use smr_wire::{Code, JoinRequest, JoinResponse};
 use smr_workers::{Link, LinkOptions, MirrorKeys};
 
-use crate::nodes::{Cluster, until};
+use crate::nodes::{LIMIT, until};
+
+/// The default of `cluster.join_timeout`.
+const JOIN_TIMEOUT: Duration = Duration::from_mins(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Simulated {
     pub(crate) id: u64,
@@ -21,13 +30,10 @@ pub(crate) struct Simulated {
 }
 
 impl Simulated {
-    /// Joins the cluster, and returns the future that starts the worker.
-    pub(crate) async fn join(
-        cluster: &Cluster,
-        number: usize,
-    ) -> Result<impl Future<Output = Result<Self>> + use<>> {
+    /// Joins the cluster, and starts the worker.
+    pub(crate) async fn join(endpoint: Context, dir: PathBuf, number: usize) -> Result<Self> {
         let (name, peer) = (format!("s{number}"), format!("127.0.0.1:{}", 25_000 + number));
-        let key = NodeKey::load_or_create(&cluster.dir.join("keys").join(&name))?;
+        let key = NodeKey::load_or_create(&dir.join("keys").join(&name))?;
         let request = JoinRequest {
             request: key.request(&Subject::node(&name, &[], &[])?)?,
             name: Some(name.clone()),
@@ -39,7 +45,7 @@ impl Simulated {
             version: smr_wire::program_version().to_owned(),
             feature_level: smr_model::DEFINITIONS_VERSION,
         };
-        let joined = cluster.leader.join(&request).await?;
+        let joined = request_join(&endpoint, &request).await?;
         let tls = TlsMaterial::new(&key.complete(&joined.certificate, &joined.authorities)?)?;
         let (id, run) = (joined.id, Run { epoch: 1, instance: name.clone() });
         let peers = Peers::new(PeersConfig {
@@ -64,11 +70,13 @@ impl Simulated {
             "os": "linux", "arch": "x86_64", "cpus": 4, "memory": 1_u64 << 33, "startedAt": jiff::Timestamp::now(),
         });
         let (store, status) = (link.store(), NODES.key(id).put(&serde_json::from_value(status)?));
-        Ok(async move {
-            tokio::spawn(feed(peers, RegisterRequest { run, peer, api: String::new() }));
-            until("a feed", async || Ok(store.txn(Txn::new().then(status.clone())).await?)).await?;
-            Ok(Self { id, link, store })
-        })
+        tokio::spawn(feed(peers, RegisterRequest { run, peer, api: String::new() }));
+        let started = Instant::now();
+        while let Err(error) = store.txn(Txn::new().then(status.clone())).await {
+            ensure!(started.elapsed() < LIMIT, "{name} cannot report: {error}");
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        Ok(Self { id, link, store })
     }
 
     pub(crate) fn manager(&self) -> Option<u64> {
@@ -98,5 +106,24 @@ impl Simulated {
             Ok(())
         })
         .await
+    }
+}
+
+/// Sends the requests of a joining node, and gives up where it would.
+async fn request_join(endpoint: &Context, request: &JoinRequest) -> Result<JoinResponse> {
+    let started = Instant::now();
+    loop {
+        let client = Client::new(endpoint, Options::default())?;
+        let attempt = async {
+            client.join_requirements().await?;
+            client.join(request).await
+        };
+        let error = match attempt.await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        let is_temporary = error.code().is_none_or(|it: Code| it.status() > 500);
+        ensure!(is_temporary && started.elapsed() < JOIN_TIMEOUT, "a worker cannot join: {error}");
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
