@@ -1,6 +1,8 @@
 //! Compiling for ARM64 on an x86-64 machine.
 
 use std::{
+    fs,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -52,12 +54,23 @@ pub(crate) fn lld_arguments() -> Result<Vec<String>> {
     Ok(vec![format!("-B{}", folder.display()), "-fuse-ld=lld".to_owned()])
 }
 
-/// Makes a development build of these targets of the package `smr`, and returns its directory.
-pub(crate) fn development_build(targets: &[&str]) -> Result<PathBuf> {
-    let mut build = cargo("build")?;
-    build.args(["--quiet", "--package", "smr"]).args(targets);
+/// Makes a development build of `smr`, and returns its path.
+pub(crate) fn development_build() -> Result<PathBuf> {
+    let mut build = cargo("rustc")?;
+    build.args(["--quiet", "--package", "smr", "--bin", "smr", "--"]);
+    // The C library reaches only the first 32 kB of the GOT, and that of an unoptimized program is
+    // larger. `lld` fills it in the order of the inputs, and only a wrapper can put one first.
+    let linker = target()?.join("arm64-linker");
+    fs::create_dir_all(target()?)?;
+    fs::write(
+        &linker,
+        format!("#!/bin/sh\nexec {C_COMPILER} -Wl,-Bstatic -lc -lm -lgcc_eh -lgcc \"$@\"\n"),
+    )?;
+    fs::set_permissions(&linker, fs::Permissions::from_mode(0o755))?;
+    build.arg(format!("-Clinker={}", linker.display()));
+    build.args(lld_arguments()?.iter().map(|it| format!("-Clink-arg={it}")));
     timed("building for ARM64", || run(&mut build))?;
-    Ok(target()?.join(ARM64.triple).join("debug"))
+    Ok(target()?.join(ARM64.triple).join("debug/smr"))
 }
 
 /// Returns the version of the C library that is linked into programs for ARM64.

@@ -37,7 +37,7 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
 fn check_program(given: Option<String>) -> Result<()> {
     let file = match given {
         Some(file) => PathBuf::from(file),
-        None => cross::development_build(&["--bin", "smr"])?.join("smr"),
+        None => cross::development_build()?,
     };
     let program = Binary::read(&file)?;
     ensure!(program.machine == ARM64, "`{}` is for {}", file.display(), program.machine.oci);
