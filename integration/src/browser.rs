@@ -217,32 +217,11 @@ impl Browser {
         self.dev_tools("Page.bringToFront", &json!({})).map(drop)
     }
 
-    /// Closes all other tabs and activates this one.
-    pub fn close_others(&self, tab: &str) -> Result<()> {
-        let tabs = self.ask("GET", "/window/handles", &Value::Null)?;
-        for other in tabs.as_array().into_iter().flatten().filter_map(Value::as_str) {
-            if other != tab {
-                self.ask("POST", "/window", &json!({"handle": other}))?;
-                self.ask("DELETE", "/window", &Value::Null)?;
-            }
-        }
-        self.to_tab(tab)
-    }
-
     /// Sets the viewport size.
     pub fn resize(&self, width: u32, height: u32) -> Result<()> {
         let size =
             json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
         self.dev_tools("Emulation.setDeviceMetricsOverride", &size).map(drop)
-    }
-
-    /// Emulates a distant phone: adds `away` milliseconds of network latency and slows the CPU by a
-    /// factor of `slower`.
-    pub fn slow_down(&self, away: u32, slower: u32) -> Result<()> {
-        let network = json!({"offline": false, "latency": away, "downloadThroughput": -1, "uploadThroughput": -1});
-        self.dev_tools("Network.enable", &json!({}))?;
-        self.dev_tools("Network.emulateNetworkConditions", &network)?;
-        self.dev_tools("Emulation.setCPUThrottlingRate", &json!({"rate": slower})).map(drop)
     }
 
     /// Sets the preferred color scheme, `dark` or `light`.
@@ -269,12 +248,6 @@ impl Browser {
     /// Runs the garbage collector, so that memory readings are comparable.
     pub fn collect_garbage(&self) -> Result<()> {
         self.dev_tools("HeapProfiler.collectGarbage", &json!({})).map(drop)
-    }
-
-    /// Runs a script in every page opened from now on, before the page's own scripts.
-    pub fn on_every_page(&self, script: &str) -> Result<()> {
-        let script = json!({"source": script});
-        self.dev_tools("Page.addScriptToEvaluateOnNewDocument", &script).map(drop)
     }
 
     fn dev_tools(&self, command: &str, parameters: &Value) -> Result<Value> {

@@ -1,4 +1,4 @@
-//! CPU time and memory use of processes, read from `/proc` and cgroups.
+//! CPU time and memory use of processes, and cgroups.
 
 use std::{
     fs,
@@ -14,11 +14,6 @@ const TICKS: u64 = 100;
 /// Returns the CPU time of a process, excluding its children, at a resolution of 10 ms.
 pub fn process_cpu_time(pid: u32) -> Result<Duration> {
     Ok(ticks(&stat_fields(&format!("/proc/{pid}/stat"))?, 11))
-}
-
-/// Returns the CPU time of all reaped children of this process.
-pub fn reaped_children_cpu_time() -> Result<Duration> {
-    Ok(ticks(&stat_fields("/proc/self/stat")?, 13))
 }
 
 /// Returns the resident memory of a process in bytes.
@@ -48,7 +43,7 @@ fn memory(pid: u32, field: &str) -> Result<u64> {
     Ok(kib * 1024)
 }
 
-/// A v2 cgroup that accounts for the CPU time of all its past and present processes.
+/// A v2 cgroup whose processes can be killed together.
 #[derive(Debug)]
 pub struct Group {
     path: PathBuf,
@@ -75,17 +70,6 @@ impl Group {
     pub fn kill(&self) -> Result<()> {
         let file = self.path.join("cgroup.kill");
         fs::write(&file, "1").with_context(|| format!("write `{}`", file.display()))
-    }
-
-    /// Returns the CPU time of all past and present processes of the group.
-    pub fn used(&self) -> Result<Duration> {
-        let stat = fs::read_to_string(self.path.join("cpu.stat"))?;
-        let micros = stat
-            .lines()
-            .find_map(|line| line.strip_prefix("usage_usec "))
-            .and_then(|number| number.trim().parse().ok())
-            .context("no usage_usec in cpu.stat")?;
-        Ok(Duration::from_micros(micros))
     }
 }
 

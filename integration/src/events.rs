@@ -64,21 +64,6 @@ impl Events {
             }
         }
     }
-
-    /// Waits until `count` distinctly named containers with this prefix have started.
-    pub fn wait_started(&mut self, prefix: &str, count: usize, limit: Duration) -> Result<()> {
-        let deadline = Instant::now() + limit;
-        let mut seen = std::collections::BTreeSet::new();
-        while seen.len() < count {
-            let event = self
-                .next(deadline, |event| {
-                    event.action == "start" && event.container.starts_with(prefix)
-                })
-                .with_context(|| format!("{} of {count} `{prefix}*` started", seen.len()))?;
-            seen.insert(event.container);
-        }
-        Ok(())
-    }
 }
 
 fn parse(line: &str) -> Option<Event> {

@@ -1,7 +1,6 @@
 //! A minimal HTTP/1.1 client over a Unix socket, sufficient for the Docker API.
 //!
-//! It uses one keep-alive connection. As the baseline in `cargo xtask bench deploy`, it must be no
-//! slower than an ordinary client: one write per request and one buffered reader.
+//! It uses one keep-alive connection.
 
 use std::{
     io::{BufRead, BufReader, Write},

@@ -154,12 +154,6 @@ impl Lab {
         &self.dir
     }
 
-    /// Returns the CPU time of dockerd, containerd, shims and runc since the lab started, or `None`
-    /// if cgroups are not writable.
-    pub fn engine_cpu(&self) -> Option<Duration> {
-        self.group.as_ref()?.used().ok()
-    }
-
     /// Builds a command that runs in the namespace and is killed when the spawning thread exits.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         in_namespace(self.namespace(), program)
