@@ -18,35 +18,28 @@ use crate::run::output;
 const FEW: usize = 15;
 const MANY: usize = 150;
 
-/// A system, and a way to use it.
+/// One of the two systems.
 struct System<'a> {
     docker: &'a dyn Fn() -> Command,
     /// The start of its containers' names on the engines.
     prefix: &'a str,
-    flags: &'a str,
 }
 
 pub(super) fn services(rig: &Rig) -> Result<()> {
     let cluster = form_cluster(rig, "")?;
     let swarm = Swarm::form(rig)?;
-    let docker = &|| rig[1].docker_cli();
-    output(docker().args(["network", "create", "--driver", "overlay", "bench"]))?;
     let systems = [
-        System { docker: &|| cluster[1].docker_command(), prefix: "docker-bench-", flags: "" },
-        System { docker, prefix: "bench.", flags: "" },
-        // A virtual address would need IPVS in the kernel.
-        System { docker, prefix: "bench.", flags: "--network bench --endpoint-mode dnsrr" },
+        System { docker: &|| cluster[1].docker_command(), prefix: "docker-bench-" },
+        System { docker: &|| rig[1].docker_cli(), prefix: "bench." },
     ];
     say_load();
     let samples = Rounds { seconds: 0, count: 3 }.samples(&systems, |it| it.round(rig))?;
     let names =
         [format!("`create` {FEW}"), format!("`scale` by {FEW}"), format!("`create` {MANY}")];
     let mut rows = Vec::new();
-    for (peer, variant) in [(1, "without a network"), (2, "with an overlay")] {
-        for (step, name) in names.iter().enumerate() {
-            let times = [0, peer].map(|system| samples[system].iter().map(|it| it[step]));
-            rows.push(comparison(&format!("{name}, Swarm {variant}"), times, Target::AtMost(1.0)));
-        }
+    for (step, name) in names.iter().enumerate() {
+        let times = [0, 1].map(|system| samples[system].iter().map(|it| it[step]));
+        rows.push(comparison(name, times, Target::AtMost(1.0)));
     }
     table(&["Seconds", "smr", &Swarm::name(rig)?, "Ratio"], &rows);
     swarm.dissolve()
@@ -63,9 +56,8 @@ impl System<'_> {
         };
         let create = |count| {
             let arguments = format!(
-                "create --detach --no-resolve-image --name bench --replicas {count} --stop-signal SIGKILL {} \
-                 busybox:latest sleep 3600",
-                self.flags
+                "create --detach --no-resolve-image --name bench --replicas {count} --stop-signal SIGKILL \
+                 busybox:latest sleep 3600"
             );
             time(arguments, count)
         };
