@@ -46,7 +46,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("clap", &["smr-cli-runtime", "smrctl", "smr-cli", "smr"]),
     ("clap_complete", &["smr-cli-runtime", "smrctl"]),
     ("clap_mangen", &["smr-cli", "smr"]),
-    ("anyhow", &["smr-node", "smr-network", "smr-data-dir", "smr-upgrade", "smr"]),
+    ("anyhow", &["smr-node", "smr-network", "smr-upgrade", "smr"]),
 ];
 
 /// Libraries forbidden in the pure layers: runtimes, networking, disk access and randomness.

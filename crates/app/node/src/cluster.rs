@@ -12,7 +12,6 @@ use smr_agent::EngineStatus;
 use smr_cluster_admin::{ControlExt as _, MemberFacts, Registration};
 use smr_config::Config;
 use smr_control::{Control, Reflector};
-use smr_data_dir::{DATA_KEY, FIRST_NODE, NodeRecord, repair_advice, store_dir};
 use smr_keyspace::AUTHORITIES;
 use smr_network::AppliedRevisions;
 use smr_peer::{
@@ -27,6 +26,7 @@ use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    data_dir::{DATA_KEY, FIRST_NODE, NodeRecord, repair_advice, store_dir},
     identity::{Identity, founder_record},
     join::{api_url, join},
     listen::bind_addresses,

@@ -17,7 +17,6 @@ use jiff::Timestamp;
 use smr_cluster_admin::{ControlExt as _, open_retired_keys};
 use smr_config::Config;
 use smr_control::{Control, Reflector};
-use smr_data_dir::{DATA_KEY, NodeRecord};
 use smr_keyspace::{AUTHORITIES, CLUSTER_ID};
 use smr_pki::{
     Authority, AuthoritySet, ContextStore, Credentials, DataKey, LocalAdmin, MemberKeys, NodeKey,
@@ -27,6 +26,8 @@ use smr_pki::{
 use smr_store::Store;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+use crate::data_dir::{DATA_KEY, NodeRecord};
 
 /// File with the node's private key.
 pub(crate) const NODE_KEY: &str = "node.key";

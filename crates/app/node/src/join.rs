@@ -13,7 +13,6 @@ use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use smr_client::{Client, Error as ClientError, LeaderAddress, Options};
 use smr_config::Config;
-use smr_data_dir::{DATA_KEY, NodeRecord};
 use smr_model::NodeRole;
 use smr_pki::{
     Context, ContextStore, DataKey, JoinToken, NodeKey, PkiError, Role, Subject,
@@ -22,7 +21,10 @@ use smr_pki::{
 use smr_wire::{Code, JoinRequest, JoinRequirements, JoinResponse, WorkerTrust};
 use zeroize::Zeroizing;
 
-use crate::identity::{NODE_BUNDLE, NODE_KEY};
+use crate::{
+    data_dir::{DATA_KEY, NodeRecord},
+    identity::{NODE_BUNDLE, NODE_KEY},
+};
 
 /// Delay between rounds of attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

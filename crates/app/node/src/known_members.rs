@@ -4,11 +4,10 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use smr_control::{Control, Reflector};
-use smr_data_dir::NodeRecord;
 use smr_keyspace::MEMBERS;
 use tokio_util::sync::CancellationToken;
 
-use crate::peers::members_changed;
+use crate::{data_dir::NodeRecord, peers::members_changed};
 
 /// Watches the members and updates the file until `stop`.
 pub(crate) async fn keep_updated(control: Control, data: PathBuf, stop: CancellationToken) {

@@ -6,6 +6,7 @@
 mod cluster;
 mod copy_transport;
 mod dashboard;
+mod data_dir;
 mod disk;
 mod former_membership;
 mod identity;
@@ -35,11 +36,11 @@ mod uninstall;
 mod web_certificate;
 mod worker;
 
-pub use init::run_as_init;
-pub use run::run;
-pub use smr_data_dir::{
+pub use data_dir::{
     LocalCopy, MemberAddress, RestoreParams, backup_has_data_key, inspect_local_copy,
     last_known_cluster, recover, restore_backup, verify_backup,
 };
+pub use init::run_as_init;
+pub use run::run;
 pub use smr_upgrade::Trial;
 pub use uninstall::{Volumes, purge_network, uninstall};

@@ -7,11 +7,10 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use smr_cluster_admin::ControlExt as _;
 use smr_control::{Backups, Control};
-use smr_data_dir::complete_backup;
 use smr_pki::KeyLock;
 use smr_wire::{ApiError, Code};
 
-use crate::identity::Identity;
+use crate::{data_dir::complete_backup, identity::Identity};
 
 /// Creates backups from the local copy of the keyspace.
 pub(crate) struct OnlineBackups {

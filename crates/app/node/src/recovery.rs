@@ -6,11 +6,10 @@ use jiff::Timestamp;
 use smr_cluster_admin::{ControlExt as _, MemberFacts};
 use smr_config::Config;
 use smr_control::{Actor, Control};
-use smr_data_dir::NodeRecord;
 use smr_keyspace::{HEALTH, REJOINING};
 use smr_model::{DownCause, Health, NodeHealth};
 
-use crate::cluster::PeerNetwork;
+use crate::{cluster::PeerNetwork, data_dir::NodeRecord};
 
 /// Makes this node the only manager, because former ones that return have a divergent history. Then waits a
 /// while for the restricted workers to say where the data is.

@@ -14,7 +14,6 @@ use futures_util::future::BoxFuture;
 use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
 use smr_control::Control;
-use smr_data_dir::{DATA_KEY, NodeRecord, repair_advice, store_dir};
 use smr_engine::{EngineInfo, Owner};
 use smr_leader::Leader;
 use smr_network::remove_rules;
@@ -35,6 +34,7 @@ use self::{apis::Apis, controllers::Controllers, docker::Socket, workloads::Work
 use crate::{
     cluster::{self, PeerNetwork, StopSender},
     dashboard,
+    data_dir::{DATA_KEY, NodeRecord, repair_advice, store_dir},
     disk::reject_network_fs,
     former_membership::FormerMembership,
     identity::{Identity, NODE_BUNDLE, NODE_KEY},

@@ -7,9 +7,10 @@ use anyhow::{Context as _, bail};
 use smr_config::Config;
 use smr_engine::{ContainerEngine as _, DockerEngine, Error, Owner};
 
-use smr_data_dir::{NodeRecord, inspect_local_copy};
-
-use crate::removal;
+use crate::{
+    data_dir::{NodeRecord, inspect_local_copy},
+    removal,
+};
 
 /// Marker file in the data directory of a node that was removed from its cluster.
 const REMOVED_MARKER: &str = "removed";

@@ -16,11 +16,12 @@ use std::{
 use anyhow::Context as _;
 use futures_util::future::BoxFuture;
 use smr_config::Config;
-use smr_data_dir::{DATA_KEY, NodeRecord, store_dir};
 use smr_peer::{Peers, RegisterRequest};
 use smr_pki::{DataKey, ensure_private_dir};
 use smr_workers::{Dispatcher, FeedEnd, Link, LinkOptions, MirrorFile, MirrorKeys};
 use tokio::sync::watch;
+
+use crate::data_dir::{DATA_KEY, NodeRecord, store_dir};
 
 pub(crate) use self::{
     certificate::{enrol, keep_renewed},

@@ -15,12 +15,15 @@ use std::{fs, io, path::Path, time::Duration};
 use anyhow::Context as _;
 use jiff::Timestamp;
 use smr_config::Config;
-use smr_data_dir::{FIRST_NODE, NodeRecord};
 use smr_engine::{DockerEngine, Owner};
 use smr_pki::{ContextStore, ensure_private_dir};
 
 use super::file::{SWARM_FILE, SwarmFile};
-use crate::{former_membership, identity::founder_record};
+use crate::{
+    data_dir::{FIRST_NODE, NodeRecord},
+    former_membership,
+    identity::founder_record,
+};
 
 /// The directory in which a new state is prepared.
 pub(super) const STAGING: &str = "next";

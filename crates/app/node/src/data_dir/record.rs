@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use smr_pki::{read_private, write_private};
 
-use crate::damage::repair_advice;
+use crate::data_dir::damage::repair_advice;
 
 /// Name of the file in the data directory.
 pub(crate) const RECORD_FILE: &str = "node.json";
@@ -17,33 +17,33 @@ pub(crate) const RECORD_FILE: &str = "node.json";
 /// A node's identity record. It is written before the node takes part in the cluster, so an
 /// interrupted join continues with the same identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeRecord {
+pub(crate) struct NodeRecord {
     /// Id in the cluster.
-    pub id: u64,
+    pub(crate) id: u64,
     /// Name in the cluster.
-    pub name: String,
+    pub(crate) name: String,
     /// Id of the cluster; empty until the founder has made it.
     #[serde(default)]
-    pub cluster: String,
+    pub(crate) cluster: String,
     /// Whether the node joined an existing cluster rather than founding one.
     #[serde(default)]
-    pub joined: bool,
+    pub(crate) joined: bool,
     /// Number of times the data directory has been opened. The cluster records the highest epoch it
     /// has seen: a directory with a lower one is an old copy, and one with the same is a clone.
     #[serde(default)]
-    pub epoch: u64,
+    pub(crate) epoch: u64,
     /// Set by a restore or recovery: all other managers are permanently gone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub alone: bool,
+    pub(crate) alone: bool,
     /// Set with `alone` by a restore: the restricted workers that it does not admit again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restored_without: Option<Vec<u64>>,
+    pub(crate) restored_without: Option<Vec<u64>>,
     /// Whether the node is a restricted worker, which has a mirror in place of the store.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub worker: bool,
+    pub(crate) worker: bool,
     /// The last known addresses of the other members, for use while the store is empty or corrupt.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub members: BTreeMap<u64, String>,
+    pub(crate) members: BTreeMap<u64, String>,
 }
 
 impl NodeRecord {
@@ -55,7 +55,7 @@ impl NodeRecord {
     ///
     /// # Errors
     /// Fails if the file is unreadable or corrupt.
-    pub fn load(data: &Path) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn load(data: &Path) -> anyhow::Result<Option<Self>> {
         let path = Self::path(data);
         let Some(bytes) = read_private(&path)? else { return Ok(None) };
         let record = serde_json::from_slice(&bytes)
@@ -67,7 +67,10 @@ impl NodeRecord {
     ///
     /// # Errors
     /// The record cannot be read or written.
-    pub fn remember_members(data: &Path, members: BTreeMap<u64, String>) -> anyhow::Result<()> {
+    pub(crate) fn remember_members(
+        data: &Path,
+        members: BTreeMap<u64, String>,
+    ) -> anyhow::Result<()> {
         match Self::load(data)? {
             Some(record) if record.members != members => Self { members, ..record }.save(data),
             _ => Ok(()),
@@ -78,7 +81,7 @@ impl NodeRecord {
     ///
     /// # Errors
     /// Fails if it cannot be written.
-    pub fn save(&self, data: &Path) -> anyhow::Result<()> {
+    pub(crate) fn save(&self, data: &Path) -> anyhow::Result<()> {
         let text =
             serde_json::to_vec_pretty(self).expect("a node record always serializes to JSON");
         write_private(&Self::path(data), &text)?;
@@ -89,7 +92,7 @@ impl NodeRecord {
     ///
     /// # Errors
     /// Fails if it cannot be written.
-    pub fn increment_epoch(mut self, data: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn increment_epoch(mut self, data: &Path) -> anyhow::Result<Self> {
         self.epoch += 1;
         self.save(data)?;
         Ok(self)

@@ -16,14 +16,14 @@ use smr_wire::BackupInfo;
 
 use self::file::{BackupOrigin, finish};
 pub use self::restore::{RestoreParams, restore_backup};
-use crate::{DATA_KEY, NodeRecord, record::read_if_intact};
+use crate::data_dir::{DATA_KEY, NodeRecord, record::read_if_intact};
 
 /// Turns the store backup at `path` into a complete backup file by appending its origin, the data
 /// key encrypted with `lock` if given, and an HMAC. Blocks.
 ///
 /// # Errors
 /// Fails if the file cannot be read or written.
-pub fn complete_backup(
+pub(crate) fn complete_backup(
     path: &Path,
     record: &NodeRecord,
     data_key: &DataKey,

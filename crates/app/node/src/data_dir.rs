@@ -50,20 +50,20 @@ use std::path::PathBuf;
 
 use smr_config::Config;
 
-pub use backup::{
-    RestoreParams, backup_has_data_key, complete_backup, restore_backup, verify_backup,
-};
-pub use damage::{last_known_cluster, repair_advice};
+pub(crate) use backup::complete_backup;
+pub use backup::{RestoreParams, backup_has_data_key, restore_backup, verify_backup};
+pub use damage::last_known_cluster;
+pub(crate) use damage::repair_advice;
 pub use local_copy::{LocalCopy, MemberAddress};
-pub use record::NodeRecord;
+pub(crate) use record::NodeRecord;
 pub use recover::{inspect_local_copy, recover};
 
 /// The default node ID, that of a cluster's first node.
-pub const FIRST_NODE: u64 = 1;
+pub(crate) const FIRST_NODE: u64 = 1;
 /// File in `pki` with the cluster key that encrypts confidential values.
-pub const DATA_KEY: &str = "data.key";
+pub(crate) const DATA_KEY: &str = "data.key";
 
 /// Returns the directory of a node's replicated state.
-pub fn store_dir(config: &Config) -> PathBuf {
+pub(crate) fn store_dir(config: &Config) -> PathBuf {
     config.data.dir.join("store")
 }

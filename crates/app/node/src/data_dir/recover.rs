@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use smr_config::Config;
 use smr_store::{Member, OpenError};
 
-use crate::{
+use crate::data_dir::{
     NodeRecord,
     damage::repair_advice,
     local_copy::{LocalCopy, MemberAddress},

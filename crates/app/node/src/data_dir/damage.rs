@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, path::Path};
 use smr_config::Config;
 use smr_store::Inspection;
 
-use crate::{
+use crate::data_dir::{
     LocalCopy, MemberAddress, NodeRecord, lock::ensure_node_stopped, record::read_if_intact,
     store_dir,
 };
@@ -73,7 +73,7 @@ fn merge_sources(
 }
 
 /// Returns advice for repairing a data directory, phrased to end a sentence.
-pub fn repair_advice(data: &Path) -> String {
+pub(crate) fn repair_advice(data: &Path) -> String {
     let record = read_if_intact(data);
     let peers_in_record =
         record.as_ref().is_some_and(|it| it.members.keys().any(|id| *id != it.id));

@@ -18,7 +18,7 @@ use smr_store::backup_rows;
 use smr_wire::BackupInfo;
 
 use super::{authenticate, backup_info, data_key_path, file};
-use crate::{
+use crate::data_dir::{
     FIRST_NODE,
     lock::ensure_node_stopped,
     record::{self, NodeRecord},
