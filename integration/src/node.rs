@@ -240,9 +240,7 @@ impl<'lab> Node<'lab> {
         let (Some(ready), Some(mut child)) = (self.ready.take(), self.child.take()) else {
             bail!("the node was not started");
         };
-        let outcome = ready.wait(&mut child, &self.log_path(), NODE_START, || {
-            self.smrctl(&["ps"]).is_ok_and(|output| output.code == 0)
-        });
+        let outcome = ready.wait(&mut child, &self.log_path(), NODE_START);
         self.child = Some(child);
         outcome
     }

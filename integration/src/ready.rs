@@ -10,8 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-/// The interval for checking, while no notification arrives, whether the process is alive and
-/// answers.
+/// The interval for checking, while no notification arrives, whether the process is alive.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// A listening notify socket. Give its [`path`](Self::path) to the node as `NOTIFY_SOCKET`.
@@ -36,15 +35,9 @@ impl ReadySocket {
         &self.path
     }
 
-    /// Waits until the node sends `READY=1` or `answers` returns true. Fails with the tail of the
-    /// log if the process exits or `limit` passes first.
-    pub fn wait(
-        &self,
-        child: &mut Child,
-        log: &Path,
-        limit: Duration,
-        mut answers: impl FnMut() -> bool,
-    ) -> Result<()> {
+    /// Waits until the node sends `READY=1`. Its API answers earlier, when nothing can be scheduled
+    /// yet. Fails with the tail of the log if the process exits or `limit` passes first.
+    pub fn wait(&self, child: &mut Child, log: &Path, limit: Duration) -> Result<()> {
         let deadline = Instant::now() + limit;
         let mut message = [0; 4096];
         loop {
@@ -59,12 +52,7 @@ impl ReadySocket {
                     if matches!(
                         error.kind(),
                         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
-                    ) =>
-                {
-                    if answers() {
-                        return Ok(());
-                    }
-                }
+                    ) => {}
                 Err(error) => return Err(error.into()),
             }
             if let Some(status) = child.try_wait()? {

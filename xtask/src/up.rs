@@ -187,7 +187,7 @@ fn start_node(changed: bool) -> Result<bool> {
         .spawn()
         .context("cannot run smr")?;
     fs::write(pid_file(), format!("{}\n", child.id()))?;
-    ready.wait(&mut child, &log_file(), START, || output(smrctl().arg("ps")).is_ok())?;
+    ready.wait(&mut child, &log_file(), START)?;
     Ok(true)
 }
 

@@ -117,7 +117,7 @@ impl ReleasedDataNode {
         command.arg("start").env("NOTIFY_SOCKET", ready.path());
         command.stdout(log.try_clone().unwrap()).stderr(log);
         let mut child = command.spawn().unwrap();
-        let outcome = ready.wait(&mut child, &self.log_path(), LIMIT, || false);
+        let outcome = ready.wait(&mut child, &self.log_path(), LIMIT);
         self.child = Some(child);
         outcome.unwrap();
     }
