@@ -121,15 +121,15 @@ impl Client {
     /// slot of events that is about as large as one of a rollout.
     pub fn repeat_writes(&self, writer: u32, count: usize) -> Result<()> {
         for number in 0..count {
-            let object = |name| {
+            let object = |(kind, name)| {
                 format!(
-                    "---\nkind: configuration\nmeta: {{group: written, name: {name}{writer}}}\nspec: {{data: {{key: v{number}}}}}\n"
+                    "---\nkind: {kind}\nmeta: {{group: written, name: {name}{writer}}}\nspec: {{data: {{key: v{number}}}}}\n"
                 )
             };
-            self.ok(&[
-                "apply",
-                &self.file("written.yaml", &["a", "b", "c", "d"].map(object).concat())?,
-            ])?;
+            // Only a change of the resource is also one of the events that Docker's API retains.
+            let kinds = ["configuration", "configuration", "configuration", "resource"];
+            let objects: String = kinds.into_iter().zip('a'..).map(object).collect();
+            self.ok(&["apply", &self.file("written.yaml", &objects)?])?;
         }
         Ok(())
     }

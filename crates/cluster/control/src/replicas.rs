@@ -237,8 +237,8 @@ impl ReplicaView {
 /// The stored records of one replica.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaRecords {
-    /// Statuses by node id.
-    statuses: BTreeMap<u64, ReplicaStatus>,
+    /// Statuses by node id. Boxed, because there is usually one, and the map allocates room for eleven.
+    statuses: BTreeMap<u64, Box<ReplicaStatus>>,
     assignment: Option<Assignment>,
 }
 
@@ -257,7 +257,7 @@ impl ReplicaRecords {
         let Some((replica, node)) = STATUSES.key_of(kv) else { return Ok(None) };
         let status = decode(kv)?;
         let records = known.entry(replica.clone()).or_default();
-        records.statuses.insert(node, status);
+        records.statuses.insert(node, Box::new(status));
         Ok(Some((replica, records.uses_status_of(node))))
     }
 
@@ -315,10 +315,10 @@ impl ReplicaRecords {
             let last = self.statuses.values().max_by_key(|status| {
                 (status.engine_state.is_some(), status.since, Reverse(status.node_id))
             })?;
-            return view(last.clone(), true);
+            return view(ReplicaStatus::clone(last), true);
         };
         if let Some(status) = wanted.node.and_then(|id| self.statuses.get(&id)) {
-            let mut status = status.clone();
+            let mut status = ReplicaStatus::clone(status);
             // Only the leader knows why a replica stays on an unsuitable node.
             status.reason = status.reason.or_else(|| wanted.reason.clone());
             return view(nodes.mark_if_down(status, wanted.reason.as_ref()), true);

@@ -251,11 +251,17 @@ impl<R: Records> NodeState<R> {
         Some(target)
     }
 
-    /// Evicts the cached generations of an object that was deleted or recreated.
+    /// Evicts the cached generations of a changed object that no replica is assigned. Otherwise each
+    /// release would leave one.
     pub(crate) fn evict_generations(&mut self, object: &ObjectKey) {
         let uid = self.objects.get(object).map(|object| R::view(object).uid);
-        self.previous_generations
-            .retain(|(key, _), cached| key != object || Some(R::view(cached).uid) == uid);
+        let is_assigned = |generation| {
+            let mut assignments = self.cluster.assigned(&object.group, &object.name);
+            assignments.any(|(_, it)| it.generation == generation)
+        };
+        self.previous_generations.retain(|(key, generation), cached| {
+            key != object || (Some(R::view(cached).uid) == uid && is_assigned(*generation))
+        });
     }
 
     /// Records the volumes that this node must create and the overlay networks it needs a subnet

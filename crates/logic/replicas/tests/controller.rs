@@ -4,6 +4,8 @@
 
 #[path = "controller/access.rs"]
 mod access;
+#[path = "controller/generations.rs"]
+mod generations;
 
 use std::collections::BTreeMap;
 

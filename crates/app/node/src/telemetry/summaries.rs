@@ -28,15 +28,21 @@ struct Samples {
 #[derive(Default)]
 struct Series(Mutex<Samples>);
 
+impl Samples {
+    fn add(&mut self, now: Instant, value: f64) {
+        self.count += 1;
+        self.sum += value;
+        let is_expired = |(at, _): &(Instant, f64)| now.duration_since(*at) >= WINDOW;
+        while self.newest.len() == MAX_SAMPLES || self.newest.front().is_some_and(is_expired) {
+            self.newest.pop_front();
+        }
+        self.newest.push_back((now, value));
+    }
+}
+
 impl HistogramFn for Series {
     fn record(&self, value: f64) {
-        let mut samples = lock(&self.0);
-        samples.count += 1;
-        samples.sum += value;
-        if samples.newest.len() == MAX_SAMPLES {
-            samples.newest.pop_front();
-        }
-        samples.newest.push_back((Instant::now(), value));
+        lock(&self.0).add(Instant::now(), value);
     }
 }
 
@@ -111,6 +117,14 @@ mod tests {
     use metrics_exporter_prometheus::PrometheusBuilder;
 
     use super::*;
+
+    #[test]
+    fn a_rarely_called_route_keeps_only_the_samples_of_its_window() {
+        let start = Instant::now();
+        let mut samples = Samples::default();
+        (0..100).for_each(|call| samples.add(start + WINDOW / 2 * call, 1.0));
+        assert_eq!((samples.count, samples.newest.len()), (100, 2));
+    }
 
     #[test]
     fn quantiles_cover_the_newest_samples_and_totals_cover_all() {
