@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 /// The minimum polling interval, short compared with anything waited for.
 const PAUSE: Duration = Duration::from_millis(20);
 /// The maximum polling interval.
-const LONG_PAUSE: Duration = Duration::from_millis(500);
+const LONG_PAUSE: Duration = Duration::from_secs(1);
 
 /// Polls `look` until it returns a value. The interval grows with the cost of a poll, so do not use
 /// this for measurements. After `limit`, fails with `what` and the last `Err` from `look`.

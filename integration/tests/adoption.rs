@@ -1,8 +1,10 @@
 //! Containers and acknowledged objects survive a node crash at any moment.
 
-use std::{sync::mpsc, thread, time::Duration};
+use std::{slice, time::Duration};
 
-use smr_integration::{Client, Lab, Node, wait};
+use smr_integration::{Lab, Node, wait};
+
+use crate::writer::Writer;
 
 const LIMIT: Duration = Duration::from_mins(1);
 
@@ -58,24 +60,6 @@ fn a_container_that_vanishes_while_the_node_is_down_is_recreated() {
     assert_ne!(before[1].id, after[1].id);
 }
 
-/// Applies objects one at a time and sends the name of each acknowledged one.
-fn write_until(client: &Client, ended: &mpsc::Receiver<()>, acknowledge: &mpsc::Sender<String>) {
-    for number in 0.. {
-        if ended.try_recv() == Err(mpsc::TryRecvError::Disconnected) {
-            return;
-        }
-        let name = format!("stream/c{number}");
-        let yaml = format!(
-            "prefix: simplecontainer.io/v1\nkind: configuration\n\
-             meta: {{group: stream, name: c{number}}}\nspec: {{data: {{number: '{number}'}}}}\n"
-        );
-        let path = client.file("stream.yaml", &yaml).unwrap();
-        if client.smrctl(&["apply", &path]).unwrap().code == 0 {
-            acknowledge.send(name).unwrap();
-        }
-    }
-}
-
 fn wait_for_row(node: &Node, replica: &str, state: &str) {
     wait(&format!("{replica} {state} in `ps`"), LIMIT, || {
         let text = node.ok(&["ps"]).map_err(|error| format!("{error:#}"))?;
@@ -90,32 +74,12 @@ fn every_acknowledged_object_survives_kills_in_a_stream_of_applies() {
     let Some(lab) = Lab::require() else { return };
     let kills = smr_testkit::size(15, 100);
     let mut node = Node::start(&lab, "").unwrap();
-    let client = (*node).clone();
-    let (acknowledge, acknowledged) = mpsc::channel();
-    let (end, ended) = mpsc::channel::<()>();
-    let writer = thread::spawn(move || write_until(&client, &ended, &acknowledge));
-
-    let mut names = Vec::new();
+    let writer = Writer::start(slice::from_ref(&node));
     for kill in 0..kills {
         // Kill the node with a write in progress, at a point that varies between rounds.
-        for _ in 0..=kill % 4 {
-            names.push(acknowledged.recv_timeout(LIMIT).unwrap());
-        }
+        writer.wait_for(kill % 4 + 1);
         node.kill().unwrap();
         node.restart().unwrap();
     }
-    drop(end);
-    writer.join().unwrap();
-    names.extend(acknowledged.try_iter());
-
-    let stored = node.ok(&["list", "configuration", "--output", "name"]).unwrap();
-    let lost: Vec<_> =
-        names.iter().filter(|name| !stored.lines().any(|line| line.ends_with(*name))).collect();
-    assert!(
-        lost.is_empty(),
-        "{} of {} acknowledged objects lost: {lost:?}",
-        lost.len(),
-        names.len()
-    );
-    assert!(names.len() >= kills, "{} acknowledged in {kills} rounds", names.len());
+    writer.assert_nothing_lost(&[node]);
 }

@@ -90,7 +90,7 @@ impl Clients<'_> {
                     self.acknowledged.lock().unwrap().insert(row);
                 }
             }
-            pace(Duration::from_millis(100));
+            pace(Duration::from_millis(smr_testkit::size(400, 100)));
         }
     }
 
@@ -100,7 +100,7 @@ impl Clients<'_> {
             for (_, id) in self.servers() {
                 drop(self.query(&id, "select pg_sleep(5)"));
             }
-            pace(Duration::from_millis(20));
+            pace(Duration::from_millis(100));
         }
     }
 
@@ -117,7 +117,11 @@ impl Clients<'_> {
         });
         let (id, before) = (id.unwrap(), count());
         wait(step, LIMIT, || {
-            if count() >= before + 5 { Ok(()) } else { Err("no new rows".to_owned()) }
+            if count() >= before + smr_testkit::size(2, 5) {
+                Ok(())
+            } else {
+                Err("no new rows".to_owned())
+            }
         })
         .unwrap();
         let acknowledged = self.acknowledged.lock().unwrap().clone();

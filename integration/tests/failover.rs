@@ -1,9 +1,11 @@
 //! Cluster failures: killed leaders, partitions, power cuts and lossy links. No acknowledged write
 //! is lost, and the cluster converges to exactly the desired replicas.
 
-use std::{sync::mpsc, thread, time::Duration};
+use std::time::Duration;
 
-use smr_integration::{Client, Cluster, Rig, wait};
+use smr_integration::{Cluster, Rig, wait};
+
+use crate::writer::under_load;
 
 const LIMIT: Duration = Duration::from_mins(1);
 
@@ -54,59 +56,6 @@ fn others(host: u32) -> [u32; 2] {
     }
 }
 
-/// Applies objects one at a time through any client that responds, and sends the name of each
-/// acknowledged one.
-fn write_until(clients: &[Client], ended: &mpsc::Receiver<()>, acknowledge: &mpsc::Sender<String>) {
-    for number in 0_usize.. {
-        if ended.try_recv() == Err(mpsc::TryRecvError::Disconnected) {
-            return;
-        }
-        let client = &clients[number % clients.len()];
-        let name = format!("c{number}");
-        let yaml = format!(
-            "prefix: simplecontainer.io/v1\nkind: configuration\n\
-             meta: {{group: stream, name: {name}}}\nspec: {{data: {{number: '{number}'}}}}\n"
-        );
-        let path = client.file("stream.yaml", &yaml).unwrap();
-        if client.smrctl(&["apply", &path]).unwrap().code == 0 {
-            acknowledge.send(name).unwrap();
-        }
-    }
-}
-
-/// Runs `faults` while objects are applied through every node, then asserts that every node has all
-/// acknowledged objects.
-fn under_load<'rig>(
-    cluster: &mut Cluster<'rig>,
-    faults: impl FnOnce(&mut Cluster<'rig>, &mut dyn FnMut(usize)),
-) {
-    let clients: Vec<Client> = cluster.nodes().iter().map(|node| (**node).clone()).collect();
-    let (acknowledge, acknowledged) = mpsc::channel();
-    let (end, ended) = mpsc::channel::<()>();
-    let writer = thread::spawn(move || write_until(&clients, &ended, &acknowledge));
-    let mut names = Vec::new();
-    let mut writes = |count: usize| {
-        for _ in 0..count {
-            names.push(acknowledged.recv_timeout(LIMIT).unwrap());
-        }
-    };
-    writes(5);
-    faults(cluster, &mut writes);
-    writes(5);
-    drop(end);
-    writer.join().unwrap();
-    names.extend(acknowledged.try_iter());
-    cluster.wait_ready().unwrap();
-    for node in cluster.nodes() {
-        let stored = node.ok(&["list", "configuration", "--output", "name"]).unwrap();
-        let lost: Vec<_> = names
-            .iter()
-            .filter(|name| !stored.lines().any(|line| line.ends_with(&format!("/{name}"))))
-            .collect();
-        assert!(lost.is_empty(), "{} of {} lost: {lost:?}", lost.len(), names.len());
-    }
-}
-
 #[test]
 fn a_node_without_power_is_replaced_and_drops_its_copies_when_it_returns() {
     let Some(rig) = Rig::require(3) else { return };
@@ -138,12 +87,12 @@ fn a_rolling_restart_of_all_nodes_restarts_no_container() {
         containers.flatten().map(|it| (it.name, it.id)).collect::<Vec<_>>()
     };
     let before = ids(&cluster);
-    under_load(&mut cluster, |cluster, writes| {
+    under_load(&mut cluster, |cluster, writer| {
         for number in 1..=3 {
             cluster.node(number).stop().unwrap();
             cluster.node(number).restart().unwrap();
             cluster.wait_ready().unwrap();
-            writes(2);
+            writer.wait_for(2);
         }
     });
     assert_eq!(ids(&cluster), before);
@@ -153,7 +102,7 @@ fn a_rolling_restart_of_all_nodes_restarts_no_container() {
 fn all_nodes_lose_their_power_and_nothing_is_lost() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = formed(&rig);
-    under_load(&mut cluster, |cluster, writes| {
+    under_load(&mut cluster, |cluster, writer| {
         for number in 1..=3 {
             cluster.node(number).kill().unwrap();
         }
@@ -163,7 +112,7 @@ fn all_nodes_lose_their_power_and_nothing_is_lost() {
         for number in 1..=3 {
             cluster.node(number).wait_ready().unwrap();
         }
-        writes(3);
+        writer.wait_for(3);
     });
 }
 
@@ -236,13 +185,13 @@ fn a_minority_keeps_its_containers_and_refuses_writes() {
 fn a_killed_leader_loses_nothing_under_load() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = formed(&rig);
-    under_load(&mut cluster, |cluster, writes| {
+    under_load(&mut cluster, |cluster, writer| {
         for _ in 0..3 {
             let leader = cluster.leader(1).or_else(|_| cluster.leader(2)).unwrap();
             cluster.node(leader).kill().unwrap();
-            writes(5);
+            writer.wait_for(5);
             cluster.node(leader).restart().unwrap();
-            writes(3);
+            writer.wait_for(3);
         }
     });
 }

@@ -81,4 +81,5 @@ mod vm_support;
 mod vm_unit;
 mod volume_places;
 mod workers;
+mod writer;
 mod writes;

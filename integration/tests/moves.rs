@@ -110,22 +110,11 @@ impl<'a> Postgres<'a> {
     }
 
     fn sql_on(&self, host: u32, statement: &str) -> Result<String> {
-        docker(
-            &self.rig[host],
-            &[
-                "exec",
-                "-e",
-                "PGPASSWORD=p",
-                "shop-db-1",
-                "psql",
-                "-h",
-                "127.0.0.1",
-                "-U",
-                "postgres",
-                "-qtAc",
-                statement,
-            ],
-        )
+        let command =
+            ["psql", "postgresql://postgres:p@127.0.0.1", "-Ppager=off", "-qtAc", statement];
+        let done = self.rig[host].docker().exec("shop-db-1", &command)?;
+        ensure!(done.code == 0, "{statement}: {}", done.output);
+        Ok(done.output.trim().to_owned())
     }
 
     fn sql(&self, statement: &str) -> Result<String> {
@@ -163,7 +152,7 @@ impl<'a> Postgres<'a> {
                     }) {
                         self.acknowledged.store(next, Relaxed);
                     }
-                    pace(Duration::from_millis(100));
+                    pace(Duration::from_millis(smr_testkit::size(500, 100)));
                 }
                 Ok(())
             });

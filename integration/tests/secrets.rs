@@ -67,7 +67,7 @@ fn a_secret_is_in_the_container_and_nowhere_else() {
 
 fn assert_hidden(what: &str, bytes: &[u8]) {
     for needle in [PLAIN, ENCODED] {
-        let found = bytes.windows(needle.len()).any(|window| window == needle.as_bytes());
+        let found = memchr::memmem::find(bytes, needle.as_bytes()).is_some();
         assert!(!found, "`{needle}` is shown by: {what}");
     }
 }

@@ -5,8 +5,6 @@ use std::{
     convert::Infallible,
     fs,
     path::{Path, PathBuf},
-    sync::mpsc,
-    thread,
     time::{Duration, SystemTime},
 };
 
@@ -15,7 +13,7 @@ use serde_json::{Value, json};
 use smr_integration::{Client, Cluster, Rig, docker::encode, next_binary, smr_binary, wait};
 use smr_wire::{Code, ProgramInfo, ProgramQuery};
 
-use crate::api;
+use crate::{api, writer::under_load};
 
 const LIMIT: Duration = Duration::from_mins(1);
 
@@ -95,52 +93,10 @@ fn text(path: &Path) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// Applies objects through any responding node while `work` runs, then asserts that every node has
-/// all acknowledged objects.
-fn under_load<'rig>(cluster: &mut Cluster<'rig>, work: impl FnOnce(&mut Cluster<'rig>)) {
-    let clients: Vec<Client> = cluster.nodes().iter().map(|node| (**node).clone()).collect();
-    let (end, ended) = mpsc::channel::<()>();
-    let writer = thread::spawn(move || {
-        let mut acknowledged = Vec::new();
-        for number in 0_usize.. {
-            if ended.try_recv() == Err(mpsc::TryRecvError::Disconnected) {
-                break;
-            }
-            let name = format!("c{number}");
-            let yaml = format!(
-                "prefix: simplecontainer.io/v1\nkind: configuration\n\
-                 meta: {{group: stream, name: {name}}}\nspec: {{data: {{number: '{number}'}}}}\n"
-            );
-            let client = &clients[number % clients.len()];
-            let path = client.file("stream.yaml", &yaml).unwrap();
-            if client.smrctl(&["apply", &path]).unwrap().code == 0 {
-                acknowledged.push(name);
-            }
-        }
-        acknowledged
-    });
-    work(cluster);
-    drop(end);
-    let names = writer.join().unwrap();
-    assert!(names.len() > 10, "the load was none: {names:?}");
-    for node in cluster.nodes() {
-        let stored = node.ok(&["list", "configuration", "--output", "name"]).unwrap();
-        let is_there =
-            |name: &&String| stored.lines().any(|line| line.ends_with(&format!("/{name}")));
-        let lost: Vec<_> = names.iter().filter(|name| !is_there(name)).collect();
-        assert!(lost.is_empty(), "{} of {} lost: {lost:?}", lost.len(), names.len());
-    }
-}
-
 /// Builds a version that does not recognize a setting that every node has.
 fn forgetful(dir: &Path) -> PathBuf {
     let mut program = fs::read(next_binary().unwrap()).unwrap();
-    let needle = SETTING.as_bytes();
-    let places: Vec<usize> = program
-        .windows(needle.len())
-        .enumerate()
-        .filter_map(|(at, window)| (window == needle).then_some(at))
-        .collect();
+    let places: Vec<usize> = memchr::memmem::find_iter(&program, SETTING).collect();
     assert!(!places.is_empty(), "the setting is named in the program");
     for at in places {
         program[at..at + 8].copy_from_slice(b"campaign");
@@ -191,7 +147,7 @@ fn an_upgrade_of_all_nodes_under_load_disturbs_no_container() {
     assert_eq!(plan["nodes"][2]["node"], leader.as_str(), "who leads comes last: {plan}");
     assert_eq!(versions(&cluster), [&*old, &*old, &*old], "nothing was done");
 
-    under_load(&mut cluster, |cluster| {
+    under_load(&mut cluster, |cluster, _| {
         // Run a mixed-version cluster with each version as the leader in turn.
         let first = plan["nodes"][0]["node"].as_str().unwrap();
         cluster[1].ok(&["upgrade", &next, "--node", first]).unwrap();
