@@ -352,7 +352,7 @@ impl Planner<'_> {
         }
         match main.state {
             EngineState::Created => {
-                if self.replica.memory.start_failed.as_ref() == Some(&main.id) {
+                if self.replica.memory.startable.as_ref() != Some(&main.id) {
                     return self.remove_all(false);
                 }
                 if self.waits_for_access() {

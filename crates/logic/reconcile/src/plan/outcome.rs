@@ -56,6 +56,7 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
         }
         Outcome::Failed(problem) => record_failure(now, replica, kind, problem, hash),
         Outcome::Created(container) => {
+            replica.memory.startable = Some(container.id.clone());
             replica.memory.image_missing = false;
             match kind {
                 ActionKind::Create(Role::Init) => {
@@ -235,14 +236,7 @@ fn record_failure(
                 // The result is unknown, and the next attempt checks it first.
                 (ActionErrorKind::Unavailable, ActionKind::Resume) => {}
                 (_, ActionKind::Resume) => replica.memory.start_refused = Some(reason.clone()),
-                (_, ActionKind::Start(role)) => {
-                    let container = match role {
-                        Role::Main => &replica.main,
-                        Role::Init => &replica.init,
-                    };
-                    replica.memory.start_failed =
-                        container.as_ref().map(|observed| observed.id.clone());
-                }
+                (_, ActionKind::Start(_)) => replica.memory.startable = None,
                 _ => {}
             }
             // On create, `NotFound` refers to a network or similar resource that may still appear.

@@ -75,9 +75,10 @@ pub struct PlannerState {
     pub(crate) failed_hash: String,
     /// The digest for which the last failed action was planned. Empty if it was for none.
     pub(crate) failed_action_hash: String,
-    /// Id of a container that failed to start. The engine may keep state that makes every further
-    /// start fail, so the container is recreated.
-    pub(crate) start_failed: Option<String>,
+    /// Id of the container that may be started. Any other that has never run is replaced: an
+    /// interrupted creation leaves it without its files or networks, and after an interrupted start
+    /// the engine may refuse every further one.
+    pub(crate) startable: Option<String>,
     /// A failure that is not yet reflected in the status.
     pub(crate) problem: Option<Reason>,
     /// Set when the running container must be stopped, with the state and reason to report.
@@ -120,6 +121,9 @@ pub struct PlannerState {
     /// Id of a container that received an external signal, or exited while it was not being
     /// watched.
     pub(crate) interrupted: Option<String>,
+    /// Id of the exited container that is removed for a restart. A failed removal changes the
+    /// state, and the exit must not be judged a second time.
+    pub(crate) removing_exited: Option<String>,
     /// When to retry claiming the volumes of the running container.
     pub(crate) claim_at: Option<Timestamp>,
     /// The engine's error for the last start of a kept container.

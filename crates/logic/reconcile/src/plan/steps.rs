@@ -375,7 +375,7 @@ impl<'a> Planner<'a> {
             return false;
         }
         if !init.has_exited() {
-            if self.replica.memory.start_failed.as_ref() == Some(&init.id) {
+            if self.replica.memory.startable.as_ref() != Some(&init.id) {
                 self.remove_init(init.id, &target.main_hash);
                 return false;
             }
@@ -429,6 +429,9 @@ impl<'a> Planner<'a> {
             }
             return self.remove_all(true);
         }
+        if self.replica.memory.removing_exited.as_ref() == Some(&main.id) {
+            return self.remove_all(false);
+        }
         let is_recorded = matches!(
             state,
             ReplicaState::Dead
@@ -446,6 +449,7 @@ impl<'a> Planner<'a> {
             return;
         }
         self.replica.status.restarts += 1;
+        self.replica.memory.removing_exited = Some(main.id.clone());
         self.remove_all(false);
     }
 

@@ -181,14 +181,12 @@ fn an_init_container_whose_start_failed_is_recreated_after_a_delay() {
     assert_eq!(story.replica.init.as_ref().unwrap().id, "id1");
 }
 
-/// Covers a container created before smr restarted, and a start that succeeded despite an error.
 #[test]
-fn a_created_container_is_started_and_a_running_one_kept_despite_start_errors() {
+fn a_container_that_runs_despite_a_start_error_is_kept() {
     let mut story = Story::new(rendered("a"));
     let create = story.plan().action.unwrap();
     let outcome = story.good_outcome(&create);
     story.record_outcome(&create, outcome);
-    story.replica.memory = PlannerState::default();
     let start = story.plan().action.unwrap();
     assert_eq!(start.kind(), ActionKind::Start(Role::Main));
     story.record_outcome(&start, problem(ActionErrorKind::Unavailable));

@@ -84,6 +84,32 @@ fn a_possible_job_completes_only_when_it_succeeds_by_itself() {
     assert_eq!(state(0, true), ReplicaState::Dead, "its host shut down");
 }
 
+/// An engine that shuts down still reports exits, but no longer takes requests.
+#[test]
+fn an_interruption_stays_one_when_the_removal_of_its_container_fails() {
+    for code in [0, 137] {
+        let mut story = Story::new(Rendered { complete_on_success: true, ..rendered("a") });
+        story.run();
+        story.replica.memory.signalled("id1");
+        story.die(code);
+        for _ in 0..3 {
+            story.advance(Duration::from_mins(1));
+            let removal = story.plan().action.unwrap();
+            assert!(story.replica.status.interrupted);
+            let error = ActionError {
+                kind: ActionErrorKind::Unavailable,
+                code: "EngineUnavailable".into(),
+                message: String::new(),
+            };
+            story.record_outcome(&removal, Outcome::Failed(error));
+        }
+        story.advance(Duration::from_mins(1));
+        story.run();
+        story.check(ReplicaState::Running);
+        assert_eq!(story.replica.status.restarts, 1);
+    }
+}
+
 #[test]
 fn a_ready_container_that_turns_unhealthy_says_so_and_keeps_running() {
     let mut story = Story::new(rendered("a"));
