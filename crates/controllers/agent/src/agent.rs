@@ -134,6 +134,7 @@ impl Agent {
             control: control.clone(),
             messages: messages.clone(),
             networks: networks_tx,
+            network_changes: network_changes.clone(),
         };
         let images = Arc::new(
             ImageSource::new(control.clone(), Arc::clone(&engine), images).with_disk(disk.clone()),

@@ -36,6 +36,8 @@ pub(crate) struct Reconciler {
     pub(crate) messages: UnboundedSender<Message>,
     /// Publishes the existing networks.
     pub(crate) networks: watch::Sender<Networks>,
+    /// Changes whenever the engine creates or removes a network.
+    pub(crate) network_changes: watch::Receiver<()>,
 }
 
 /// The result of a finished task.
@@ -48,7 +50,11 @@ enum TaskResult {
 
 impl Reconciler {
     /// Runs until `stop` is cancelled. The engine finishes requests in flight on its own.
-    pub(crate) async fn run(self, mut desired: watch::Receiver<Desired>, stop: CancellationToken) {
+    pub(crate) async fn run(
+        mut self,
+        mut desired: watch::Receiver<Desired>,
+        stop: CancellationToken,
+    ) {
         // An unreadable inventory is rewritten.
         let stored = self.control.inventory().unwrap_or_default();
         let mut queue = WorkQueue::from_inventory(&stored);
@@ -76,6 +82,7 @@ impl Reconciler {
                         self.task_finished(&mut queue, done);
                     }
                 }
+                Ok(()) = self.network_changes.changed() => queue.retry_networks(Instant::now()),
                 () = sleep_until(next) => continue,
             }
             let now = queue.readiness();

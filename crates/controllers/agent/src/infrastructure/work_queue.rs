@@ -230,6 +230,16 @@ impl WorkQueue {
         self.volumes.schedule.run_now(now);
     }
 
+    /// Retries the networks that have failed, because the one in their way may be gone. A user who
+    /// has just removed it would otherwise see the old error until the backoff ends.
+    pub(super) fn retry_networks(&mut self, now: Instant) {
+        let networks = self.items.iter_mut().filter(|(key, _)| key.kind == Kind::Network);
+        for due_at in networks.filter_map(|(_, item)| item.schedule.due_at.as_mut()) {
+            // Not at once, because an attempt may itself change the engine's networks.
+            *due_at = (*due_at).min(now + MIN_RETRY_DELAY);
+        }
+    }
+
     fn listing(&mut self, kind: Kind) -> &mut Listing {
         if kind == Kind::Volume { &mut self.volumes } else { &mut self.networks }
     }
@@ -569,6 +579,23 @@ mod tests {
         queue.record_listing(Kind::Volume, 5, Some(Vec::new()), now);
         queue.set_desired(&Desired { engine_epoch: 2, ..up }, now);
         assert_eq!(start_due(&mut queue, now), ["make data", "list 5"]);
+    }
+
+    #[test]
+    fn a_failed_network_is_retried_soon_after_another_has_changed() {
+        let mut queue = WorkQueue::default();
+        let mut now = Instant::now();
+        let key = ObjectKey::new(Kind::Network, "shop", "front");
+        let networks = [(key.clone(), NetworkRequest::default())].into();
+        queue.set_desired(&Desired { networks, ..desired(5, &[]) }, now);
+        for _ in 0..10 {
+            now += MAX_RETRY_DELAY;
+            start_due(&mut queue, now);
+            queue.record_outcome(&key, outcome(MadeState::Failed), now);
+        }
+        assert_eq!(queue.next_due(), Some(now + MAX_RETRY_DELAY));
+        queue.retry_networks(now);
+        assert_eq!(start_due(&mut queue, now + MIN_RETRY_DELAY), ["make front"]);
     }
 
     #[test]
