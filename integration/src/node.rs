@@ -199,6 +199,8 @@ impl<'lab> Node<'lab> {
             }
             form => form.container(self.lab, self.dir(), &self.variables, self.mount.as_ref())?,
         };
+        // An earlier socket removes its file when it is dropped.
+        self.ready = None;
         // Only now is an earlier container gone, which would report to this socket too.
         self.ready = Some(ReadySocket::bind(&self.dir().join("ready"))?);
         command

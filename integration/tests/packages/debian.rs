@@ -59,6 +59,10 @@ fn lintian_finds_nothing() {
     let file = write(folder.path(), "1.2.3-rc.1");
     assert!(file.contains("/smr_1.2.3~rc.1_"), "{file}");
     let mut lintian = Command::new("lintian");
+    // A debug build is not relocatable, see `build.rs`.
+    lintian.args(cfg!(debug_assertions).then_some("--suppress-tags=hardening-no-pie"));
+    // This check is slow, and reports no errors or warnings.
+    lintian.arg("--dont-check-part=binaries/spelling");
     lintian.args(["--allow-root", "--fail-on", "error,warning", &file]);
     assert_eq!(output(&mut lintian), "");
 }
