@@ -227,9 +227,14 @@ impl Planner<'_> {
         }
         let must_start = run.is_restart_due || self.replica.has_pending_start();
         let main = self.replica.main.clone();
-        let is_broken = main
-            .as_ref()
-            .is_some_and(|main| matches!(main.state, EngineState::Dead | EngineState::Removing));
+        let is_broken = main.as_ref().is_some_and(|main| match main.state {
+            EngineState::Dead | EngineState::Removing => true,
+            // One that waits for a manual start may already have a user's files.
+            EngineState::Created => {
+                !kept.is_manual && self.replica.memory.startable.as_ref() != Some(&main.id)
+            }
+            _ => false,
+        });
         let is_at_rest = self.replica.status.state.is_inactive() && !must_start && !is_outdated;
         if is_at_rest && (main.is_none() || is_broken) {
             self.replica.run_mut().generation = desired.generation;

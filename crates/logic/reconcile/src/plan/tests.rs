@@ -201,12 +201,15 @@ impl Story {
 
 #[test]
 fn a_container_whose_creation_was_interrupted_is_replaced() {
-    let mut story = Story::new(rendered("a"));
-    let unfinished = story.seen("hash of a");
-    story.replica.apply_listed(ContainerSlot::Main, Some(unfinished.clone()), true);
-    story.run();
-    story.check(ReplicaState::Running);
-    assert_ne!(story.replica.main.unwrap().id, unfinished.id);
+    for kept in [None, Some(KeptReplica::default())] {
+        let mut story = Story::new(rendered("a"));
+        story.replica.wanted.as_mut().unwrap().kept = kept;
+        let unfinished = story.seen("hash of a");
+        story.replica.apply_listed(ContainerSlot::Main, Some(unfinished.clone()), true);
+        story.run();
+        story.check(ReplicaState::Running);
+        assert_ne!(story.replica.main.unwrap().id, unfinished.id);
+    }
 }
 
 #[test]
