@@ -11,7 +11,7 @@ use smr_integration::{Random, cpu};
 
 use crate::{
     applications::APPLICATIONS,
-    hosts::Hosts,
+    hosts::{HOSTS, Hosts},
     sequence::{ProjectPlan, Sequence, Step},
     ways::Way,
 };
@@ -61,6 +61,12 @@ pub(crate) fn soak(
     hosts: &mut Hosts,
     mut take: impl FnMut(&Step, &mut Hosts) -> Result<()>,
 ) -> Result<()> {
+    // Removed nodes share one more ring, which the first removal then fills.
+    let members = hosts.members();
+    for host in (1..=HOSTS).filter(|host| !members.contains(host)) {
+        hosts.add(host, hosts.binary)?;
+    }
+    hosts.wait_voters()?;
     for member in hosts.members() {
         hosts.node(member)?.repeat_writes(member, EVENT_SLOTS)?;
     }
