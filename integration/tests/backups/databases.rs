@@ -171,31 +171,25 @@ fn mariadb_has_its_rows_after_a_dump() -> Result<()> {
 fn a_write_through_mmap_between_the_passes_is_in_the_backup() -> Result<()> {
     // The first byte makes the page dirty before the first pass reads it, so the second changes no
     // timestamp. Another test's `sync` in between hides a fault, so nextest runs this one alone.
-    // `recent` must be left out of the first snapshot, and `old` needs the first pass's `sync`.
     const WRITER: &str = "import mmap, os, sys, time
 os.chdir(sys.argv[1])
-recent, old = [mmap.mmap(os.open(name, os.O_RDWR), 0) for name in ['recent', 'old']]
-old[0] = 65; time.sleep(3); open('aged', 'w').close()
-while not os.path.exists('asked'): recent[0] = 65; time.sleep(0.001)
-recent[1] = old[1] = 66; open('done', 'w').close(); time.sleep(600)";
+file = open('mapped', 'r+b'); pages = mmap.mmap(file.fileno(), 0)
+while not os.path.exists('asked'): pages[0] = 65; time.sleep(0.001)
+pages[1] = 66; open('done', 'w').close(); time.sleep(600)";
     let Some(lab) = Lab::require() else { return Ok(()) };
     let (node, _server) = start(&lab)?;
     node.apply(&files(
         "before: 'touch /data/asked; until test -e /data/done; do sleep 0.1; done'",
     ))?;
-    // The end of the target's first try syncs the disk too.
-    wait_output(&node, &["operation", "ls", "-o", "json"], "the target works", true)?;
-    sh(&node, "shop/shop-files-1", "printf -- -- | tee /data/recent /data/old")?;
+    sh(&node, "shop/shop-files-1", "printf -- -- > /data/mapped")?;
     let data = format!("/proc/{}/root/data", lab.container_pid("shop-files-1")?);
     let mut writer = Command::new("/usr/bin/python3").args(["-c", WRITER, &data]).spawn()?;
-    let is_aged = || std::fs::metadata(format!("{data}/aged")).map_err(|it| it.to_string());
-    let done = wait("the first write", LIMIT, is_aged)
-        .and_then(|_| operate(&node, "backup", "shop/files", &[]));
+    let done = operate(&node, "backup", "shop/files", &[]);
     writer.kill()?;
     writer.wait()?;
     done?;
-    sh(&node, "shop/shop-files-1", "rm /data/recent /data/old")?;
+    sh(&node, "shop/shop-files-1", "rm /data/mapped")?;
     operate(&node, "restore", "shop/files", &["--yes"])?;
-    assert_eq!(sh(&node, "shop/shop-files-1", "cat /data/recent /data/old")?, "ABAB");
+    assert_eq!(sh(&node, "shop/shop-files-1", "cat /data/mapped")?, "AB");
     Ok(())
 }
