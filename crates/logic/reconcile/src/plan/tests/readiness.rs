@@ -84,7 +84,7 @@ fn a_possible_job_completes_only_when_it_succeeds_by_itself() {
     assert_eq!(state(0, true), ReplicaState::Dead, "its host shut down");
 }
 
-/// An engine that shuts down still reports exits, but no longer takes requests.
+/// During its shutdown, an engine reports exits but refuses requests.
 #[test]
 fn an_interruption_stays_one_when_the_removal_of_its_container_fails() {
     for code in [0, 137] {
