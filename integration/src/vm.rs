@@ -113,8 +113,11 @@ impl Vm {
         } else {
             (PROGRAM, "q35", "max", "ttyS0")
         };
-        let mut command = in_namespace(*switch, program);
+        // Beside the many processes of other tests, an equal share of the CPU is too little for a
+        // whole machine, and its node and engine miss their timeouts.
+        let mut command = in_namespace(*switch, "nice");
         command
+            .args(["-n", "-10", program])
             .args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-vga", "none"])
             .args(["-machine", machine, "-accel", "tcg,thread=multi", "-cpu", processor])
             .args(["-smp", &hardware.processors.to_string(), "-m", &hardware.memory.to_string()])

@@ -34,17 +34,17 @@ fn containers_on_two_guests_and_a_namespace_reach_each_other_by_name() {
     let begun = Instant::now();
     let tell = |what: &str| eprintln!("{:5.1} s: {what}", begun.elapsed().as_secs_f64());
     let cluster = Cluster::form(&rig, "").unwrap();
-    let token = cluster[1].ok(&["token", "create", "--uses", "2", "--quiet"]).unwrap();
+    // An emulated voter can be too slow for the others.
+    let create = ["token", "create", "--role", "worker", "--uses", "2", "--quiet"];
+    let token = cluster[1].ok(&create).unwrap();
     let guests = GUESTS.map(|number| Guest::new(&rig, number, Release::Bookworm).unwrap());
     let mut machines: Vec<Vm> = guests
         .iter()
         .zip(GUESTS)
         .map(|(guest, number)| {
-            // Join as workers: an emulated voter can be too slow for the others.
             let settings = format!(
                 "[node]\nips = [\"{}\"]\n[api]\nlisten = [\"0.0.0.0:1443\"]\n[cluster]\n\
-                 listen = [\"0.0.0.0:9212\"]\njoin = [\"https://{}:1443\"]\ntoken_file = \"/etc/smr/token\"\n\
-                 role = \"worker\"\n",
+                 listen = [\"0.0.0.0:9212\"]\njoin = [\"https://{}:1443\"]\ntoken_file = \"/etc/smr/token\"\n",
                 rig.address_of(number),
                 rig[1].address()
             );
