@@ -135,7 +135,9 @@ $HTTP["url"] =~ "^/git/" {{
         );
         let file = self.dir.join("lighttpd.conf");
         fs::write(&file, config)?;
-        let mut command = (self.launch)("lighttpd");
+        // It is not on an ordinary user's `PATH`.
+        let program = smr_testkit::find_program("lighttpd").context("lighttpd is missing")?;
+        let mut command = (self.launch)(&program.to_string_lossy());
         command.arg("-D").arg("-f").arg(file);
         self.spawn(command)
     }
@@ -149,7 +151,9 @@ $HTTP["url"] =~ "^/git/" {{
         );
         let file = self.dir.join("sshd_config");
         fs::write(&file, config)?;
-        fs::create_dir_all("/run/sshd")?;
+        if smr_testkit::is_root() {
+            fs::create_dir_all("/run/sshd")?;
+        }
         // sshd needs an absolute path, because it re-executes itself for each connection.
         let mut command = (self.launch)("/usr/sbin/sshd");
         command.args(["-D", "-e", "-f"]).arg(file);

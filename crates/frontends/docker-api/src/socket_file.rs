@@ -132,7 +132,8 @@ mod tests {
         let gid = fs::metadata(&path).unwrap().gid();
         let second = SocketFile::bind(&path, Some(gid)).unwrap();
         assert_eq!(mode(), 0o660);
-        assert_eq!(SocketFile::group_id("", &path).unwrap(), Some(gid));
+        let is_of_root = fs::metadata(&path).unwrap().uid() == 0;
+        assert_eq!(SocketFile::group_id("", &path).unwrap(), is_of_root.then_some(gid));
         drop(second);
         assert!(!path.exists());
 
