@@ -12,6 +12,7 @@
 mod fault;
 mod history;
 mod memtable;
+mod queue_map;
 mod sled_view;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io,
-    ops::Bound,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -16,7 +15,7 @@ use std::{
 
 use smr_state::{HISTORY_END, HISTORY_START, View, Visitor};
 
-use super::fault::Fault;
+use super::{fault::Fault, queue_map::QueueMap};
 use crate::dir::{create_dir, create_file};
 
 /// Size at which a new file is started.
@@ -73,7 +72,7 @@ struct HistoryFile {
 pub(super) struct HistoryIndex {
     dir: PathBuf,
     files: BTreeMap<u64, HistoryFile>,
-    locations: BTreeMap<Key, ValueLocation>,
+    locations: QueueMap<Key, ValueLocation>,
     /// The most recently read file. Only one is kept open, because there may be more files than the
     /// descriptor limit allows.
     open_file: Mutex<Option<(u64, Arc<File>)>>,
@@ -199,7 +198,7 @@ impl HistoryIndex {
         changes: impl Iterator<Item = (&'a Vec<u8>, &'a Option<Vec<u8>>)>,
     ) -> u64 {
         changes.fold(self.count(), |count, (key, change)| {
-            match (self.locations.contains_key(key.as_slice()), change) {
+            match (self.locations.get(key).is_some(), change) {
                 (false, Some(_)) => count + 1,
                 (true, None) => count - 1,
                 _ => count,
@@ -233,21 +232,16 @@ impl View for HistoryIndex {
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visitor<'_>) -> Result<(), Fault> {
-        if start < end {
-            let range = (Bound::Included(start), Bound::Excluded(end));
-            for (key, location) in self.locations.range::<[u8], _>(range) {
-                if visit(key, &self.read(key, *location)?).is_break() {
-                    break;
-                }
+        for (key, location) in self.locations.range(start, end) {
+            if visit(key, &self.read(key, *location)?).is_break() {
+                break;
             }
         }
         Ok(())
     }
 
     fn keys(&self, start: &[u8], end: &[u8]) -> Result<BTreeSet<Vec<u8>>, Fault> {
-        // A range that ends before it starts would panic.
-        let range = (Bound::Included(start), Bound::Excluded(end.max(start)));
-        Ok(self.locations.range::<[u8], _>(range).map(|(key, _)| key.to_vec()).collect())
+        Ok(self.locations.range(start, end).map(|(key, _)| key.to_vec()).collect())
     }
 }
 
@@ -393,7 +387,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (mut past, mut writer) = HistoryIndex::open(dir.path().to_owned(), |_| true).unwrap();
         append(&mut past, &mut writer, 2..5, 100);
-        writer.file.write_all_at(&[0], past.locations[&key(3)].offset).unwrap();
+        writer.file.write_all_at(&[0], past.locations.get(&key(3)).unwrap().offset).unwrap();
         assert!(matches!(past.get(&key(3)), Err(Fault::Corrupt { .. })));
         assert!(past.get(&key(2)).is_ok());
         drop((past, writer));
