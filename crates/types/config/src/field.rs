@@ -152,7 +152,7 @@ pub(crate) const FIELDS: &[Field] = &[
         key: "cluster.role",
         kind: Kind::Choice(&["voter", "worker"]),
         default: Default::Literal("\"voter\""),
-        doc: "Role to request when joining: a voter is eligible to vote, a worker never votes. A join token may override it.",
+        doc: "Role to request when joining: a voter is eligible to vote, a worker never votes. A node that joins with a token gets the role of the token instead.",
         example: "\"worker\"",
     },
     Field {
