@@ -32,13 +32,13 @@ const HEADLINES: [Headline; 5] = [
     Headline {
         label: "CPU per HTTPS request, to HAProxy or nginx",
         section: "http",
-        cells: (&["CPU, to HAProxy"], &[1, 2, 3]),
+        cells: (&["CPU, to HAProxy"], &[1, 2, 3, 4]),
         is_rate: false,
     },
     Headline {
         label: "CPU per HTTPS request, to Traefik or Caddy",
         section: "http",
-        cells: (&["CPU, to Traefik"], &[1, 2, 3]),
+        cells: (&["CPU, to Traefik"], &[1, 2, 3, 4]),
         is_rate: false,
     },
     Headline {

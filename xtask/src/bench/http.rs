@@ -30,7 +30,8 @@ use crate::{
 };
 
 /// Tools that this benchmark needs besides those of the tests.
-const TOOLS: &[apt::Tool] = &[("h2load", "nghttp2-client"), ("ab", "apache2-utils")];
+const TOOLS: &[apt::Tool] =
+    &[("h2load", "nghttp2-client"), ("wrk", "wrk"), ("ab", "apache2-utils")];
 
 const BACKEND: &str = "bench-web-1";
 const PLAIN_HOST: &str = "plain.test";
@@ -154,12 +155,11 @@ impl Proxy {
     }
 
     fn sample(&self, load: &Load, dir: &Path, seconds: u32) -> Result<Sample> {
-        let (mut latencies, used) = self.cpu_seconds(|| load.run(dir, self, seconds))?;
-        latencies.sort_unstable();
+        let (responses, used) = self.cpu_seconds(|| load.run(dir, self, seconds))?;
         Ok(Sample {
-            cpu_micros: used * 1e6 / latencies.len() as f64,
-            rate: latencies.len() as f64 / f64::from(seconds),
-            p99_millis: latencies[latencies.len() * 99 / 100].as_secs_f64() * 1e3,
+            cpu_micros: used * 1e6 / responses.count,
+            rate: responses.count / responses.seconds,
+            p99_millis: responses.p99_micros / 1e3,
         })
     }
 

@@ -33,7 +33,7 @@ pub(super) fn services(rig: &Rig) -> Result<()> {
         System { docker: &|| rig[1].docker_cli(), prefix: "bench." },
     ];
     say_load();
-    let samples = Rounds { seconds: 0, count: 3 }.samples(&systems, |it| it.round(rig))?;
+    let samples = Rounds { seconds: 0, count: 7 }.samples(&systems, |it| it.round(rig))?;
     let names =
         [format!("`create` {FEW}"), format!("`scale` by {FEW}"), format!("`create` {MANY}")];
     let mut rows = Vec::new();
