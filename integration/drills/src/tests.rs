@@ -185,7 +185,8 @@ mod from_198f035 {
         campaign.binary = smr_integration::released_binary("198f035").unwrap();
         let sequences = parse(&[
             "shop=compose:database; rename shop/database",
-            "shop=compose:cache; reapply shop/cache",
+            // Not a Compose project: that release can time out waiting for a removed network.
+            "shop=definitions:cache; reapply shop/cache",
             "shop=stack:web; staging shop/web",
         ]);
         let results = campaign.run_all(&sequences, true);
