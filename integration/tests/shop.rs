@@ -24,7 +24,10 @@ fn the_shop_answers_through_all_its_parts() {
         node.ok(&["volume", verb, "shop/db", "--wait"]).unwrap();
     }
 
-    node.ok(&["remove", &example("shop"), "--wait"]).unwrap();
+    // A second request follows the one that removes the network.
+    node.apply("kind: configuration\nmeta: {group: shop, name: more}\nspec: {data: {a: b}}\n")
+        .unwrap();
+    node.ok(&["remove", &example("shop"), "configuration/shop/more", "--wait"]).unwrap();
     assert_eq!(node.containers("shop-").unwrap(), []);
 }
 

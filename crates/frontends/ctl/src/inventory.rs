@@ -12,7 +12,7 @@ use smr_cli_runtime::{
 };
 use smr_client::Client;
 use smr_model::{Health, Kind, MadeState, ObjectKey, natural_cmp};
-use smr_wire::{NodeView, Object, ObjectQuery};
+use smr_wire::{DeleteResponse, NodeView, Object, ObjectQuery};
 use tokio::time::Instant;
 
 use super::{DONE, Outcome};
@@ -220,15 +220,20 @@ pub(super) async fn wait_until_created(
     }
 }
 
-/// Waits until the networks and volumes deleted at `revision` are gone from the nodes.
+/// Waits until the deleted networks and volumes are gone from the nodes.
 pub(super) async fn wait_until_removed(
     client: &Client,
-    removed: &[ObjectKey],
-    revision: u64,
+    responses: &[DeleteResponse],
     timeout: Duration,
 ) -> Result<(), Error> {
-    let removed: Vec<&ObjectKey> =
-        removed.iter().filter(|key| is_engine_resource(key.kind)).collect();
+    // An inventory never reaches the revision of a later request that deleted only other kinds.
+    let (mut removed, mut revision) = (Vec::new(), 0);
+    for response in responses {
+        for key in response.deleted.iter().filter(|key| is_engine_resource(key.kind)) {
+            removed.push(key);
+            revision = response.revision;
+        }
+    }
     let started = Instant::now();
     let mut missing = Vec::new();
     while !removed.is_empty() {

@@ -69,7 +69,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let pruned = applications::pruned_with(&client, awaited).await?;
     let printer = settings.printer;
     let options = DeleteQuery { volumes: args.volumes, ..DeleteQuery::default() };
-    let (mut deleted, mut revision) = (Vec::new(), 0);
+    let mut responses = Vec::new();
     if !pieces.is_empty() {
         let body = Body::new(pieces);
         if body.is_empty() {
@@ -92,8 +92,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         }
         note_missing(settings, &response);
         warn(settings, &response);
-        revision = response.revision.max(revision);
-        deleted.extend(response.deleted);
+        responses.push(response);
     }
     for key in keys {
         let response = client.delete_with(&key, options.clone()).await.map_err(Error::from);
@@ -106,15 +105,15 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
             _ => "object proposed for deleting".to_owned(),
         })?;
         warn(settings, &response);
-        revision = response.revision.max(revision);
-        deleted.extend(response.deleted);
+        responses.push(response);
     }
     if args.wait {
         let started = Instant::now();
-        let removal = RemovalWait::new(deleted.iter().cloned().chain(pruned));
+        let deleted = responses.iter().flat_map(|it| &it.deleted).cloned();
+        let removal = RemovalWait::new(deleted.chain(pruned));
         waiting::removed(settings, &client, removal, args.timeout.0).await?;
         let timeout = args.timeout.0.saturating_sub(started.elapsed());
-        let removed = inventory::wait_until_removed(&client, &deleted, revision, timeout).await;
+        let removed = inventory::wait_until_removed(&client, &responses, timeout).await;
         removed.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;
     }
     Ok(DONE)

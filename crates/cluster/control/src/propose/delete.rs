@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::{NAMES, OBJECTS, removals};
-use smr_model::{ObjectKey, Owner};
+use smr_model::{Kind, ObjectKey, Owner};
 use smr_state::Revision;
 use smr_wire::{DeleteResponse, Warning};
 
@@ -71,11 +71,18 @@ impl Control {
                 step.add(history.remove(key).unwrap_or_default());
             }
             steps.extend(history.into_values().flatten().map(Step::unconditional));
-            let first = pins.len();
+            // A large request takes several transactions. Networks and volumes must outlast their
+            // users, and be in the last one, whose revision is reported.
+            let object = |step: &Step| step.events.first().map(|it| it.object.clone());
+            steps.sort_by_cached_key(|step| {
+                object(step).is_some_and(|key| matches!(key.kind, Kind::Network | Kind::Volume))
+            });
             pins.extend(steps);
+            let objects: Vec<_> = pins.iter().map(object).collect();
             let committed = self.commit(pins, unused.as_ref()).await?;
             result.revision = committed.revision.unwrap_or(result.revision);
-            result.deleted.extend(found.into_iter().take(committed.steps.saturating_sub(first)));
+            let gone: BTreeSet<_> = objects.iter().take(committed.steps).flatten().collect();
+            result.deleted.extend(found.into_iter().filter(|key| gone.contains(key)));
             contended = committed.conflict;
             if contended.is_none() {
                 // An owner that is deleted too will not recreate anything.

@@ -73,8 +73,19 @@ async fn a_changed_volume_differs_and_a_removed_one_is_reported_until_it_is_gone
         "{reported:?}"
     );
     node.engine.fail(Operation::RemoveVolume, 2, ErrorClass::Conflict);
-    let revision =
-        node.control.delete_all(vec![data.clone()], None, &kim()).await.unwrap().revision;
+    // More objects follow the volume than one transaction deletes.
+    let others = (0..1000).map(|it| ObjectKey::new(Kind::Configuration, "shop", format!("c{it}")));
+    let definition = |key: ObjectKey| {
+        format!(
+            "kind: configuration\nmeta: {{group: shop, name: {}}}\nspec: {{data: {{a: b}}}}\n---\n",
+            key.name
+        )
+    };
+    node.apply(&others.clone().map(definition).collect::<String>()).await;
+    let keys: Vec<_> = [data.clone()].into_iter().chain(others).collect();
+    let response = node.control.delete_all(keys.clone(), None, &kim()).await.unwrap();
+    assert_eq!(response.deleted, keys);
+    let revision = response.revision;
     until(&node, "gone", |reported| reported.leftover_reason(&data, revision).is_none()).await;
     assert_eq!(node.engine.list_volumes().await.unwrap(), []);
 }
