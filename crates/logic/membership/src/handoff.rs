@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::failure_detector::{Check, Requests, Step};
 
-/// Number of consecutive times a candidate must reach a node that the leader cannot.
-const REQUIRED_SUCCESSES: u32 = 3;
+/// Number of times that, in turns, the leader must fail to reach a node and the candidate succeed.
+/// After an outage, the leader's connection to the node can stay stalled for a moment while the
+/// candidate's works. One failed check therefore does not show a broken link.
+const REQUIRED_ROUNDS: u32 = 3;
 
 /// The purpose of a handoff request.
 #[derive(Debug, Clone, Copy)]
@@ -18,7 +20,8 @@ pub(crate) enum Purpose {
     SharedPeer,
     /// Checks that the candidate reaches this node, which the leader does not.
     ExtraPeer(u64),
-    /// Checks that the leader cannot reach this node with the same kind of check either.
+    /// Checks that the leader cannot reach this node with the same kind of check either. A node that
+    /// is merely slow, or fails only pings, would not be heard by the next leader.
     LeaderReach(u64),
 }
 
@@ -46,22 +49,12 @@ enum Stage {
     /// The candidate must reach all of the leader's nodes; `missing` responses are outstanding. The
     /// `unheard` nodes are checked next.
     SharedPeers { missing: usize, unreachable: BTreeSet<u64> },
-    /// The candidate must repeatedly reach a node that the leader cannot.
-    ExtraPeers(BTreeMap<u64, Comparison>),
+    /// The candidate must repeatedly reach a node that the leader cannot. Counts each node's rounds.
+    ExtraPeers(BTreeMap<u64, u32>),
     /// The candidate should become leader.
     Transfer,
     /// The candidate is not better connected.
     Failed,
-}
-
-/// Results for a node that does not answer the leader's pings.
-#[derive(Debug, Default)]
-struct Comparison {
-    /// Whether the leader's reachability check failed too. A node that is merely slow, or fails
-    /// only pings, does not justify a transfer: the next leader would not hear it either.
-    leader_failed: bool,
-    /// Number of consecutive times the candidate reached it.
-    successes: u32,
 }
 
 impl Handoff {
@@ -136,18 +129,15 @@ impl Trial {
                 }
                 let unreachable = std::mem::take(unreachable);
                 for node in unreachable.iter().copied() {
-                    let probe = Check::IndirectPing { via, target: node };
                     steps.push(
                         requests.register_handoff(Check::Reach(node), Purpose::LeaderReach(node)),
                     );
-                    steps.push(requests.register_handoff(probe, Purpose::ExtraPeer(node)));
                 }
-                let comparisons = unreachable.into_iter().map(|node| (node, Comparison::default()));
-                self.stage = Stage::ExtraPeers(comparisons.collect());
+                self.stage = Stage::ExtraPeers(unreachable.into_iter().map(|it| (it, 0)).collect());
             }
             (Stage::ExtraPeers(nodes), Purpose::ExtraPeer(node) | Purpose::LeaderReach(node)) => {
                 let is_leader = matches!(purpose, Purpose::LeaderReach(_));
-                let Some(comparison) = nodes.get_mut(&node) else { return };
+                let Some(rounds) = nodes.get_mut(&node) else { return };
                 if is_leader == is_reached {
                     // The leader reaches this node after all, or the candidate does not.
                     nodes.remove(&node);
@@ -157,15 +147,16 @@ impl Trial {
                     return;
                 }
                 if is_leader {
-                    comparison.leader_failed = true;
-                } else {
-                    comparison.successes += 1;
-                    if comparison.successes < REQUIRED_SUCCESSES {
-                        let probe = Check::IndirectPing { via, target: node };
-                        steps.push(requests.register_handoff(probe, Purpose::ExtraPeer(node)));
-                    }
+                    let probe = Check::IndirectPing { via, target: node };
+                    steps.push(requests.register_handoff(probe, Purpose::ExtraPeer(node)));
+                    return;
                 }
-                if comparison.leader_failed && comparison.successes >= REQUIRED_SUCCESSES {
+                *rounds += 1;
+                if *rounds < REQUIRED_ROUNDS {
+                    steps.push(
+                        requests.register_handoff(Check::Reach(node), Purpose::LeaderReach(node)),
+                    );
+                } else {
                     self.stage = Stage::Transfer;
                     requests.forget_handoff();
                     steps.push(Step::TransferLeadership { to: via });

@@ -18,6 +18,8 @@ struct World {
     dead: BTreeSet<u64>,
     /// Nodes that answer everything but pings.
     mute: BTreeSet<u64>,
+    /// How many of the leader's next reachability checks fail although the link works.
+    stalled_checks: u32,
     /// Targets of all leadership transfers, in order.
     heirs: Vec<u64>,
 }
@@ -31,7 +33,17 @@ impl World {
         detector.set_members(now, &nodes);
         let settings = Settings::default();
         let (cut, dead, mute) = Default::default();
-        Self { detector, nodes, now, settings, cut, dead, mute, heirs: Vec::new() }
+        Self {
+            detector,
+            nodes,
+            now,
+            settings,
+            cut,
+            dead,
+            mute,
+            stalled_checks: 0,
+            heirs: Vec::new(),
+        }
     }
 
     fn reaches(&self, from: u64, to: u64) -> bool {
@@ -44,7 +56,7 @@ impl World {
         self.nodes.keys().copied().filter(|to| self.reaches(from, *to)).collect()
     }
 
-    fn answer(&self, question: Check) -> CheckResult {
+    fn answer(&mut self, question: Check) -> CheckResult {
         let probed = |is_reached| {
             let result = if is_reached { PingResult::Reached } else { PingResult::Unreachable };
             CheckResult::Probed(result)
@@ -52,6 +64,10 @@ impl World {
         match question {
             Check::Ping(node) if self.reaches(LEADER, node) && !self.mute.contains(&node) => {
                 CheckResult::Pong { disk_stalled: Duration::ZERO }
+            }
+            Check::Reach(_) if self.stalled_checks > 0 => {
+                self.stalled_checks -= 1;
+                probed(false)
             }
             Check::Reach(node) => probed(self.reaches(LEADER, node)),
             Check::IndirectPing { via, target } if self.reaches(LEADER, via) => {
@@ -160,7 +176,9 @@ fn a_leader_missing_a_link_transfers_leadership_to_a_node_that_has_it() {
 fn an_unresponsive_node_does_not_trigger_a_leadership_transfer() {
     let mut it = World::new(3);
     it.mute.insert(3);
+    it.stalled_checks = 2;
     it.seconds(60);
+    assert_eq!(it.stalled_checks, 0);
     assert!(it.heirs.is_empty() && it.down().is_empty());
 }
 
