@@ -19,12 +19,14 @@ use super::{
     convert::from_inspect,
     failure::OperationContext,
 };
-use crate::{error::Error, types::Container};
+use crate::{ErrorClass, error::Error, types::Container};
 
 /// How long an exec takes from its creation to its start.
 const EXEC_START: Duration = Duration::from_millis(50);
 /// How often a pause waits for new execs.
 const MAX_WAITS: usize = 40;
+/// With cgroup v1, runc gives up on a process that waits for a busy disk or CPU, and resumes the others.
+const ATTEMPTS: usize = 5;
 
 impl DockerEngine {
     pub(super) fn paused(&self) -> MutexGuard<'_, HashMap<String, Container>> {
@@ -61,6 +63,17 @@ impl DockerEngine {
     }
 
     pub(super) async fn pause_container(&self, id: &str, is_paused: bool) -> Result<(), Error> {
+        for _ in 1..ATTEMPTS {
+            match self.try_pause(id, is_paused).await {
+                // A timeout is not repeated, because the container may be frozen meanwhile.
+                Err(error) if error.class() != ErrorClass::Unavailable => {}
+                result => return result,
+            }
+        }
+        self.try_pause(id, is_paused).await
+    }
+
+    async fn try_pause(&self, id: &str, is_paused: bool) -> Result<(), Error> {
         let context = OperationContext::container(if is_paused { "pause" } else { "unpause" }, id);
         let Some(id) = self.owned_id(&context, id).await? else { return Ok(()) };
         let id = id.as_str();

@@ -3,7 +3,10 @@
 mod fake;
 mod selinux;
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::{Duration, Instant},
+};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE};
 use fake::{Answer, Fake, Request};
@@ -151,9 +154,8 @@ async fn an_absent_engine_is_found_once_it_is_there_and_again_after_a_restart() 
 #[tokio::test]
 async fn an_engine_replaced_behind_an_open_connection_is_negotiated_again() {
     let dir = tempfile::tempdir().unwrap();
-    let versions = std::sync::atomic::AtomicUsize::new(0);
+    let versions = AtomicUsize::new(0);
     let fake = Fake::start(dir.path().join("s"), move |request| {
-        use std::sync::atomic::Ordering::Relaxed;
         if request.line.ends_with("/version") {
             let api = if versions.fetch_add(1, Relaxed) == 0 { "1.41" } else { "1.46" };
             return polite(request, api);
@@ -270,4 +272,27 @@ async fn an_incomplete_inspection_is_not_an_image_without_volumes() {
     });
     let message = engine(&fake.path).image_volumes("app:1").await.unwrap_err().full_message();
     assert!(message.contains("`app:1`") && message.contains("Docker to 29.1.2"), "{message}");
+}
+
+#[tokio::test]
+async fn a_failed_pause_is_retried_a_few_times() {
+    let dir = tempfile::tempdir().unwrap();
+    let pauses = AtomicUsize::new(0);
+    let fake = Fake::start(dir.path().join("s"), move |request| {
+        if request.line.ends_with("/pause") {
+            return match pauses.fetch_add(1, Relaxed) {
+                2 => text(204, ""),
+                _ => text(500, r#"{"message":"OCI runtime pause failed: unable to freeze"}"#),
+            };
+        }
+        if pauses.load(Relaxed) > 0 && request.line.contains("/containers/0a") {
+            return text(200, r#"{"State":{"Status":"running","Running":true}}"#);
+        }
+        polite(request, "1.45")
+    });
+    let engine = engine(&fake.path);
+    let id = engine.create(&spec(), &ownership()).await.unwrap();
+    engine.set_paused(&id, true).await.unwrap();
+    let message = engine.set_paused(&id, true).await.unwrap_err().full_message();
+    assert!(message.contains("unable to freeze"), "{message}");
 }
