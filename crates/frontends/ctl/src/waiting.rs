@@ -49,7 +49,7 @@ const MAX_LINES: usize = 20;
 /// The limits for the log that is shown after a failure.
 const LOG_LINES: u64 = 20;
 const LOG_BYTES: usize = 1 << 20;
-const LOG_TIMEOUT: Duration = Duration::from_secs(3);
+const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until all replicas are ready.
 pub(super) async fn ready(
@@ -134,9 +134,13 @@ pub(super) async fn ready(
         }
     }
     if let Some(replica) = ready.first_failing().filter(|_| outcome.is_err()) {
-        let _ =
-            tokio::time::timeout(LOG_TIMEOUT, print_last_lines(settings.printer, client, replica))
-                .await;
+        let printing = print_last_lines(settings.printer, client, replica);
+        if tokio::time::timeout(LOG_TIMEOUT, printing).await.is_err() {
+            settings.printer.note(format_args!(
+                "note: the log did not arrive in time; run `smrctl logs {}`",
+                replica.key
+            ));
+        }
     }
     let outcome = outcome?;
     // Ready replicas may be those of another apply, or of a rollback that began and ended between two polls.
