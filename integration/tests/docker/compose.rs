@@ -218,7 +218,8 @@ fn both_versions_of_compose_build_scale_watch_and_attach() {
         let jobs = Project::new(version, &dir.join("jobs"), JOBS);
         // Compose attaches again only after the restart, so the second run delays its output.
         let output = jobs.ok(one, "up flaky");
-        assert!(output.contains("second try"), "{output}");
+        // Compose 2.26 stops following if the container runs again before it is inspected.
+        assert!(output.contains("second try") || version == Version::Older, "{output}");
         let (code, stdout, stderr) = jobs.run(two, "up --exit-code-from last last");
         assert!(code == 7 && stdout.contains("last words"), "{code}: {stdout}\n{stderr}");
         jobs.ok(one, "down");

@@ -37,7 +37,7 @@ pub(crate) const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for an engine that has to compute disk usage.
 pub(crate) const SIZE_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long to wait for the status that reports an exit.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of entries in [`ImageConfigs`].
 const MAX_IMAGE_CONFIGS: usize = 256;
 
