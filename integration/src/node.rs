@@ -336,6 +336,10 @@ impl<'lab> Node<'lab> {
 
 impl Drop for Node<'_> {
     fn drop(&mut self) {
+        // The log is deleted with the lab. Nextest shows this only if the test fails.
+        if std::env::var_os("NEXTEST").is_some() {
+            eprintln!("`{}` ends with:\n{}", self.log_path().display(), tail(&self.log_path()));
+        }
         if let Err(error) = self.kill() {
             eprintln!("node `{}`: {error:#}", self.dir().display());
         }

@@ -71,9 +71,9 @@ impl Drop for ReadySocket {
     }
 }
 
-/// Returns the last 20 lines of a log file.
+/// Returns the last 40 lines of a log file.
 pub(crate) fn tail(log: &Path) -> String {
     let text = fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(20)..].join("\n")
+    lines[lines.len().saturating_sub(40)..].join("\n")
 }

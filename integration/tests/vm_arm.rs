@@ -65,17 +65,16 @@ fn form(rig: &Rig) -> Cluster<'_> {
 
 /// Boots the ARM machine and waits until its node is a ready member.
 fn join(rig: &Rig, cluster: &Cluster<'_>, guest: &Guest) -> Vm {
-    // Join as a worker: an emulated voter can be too slow for the others.
     let settings = format!(
         "[node]\nname = \"n3\"\nips = [\"{}\"]\n[api]\nlisten = [\"0.0.0.0:1443\"]\n[cluster]\n\
-         listen = [\"0.0.0.0:9212\"]\njoin = [\"https://{}:1443\"]\ntoken_file = \"/etc/smr/token\"\n\
-         role = \"worker\"\n",
+         listen = [\"0.0.0.0:9212\"]\njoin = [\"https://{}:1443\"]\ntoken_file = \"/etc/smr/token\"\n",
         rig.address_of(GUEST),
         rig[1].address()
     );
     let mut contents = enabled(rig.dir(), &settings);
     contents.programs[0].0 = arm_binary();
-    let token = cluster[1].ok(&["token", "create", "--quiet"]).unwrap();
+    // An emulated voter can be too slow for the others.
+    let token = cluster[1].ok(&["token", "create", "--role", "worker", "--quiet"]).unwrap();
     contents.files.push(("etc/smr/token".to_owned(), token));
     let mut machine = guest.boot(&contents).unwrap();
     // A busy host can make the first start exceed systemd's timeout, and the unit then restarts.
