@@ -48,10 +48,7 @@ async fn members_are_added_promoted_and_removed_again_and_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_member_is_reported_and_can_be_added_later() {
-    let mut cluster = Cluster::start_with(1, |options| {
-        options.propose_timeout = Duration::from_secs(1);
-    })
-    .await;
+    let mut cluster = Cluster::start(1).await;
     let added = within(Duration::from_secs(20), cluster.store(1).add_learner(as_member(2))).await;
     assert!(matches!(added, Err(Error::Unreachable { id: 2 })), "{added:?}");
     cluster.store(1).put("/k", "v").await.unwrap();

@@ -8,9 +8,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use smr_store::Error;
+use smr_store::{Error, Options};
 
 use super::support::Cluster;
+
+/// A slow `fsync` would cause an election, in which a write may fail.
+fn avoid_elections(options: &mut Options) {
+    options.election_timeout = Duration::from_secs(5);
+}
 
 /// Writes through every member until stopped. Each task returns its slowest write.
 fn writers(cluster: &Cluster, stop: &Arc<AtomicBool>) -> Vec<tokio::task::JoinHandle<Duration>> {
@@ -32,7 +37,7 @@ fn writers(cluster: &Cluster, stop: &Arc<AtomicBool>) -> Vec<tokio::task::JoinHa
 }
 
 async fn transfers_under_load(count: u64) -> Duration {
-    let cluster = Cluster::start(count).await;
+    let cluster = Cluster::start_with(count, avoid_elections).await;
     let stop = Arc::new(AtomicBool::new(false));
     let writers = writers(&cluster, &stop);
     for to in [2, 3, 1] {
@@ -67,7 +72,7 @@ async fn writes_continue_during_leadership_transfers_among_five() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_fails_while_one_member_after_the_other_restarts() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, avoid_elections).await;
     let mut longest = Duration::ZERO;
     for id in [1, 2, 3] {
         let stop = Arc::new(AtomicBool::new(false));
