@@ -71,7 +71,8 @@ fn logs_of_three_nodes_are_one(
     dashboard: &Dashboard,
     browser: &Browser,
 ) {
-    let script = "n=0; while sleep 0.2; do n=$((n+1)); echo line $n; done";
+    // Only the last 50 or so lines are in the page, and a busy browser must not miss the exit.
+    let script = "n=0; while sleep 1; do n=$((n+1)); echo line $n; done";
     cluster[1].apply(&busybox("talk", 3, script, "  spread: {spread: uniform}\n")).unwrap();
     browser.open(&dashboard.page("/containers/shop/talk/logs")).unwrap();
     for name in ["shop-talk-1", "shop-talk-2", "shop-talk-3"] {
@@ -85,7 +86,8 @@ fn logs_of_three_nodes_are_one(
     // The log continues with the next container, and the other logs are not interrupted.
     let after = "(() => { const rows = [...document.querySelectorAll('.line')]; \
                  const end = rows.findIndex((it) => it.matches('.o2')); \
-                 return new Set(rows.slice(end + 1).map((it) => it.querySelector('.who').textContent)).size === 3; })()";
+                 return rows.length > 10 && \
+                 new Set(rows.slice(end + 1).map((it) => it.querySelector('.who').textContent)).size === 3; })()";
     browser.wait("lines of all three after the end of one", after).unwrap();
     let times =
         browser.eval("[...document.querySelectorAll('.line .when')].map((it) => it.textContent)");

@@ -92,6 +92,7 @@ impl LogFeed {
                 shared: Arc::clone(&shared),
                 last_time: String::new(),
                 last_note: String::new(),
+                unreported: None,
             };
             tasks.spawn(reader.run());
         }
@@ -166,6 +167,8 @@ struct Reader {
     last_time: String,
     /// The last note sent about the replica.
     last_note: String,
+    /// The id of the container whose exit code is still to be sent.
+    unreported: Option<String>,
 }
 
 impl Drop for Reader {
@@ -217,6 +220,10 @@ impl Reader {
         let mut first = true;
         loop {
             let status = self.status();
+            if let Some(status) = &status {
+                self.note_missed_exit(status);
+                self.unreported = Some(status.container_id.clone());
+            }
             let run = run_id(status.as_ref());
             let outcome = self.read(self.query(first, status.as_ref())).await;
             if !self.request.follow {
@@ -233,10 +240,10 @@ impl Reader {
                         continue;
                     }
                     let Some(status) = self.status() else { return self.note("removed") };
-                    self.note(&describe_exit(&status));
+                    self.note_exit(&status);
                 }
                 Err(error) if error.code == Code::NotFound => match self.status() {
-                    Some(status) => self.note(&describe_exit(&status)),
+                    Some(status) => self.note_exit(&status),
                     None => return self.note("replica not found"),
                 },
                 Err(error) => {
@@ -315,6 +322,21 @@ impl Reader {
         self.last_time.clone_from(&time);
         if self.filter.as_ref().is_none_or(|find| find.is_match(&text)) {
             self.send(time, if stderr { Origin::Stderr } else { Origin::Stdout }, text);
+        }
+    }
+
+    fn note_exit(&mut self, status: &ReplicaStatus) {
+        self.note_missed_exit(status);
+        self.unreported.take_if(|_| status.exit_code.is_some());
+        self.note(&describe_exit(status));
+    }
+
+    /// A first crash is followed by a restart at once, so the status with its exit code may never be seen.
+    fn note_missed_exit(&mut self, status: &ReplicaStatus) {
+        let past = status.past.iter().find(|it| Some(&it.container_id) == self.unreported.as_ref());
+        if let Some(code) = past.and_then(|it| it.exit_code) {
+            self.unreported = None;
+            self.note(&format!("ended with exit code {code}"));
         }
     }
 
