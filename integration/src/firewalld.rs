@@ -2,14 +2,13 @@
 
 use std::{
     fs,
-    path::PathBuf,
     process::{Child, Command},
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{Lab, debian_tree, wait};
+use crate::{DebianPackage, Lab, wait};
 
 /// The variable that selects the system bus for firewalld, its client and dockerd.
 pub(crate) const BUS_VARIABLE: &str = "DBUS_SYSTEM_BUS_ADDRESS";
@@ -28,16 +27,14 @@ pub struct Firewalld<'lab> {
 }
 
 impl<'lab> Firewalld<'lab> {
-    /// Returns the unpacked packages. Installing them would start a firewall on the machine itself.
-    pub fn tree(progress: &dyn Fn(&str)) -> Result<PathBuf> {
-        debian_tree("firewalld", None, progress)
-    }
-
     /// Returns a command in whose `/usr` the unpacked packages fill in what the machine lacks.
     fn command(&self, program: &str) -> Result<Command> {
         let script = r#"mount -t overlay -o "lowerdir=/usr:$0/usr" overlay /usr && mount -t tmpfs tmpfs /run && exec "$@""#;
         let mut command = self.lab.command("unshare");
-        command.args(["--mount", "sh", "-c", script]).arg(Self::tree(&|_| ())?).arg(program);
+        command
+            .args(["--mount", "sh", "-c", script])
+            .arg(DebianPackage::FIREWALLD.tree(&|_| ())?)
+            .arg(program);
         command.env(BUS_VARIABLE, bus_address(self.lab));
         // Unpacked modules have no bytecode, and that `/usr` is read-only.
         command.env("PYTHONPYCACHEPREFIX", self.lab.dir().join("pycache"));

@@ -58,7 +58,9 @@ pub use netns::{enter_network, in_network};
 pub use node::{Node, client_binary, clock_library, next_binary, smr_binary};
 pub use node_image::NodeForm;
 pub use pebble::{Pebble, PebbleOptions};
-pub use peers::{CondaPackage, CurrentProgram, Daemon, debian_tree, program_version};
+pub use peers::{
+    CondaPackage, CurrentProgram, Daemon, DebianPackage, prepare_peers, program_version,
+};
 pub use ports::free_port;
 pub use random::Random;
 pub use ready::ReadySocket;

@@ -12,6 +12,14 @@ use crate::{
     packages::{Source, WorkDir, download, extract_programs, make_merged_usr, run, unpack},
 };
 
+/// Caches every [`CondaPackage`] and [`DebianPackage`]. Tests run in a lab, and cannot download one.
+pub fn prepare_peers(progress: &dyn Fn(&str)) -> Result<()> {
+    for package in CondaPackage::ALL {
+        package.program()?;
+    }
+    DebianPackage::ALL.into_iter().try_for_each(|package| package.tree(progress).map(drop))
+}
+
 /// A package of conda-forge for x86-64, which Debian lacks.
 #[derive(Debug, Clone, Copy)]
 pub struct CondaPackage {
@@ -21,6 +29,7 @@ pub struct CondaPackage {
 }
 
 impl CondaPackage {
+    const ALL: [Self; 2] = [Self::TRAEFIK, Self::OAUTH2_PROXY];
     /// Traefik.
     pub const TRAEFIK: Self = Self {
         name: "traefik",
@@ -89,20 +98,34 @@ pub fn program_version(program: &Path, argument: &str) -> Result<String> {
     Ok(found.with_context(|| format!("no version in `{text}`"))?.to_owned())
 }
 
-/// Returns the unpacked files of a Debian package and its dependencies, by default from the machine's release.
-pub fn debian_tree(
-    name: &str,
+/// A Debian package that is unpacked, because installing it would change the machine.
+#[derive(Debug, Clone, Copy)]
+pub struct DebianPackage {
+    name: &'static str,
+    /// By default the machine's release.
     suite: Option<&'static str>,
-    progress: &dyn Fn(&str),
-) -> Result<PathBuf> {
-    cached_build(name, "1", name, progress, |tree| {
-        let work = WorkDir::create(name)?;
-        let archives = work.0.join("archives");
-        make_merged_usr(tree)?;
-        let packages =
-            download(suite.map_or(Source::Machine, Source::Suite), &[name], &archives, &work.0)?;
-        packages.iter().try_for_each(|package| unpack(&archives.join(package), tree))
-    })
+}
+
+impl DebianPackage {
+    const ALL: [Self; 3] = [Self::ACME_SH, Self::FIREWALLD, Self::KNOT];
+    /// acme.sh.
+    pub const ACME_SH: Self = Self { name: "acme.sh", suite: Some("trixie") };
+    pub(crate) const FIREWALLD: Self = Self { name: "firewalld", suite: None };
+    /// Knot DNS.
+    pub const KNOT: Self = Self { name: "knot", suite: None };
+
+    /// Returns its files and those of its dependencies.
+    pub fn tree(self, progress: &dyn Fn(&str)) -> Result<PathBuf> {
+        let Self { name, suite } = self;
+        cached_build(name, "1", name, progress, |tree| {
+            let work = WorkDir::create(name)?;
+            let archives = work.0.join("archives");
+            make_merged_usr(tree)?;
+            let source = suite.map_or(Source::Machine, Source::Suite);
+            let packages = download(source, &[name], &archives, &work.0)?;
+            packages.iter().try_for_each(|package| unpack(&archives.join(package), tree))
+        })
+    }
 }
 
 /// A process that is killed on drop.

@@ -3,7 +3,7 @@
 use std::{fs, net::Ipv4Addr, os::unix::fs::PermissionsExt as _, process::Command};
 
 use smr_integration::{
-    Cluster, Daemon, Lab, Node, NodeForm, Pebble, PebbleOptions, Rig, debian_tree, smr_binary,
+    Cluster, Daemon, DebianPackage, Lab, Node, NodeForm, Pebble, PebbleOptions, Rig, smr_binary,
 };
 
 use super::{CLIENT, curl, rig_with_client, wait_for_text};
@@ -101,8 +101,7 @@ fn the_hook_of_the_guide_gets_a_wildcard_through_acme_sh() -> anyhow::Result<()>
     const KEY: &str = "b25seS1mb3ItdGhlLXRlc3Q=";
     let Some(lab) = Lab::require() else { return Ok(()) };
     let (dir, hook) = (lab.dir().display(), lab.dir().join("dns-hook"));
-    let (knot, acme) =
-        (debian_tree("knot", None, &|_| ())?, debian_tree("acme.sh", Some("trixie"), &|_| ())?);
+    let (knot, acme) = (DebianPackage::KNOT.tree(&|_| ())?, DebianPackage::ACME_SH.tree(&|_| ())?);
     let settings = format!(
         "server:\n listen: 127.0.0.1@53\n rundir: {dir}\ndatabase:\n storage: {dir}\n\
          key:\n - id: smr\n   algorithm: hmac-sha256\n   secret: {KEY}\nacl:\n - id: smr\n   key: smr\n   action: update\n\

@@ -4,7 +4,7 @@ use std::{panic::resume_unwind, thread};
 
 use anyhow::{Result, ensure};
 use smr_integration::{
-    BackupServer, DockerVersion, Firewalld, compose, images,
+    BackupServer, DockerVersion, compose, images, prepare_peers,
     vm::{self, Kernel, Release},
 };
 
@@ -40,7 +40,7 @@ fn prepare_programs() -> Result<()> {
         version.program()?;
         version.buildx()?;
     }
-    Firewalld::tree(&say).map(drop)
+    prepare_peers(&say)
 }
 
 fn prepare_machines() -> Result<()> {
