@@ -16,7 +16,7 @@ use smr_docker_spec::{
     Query,
     show::{self, ContainerState, ContainerView, JoinedNetwork, ListFilter, NodeSummary, Position},
 };
-use smr_model::spec::NetworkRef;
+use smr_model::{ReplicaState, spec::NetworkRef};
 
 use crate::{
     call::Call,
@@ -200,9 +200,12 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
         image = call.image_config(node, id).await;
     }
     // Only the status says whether a restart follows, and it is written shortly after the exit.
-    // A short run can end before the status even shows its start.
-    let is_before_exit =
-        |it: &Container| matches!(it.state(), ContainerState::Created | ContainerState::Running);
+    // A short run can end before its start has returned, and is judged only after that.
+    let is_before_exit = |it: &Container| match it.state() {
+        ContainerState::Created | ContainerState::Running => true,
+        ContainerState::Exited => it.status.state == ReplicaState::Start,
+        _ => false,
+    };
     if reported["State"]["Status"] == "exited" && is_before_exit(&container) {
         let exits = |it: &Container| it.status.run.as_ref().map(|run| run.exits);
         let (known_start, known_exits) = (container.status.started_at, exits(&container));
