@@ -20,7 +20,8 @@ use smr_integration::{Client, Cluster, Lab, Node, Rig, pace, smr_binary, wait};
 
 use crate::backups::{operate, sh, wait_output};
 
-const LIMIT: Duration = Duration::from_secs(120);
+/// A first copy includes the image. Beside other tests, that of PostgreSQL alone can take 90 s.
+const LIMIT: Duration = Duration::from_secs(240);
 
 /// Returns `shop/NAME`, which has a volume at `/data` and these fields.
 fn files(name: &str, volume: &str, fields: &str) -> String {
