@@ -48,9 +48,12 @@ fn open(node: &Node<'_>, arguments: &[&str]) -> (Dashboard, Browser) {
 
 fn a_change_is_paused_and_taken_back(cluster: &Cluster<'_>, browser: &Browser) {
     browser.wait_text("main", "6 of 6 ready").unwrap();
+    browser.click("main a", "Logs").unwrap();
+    browser.wait("the log", "(window.openLog = document.querySelector('.log')) !== null").unwrap();
     apply(&cluster[1], &six("two"));
     browser.click(".change button", "Pause").unwrap();
     browser.wait_text(".change .pill", "paused").unwrap();
+    assert_eq!(browser.eval("openLog.isConnected").unwrap(), true, "the rollout reloaded the log");
     let view = cluster[1].ok(&["rollout", "status", "containers/shop/web", "-o", "json"]).unwrap();
     let view: serde_json::Value = serde_json::from_str(&view).unwrap();
     let replicas = view["replicas"].as_array().unwrap();
@@ -71,7 +74,6 @@ fn logs_of_three_nodes_are_one(
     dashboard: &Dashboard,
     browser: &Browser,
 ) {
-    // Only the last 50 or so lines are in the page, and a busy browser must not miss the exit.
     let script = "n=0; while sleep 1; do n=$((n+1)); echo line $n; done";
     cluster[1].apply(&busybox("talk", 3, script, "  spread: {spread: uniform}\n")).unwrap();
     browser.open(&dashboard.page("/containers/shop/talk/logs")).unwrap();

@@ -49,7 +49,8 @@ export function logs({ query }, work) {
   };
   /** @type {[string, string][]} */
   const replicas = [["", names.length > MOST ? `first ${MOST}` : names.length > 1 ? `all ${names.length}` : names[0] ?? "none"], ...work.replicas.map((status) => /** @type {[string, string]} */ ([fullName(status), shortName(status)]))];
-  return h("div", { class: "logs" },
+  // Without a key, a row that appears above would take over this element, and the log would lose its position and notes.
+  return h("div", { key: "logs", class: "logs" },
     h("div", { class: "filters" },
       run && h("strong", null, `Run ${run[1]}`, run[0] !== "-" && ` of ${run[0]}`),
       find(text, "Search logs"),
