@@ -27,6 +27,7 @@ let answers = new Map();
 
 let listener = () => {};
 let logListener = (/** @type {any} */ _batch) => {};
+let replayListener = () => {};
 /** @type {any} */
 let wantedLogs = null;
 /** @type {WebSocket | null} */
@@ -100,7 +101,9 @@ function open() {
     stream.hasOpened = true;
     heard();
     own.send(JSON.stringify({ token: token(), context, ...place }));
-    if (wantedLogs) own.send(JSON.stringify({ logs: wantedLogs }));
+    if (!wantedLogs) return;
+    replayListener();
+    own.send(JSON.stringify({ logs: wantedLogs }));
   };
   if (own.readyState === WebSocket.OPEN) greet();
   else own.onopen = greet;
@@ -144,10 +147,12 @@ function take({ epoch, version, reset, items }) {
 /**
  * Subscribes to logs, replacing the previous subscription. `null` unsubscribes.
  * @param {any} wanted @param {(batch: any) => void} [callback]
+ * @param {() => void} [onReplay] called after a reconnect, before the log is sent again
  */
-export function readLogs(wanted, callback = () => {}) {
+export function readLogs(wanted, callback = () => {}, onReplay = () => {}) {
   wantedLogs = wanted;
   logListener = callback;
+  replayListener = onReplay;
   if (socket?.readyState === WebSocket.OPEN) socket.send(JSON.stringify({ logs: wanted }));
 }
 

@@ -103,9 +103,14 @@ function read(now, group, replicas, run, since, find) {
     since: seconds ? Math.floor(Date.now() / 1000) - seconds : undefined,
     tail: searched || seconds ? undefined : Math.ceil(FIRST / Math.max(1, replicas.length)),
   };
+  // A reconnect sends the log again, and clearing the view would lose its position. Skip the lines that it has.
+  /** @type {Set<string>} */
+  let known = new Set();
+  const remember = () => (known = new Set(now.lines.map(({ time, replica }) => time + replica)));
   readLogs(wanted, (batch) => {
     done = batch.done;
-    if (batch.lines.length || batch.dropped) now.add(batch.lines, batch.dropped);
+    const lines = batch.lines.filter((/** @type {[string, string]} */ [time, replica]) => !known.has(time + replica));
+    if (lines.length || batch.dropped) now.add(lines, batch.dropped);
     else changed();
-  });
+  }, remember);
 }
