@@ -18,6 +18,13 @@ const ARGUMENTS: &[&str] =
 /// An expression that counts the buttons that change something.
 const OFFERS: &str = "[...document.querySelectorAll('main button')].filter((it) => /Restart|Scale|Delete|Edit|Drain|Roll back/.test(it.textContent)).length";
 
+/// An expression that keeps the page's WebSocket in `socket` when it next sends.
+const CAPTURE_SOCKET: &str = "((send) => { WebSocket.prototype.send = function (text) { window.socket = this; send.call(this, text); }; })(WebSocket.prototype.send)";
+
+/// What a stopping node sends if it checks the session after its store has closed. That is too rare to wait for.
+const STORE_CLOSED: &str =
+    "socket.onmessage({data: JSON.stringify({refused: {code: 'unavailable', message: 'closed'}})})";
+
 fn link(node: &Node<'_>, arguments: &[&str]) -> String {
     let command =
         [&["--context", "kim", "dashboard", "--at", "127.0.0.1:8443"], arguments].concat();
@@ -86,9 +93,11 @@ fn a_link_signs_in_one_browser_as_long_as_its_user_is_valid() {
     browser.open(&page).unwrap();
     browser.click("header a", "Workloads").unwrap();
     browser.click("main a", "web").unwrap();
+    browser.eval(CAPTURE_SOCKET).unwrap();
     browser.click("main a", "Logs").unwrap();
     browser.wait_text(".line", "started").unwrap();
     browser.wait_text(".live.on", "live").unwrap();
+    browser.eval(STORE_CLOSED).unwrap();
     node.stop().unwrap();
     browser.wait_text(".live", "not live").unwrap();
     node.restart().unwrap();

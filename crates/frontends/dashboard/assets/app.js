@@ -21,7 +21,7 @@ import { volumes } from "./pages/volumes.js";
 import { workload } from "./pages/workload.js";
 import { workloads as workloadPage } from "./pages/workloads.js";
 import { ago, command, go, problem, to } from "./parts.js";
-import { atNode, linkCommand, openSession, session, signIn, token, userWith } from "./session.js";
+import { atNode, isTransient, linkCommand, openSession, session, signIn, token, userWith } from "./session.js";
 import { changed, connect, derived, link, lists, onChange, polled, prepare, stream } from "./store.js";
 
 /** @type {Record<string, (address: import("./address.js").Address, known: Known) => import("./dom.js").Child>} */
@@ -79,7 +79,7 @@ async function start() {
     if (!isFirst) connect(session.context);
   } catch (error) {
     failure = error;
-    if (failure.code === "gone") setTimeout(start, 2000);
+    if (isTransient(failure)) setTimeout(start, 2000);
     else history.replaceState(null, "", location.pathname + location.search);
   }
   changed();

@@ -27,6 +27,9 @@ const GONE = atNode
 /** @type {Session} */
 export let session = { context: "", contexts: [], api: "", user: "", role: "", expires: "", readOnly: false, version: "", epoch: "" };
 
+/** Returns whether a failure ends by itself, as when a node restarts. @param {Failure} failure */
+export const isTransient = ({ code }) => ["gone", "unavailable", "no_quorum", "no_leader", "timeout"].includes(code);
+
 export const token = () => localStorage.getItem(TOKEN) ?? "";
 
 export const signOut = () => localStorage.removeItem(TOKEN);

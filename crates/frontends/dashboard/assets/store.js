@@ -1,6 +1,6 @@
 // The client-side cluster state: lists updated by the stream, and cached responses.
 
-import { api, token } from "./session.js";
+import { api, isTransient, token } from "./session.js";
 
 /** @typedef {import("./session.js").Failure} Failure */
 
@@ -110,8 +110,10 @@ function open() {
   own.onmessage = (message) => {
     if (own !== socket) return;
     heard();
-    stream.retry = 0;
     const said = JSON.parse(message.data);
+    // A stopping node cannot verify the session. That is a lost connection, and the page reconnects.
+    if (said.refused && isTransient(said.refused)) return own.close();
+    stream.retry = 0;
     stream.live = !said.refused;
     if (said.refused) stream.refused = said.refused;
     if (said.changes) take(said.changes);
