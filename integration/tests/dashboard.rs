@@ -65,6 +65,45 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_rollback() {
     node.wait_running("shop-", 2, std::time::Duration::from_secs(60)).unwrap();
 }
 
+#[test]
+fn an_open_log_follows_all_containers_of_a_replica() {
+    if !Lab::is_supported(browser::PROGRAMS) {
+        return;
+    }
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    node.apply(&web("echo started; sleep 3600")).unwrap();
+    let old = node.containers("shop-web-1").unwrap().remove(0).id;
+    let dashboard = Dashboard::start(&node, &["containers/shop/web"]).unwrap();
+    let browser = Browser::start(&node).unwrap();
+    browser.open(dashboard.link()).unwrap();
+    browser.click("main a", "Logs").unwrap();
+    browser.wait_text(".line.o0", "started").unwrap();
+
+    // The old container keeps running beside its crashing successors, so its log does not end.
+    apply(&node, &web("echo 'fatal: no database' >&2; exit 3"));
+    let crashes = "[...document.querySelectorAll('.line.o2')]\
+                   .filter((it) => it.textContent.includes('ended with exit code 3')).length >= 3";
+    browser.wait("three exits", crashes).unwrap();
+    browser.wait_text(".line.o1", "fatal: no database").unwrap();
+    lab.docker().exec(&old, &["sh", "-c", "echo still serving > /proc/1/fd/1"]).unwrap();
+    browser.wait_text(".line.o0", "still serving").unwrap();
+
+    let init = "initContainer: {image: busybox, tag: latest, args: [sh, -c, 'echo migrating; sleep 3600'], stopSignal: SIGKILL}\n";
+    apply(&node, &(web("sleep 3600") + init));
+    browser.wait_text(".line.o0", "migrating").unwrap();
+
+    // The nodes end the log when all replicas have ended. The page resumes it.
+    let once = |command| web(command) + "  restart: never\n";
+    apply(&node, &once("echo first job"));
+    browser.wait_text(".line.o0", "first job").unwrap();
+    let completed = "[...document.querySelectorAll('.line.o2')]\
+                     .filter((it) => it.textContent.includes('ended with exit code 0')).length >= 2";
+    browser.wait("the end of both replicas", completed).unwrap();
+    apply(&node, &once("echo second job"));
+    browser.wait_text(".line.o0", "second job").unwrap();
+}
+
 /// A script that drops the response to a change, as a network outage would, and returns how the
 /// page handles it.
 const LOST: &str = "import(document.querySelector('link[href*=\"session.js\"]').href).then(({ api }) => {

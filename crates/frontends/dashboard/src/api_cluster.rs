@@ -3,7 +3,9 @@
 use async_trait::async_trait;
 use futures_util::{StreamExt as _, stream};
 use smr_client::{Client, Error as ClientError, ExecOutput, LogSource};
-use smr_wire::{ApiError, Code, EventQuery, ExecQuery, LogQuery, StreamItem, WatchQuery};
+use smr_wire::{
+    ApiError, Code, EventQuery, ExecQuery, LinesQuery, LogLine, LogQuery, StreamItem, WatchQuery,
+};
 
 use crate::cluster::{ApiResponse, Cluster, LogChunk, Request, RunOutput, Stream};
 
@@ -61,6 +63,11 @@ impl Cluster for ApiCluster {
             data: chunk.bytes,
         };
         Ok(chunks.map(move |it| it.map(chunk).map_err(to_api_error)).boxed())
+    }
+
+    async fn lines(&self, query: &LinesQuery) -> Result<Stream<LogLine>, ApiError> {
+        let lines = self.0.lines(query).await.map_err(to_api_error)?;
+        Ok(lines.map(|line| line.map_err(to_api_error)).boxed())
     }
 
     async fn exec(

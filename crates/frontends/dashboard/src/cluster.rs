@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use http::Method;
-use smr_wire::{ApiError, EventQuery, LogQuery, StreamItem, WatchQuery};
+use smr_wire::{ApiError, EventQuery, LinesQuery, LogLine, LogQuery, StreamItem, WatchQuery};
 
 /// A stream of items that ends after an error.
 pub type Stream<T> = BoxStream<'static, Result<T, ApiError>>;
@@ -80,6 +80,9 @@ pub trait Cluster: Send + Sync + 'static {
         replica: &str,
         query: LogQuery,
     ) -> Result<Stream<LogChunk>, ApiError>;
+
+    /// Streams the merged logs of replicas.
+    async fn lines(&self, query: &LinesQuery) -> Result<Stream<LogLine>, ApiError>;
 
     /// Runs a command in the container of a replica, without input or a terminal.
     async fn exec(

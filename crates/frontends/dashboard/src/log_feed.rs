@@ -1,24 +1,29 @@
 //! Follows the logs of several replicas for one page, across restarts and with notes on how
 //! containers exited.
 
+mod merged;
+mod replica;
+
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
-use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde::Deserialize;
 use smr_model::{
-    ReplicaState, ReplicaStatus,
+    Feature, NodeFeatures, ReplicaStatus,
     pattern::{Pattern, PatternBudget},
 };
-use smr_wire::{ApiError, Code, LogQuery};
+use smr_wire::NodeList;
 use tokio::{sync::Notify, task::JoinSet};
 
+use self::replica::Reader;
 use crate::{
-    logs::{Line, Origin, ReorderBuffer, Splitter},
+    logs::{Line, ReorderBuffer},
     relay::Relay,
+    upstream,
 };
 
 /// Maximum number of replicas followed at once.
@@ -65,58 +70,53 @@ pub(crate) struct Batch {
 
 /// The running log readers of a page. Dropping it stops them.
 pub(crate) struct LogFeed {
-    shared: Arc<Shared>,
-    _tasks: JoinSet<()>,
+    feed: Arc<Feed>,
+    _task: JoinSet<()>,
 }
 
-#[derive(Default)]
-struct Shared {
-    merge: Mutex<(ReorderBuffer, usize)>,
+/// What the readers of one request share.
+struct Feed {
+    relay: Arc<Relay>,
+    request: LogRequest,
+    filter: Option<Search>,
+    /// The lines, and whether all logs have ended.
+    output: Mutex<(ReorderBuffer, bool)>,
     wakeup: Notify,
 }
 
 impl LogFeed {
-    pub(crate) fn start(relay: &Arc<Relay>, wanted: LogRequest) -> Self {
-        let shared = Arc::<Shared>::default();
-        let wanted = Arc::new(wanted);
-        let mut tasks = JoinSet::new();
-        let names = wanted.replicas.iter().take(MAX_REPLICAS);
-        shared.lock().1 = names.len();
-        let filter = wanted.find.as_deref().filter(|find| !find.is_empty()).map(Search::new);
-        for name in names {
-            let reader = Reader {
-                relay: Arc::clone(relay),
-                request: Arc::clone(&wanted),
-                filter: filter.clone(),
-                name: name.as_str().into(),
-                shared: Arc::clone(&shared),
-                last_time: String::new(),
-                last_note: String::new(),
-                unreported: None,
-            };
-            tasks.spawn(reader.run());
-        }
-        Self { shared, _tasks: tasks }
+    pub(crate) fn start(relay: &Arc<Relay>, mut request: LogRequest) -> Self {
+        request.replicas.truncate(MAX_REPLICAS);
+        let feed = Arc::new(Feed {
+            relay: Arc::clone(relay),
+            filter: request.find.as_deref().filter(|find| !find.is_empty()).map(Search::new),
+            request,
+            output: Mutex::default(),
+            wakeup: Notify::new(),
+        });
+        let mut task = JoinSet::new();
+        task.spawn(Arc::clone(&feed).run());
+        Self { feed, _task: task }
     }
 
     /// Returns the next batch. This is cancel-safe.
     pub(crate) async fn next(&self) -> Batch {
         loop {
-            let (due, running) = {
-                let state = self.shared.lock();
+            let (due, has_ended) = {
+                let state = self.feed.lock();
                 (state.0.due(), state.1)
             };
             match due {
                 Some(due) => tokio::time::sleep_until(due.into()).await,
-                None if running == 0 => {
+                None if has_ended => {
                     return Batch { lines: Vec::new(), dropped: 0, done: true };
                 }
                 None => {
-                    self.shared.wakeup.notified().await;
+                    self.feed.wakeup.notified().await;
                     continue;
                 }
             }
-            let (lines, dropped) = self.shared.lock().0.take(Instant::now());
+            let (lines, dropped) = self.feed.lock().0.take(Instant::now());
             if !lines.is_empty() || dropped > 0 {
                 return Batch { lines, dropped, done: false };
             }
@@ -124,14 +124,59 @@ impl LogFeed {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> std::sync::MutexGuard<'_, (ReorderBuffer, usize)> {
-        self.merge.lock().unwrap_or_else(PoisonError::into_inner)
+impl Feed {
+    async fn run(self: Arc<Self>) {
+        let names = &self.request.replicas;
+        let known = join_all(names.iter().map(|name| self.wait(name, |it| it.is_some())));
+        let _ = tokio::time::timeout(STATUS_TIMEOUT, known).await;
+        let can_merge = self.request.run.is_none() && self.nodes_merge_logs().await;
+        let (mut statuses, mut states, mut containers) = (Vec::new(), Vec::new(), Vec::new());
+        for name in names {
+            let reader = Reader::new(&self, name);
+            if let Some(status) = self.status(name).filter(|_| can_merge) {
+                statuses.push(status);
+                states.push(reader.follow_states());
+            } else {
+                containers.push(reader.follow_containers());
+            }
+        }
+        tokio::join!(merged::read(&self, statuses), join_all(states), join_all(containers));
+        self.lock().1 = true;
+        self.wakeup.notify_one();
+    }
+
+    async fn nodes_merge_logs(&self) -> bool {
+        let nodes = upstream::get(&self.relay, "nodes?stale=true").await.unwrap_or_default();
+        NodeList::deserialize(nodes).is_ok_and(|nodes| {
+            let mut started = nodes.items.iter().filter(|it| !it.status.version.is_empty());
+            started.all(|it| NodeFeatures::from(&it.status).has(Feature::History))
+        })
+    }
+
+    /// Returns whether the request covers all earlier containers.
+    fn looks_back(&self) -> bool {
+        self.request.since.is_some() || self.filter.is_some()
+    }
+
+    fn status(&self, name: &str) -> Option<ReplicaStatus> {
+        self.relay.replica(&self.request.group, name)
+    }
+
+    async fn wait(&self, name: &str, predicate: impl Fn(Option<&ReplicaStatus>) -> bool) {
+        self.relay.wait(&self.request.group, name, predicate).await;
+    }
+
+    fn send(&self, line: Line) {
+        self.lock().0.push(line, Instant::now());
+        self.wakeup.notify_one();
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, (ReorderBuffer, bool)> {
+        self.output.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A case-insensitive search.
-#[derive(Clone)]
 struct Search {
     /// The regular expression for the replica's node.
     expression: String,
@@ -156,215 +201,14 @@ impl Search {
     }
 }
 
-/// The reader of one replica's log.
-struct Reader {
-    relay: Arc<Relay>,
-    request: Arc<LogRequest>,
-    filter: Option<Search>,
-    name: Arc<str>,
-    shared: Arc<Shared>,
-    /// Timestamp of the last line, from which to resume.
-    last_time: String,
-    /// The last note sent about the replica.
-    last_note: String,
-    /// The id of the container whose exit code is still to be sent.
-    unreported: Option<String>,
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        self.shared.lock().1 -= 1;
-        self.shared.wakeup.notify_one();
-    }
-}
-
 /// Returns a value that identifies one run of a container.
 fn run_id(status: Option<&ReplicaStatus>) -> Option<(Option<Timestamp>, String)> {
     status.map(|status| (status.started_at, status.container_id.clone()))
 }
 
-/// Returns whether a status has yet to tell that its container has ended.
-fn may_be_running(status: &ReplicaStatus) -> bool {
-    use ReplicaState::{ReadinessCheck, ReadinessReady, Running, Start};
-    matches!(status.state, Start | ReadinessCheck | ReadinessReady | Running)
-}
-
-impl Reader {
-    async fn run(mut self) {
-        let known = self.wait(|status| status.is_some());
-        let _ = tokio::time::timeout(STATUS_TIMEOUT, known).await;
-        let status = self.status();
-        if let Some((job, run)) = self.request.run.clone() {
-            if let Err(error) = self
-                .read(LogQuery { job: Some(job), run: Some(run), ..self.query(true, None) })
-                .await
-            {
-                self.note(&error.message);
-            }
-            return;
-        }
-        let looks_back = self.request.since.is_some() || self.filter.is_some();
-        let has_all = looks_back
-            && self.read(LogQuery { removed: true, ..self.query(true, None) }).await.is_ok();
-        // The previous container's last output is often the interesting part.
-        if !has_all
-            && status.as_ref().is_some_and(|status| status.restarts > 0 || status.quick_deaths > 0)
-        {
-            let previous = LogQuery { previous: true, ..self.query(true, None) };
-            let _ = self.read(previous).await;
-        }
-        // In a start-first update, the present container began before the previous one ended.
-        if has_all {
-            self.last_time.clear();
-        }
-        let mut first = true;
-        loop {
-            let status = self.status();
-            if let Some(status) = &status {
-                self.note_missed_exit(status);
-                self.unreported = Some(status.container_id.clone());
-            }
-            let run = run_id(status.as_ref());
-            let outcome = self.read(self.query(first, status.as_ref())).await;
-            if !self.request.follow {
-                return;
-            }
-            first = false;
-            match outcome {
-                Ok(()) => {
-                    let ended = self.wait(|status| {
-                        status.is_none_or(|it| !may_be_running(it)) || run_id(status) != run
-                    });
-                    if tokio::time::timeout(STATUS_TIMEOUT, ended).await.is_err() {
-                        // The container is still running; only the stream was interrupted.
-                        continue;
-                    }
-                    let Some(status) = self.status() else { return self.note("removed") };
-                    self.note_exit(&status);
-                }
-                Err(error) if error.code == Code::NotFound => match self.status() {
-                    Some(status) => self.note_exit(&status),
-                    None => return self.note("replica not found"),
-                },
-                Err(error) => {
-                    self.note(&error.message);
-                    tokio::time::sleep(RETRY_DELAY).await;
-                    continue;
-                }
-            }
-            let next = self.wait(|status| status.is_none() || run_id(status) != run);
-            next.await;
-            if self.status().is_none() {
-                return self.note("removed");
-            }
-        }
-    }
-
-    fn status(&self) -> Option<ReplicaStatus> {
-        self.relay.replica(&self.request.group, &self.name)
-    }
-
-    async fn wait(&self, predicate: impl Fn(Option<&ReplicaStatus>) -> bool) {
-        self.relay.wait(&self.request.group, &self.name, predicate).await;
-    }
-
-    fn query(&self, first: bool, status: Option<&ReplicaStatus>) -> LogQuery {
-        let inits = |status: &&ReplicaStatus| {
-            matches!(status.state, ReplicaState::Init | ReplicaState::InitFailed)
-        };
-        let last = self.last_time.parse::<Timestamp>().ok().map(Timestamp::as_second);
-        LogQuery {
-            container: status.filter(inits).map(|_| "init".to_owned()),
-            previous: false,
-            follow: self.request.follow,
-            tail: self.request.tail.filter(|_| first),
-            since: last.or(self.request.since),
-            until: None,
-            find: self.filter.as_ref().map(|find| find.expression.clone()),
-            timestamps: true,
-            ..LogQuery::default()
-        }
-    }
-
-    /// Reads until the log ends.
-    async fn read(&mut self, query: LogQuery) -> Result<(), ApiError> {
-        let cluster = self.relay.cluster();
-        let mut log = match cluster.logs(&self.request.group, &self.name, query.clone()).await {
-            // An older node cannot filter, so request all lines and filter here.
-            Err(error) if error.code == Code::BadRequest && query.find.is_some() => {
-                let all = LogQuery { find: None, ..query };
-                cluster.logs(&self.request.group, &self.name, all).await?
-            }
-            log => log?,
-        };
-        let mut splitter = Splitter::default();
-        // `since` has one-second resolution, so skip the lines of that second that were already
-        // sent.
-        let before = std::mem::take(&mut self.last_time);
-        self.last_time.clone_from(&before);
-        while let Some(chunk) = log.next().await {
-            let chunk = chunk?;
-            for line in splitter.push(chunk.stderr, &chunk.data) {
-                self.line(chunk.stderr, line, &before);
-            }
-        }
-        for (stderr, line) in splitter.finish() {
-            self.line(stderr, line, &before);
-        }
-        Ok(())
-    }
-
-    fn line(&mut self, stderr: bool, (time, text): (Option<String>, String), before: &str) {
-        let time = time.unwrap_or_else(now);
-        if *time <= *before {
-            return;
-        }
-        self.last_time.clone_from(&time);
-        if self.filter.as_ref().is_none_or(|find| find.is_match(&text)) {
-            self.send(time, if stderr { Origin::Stderr } else { Origin::Stdout }, text);
-        }
-    }
-
-    fn note_exit(&mut self, status: &ReplicaStatus) {
-        self.note_missed_exit(status);
-        self.unreported.take_if(|_| status.exit_code.is_some());
-        self.note(&describe_exit(status));
-    }
-
-    /// A first crash is followed by a restart at once, so the status with its exit code may never be seen.
-    fn note_missed_exit(&mut self, status: &ReplicaStatus) {
-        let past = status.past.iter().find(|it| Some(&it.container_id) == self.unreported.as_ref());
-        if let Some(code) = past.and_then(|it| it.exit_code) {
-            self.unreported = None;
-            self.note(&format!("ended with exit code {code}"));
-        }
-    }
-
-    /// Sends a note about the replica, unless it repeats the last one.
-    fn note(&mut self, text: &str) {
-        if self.last_note != text {
-            text.clone_into(&mut self.last_note);
-            self.send(now(), Origin::Note, text.to_owned());
-        }
-    }
-
-    fn send(&self, time: String, origin: Origin, text: String) {
-        let line = Line { time, replica: Arc::clone(&self.name), origin, text };
-        self.shared.lock().0.push(line, Instant::now());
-        self.shared.wakeup.notify_one();
-    }
-}
-
-/// Describes the state of a container whose log has ended.
-fn describe_exit(status: &ReplicaStatus) -> String {
-    let exit = status.exit_code.map(|code| format!("ended with exit code {code}"));
-    let why = status.reason.as_ref().map(|reason| format!("{}: {}", status.state, reason.message));
-    match (exit, why) {
-        (Some(_), Some(why)) if why.contains("exit code") => why,
-        (Some(exit), Some(why)) => format!("{exit}; {why}"),
-        (Some(text), None) | (None, Some(text)) => text,
-        (None, None) => status.state.to_string(),
-    }
+/// Returns whether the previous container's last output is of interest.
+fn has_crashed(status: &ReplicaStatus) -> bool {
+    status.restarts > 0 || status.quick_deaths > 0
 }
 
 fn now() -> String {

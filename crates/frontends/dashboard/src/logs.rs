@@ -53,6 +53,21 @@ impl PartialLine {
         self.bytes.extend_from_slice(&more[..fitting]);
         self.omitted += more.len() - fitting;
     }
+
+    fn text(&self) -> String {
+        let text = String::from_utf8_lossy(&self.bytes);
+        match self.omitted {
+            0 => text.strip_suffix('\r').unwrap_or(&text).to_owned(),
+            omitted => format!("{text} ... ({omitted} more bytes)"),
+        }
+    }
+}
+
+/// Returns a whole line as a page shows it.
+pub(crate) fn line_text(bytes: &[u8]) -> String {
+    let mut line = PartialLine::default();
+    line.extend(bytes.strip_suffix(b"\n").unwrap_or(bytes));
+    line.text()
 }
 
 impl Splitter {
@@ -80,16 +95,12 @@ impl Splitter {
 
 /// Splits the engine's timestamp off a line.
 fn split_timestamp(line: &PartialLine) -> (Option<String>, String) {
-    let mut text = String::from_utf8_lossy(&line.bytes).into_owned();
-    if line.omitted > 0 {
-        text.push_str(&format!(" ... ({} more bytes)", line.omitted));
-    }
-    let text = text.strip_suffix('\r').unwrap_or(&text);
-    match text.split_once(' ').or(Some((text, ""))) {
+    let text = line.text();
+    match text.split_once(' ').or(Some((&text, ""))) {
         Some((time, rest)) if time.parse::<jiff::Timestamp>().is_ok() => {
             (Some(time.to_owned()), rest.to_owned())
         }
-        _ => (None, text.to_owned()),
+        _ => (None, text),
     }
 }
 

@@ -144,7 +144,7 @@ pub(crate) async fn get_or_stale(
     }
 }
 
-async fn get(relay: &Relay, path: &str) -> Result<Value, ApiError> {
+pub(crate) async fn get(relay: &Relay, path: &str) -> Result<Value, ApiError> {
     let response = relay.cluster().request(Request::get(format!("/api/v1/{path}"))).await?;
     let invalid_json =
         || ApiError::new(Code::Internal, format!("the response for `{path}` is not valid JSON"));

@@ -15,8 +15,8 @@ use smr_model::{
     EngineState, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus,
 };
 use smr_wire::{
-    ApiError, Code, EventQuery, LogQuery, NodeView, StreamItem, WatchEvent, WatchKind, WatchQuery,
-    Watched,
+    ApiError, Code, EventQuery, LinesQuery, LogLine, LogQuery, NodeView, StreamItem, WatchEvent,
+    WatchKind, WatchQuery, Watched,
 };
 use tokio::sync::broadcast;
 
@@ -74,6 +74,7 @@ impl Played {
         let status = &mut replicas[at];
         status.restarts += 1;
         status.since = Timestamp::now();
+        status.started_at = Some(status.since);
         let revision = 1000 + number as u64;
         // Sending fails if there is no watcher, which is fine.
         let replica = Some(status.clone());
@@ -380,13 +381,15 @@ impl Cluster for Played {
         replica: &str,
         query: LogQuery,
     ) -> Result<Stream<LogChunk>, ApiError> {
-        if query.since.is_some() {
-            return Ok(stream::pending().boxed());
-        }
         let line = |second: i64, stderr, text: &str| {
             let data = format!("{:.9} {text}\n", ago(60 - second)).into();
             Ok(LogChunk { stderr, data })
         };
+        if query.since.is_some() {
+            return Ok(stream::iter([line(59, false, "still here")])
+                .chain(stream::pending())
+                .boxed());
+        }
         let lines = [
             line(1, false, &format!("{replica} listens on port 80")),
             line(2, false, &format!("\u{1b}[32mGET\u{1b}[0m /{HOSTILE} 200")),
@@ -394,6 +397,10 @@ impl Cluster for Played {
         ];
         let past = stream::iter(lines);
         Ok(if query.follow { past.chain(stream::pending()).boxed() } else { past.boxed() })
+    }
+
+    async fn lines(&self, _: &LinesQuery) -> Result<Stream<LogLine>, ApiError> {
+        Err(ApiError::new(Code::NotFound, "the simulated nodes keep no history"))
     }
 
     async fn exec(
