@@ -107,7 +107,7 @@ async fn describe(
         }
         if is_same {
             // The guards of an earlier release apply to all replicas while it serves.
-            next.guards.retain(|it| it != "auth" && !first.guards.contains(it));
+            next.guards.retain(|it| !first.guards.contains(it));
             first.guards.append(&mut next.guards);
         }
         is_same

@@ -142,7 +142,6 @@ async fn decide(client: &Client, head: &Parts, exchange: &mut Exchange) -> Decis
         (
             route.uses_tls == is_https(client, head),
             !matches!(route.action, Action::Refuse(_)),
-            route.credentials.is_none_or(|credentials| credentials.are_in(&head.headers)),
             route.is_sticky && route.backends().iter().any(|it| cookies.contains(&it.cookie)),
         )
     };

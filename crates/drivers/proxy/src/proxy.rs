@@ -82,8 +82,7 @@ impl Proxy {
     }
 
     /// Replaces all routes. Of several objects with the same host and path, the first is used. One
-    /// object may have several such routes, one for each release: a request takes any that it has
-    /// the credentials for.
+    /// object may have several such routes, one for each release, which share its requests.
     ///
     /// Once this returns, no new request goes to a removed backend, and its idle connections are
     /// closed. Requests in flight, streams and WebSockets continue.

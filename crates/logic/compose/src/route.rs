@@ -34,7 +34,7 @@ impl Item for RouteEntry {
     fn protects(&self) -> bool {
         let mut names = self.0.as_object().into_iter().flat_map(|it| it.keys());
         names.any(|it| {
-            matches!(&*it.replace(['-', '_'], "").to_lowercase(), "allow" | "forwardauth")
+            matches!(&*it.replace(['-', '_'], "").to_lowercase(), "allow" | "auth" | "forwardauth")
         })
     }
 

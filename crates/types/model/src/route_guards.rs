@@ -1,4 +1,4 @@
-//! The guards of a route, `allow` and `forwardAuth`, which outlast its releases.
+//! The guards of a route, `allow`, `auth` and `forwardAuth`, which outlast its releases.
 
 use ipnet::IpNet;
 
@@ -9,9 +9,13 @@ use crate::{
 };
 
 impl Route {
-    /// Returns whether it has `allow` or `forwardAuth`.
+    /// Returns whether it has `allow`, `auth` or `forwardAuth`.
     pub fn is_guarded(&self) -> bool {
-        !self.allow.is_empty() || self.forward_auth.is_some()
+        !self.allow.is_empty() || self.has_login()
+    }
+
+    fn has_login(&self) -> bool {
+        self.auth.is_some() || self.forward_auth.is_some()
     }
 
     /// Returns the names of the fields that restrict its visitors.
@@ -30,26 +34,39 @@ impl Route {
             .then(|| self.allow.iter().filter_map(|it| allowed_network(it)).collect())
     }
 
-    /// Takes the guards of `other` that it lacks. A password stands in for `forwardAuth`.
+    /// Takes the guards of `other` that it lacks. A definition cannot have both `auth` and
+    /// `forwardAuth`, so either stands in for the other.
     pub fn inherit_guards(&mut self, other: &Self) {
         if self.allow.is_empty() {
             self.allow.clone_from(&other.allow);
         }
-        if self.forward_auth.is_none() && self.auth.is_none() {
+        if !self.has_login() {
+            self.auth.clone_from(&other.auth);
             self.forward_auth.clone_from(&other.forward_auth);
         }
     }
 
-    /// Takes all guards of a newer release. Its replicas still trust their own identity headers.
+    /// Takes all guards of a newer release, and keeps those that the newer one has dropped.
     pub fn update_guards(&mut self, newer: &Self) {
         if !newer.allow.is_empty() {
-            self.allow.clear();
+            self.allow.clone_from(&newer.allow);
         }
-        let own = self.forward_auth.take_if(|_| newer.forward_auth.is_some());
-        self.inherit_guards(newer);
-        if let (Some(mut own), Some(new)) = (own, &mut self.forward_auth) {
-            own.headers.retain(|it| !new.headers.contains(it));
-            new.headers.append(&mut own.headers);
+        if !newer.has_login() {
+            return;
+        }
+
+        self.auth.clone_from(&newer.auth);
+        let previous = std::mem::replace(&mut self.forward_auth, newer.forward_auth.clone());
+
+        // This release's replicas still trust their identity headers, and only `forwardAuth` keeps
+        // a visitor from sending those.
+        let Some(mut previous) = previous.filter(|check| !check.headers.is_empty()) else { return };
+        match &mut self.forward_auth {
+            Some(current) => {
+                previous.headers.retain(|header| !current.headers.contains(header));
+                current.headers.append(&mut previous.headers);
+            }
+            None => self.forward_auth = Some(previous),
         }
     }
 

@@ -12,9 +12,14 @@ fn lock() -> ObjectNameRef {
     ObjectNameRef { group: "smr".to_owned(), name: "guard+needs+upgrade".to_owned() }
 }
 
+/// Returns whether the route has a guard that older versions ignore.
+fn needs_lock(route: &Route) -> bool {
+    !route.allow.is_empty() || route.forward_auth.is_some()
+}
+
 pub(crate) fn serialize<S: Serializer>(routes: &[Route], serializer: S) -> Result<S::Ok, S::Error> {
     let locked = |it: &Route| Route {
-        auth: it.auth.clone().or_else(|| it.is_guarded().then(lock)),
+        auth: it.auth.clone().or_else(|| needs_lock(it).then(lock)),
         ..it.clone()
     };
     serializer.collect_seq(routes.iter().map(locked))
@@ -23,7 +28,7 @@ pub(crate) fn serialize<S: Serializer>(routes: &[Route], serializer: S) -> Resul
 /// Reads routes. One whose guard an older version has dropped stays locked.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Route>, D::Error> {
     let mut routes = Vec::<Route>::deserialize(deserializer)?;
-    for route in routes.iter_mut().filter(|it| it.is_guarded()) {
+    for route in routes.iter_mut().filter(|route| needs_lock(route)) {
         route.auth.take_if(|it| *it == lock());
     }
     Ok(routes)

@@ -279,6 +279,28 @@ async fn only_the_first_public_route_names_the_terms_of_the_ca() {
 }
 
 #[tokio::test]
+async fn a_rollback_keeps_every_kind_of_guard() {
+    let login = "kind: httpauth\nmeta: {group: g, name: staff}\nspec: {username: u, password: p}\n";
+    for (guard, value) in [
+        ("allow", "[10.0.0.1]"),
+        ("auth", "{group: g, name: staff}"),
+        ("forwardAuth", "{url: 'https://auth.test/'}"),
+    ] {
+        let it = control().await;
+        apply(&it, login).await;
+        apply(&it, &object("a", "tag: '1', routes: [a.test]")).await;
+        let guarded = format!("tag: '2', routes: [{{host: a.test, {guard}: {value}}}]");
+        apply(&it, &object("a", &guarded)).await;
+
+        it.change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim()).await.unwrap();
+
+        let spec = it.get(&key("a"), false).await.unwrap().definition["spec"].take();
+        assert_eq!(spec["tag"], "1");
+        assert!(spec["routes"][0].get(guard).is_some(), "`{guard}` is gone: {spec}");
+    }
+}
+
+#[tokio::test]
 async fn a_rollback_keeps_the_guard_of_a_path_that_had_no_route() {
     let it = control().await;
     apply(&it, &object("a", "routes: [a.test]")).await;

@@ -70,10 +70,11 @@ fn written(field: &str) -> Vec<Value> {
         "jobs" => each(&|name| json!([{"name": name, "cron": "@daily", "command": ["true"]}])),
         "backup" => each(&|name| json!({"to": format!("g/{name}")})),
         "networkOptions" => each(&|it| json!({it: {"LinkLocalIPs": ["169.254.7.7"]}})),
-        "routes" => vec![
-            json!([{"host": "a.test", "port": 80, "auth": {"group": "g", "name": "staff"}}]),
-            json!([{"host": "b.test", "port": 80}]),
-        ],
+        "routes" => each(&|name| {
+            // Both have the password, because a rollback keeps a guard that the first release lacks.
+            let auth = json!({"group": "g", "name": "staff"});
+            json!([{"host": format!("{name}.test"), "port": 80, "auth": auth}])
+        }),
         _ => Vec::new(),
     }
 }

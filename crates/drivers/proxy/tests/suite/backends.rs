@@ -229,20 +229,17 @@ fn staff() -> Option<BasicAuth> {
 }
 
 #[tokio::test]
-async fn of_two_releases_a_request_reaches_those_that_it_has_the_password_for() {
-    let old = Route { auth: staff(), ..route("shop.test", &[echo("old").await]) };
+async fn requests_reach_both_releases_of_a_route_and_no_other_object() {
+    let old = route("shop.test", &[echo("old").await]);
+    let new = route("shop.test", &[echo("new").await]);
     let other = Route { object: "other".into(), ..route("shop.test", &[echo("other").await]) };
-    let running = start(vec![old, route("shop.test", &[echo("new").await]), other]).await;
-    for (credentials, expected) in
-        [("none", &["new"][..]), ("Basic YW5uOnNlY3JldA==", &["new", "old"])]
-    {
-        let mut reached = BTreeSet::new();
-        for _ in 0..50 {
-            let request = get("shop.test", "/").header("authorization", credentials);
-            reached.insert(running.ask(request).await.header("backend").to_owned());
-        }
-        assert_eq!(Vec::from_iter(reached), expected);
+    let running = start(vec![old, new, other]).await;
+
+    let mut reached = BTreeSet::new();
+    for _ in 0..50 {
+        reached.insert(running.ask(get("shop.test", "/")).await.header("backend").to_owned());
     }
+    assert_eq!(Vec::from_iter(reached), ["new", "old"]);
 }
 
 #[tokio::test]

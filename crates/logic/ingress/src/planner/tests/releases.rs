@@ -75,25 +75,53 @@ fn port(host: &str, allow: &[&str]) -> Value {
 }
 
 #[test]
-fn a_replica_keeps_the_password_of_its_own_release() {
+fn a_dropped_password_applies_until_the_last_old_replica_is_gone() {
     let steps = rollout(&json!({"routes": [protected("")]}), &json!({"routes": [open("")]}));
     let expected = [
         "a.test auth [1, 2, 3]",
-        "a.test [1]; a.test auth [2, 3]",
-        "a.test [1, 2]; a.test auth [3]",
+        "a.test auth [1]; a.test auth [2, 3]",
+        "a.test auth [1, 2]; a.test auth [3]",
         "a.test [1, 2, 3]",
     ];
     assert_eq!(steps, expected);
 }
 
 #[test]
-fn a_protected_path_stays_while_its_release_serves_and_begins_with_it() {
+fn an_added_password_applies_to_all_replicas_at_once() {
+    let steps = rollout(&json!({"routes": [open("")]}), &json!({"routes": [protected("")]}));
+    assert_eq!(steps[..2], ["a.test auth [1, 2, 3]", "a.test auth [1]; a.test auth [2, 3]"]);
+}
+
+#[test]
+fn a_changed_login_applies_at_once_and_identity_headers_stay_guarded() {
+    let in_force = |old: &Value, new: &Value| {
+        let mut cluster = Cluster::default();
+        cluster.run(1, &json!({"routes": [old]}));
+        cluster.store("web", &json!({"routes": [new]}));
+        cluster.plan(1).routes.remove(0).route
+    };
+    let single_sign_on = |headers: &[&str]| json!({"host": "a.test", "forwardAuth": {"url": "https://auth.test/", "headers": headers}});
+    let staff = protected("");
+    let owners = json!({"host": "a.test", "auth": {"group": "shop", "name": "owners"}});
+
+    assert_eq!(in_force(&staff, &owners).auth.unwrap().name, "owners");
+    assert_eq!(in_force(&staff, &single_sign_on(&[])).guard_names(), ["forwardAuth"]);
+    assert_eq!(in_force(&single_sign_on(&[]), &staff).guard_names(), ["auth"]);
+    assert_eq!(
+        in_force(&single_sign_on(&["X-User"]), &staff).guard_names(),
+        ["auth", "forwardAuth"]
+    );
+}
+
+#[test]
+fn a_protected_path_begins_at_once_and_stays_while_its_release_serves() {
     let with = json!({"routes": [open(""), protected("/admin")]});
     let without = json!({"routes": [open("")]});
     let dropped = rollout(&with, &without);
     assert_eq!(dropped[2..], ["a.test [1, 2, 3]; a.test/admin auth [3]", "a.test [1, 2, 3]"]);
     let added = rollout(&without, &with);
-    assert_eq!(added[..2], ["a.test [1, 2, 3]", "a.test [1, 2, 3]; a.test/admin auth [1]"]);
+    assert_eq!(added[0], "a.test [1, 2, 3]; a.test/admin auth [1, 2, 3]");
+    assert_eq!(added[1], "a.test [1, 2, 3]; a.test/admin auth [1]");
 }
 
 #[test]
