@@ -28,6 +28,7 @@ rustPlatform.buildRustPackage {
     ];
   };
   cargoLock.lockFile = ../Cargo.lock;
+  cargoBuildFlags = [ "--package=smr" ];
   env.SMR_BUILD_COMMIT = commit;
 
   # Most tests want a Docker engine, which a build has not; `cargo xtask test` runs them all.

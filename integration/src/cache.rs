@@ -8,17 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-
-/// Returns the cache directory: `$SMR_CACHE`, or `~/.cache/smr`.
-pub(crate) fn cache_dir() -> PathBuf {
-    std::env::var_os("SMR_CACHE").map_or_else(
-        || {
-            let home = std::env::var_os("HOME").unwrap_or_else(|| "/tmp".into());
-            Path::new(&home).join(".cache/smr")
-        },
-        PathBuf::from,
-    )
-}
+pub(crate) use smr_testkit::cache_dir;
 
 /// Returns the cached artifact for `recipe`. On a miss, removes those of older recipes and builds
 /// it under a lock, while other processes wait.

@@ -16,6 +16,11 @@ pub fn process_cpu_time(pid: u32) -> Result<Duration> {
     Ok(ticks(&stat_fields(&format!("/proc/{pid}/stat"))?, 11))
 }
 
+/// Returns the CPU time of the ended descendants of this process.
+pub fn children_cpu_time() -> Result<Duration> {
+    Ok(ticks(&stat_fields("/proc/self/stat")?, 13))
+}
+
 /// Returns the resident memory of a process in bytes.
 pub fn resident_bytes(pid: u32) -> Result<u64> {
     memory(pid, "VmRSS:")

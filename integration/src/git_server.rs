@@ -135,9 +135,7 @@ $HTTP["url"] =~ "^/git/" {{
         );
         let file = self.dir.join("lighttpd.conf");
         fs::write(&file, config)?;
-        // It is not on an ordinary user's `PATH`.
-        let program = smr_testkit::find_program("lighttpd").context("lighttpd is missing")?;
-        let mut command = (self.launch)(&program.to_string_lossy());
+        let mut command = (self.launch)(&smr_testkit::server("lighttpd"));
         command.arg("-D").arg("-f").arg(file);
         self.spawn(command)
     }
@@ -155,7 +153,7 @@ $HTTP["url"] =~ "^/git/" {{
             fs::create_dir_all("/run/sshd")?;
         }
         // sshd needs an absolute path, because it re-executes itself for each connection.
-        let mut command = (self.launch)("/usr/sbin/sshd");
+        let mut command = (self.launch)(&smr_testkit::server("sshd"));
         command.args(["-D", "-e", "-f"]).arg(file);
         self.spawn(command)
     }

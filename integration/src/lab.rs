@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
@@ -20,7 +20,11 @@ use anyhow::{Context, Result, bail};
 use serde_json::json;
 
 use crate::{
-    Docker, DockerPrograms, DockerVersion, cpu, images, node_image, process, ready::tail, wait,
+    DebianPackage, Docker, DockerPrograms, DockerVersion, cpu, images,
+    memory::{Catalog, MemoryEngine},
+    node_image, process,
+    ready::tail,
+    wait,
 };
 
 /// The parent directory of all labs. Short, because socket paths are limited to 108 bytes.
@@ -43,6 +47,8 @@ pub struct Lab {
     /// The process that keeps the namespace alive while dockerd is not running.
     holder: Child,
     dockerd: Mutex<Option<Child>>,
+    /// The engine that answers in place of dockerd, if any.
+    memory: Option<MemoryEngine>,
     docker: Docker,
     /// The Docker binaries, or `None` for the installed ones.
     programs: Option<DockerPrograms>,
@@ -60,6 +66,40 @@ impl Lab {
             return None;
         }
         Some(Self::start().unwrap_or_else(|error| panic!("cannot start a lab: {error:#}")))
+    }
+
+    /// Like [`require`](Self::require), with an [engine in memory](crate::memory). Use it where no
+    /// process has to run in a container.
+    pub fn require_in_memory() -> Option<Self> {
+        if !Self::is_supported(&[]) {
+            return None;
+        }
+        let lab = Self::start_in_memory(Arc::default(), |_| Ok(()));
+        Some(lab.unwrap_or_else(|error| panic!("cannot start a lab: {error:#}")))
+    }
+
+    pub(crate) fn start_in_memory(
+        catalog: Arc<Catalog>,
+        wire: impl FnOnce(u32) -> Result<()>,
+    ) -> Result<Self> {
+        let mut lab = Self::without_engine(&[], wire)?;
+
+        let engine = MemoryEngine::start(&lab, catalog)?;
+        engine.import("busybox:latest");
+        engine.import(&images::image_name("busybox"));
+
+        lab.memory = Some(engine);
+        Ok(lab)
+    }
+
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.memory.is_some()
+    }
+
+    /// Takes the requests that the engine in memory does not implement. Any that remain at the
+    /// end fail the test.
+    pub fn take_unknown_requests(&self) -> Vec<String> {
+        self.memory.iter().flat_map(MemoryEngine::take_unknown_requests).collect()
     }
 
     /// Starts a lab with the busybox image, tagged `busybox:latest` and `smr-examples/busybox:1`.
@@ -113,10 +153,7 @@ impl Lab {
     }
 
     /// Creates the directory and the namespace. Nothing listens on the engine's socket yet.
-    pub(crate) fn without_engine(
-        folders: &[&str],
-        wire: impl FnOnce(u32) -> Result<()>,
-    ) -> Result<Self> {
+    fn without_engine(folders: &[&str], wire: impl FnOnce(u32) -> Result<()>) -> Result<Self> {
         remove_leftovers();
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -128,7 +165,15 @@ impl Lab {
         wire(holder.id())?;
         let docker = Docker::new(&dir.join("docker.sock"));
         let group = cpu::Group::create(&format!("smr-lab-{name}"));
-        Ok(Self { dir, holder, dockerd: Mutex::new(None), docker, programs: None, group })
+        Ok(Self {
+            dir,
+            holder,
+            dockerd: Mutex::new(None),
+            memory: None,
+            docker,
+            programs: None,
+            group,
+        })
     }
 
     /// Lets the running engine pull from this `HOST:PORT` without TLS.
@@ -208,16 +253,22 @@ impl Lab {
         Ok(pid.with_context(|| format!("`{name}` is not running"))? as u32)
     }
 
-    /// Enables ufw with only the cluster's ports open. It uses a copy of the configuration, so that
-    /// the machine's own is untouched.
+    /// Enables ufw with only the cluster's ports open. Its files exist only in a mount namespace, so
+    /// the machine is untouched.
     pub fn enable_ufw(&self) -> Result<()> {
-        let script = "set -e; cp -a /etc/ufw \"$0/ufw\"; mount --bind \"$0/ufw\" /etc/ufw
-            sed 's/^IPV6=.*/IPV6=no/' /etc/default/ufw >\"$0/ufw.default\"; mount --bind \"$0/ufw.default\" /etc/default/ufw
-            ufw logging off; ufw allow 1443,9212/tcp; ufw allow 51820/udp; ufw --force enable; iptables -S INPUT";
+        let script = r#"set -e
+            etc=$0/ufw/etc; mkdir -p "$etc/default" "$0/ufw/work"
+            cp -a "$1/etc/ufw" "$etc"
+            cp "$1"/usr/share/ufw/iptables/*.rules "$1/usr/share/ufw/ufw.conf" "$etc/ufw"
+            sed 's/^IPV6=.*/IPV6=no/' "$1/etc/default/ufw" >"$etc/default/ufw"
+            mount -t overlay overlay -o "lowerdir=/etc,upperdir=$etc,workdir=$0/ufw/work" /etc
+            mount -t overlay overlay -o "lowerdir=/usr:$1/usr" /usr
+            ufw logging off; ufw allow 1443,9212/tcp; ufw allow 51820/udp; ufw --force enable; iptables -S INPUT"#;
         let output = self
             .command("unshare")
             .args(["--mount", "sh", "-c", script])
             .arg(self.dir())
+            .arg(DebianPackage::UFW.tree(&|line| eprintln!("{line}"))?)
             .output()?;
         if !String::from_utf8_lossy(&output.stdout).contains("-P INPUT DROP") {
             bail!("cannot enable ufw: {output:?}");
@@ -227,6 +278,10 @@ impl Lab {
 
     /// Starts the engine and waits until it answers.
     pub fn start_dockerd(&self) -> Result<()> {
+        if let Some(engine) = &self.memory {
+            return engine.resume();
+        }
+
         let dir = self.dir.display();
         let log = self.dir.join("dockerd.log");
         let out = fs::File::options().create(true).append(true).open(&log)?;
@@ -262,6 +317,11 @@ impl Lab {
 
     /// Stops the engine gracefully, as a service manager would. This stops all containers.
     pub fn stop_dockerd(&self) -> Result<()> {
+        if let Some(engine) = &self.memory {
+            engine.stop();
+            return Ok(());
+        }
+
         node_image::restart_with_engine(self)?;
         let Some(mut child) = self.running().take() else { return Ok(()) };
         process::signal(child.id(), "TERM")?;
@@ -279,6 +339,8 @@ impl Lab {
     /// Kills the engine and waits for its containerd to exit, since a dockerd started earlier would
     /// hang waiting for it.
     pub fn kill_dockerd(&self) -> Result<()> {
+        anyhow::ensure!(!self.is_in_memory(), "only real containers outlive their engine");
+
         node_image::restart_with_engine(self)?;
         let Some(mut child) = self.running().take() else { return Ok(()) };
         child.kill()?;
@@ -302,6 +364,11 @@ impl Lab {
     pub fn power_off(&self) -> Result<()> {
         // Shims are found by their command line, and containers only as descendants of their shim.
         process::kill_all_of(&self.dir)?;
+        if let Some(engine) = &self.memory {
+            engine.power_off();
+            return Ok(());
+        }
+
         if let Some(group) = &self.group {
             group.kill()?;
         }
@@ -329,7 +396,10 @@ impl Lab {
         self.dockerd.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn shut_down(&self) -> Result<()> {
+    fn shut_down(&mut self) -> Result<()> {
+        if self.memory.take().is_some() {
+            return Ok(());
+        }
         if self.running().is_some() {
             for container in self.docker.containers(&json!({}))? {
                 // The container may already be gone.
@@ -342,6 +412,7 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
+        let unknown = self.take_unknown_requests();
         if let Err(error) = self.shut_down() {
             eprintln!("lab `{}`: {error:#}", self.dir.display());
         }
@@ -350,9 +421,14 @@ impl Drop for Lab {
         if std::env::var_os("SMR_LAB_KEEP").is_some_and(|keep| keep == "1") {
             let _ = fs::write(self.dir.join(KEEP), "");
             eprintln!("lab kept: {}", self.dir.display());
-            return;
+        } else {
+            remove(&self.dir);
         }
-        remove(&self.dir);
+
+        if !unknown.is_empty() {
+            eprintln!("the engine in memory lacks {unknown:?}");
+            assert!(std::thread::panicking(), "this test needs a real engine");
+        }
     }
 }
 

@@ -145,7 +145,8 @@ impl<'lab> Node<'lab> {
             child: None,
             ready: None,
             variables: Vec::new(),
-            form: NodeForm::selected(),
+            // An engine in memory runs no processes.
+            form: if lab.is_in_memory() { NodeForm::Native } else { NodeForm::selected() },
             mount: None,
         })
     }

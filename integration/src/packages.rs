@@ -8,7 +8,7 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 /// A temporary directory, removed on drop.
 pub(crate) struct WorkDir(pub(crate) PathBuf);
@@ -246,29 +246,37 @@ pub(crate) fn extract_programs(
     for package in download(Source::Suite(suite), packages, &archives, &work.0)? {
         unpack(&archives.join(package), &selection.from)?;
     }
-    for program in programs {
-        selection.keep(Path::new(program))?;
-        bind_to_libraries(place, program, &last)?;
+    for pattern in programs {
+        let files = expand(&selection.from, pattern)?;
+        ensure!(!files.is_empty(), "`{pattern}` is in none of the packages");
+        for file in files {
+            selection.keep(&file)?;
+            bind_to_libraries(place, &file, &last)?;
+        }
     }
     Ok(())
 }
 
 /// Patches a binary to use the bundled loader and libraries. A wrapper script would not work,
 /// because shims and engines re-execute themselves through `/proc/self/exe`.
-fn bind_to_libraries(place: &Path, program: &str, last: &Path) -> Result<()> {
+fn bind_to_libraries(place: &Path, program: &Path, last: &Path) -> Result<()> {
     let file = fs::canonicalize(place.join(program))?;
     let Ok(loader) = run(Command::new("patchelf").arg("--print-interpreter").arg(&file)) else {
-        // The binary is statically linked.
+        // It is statically linked, or a plugin, which inherits the search path of its program.
         return Ok(());
     };
     let loader = loader.trim().trim_start_matches('/');
     let libraries = expand(place, "usr/lib/*-linux-gnu")?;
-    let Some(libraries) = libraries.first() else { bail!("`{program}` came without libraries") };
+    let Some(libraries) = libraries.first() else {
+        bail!("`{}` came without libraries", program.display())
+    };
+    // The programs of systemd share a private library.
+    let search_path = format!("{0}:{0}/systemd", last.join(libraries).display());
     run(Command::new("patchelf")
         .arg("--set-interpreter")
         .arg(last.join(loader))
         .args(["--force-rpath", "--set-rpath"])
-        .arg(last.join(libraries))
+        .arg(search_path)
         .arg(&file))
     .map(drop)
 }

@@ -107,12 +107,13 @@ pub struct DebianPackage {
 }
 
 impl DebianPackage {
-    const ALL: [Self; 3] = [Self::ACME_SH, Self::FIREWALLD, Self::KNOT];
+    const ALL: [Self; 4] = [Self::ACME_SH, Self::FIREWALLD, Self::KNOT, Self::UFW];
     /// acme.sh.
     pub const ACME_SH: Self = Self { name: "acme.sh", suite: Some("trixie") };
     pub(crate) const FIREWALLD: Self = Self { name: "firewalld", suite: None };
     /// Knot DNS.
     pub const KNOT: Self = Self { name: "knot", suite: None };
+    pub(crate) const UFW: Self = Self { name: "ufw", suite: None };
 
     /// Returns its files and those of its dependencies.
     pub fn tree(self, progress: &dyn Fn(&str)) -> Result<PathBuf> {

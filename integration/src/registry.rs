@@ -81,7 +81,7 @@ impl<'lab> Registry<'lab> {
         let out = fs::File::options().create(true).append(true).open(&log)?;
         let mut child = self
             .lab
-            .command("docker-registry")
+            .command(smr_testkit::server("docker-registry"))
             .arg("serve")
             .arg(self.dir.join("config.yml"))
             .stdout(out.try_clone()?)

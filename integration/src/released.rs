@@ -15,11 +15,12 @@ pub struct ReleasedCommit {
 }
 
 /// All releases, oldest first.
-pub const RELEASES: [ReleasedCommit; 4] = [
+pub const RELEASES: [ReleasedCommit; 5] = [
     ReleasedCommit { hash: "170e0246e70600ba1a00ad8081be002ac688ccf4" },
     ReleasedCommit { hash: "aa7979690a7811a9ef060e4f95de3282653c70ee" },
     ReleasedCommit { hash: "198f035e6082fda1805a790a08d531e864dc66d5" },
     ReleasedCommit { hash: "6f08f859dbd0bef34bb582dda22a509864089193" },
+    ReleasedCommit { hash: "58640030cd527fc6473557aa7707408130c54e38" },
 ];
 
 impl ReleasedCommit {

@@ -29,6 +29,7 @@ use rustix::{
 use crate::{
     Lab,
     lab::{ROOT, in_namespace, remove, start_namespace},
+    memory::Catalog,
 };
 
 /// The first three octets of host addresses. Rigs are isolated, so their addresses never collide.
@@ -129,11 +130,22 @@ impl Rig {
         Ok(Self { hosts, routers: Vec::new(), switch })
     }
 
-    /// Starts a rig whose hosts run no engine. The caller serves each [`Lab::docker`] socket.
-    pub fn without_engines(hosts: u32) -> Result<Self> {
+    /// Like [`require`](Self::require), with [engines in memory](crate::memory). Use it where no
+    /// process has to run in a container.
+    pub fn require_in_memory(hosts: u32) -> Option<Self> {
+        if !Lab::is_supported(PROGRAMS) {
+            return None;
+        }
+        let rig = Self::start_in_memory(hosts, &Arc::default());
+        Some(rig.unwrap_or_else(|error| panic!("cannot start a rig: {error:#}")))
+    }
+
+    /// Starts a rig whose engines are in memory, and pull from `catalog`.
+    pub fn start_in_memory(hosts: u32, catalog: &Arc<Catalog>) -> Result<Self> {
         let switch = Switch::start()?;
         let host = |number| {
-            let lab = Lab::without_engine(&[], |holder| switch.plug(number, holder))?;
+            let lab =
+                Lab::start_in_memory(Arc::clone(catalog), |holder| switch.plug(number, holder))?;
             Ok(Host { number, lab })
         };
         let hosts = (1..=hosts).map(host).collect::<Result<_>>()?;

@@ -27,7 +27,7 @@ const PATHS: &[&str] = &[
 
 #[test]
 fn a_client_without_a_certificate_gets_nothing_from_any_route() {
-    let Some(lab) = Lab::require() else { return };
+    let Some(lab) = Lab::require_in_memory() else { return };
     let node = Node::start(&lab, "").unwrap();
     node.ok(&["ps"]).unwrap();
     for path in PATHS {
@@ -64,7 +64,7 @@ spec: {data: {colour: blue}}
 
 #[test]
 fn a_viewer_reads_but_neither_writes_nor_sees_secrets() {
-    let Some(lab) = Lab::require() else { return };
+    let Some(lab) = Lab::require_in_memory() else { return };
     let (node, authority) = node_with_authority(&lab);
     node.apply(SECRET).unwrap();
     node.apply(CONFIGURATION).unwrap();
@@ -94,7 +94,7 @@ fn a_viewer_reads_but_neither_writes_nor_sees_secrets() {
 
 #[test]
 fn a_user_created_on_the_command_line_has_the_rights_of_its_role() {
-    let Some(lab) = Lab::require() else { return };
+    let Some(lab) = Lab::require_in_memory() else { return };
     let node = Node::start(&lab, "").unwrap();
     node.apply(CONFIGURATION).unwrap();
     let data = node.data_dir().to_string_lossy().into_owned();
@@ -114,7 +114,7 @@ fn a_user_created_on_the_command_line_has_the_rights_of_its_role() {
 
 #[test]
 fn an_operator_changes_workloads_but_does_not_see_secrets() {
-    let Some(lab) = Lab::require() else { return };
+    let Some(lab) = Lab::require_in_memory() else { return };
     let (node, authority) = node_with_authority(&lab);
     node.apply(SECRET).unwrap();
     add_context(&node, "worker", &authority, Role::Operator, Timestamp::now());
@@ -129,7 +129,7 @@ fn an_operator_changes_workloads_but_does_not_see_secrets() {
 
 #[test]
 fn expired_and_foreign_certificates_are_refused() {
-    let Some(lab) = Lab::require() else { return };
+    let Some(lab) = Lab::require_in_memory() else { return };
     let (node, authority) = node_with_authority(&lab);
     let last_year = Timestamp::now() - Duration::from_hours(24 * 365);
     add_context(&node, "late", &authority, Role::Admin, last_year);

@@ -20,30 +20,34 @@ spec:
   stopSignal: SIGKILL
 ";
 
-#[test]
-fn a_killed_node_finds_its_containers_again() {
-    let Some(lab) = Lab::require() else { return };
-    let mut node = Node::start(&lab, "").unwrap();
-    let stranger = lab.docker().run("stranger", "busybox:latest", &["sleep", "3600"]).unwrap();
-    node.apply(THREE).unwrap();
-    let before = node.wait_running("keep-three-", 3, LIMIT).unwrap();
+mod main_flow {
+    use super::*;
 
-    node.kill().unwrap();
-    node.restart().unwrap();
-    wait_for_row(&node, "keep-three-3", "running");
-    assert_eq!(node.containers("keep-three-").unwrap(), before, "same ids after kill -9");
+    #[test]
+    fn a_killed_node_finds_its_containers_again() {
+        let Some(lab) = Lab::require() else { return };
+        let mut node = Node::start(&lab, "").unwrap();
+        let stranger = lab.docker().run("stranger", "busybox:latest", &["sleep", "3600"]).unwrap();
+        node.apply(THREE).unwrap();
+        let before = node.wait_running("keep-three-", 3, LIMIT).unwrap();
 
-    node.stop().unwrap();
-    assert_eq!(node.containers("keep-three-").unwrap(), before, "stopping the node stops none");
-    node.restart().unwrap();
-    wait_for_row(&node, "keep-three-1", "running");
-    assert_eq!(node.containers("keep-three-").unwrap(), before, "same ids after a restart");
+        node.kill().unwrap();
+        node.restart().unwrap();
+        wait_for_row(&node, "keep-three-3", "running");
+        assert_eq!(node.containers("keep-three-").unwrap(), before, "same ids after kill -9");
 
-    node.ok(&["remove", "containers/keep/three", "--wait"]).unwrap();
-    assert_eq!(node.containers("keep-").unwrap(), []);
-    let state = lab.docker().inspect("stranger").unwrap();
-    assert_eq!(state["Id"], stranger.as_str());
-    assert_eq!(state["State"]["Running"], true, "what smr did not make, it does not touch");
+        node.stop().unwrap();
+        assert_eq!(node.containers("keep-three-").unwrap(), before, "stopping the node stops none");
+        node.restart().unwrap();
+        wait_for_row(&node, "keep-three-1", "running");
+        assert_eq!(node.containers("keep-three-").unwrap(), before, "same ids after a restart");
+
+        node.ok(&["remove", "containers/keep/three", "--wait"]).unwrap();
+        assert_eq!(node.containers("keep-").unwrap(), []);
+        let state = lab.docker().inspect("stranger").unwrap();
+        assert_eq!(state["Id"], stranger.as_str());
+        assert_eq!(state["State"]["Running"], true, "what smr did not make, it does not touch");
+    }
 }
 
 #[test]

@@ -26,6 +26,97 @@ meta: {group: keep, name: later}
 spec: {data: {made: after the backup}}
 ";
 
+mod main_flow {
+    use super::*;
+
+    #[test]
+    fn a_backup_and_its_passphrase_are_enough_on_another_machine() {
+        let Some(rig) = Rig::require(2) else { return };
+        let binary = smr_binary().unwrap();
+        let node = |number: u32| {
+            let host = &rig[number];
+            host.image("busybox").unwrap();
+            let config = format!(
+                "[node]\nname = \"m{number}\"\nips = [\"{0}\"]\n[api]\nlisten = [\"0.0.0.0:1443\"]\n\
+             [cluster]\nlisten = [\"0.0.0.0:9212\"]\n",
+                host.address()
+            );
+            Node::prepare(host, &binary, &config).unwrap()
+        };
+        let mut old = node(1);
+        old.restart().unwrap();
+        old.apply(FIRST).unwrap();
+        old.wait_running("keep-", 1, Duration::from_secs(30)).unwrap();
+        let (phrase, wrong) = (old.dir().join("phrase"), old.dir().join("wrong"));
+        fs::write(&phrase, "correct horse battery\n").unwrap();
+        fs::write(&wrong, "wrong horse battery\n").unwrap();
+        let (phrase, wrong) = (text(&phrase), text(&wrong));
+        let file = text(&old.dir().join("cluster.backup"));
+        succeeds(&old, &["backup", "create", &file, "--passphrase-file", &phrase]);
+        old.kill().unwrap();
+
+        let mut new = node(2);
+        let config = text(&new.dir().join("smr.toml"));
+        let verify = |file: &str, more: &[&str]| {
+            let arguments = [&["backup", "verify", file, "--config", &config], more].concat();
+            smr(&new, &arguments)
+        };
+        let reported = verify(&file, &[]);
+        let reported = String::from_utf8(reported.stdout).unwrap();
+        assert!(reported.contains("authentic: unknown; the file is complete"), "{reported}");
+        let reported =
+            String::from_utf8(verify(&file, &["--passphrase-file", &phrase]).stdout).unwrap();
+        assert!(reported.contains("authentic: yes"), "{reported}");
+
+        let restore = ["backup", "restore", &file, "--config", &config];
+        let with = |path: &str| {
+            [&restore[..], &["--passphrase-file", path]]
+                .concat()
+                .iter()
+                .map(ToString::to_string)
+                .collect()
+        };
+        let with_wrong: Vec<String> = with(&wrong);
+        let with_wrong: Vec<&str> = with_wrong.iter().map(String::as_str).collect();
+        let error = refused(&new, &with_wrong);
+        assert!(error.contains("wrong passphrase, or the file was modified"), "{error}");
+        let error = refused(&new, &restore);
+        assert!(error.contains("--passphrase-file"), "{error}");
+        for (what, change) in [
+            ("changed", (|bytes| bytes[40] ^= 1) as fn(&mut Vec<u8>)),
+            ("cut off", |bytes| bytes.truncate(bytes.len() - 100)),
+            ("empty", Vec::clear),
+        ] {
+            let mut bytes = fs::read(&file).unwrap();
+            change(&mut bytes);
+            let bad = text(&new.dir().join("bad.backup"));
+            fs::write(&bad, bytes).unwrap();
+            let arguments =
+                ["backup", "restore", &bad, "--config", &config, "--passphrase-file", &phrase];
+            let error = refused(&new, &arguments);
+            assert!(error.contains("cannot use the backup"), "{what}: {error}");
+            assert!(!verify(&bad, &["--passphrase-file", &phrase]).status.success(), "{what}");
+        }
+        assert!(!new.data_dir().join("store").exists(), "nothing was changed");
+        assert!(!new.data_dir().join("pki").exists(), "nothing was changed");
+
+        let mut arguments = [&restore[..], &["--passphrase-file", &phrase]].concat();
+        arguments.extend(["--name", "phoenix"]);
+        succeeds(&new, &arguments);
+        new.restart().unwrap();
+        new.wait_running("keep-", 1, Duration::from_secs(30)).unwrap();
+        let revealed = new.ok(&["get", "secret/keep/key", "--reveal"]).unwrap();
+        assert!(revealed.contains("a2VwdA=="), "the secret is there and can be opened");
+        let nodes = new.ok(&["node", "ls"]).unwrap();
+        assert!(nodes.contains("phoenix") && !nodes.contains("m1"), "{nodes}");
+        // The restored cluster can issue join tokens.
+        let token = new.ok(&["token", "create", "--quiet"]).unwrap();
+        assert!(!token.trim().is_empty());
+        new.restart().unwrap();
+        new.wait_running("keep-", 1, Duration::from_secs(30)).unwrap();
+    }
+}
+
 #[test]
 fn a_restored_node_has_the_backup_state_and_its_containers_keep_running() {
     let Some(lab) = Lab::require() else { return };
@@ -79,93 +170,6 @@ fn refused(node: &Node, arguments: &[&str]) -> String {
 
 fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
-}
-
-#[test]
-fn a_backup_and_its_passphrase_are_enough_on_another_machine() {
-    let Some(rig) = Rig::require(2) else { return };
-    let binary = smr_binary().unwrap();
-    let node = |number: u32| {
-        let host = &rig[number];
-        host.image("busybox").unwrap();
-        let config = format!(
-            "[node]\nname = \"m{number}\"\nips = [\"{0}\"]\n[api]\nlisten = [\"0.0.0.0:1443\"]\n\
-             [cluster]\nlisten = [\"0.0.0.0:9212\"]\n",
-            host.address()
-        );
-        Node::prepare(host, &binary, &config).unwrap()
-    };
-    let mut old = node(1);
-    old.restart().unwrap();
-    old.apply(FIRST).unwrap();
-    old.wait_running("keep-", 1, Duration::from_secs(30)).unwrap();
-    let (phrase, wrong) = (old.dir().join("phrase"), old.dir().join("wrong"));
-    fs::write(&phrase, "correct horse battery\n").unwrap();
-    fs::write(&wrong, "wrong horse battery\n").unwrap();
-    let (phrase, wrong) = (text(&phrase), text(&wrong));
-    let file = text(&old.dir().join("cluster.backup"));
-    succeeds(&old, &["backup", "create", &file, "--passphrase-file", &phrase]);
-    old.kill().unwrap();
-
-    let mut new = node(2);
-    let config = text(&new.dir().join("smr.toml"));
-    let verify = |file: &str, more: &[&str]| {
-        let arguments = [&["backup", "verify", file, "--config", &config], more].concat();
-        smr(&new, &arguments)
-    };
-    let reported = verify(&file, &[]);
-    let reported = String::from_utf8(reported.stdout).unwrap();
-    assert!(reported.contains("authentic: unknown; the file is complete"), "{reported}");
-    let reported =
-        String::from_utf8(verify(&file, &["--passphrase-file", &phrase]).stdout).unwrap();
-    assert!(reported.contains("authentic: yes"), "{reported}");
-
-    let restore = ["backup", "restore", &file, "--config", &config];
-    let with = |path: &str| {
-        [&restore[..], &["--passphrase-file", path]]
-            .concat()
-            .iter()
-            .map(ToString::to_string)
-            .collect()
-    };
-    let with_wrong: Vec<String> = with(&wrong);
-    let with_wrong: Vec<&str> = with_wrong.iter().map(String::as_str).collect();
-    let error = refused(&new, &with_wrong);
-    assert!(error.contains("wrong passphrase, or the file was modified"), "{error}");
-    let error = refused(&new, &restore);
-    assert!(error.contains("--passphrase-file"), "{error}");
-    for (what, change) in [
-        ("changed", (|bytes| bytes[40] ^= 1) as fn(&mut Vec<u8>)),
-        ("cut off", |bytes| bytes.truncate(bytes.len() - 100)),
-        ("empty", Vec::clear),
-    ] {
-        let mut bytes = fs::read(&file).unwrap();
-        change(&mut bytes);
-        let bad = text(&new.dir().join("bad.backup"));
-        fs::write(&bad, bytes).unwrap();
-        let arguments =
-            ["backup", "restore", &bad, "--config", &config, "--passphrase-file", &phrase];
-        let error = refused(&new, &arguments);
-        assert!(error.contains("cannot use the backup"), "{what}: {error}");
-        assert!(!verify(&bad, &["--passphrase-file", &phrase]).status.success(), "{what}");
-    }
-    assert!(!new.data_dir().join("store").exists(), "nothing was changed");
-    assert!(!new.data_dir().join("pki").exists(), "nothing was changed");
-
-    let mut arguments = [&restore[..], &["--passphrase-file", &phrase]].concat();
-    arguments.extend(["--name", "phoenix"]);
-    succeeds(&new, &arguments);
-    new.restart().unwrap();
-    new.wait_running("keep-", 1, Duration::from_secs(30)).unwrap();
-    let revealed = new.ok(&["get", "secret/keep/key", "--reveal"]).unwrap();
-    assert!(revealed.contains("a2VwdA=="), "the secret is there and can be opened");
-    let nodes = new.ok(&["node", "ls"]).unwrap();
-    assert!(nodes.contains("phoenix") && !nodes.contains("m1"), "{nodes}");
-    // The restored cluster can issue join tokens.
-    let token = new.ok(&["token", "create", "--quiet"]).unwrap();
-    assert!(!token.trim().is_empty());
-    new.restart().unwrap();
-    new.wait_running("keep-", 1, Duration::from_secs(30)).unwrap();
 }
 
 #[test]

@@ -80,65 +80,71 @@ pub(crate) fn wait_output(
     })
 }
 
-#[test]
-fn a_volume_is_backed_up_checked_and_restored_exactly() -> Result<()> {
-    const FILL: &str = "cd /data; echo one > a; ln a hard; ln -s a soft; mkdir d; echo x > 'd/odd $*['; \
+mod main_flow {
+    use super::*;
+
+    #[test]
+    fn a_volume_is_backed_up_checked_and_restored_exactly() -> Result<()> {
+        const FILL: &str = "cd /data; echo one > a; ln a hard; ln -s a soft; mkdir d; echo x > 'd/odd $*['; \
         echo junk > d/x.tmp; chown 70:71 . a; chmod 700 .; chmod 4750 a";
-    const LIST: &str = "cd /data; find . ! -name x.tmp | sort | while read -r f; do stat -c '%n %u:%g %a %h' \"$f\"; done; cat a";
-    let Some(lab) = Lab::require() else { return Ok(()) };
-    let (node, _server) = start(&lab)?;
-    let options = "keep: {last: 1}, exclude: [/data/d/*.tmp], check: {command: 'grep one /data/a'}, \
+        const LIST: &str = "cd /data; find . ! -name x.tmp | sort | while read -r f; do stat -c '%n %u:%g %a %h' \"$f\"; done; cat a";
+        let Some(lab) = Lab::require() else { return Ok(()) };
+        let (node, _server) = start(&lab)?;
+        let options = "keep: {last: 1}, exclude: [/data/d/*.tmp], check: {command: 'grep one /data/a'}, \
         before: 'touch /before', after: 'mv /before /after'";
-    node.apply(&files(options))?;
-    let replica = "shop/shop-files-1";
-    let (before, pid) =
-        (sh(&node, replica, &format!("{FILL}; {LIST}"))?, lab.container_pid("shop-files-1")?);
-    assert!(node.ok(&["volume", "ls"])?.contains("never"));
-    for _ in 0..2 {
-        operate(&node, "backup", "shop/files", &[])?;
+        node.apply(&files(options))?;
+        let replica = "shop/shop-files-1";
+        let (before, pid) =
+            (sh(&node, replica, &format!("{FILL}; {LIST}"))?, lab.container_pid("shop-files-1")?);
+        assert!(node.ok(&["volume", "ls"])?.contains("never"));
+        for _ in 0..2 {
+            operate(&node, "backup", "shop/files", &[])?;
+        }
+        operate(&node, "check", "shop/files", &[])?;
+        assert!(!node.ok(&["volume", "ls"])?.contains("never"));
+        assert_eq!(lab.container_pid("shop-files-1")?, pid);
+
+        sh(
+            &node,
+            replica,
+            "rm /after && cd /data && echo two > a && rm -r d && touch new && chmod 755 .",
+        )?;
+        assert!(node.smrctl(&["volume", "restore", "shop/files"])?.stderr.contains("--yes"));
+        operate(&node, "restore", "shop/files", &["--yes"])?;
+        assert_eq!(sh(&node, replica, &format!("test ! -e /data/d/x.tmp && {LIST}"))?, before);
+
+        // The older backup is gone, and what the restore replaced can be had back.
+        let all = snapshots(&node, "shop/files")?;
+        assert!(all.len() == 2 && all[1]["beforeRestore"] == true, "{all:?}");
+        operate(
+            &node,
+            "restore",
+            "shop/files",
+            &["--snapshot", all[1]["id"].as_str().unwrap(), "--into", "undone"],
+        )?;
+        let read = lab
+            .docker_cli()
+            .args(["run", "--rm", "-v", "undone:/v", "busybox", "cat", "/v/a"])
+            .output()?;
+        assert_eq!(read.stdout, b"two\n");
+
+        assert_eq!(node.containers("shop-")?.len(), 1);
+        assert_eq!(
+            lab.docker().call("GET", "/volumes", None)?["Volumes"].as_array().map(Vec::len),
+            Some(2)
+        );
+        assert!(
+            node.smrctl(&["remove", "backuptarget/ops/offsite"])?.stderr.contains("shop/files")
+        );
+        let seen = [
+            node.log(),
+            node.ok(&["events", "--past"])?,
+            node.ok(&["get", "backuptarget/ops/offsite"])?,
+        ]
+        .concat();
+        assert!(!seen.contains(BackupServer::PASSWORD) && !seen.contains(BackupServer::SECRET));
+        Ok(())
     }
-    operate(&node, "check", "shop/files", &[])?;
-    assert!(!node.ok(&["volume", "ls"])?.contains("never"));
-    assert_eq!(lab.container_pid("shop-files-1")?, pid);
-
-    sh(
-        &node,
-        replica,
-        "rm /after && cd /data && echo two > a && rm -r d && touch new && chmod 755 .",
-    )?;
-    assert!(node.smrctl(&["volume", "restore", "shop/files"])?.stderr.contains("--yes"));
-    operate(&node, "restore", "shop/files", &["--yes"])?;
-    assert_eq!(sh(&node, replica, &format!("test ! -e /data/d/x.tmp && {LIST}"))?, before);
-
-    // The older backup is gone, and what the restore replaced can be had back.
-    let all = snapshots(&node, "shop/files")?;
-    assert!(all.len() == 2 && all[1]["beforeRestore"] == true, "{all:?}");
-    operate(
-        &node,
-        "restore",
-        "shop/files",
-        &["--snapshot", all[1]["id"].as_str().unwrap(), "--into", "undone"],
-    )?;
-    let read = lab
-        .docker_cli()
-        .args(["run", "--rm", "-v", "undone:/v", "busybox", "cat", "/v/a"])
-        .output()?;
-    assert_eq!(read.stdout, b"two\n");
-
-    assert_eq!(node.containers("shop-")?.len(), 1);
-    assert_eq!(
-        lab.docker().call("GET", "/volumes", None)?["Volumes"].as_array().map(Vec::len),
-        Some(2)
-    );
-    assert!(node.smrctl(&["remove", "backuptarget/ops/offsite"])?.stderr.contains("shop/files"));
-    let seen = [
-        node.log(),
-        node.ok(&["events", "--past"])?,
-        node.ok(&["get", "backuptarget/ops/offsite"])?,
-    ]
-    .concat();
-    assert!(!seen.contains(BackupServer::PASSWORD) && !seen.contains(BackupServer::SECRET));
-    Ok(())
 }
 
 #[test]

@@ -28,7 +28,7 @@ const USED: &str = "kind: volume\nmeta: {group: a, name: disk}\n---\n\
 
 #[test]
 fn every_bad_input_has_its_message_fails_and_changes_nothing() {
-    let Some(lab) = Lab::require() else { return };
+    let Some(lab) = Lab::require_in_memory() else { return };
     let (node, authority) = node_with_authority(&lab, "[node]\nname = \"pinned\"\n");
     node.apply(SAFE).unwrap();
     node.apply(USED).unwrap();

@@ -78,7 +78,7 @@ fn with_three(cluster: &Cluster<'_>) -> Vec<(u32, String)> {
 
 #[test]
 fn a_revoked_user_is_refused_everywhere_at_once() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
     add_user(&cluster, "bob", "viewer");
@@ -152,7 +152,7 @@ fn ends(cluster: &Cluster<'_>) -> Vec<Timestamp> {
 
 #[test]
 fn an_imported_context_works_while_its_node_is_down() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
     cluster[1]
@@ -175,7 +175,7 @@ fn an_imported_context_works_while_its_node_is_down() {
 
 #[test]
 fn certificates_of_nodes_are_renewed_while_they_run() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let short = "[certificates]\nnode = \"1h\"\n";
     let mut cluster = Cluster::prepare(&rig, short).unwrap();
     let minutes = |minutes: i64| minutes * 60;
@@ -218,7 +218,7 @@ fn certificates_of_nodes_are_renewed_while_they_run() {
 
 #[test]
 fn the_ca_is_rotated_while_everything_runs() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     let before = with_three(&cluster);
     add_user(&cluster, "bob", "viewer");

@@ -23,6 +23,47 @@ fn placed(expected: &[(u32, u32)]) -> Vec<(String, u32)> {
     expected.iter().map(|(index, host)| (format!("example-busybox-{index}"), *host)).collect()
 }
 
+mod main_flow {
+    use super::*;
+
+    #[test]
+    fn a_drained_node_is_evacuated_and_a_removed_one_is_refused() {
+        let Some(rig) = Rig::require(3) else { return };
+        let mut cluster = Cluster::form(&rig, "").unwrap();
+        cluster[1].apply(&busybox(6, "spread: {spread: uniform}")).unwrap();
+        cluster.wait_running("six", "example-", LIMIT, |found| found.len() == 6).unwrap();
+
+        cluster[1].ok(&["node", "drain", "n3", "--wait"]).unwrap();
+        let left = cluster[3].containers("example-").unwrap();
+        assert!(left.is_empty(), "drained: {left:?}");
+        let six =
+            |found: &[(String, u32)]| found.len() == 6 && found.iter().all(|(_, host)| *host != 3);
+        cluster.wait_running("six on hosts 1 and 2", "example-", LIMIT, six).unwrap();
+
+        // The administrator uses a certificate that was created on the machine to be removed.
+        let exported = cluster[3].ok(&["context", "export", "--api", "localhost:1443"]).unwrap();
+        let words: Vec<&str> = exported.split_whitespace().collect();
+        for name in ["own", "copy"] {
+            cluster[1].ok(&["context", "import", "--name", name, words[0], words[1]]).unwrap();
+        }
+        cluster.node(3).stop().unwrap();
+        let removed =
+            cluster[1].smrctl(&["--context", "own", "node", "rm", "n3", "--force"]).unwrap();
+        assert!(removed.code == 0 && removed.stderr.contains("also revoked"), "{removed:?}");
+        wait("the copy of the old certificate to be refused", LIMIT, || {
+            let ran = cluster[1].smrctl(&["--context", "copy", "ps"]).unwrap();
+            let is_refused = ran.code != 0 && ran.stderr.to_lowercase().contains("revoked");
+            if is_refused { Ok(()) } else { Err(format!("{ran:?}")) }
+        })
+        .unwrap();
+        cluster[1].ok(&["--context", "own", "ps"]).unwrap();
+
+        let outcome = cluster.node(3).restart();
+        let output = format!("{:#}", outcome.unwrap_err());
+        assert!(output.contains("removed from the cluster"), "{output}");
+    }
+}
+
 #[test]
 fn replicas_go_where_the_published_examples_put_them() {
     let Some(rig) = Rig::require(2) else { return };
@@ -61,44 +102,8 @@ fn replicas_go_where_the_published_examples_put_them() {
 }
 
 #[test]
-fn a_drained_node_is_evacuated_and_a_removed_one_is_refused() {
-    let Some(rig) = Rig::require(3) else { return };
-    let mut cluster = Cluster::form(&rig, "").unwrap();
-    cluster[1].apply(&busybox(6, "spread: {spread: uniform}")).unwrap();
-    cluster.wait_running("six", "example-", LIMIT, |found| found.len() == 6).unwrap();
-
-    cluster[1].ok(&["node", "drain", "n3", "--wait"]).unwrap();
-    let left = cluster[3].containers("example-").unwrap();
-    assert!(left.is_empty(), "drained: {left:?}");
-    let six =
-        |found: &[(String, u32)]| found.len() == 6 && found.iter().all(|(_, host)| *host != 3);
-    cluster.wait_running("six on hosts 1 and 2", "example-", LIMIT, six).unwrap();
-
-    // The administrator uses a certificate that was created on the machine to be removed.
-    let exported = cluster[3].ok(&["context", "export", "--api", "localhost:1443"]).unwrap();
-    let words: Vec<&str> = exported.split_whitespace().collect();
-    for name in ["own", "copy"] {
-        cluster[1].ok(&["context", "import", "--name", name, words[0], words[1]]).unwrap();
-    }
-    cluster.node(3).stop().unwrap();
-    let removed = cluster[1].smrctl(&["--context", "own", "node", "rm", "n3", "--force"]).unwrap();
-    assert!(removed.code == 0 && removed.stderr.contains("also revoked"), "{removed:?}");
-    wait("the copy of the old certificate to be refused", LIMIT, || {
-        let ran = cluster[1].smrctl(&["--context", "copy", "ps"]).unwrap();
-        let is_refused = ran.code != 0 && ran.stderr.to_lowercase().contains("revoked");
-        if is_refused { Ok(()) } else { Err(format!("{ran:?}")) }
-    })
-    .unwrap();
-    cluster[1].ok(&["--context", "own", "ps"]).unwrap();
-
-    let outcome = cluster.node(3).restart();
-    let output = format!("{:#}", outcome.unwrap_err());
-    assert!(output.contains("removed from the cluster"), "{output}");
-}
-
-#[test]
 fn a_node_that_was_removed_while_it_was_off_drops_its_state() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
     cluster[1].apply(&busybox(6, "spread: {spread: uniform}")).unwrap();
@@ -121,7 +126,7 @@ fn a_node_that_was_removed_while_it_was_off_drops_its_state() {
 
 #[test]
 fn a_drain_leaves_a_database_running_where_its_data_are() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     cluster[1].apply(&busybox(3, "spread: {spread: uniform}")).unwrap();
     let database = busybox(1, "volumes: [{type: volume, name: data, mountPoint: /data}]");
@@ -154,7 +159,7 @@ fn a_drain_leaves_a_database_running_where_its_data_are() {
 
 #[test]
 fn five_nodes_join_at_once_and_agree() {
-    let Some(rig) = Rig::require(5) else { return };
+    let Some(rig) = Rig::require_in_memory(5) else { return };
     let cluster = Cluster::form_at_once(&rig, "").unwrap();
     let mut tables: Vec<String> = Vec::new();
     for node in cluster.nodes() {
@@ -176,7 +181,7 @@ fn five_nodes_join_at_once_and_agree() {
 
 #[test]
 fn replicas_are_rebalanced_continuously_if_enabled() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     let settings = ["cluster", "settings", "rebalance=continuous", "moves_per_minute=600"];
     cluster[1].ok(&settings).unwrap();

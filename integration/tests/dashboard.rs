@@ -24,84 +24,88 @@ fn apply(node: &Node<'_>, yaml: &str) {
     node.ok(&["apply", &path]).unwrap();
 }
 
-#[test]
-fn the_first_page_leads_to_the_reason_the_log_line_and_the_rollback() {
-    if !Lab::is_supported(browser::PROGRAMS) {
-        return;
+mod main_flow {
+    use super::*;
+
+    #[test]
+    fn the_first_page_leads_to_the_reason_the_log_line_and_the_rollback() {
+        if !Lab::is_supported(browser::PROGRAMS) {
+            return;
+        }
+        let Some(lab) = Lab::require() else { return };
+        // If the crash lasts long enough for an alert, the overview is calm only after that resolves.
+        let node = Node::start(&lab, "[alerts]\nquiet = \"1s\"\n").unwrap();
+        node.apply(&web("echo started; sleep 3600")).unwrap();
+
+        // The link signs in and opens its target page.
+        let dashboard = Dashboard::start(&node, &["containers/shop/web"]).unwrap();
+        let browser = Browser::start(&node).unwrap();
+        browser.resize(1100, 600).unwrap();
+        browser.open(dashboard.link()).unwrap();
+        browser.wait_text("h1", "shop / web").unwrap();
+        browser.wait_text("main", "2 of 2 ready").unwrap();
+        assert_eq!(browser.eval("location.hash").unwrap(), "", "the code is gone from the address");
+
+        // A change that crashes appears on the overview without a reload.
+        browser.click("header a", "Overview").unwrap();
+        browser.wait_text(".calm", "Everything is running").unwrap();
+        apply(&node, &web("echo 'fatal: no database' >&2; exit 3"));
+        browser.wait_text(".need", "exit").unwrap();
+        browser.screenshot("dashboard-overview").unwrap();
+
+        // The log line of the crash is one click away.
+        browser.click(".need a", "Logs").unwrap();
+        browser.wait_text(".line", "fatal: no database").unwrap();
+        browser.wait_text(".line.o2", "exit code 3").unwrap();
+        browser.screenshot("dashboard-logs").unwrap();
+
+        // So is the rollback to the previous version.
+        browser.click("header a", "Overview").unwrap();
+        browser.click(".need button", "Roll back").unwrap();
+        browser.wait_text("dialog", "and secrets of generation 1").unwrap();
+        browser.click("dialog button", "Roll back").unwrap();
+        browser.wait_text(".calm", "Everything is running").unwrap();
+        node.wait_running("shop-", 2, std::time::Duration::from_secs(60)).unwrap();
     }
-    let Some(lab) = Lab::require() else { return };
-    // If the crash lasts long enough for an alert, the overview is calm only after that resolves.
-    let node = Node::start(&lab, "[alerts]\nquiet = \"1s\"\n").unwrap();
-    node.apply(&web("echo started; sleep 3600")).unwrap();
 
-    // The link signs in and opens its target page.
-    let dashboard = Dashboard::start(&node, &["containers/shop/web"]).unwrap();
-    let browser = Browser::start(&node).unwrap();
-    browser.resize(1100, 600).unwrap();
-    browser.open(dashboard.link()).unwrap();
-    browser.wait_text("h1", "shop / web").unwrap();
-    browser.wait_text("main", "2 of 2 ready").unwrap();
-    assert_eq!(browser.eval("location.hash").unwrap(), "", "the code is gone from the address");
+    #[test]
+    fn an_open_log_follows_all_containers_of_a_replica() {
+        if !Lab::is_supported(browser::PROGRAMS) {
+            return;
+        }
+        let Some(lab) = Lab::require() else { return };
+        let node = Node::start(&lab, "").unwrap();
+        node.apply(&web("echo started; sleep 3600")).unwrap();
+        let old = node.containers("shop-web-1").unwrap().remove(0).id;
+        let dashboard = Dashboard::start(&node, &["containers/shop/web"]).unwrap();
+        let browser = Browser::start(&node).unwrap();
+        browser.open(dashboard.link()).unwrap();
+        browser.click("main a", "Logs").unwrap();
+        browser.wait_text(".line.o0", "started").unwrap();
 
-    // A change that crashes appears on the overview without a reload.
-    browser.click("header a", "Overview").unwrap();
-    browser.wait_text(".calm", "Everything is running").unwrap();
-    apply(&node, &web("echo 'fatal: no database' >&2; exit 3"));
-    browser.wait_text(".need", "exit").unwrap();
-    browser.screenshot("dashboard-overview").unwrap();
-
-    // The log line of the crash is one click away.
-    browser.click(".need a", "Logs").unwrap();
-    browser.wait_text(".line", "fatal: no database").unwrap();
-    browser.wait_text(".line.o2", "exit code 3").unwrap();
-    browser.screenshot("dashboard-logs").unwrap();
-
-    // So is the rollback to the previous version.
-    browser.click("header a", "Overview").unwrap();
-    browser.click(".need button", "Roll back").unwrap();
-    browser.wait_text("dialog", "and secrets of generation 1").unwrap();
-    browser.click("dialog button", "Roll back").unwrap();
-    browser.wait_text(".calm", "Everything is running").unwrap();
-    node.wait_running("shop-", 2, std::time::Duration::from_secs(60)).unwrap();
-}
-
-#[test]
-fn an_open_log_follows_all_containers_of_a_replica() {
-    if !Lab::is_supported(browser::PROGRAMS) {
-        return;
-    }
-    let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
-    node.apply(&web("echo started; sleep 3600")).unwrap();
-    let old = node.containers("shop-web-1").unwrap().remove(0).id;
-    let dashboard = Dashboard::start(&node, &["containers/shop/web"]).unwrap();
-    let browser = Browser::start(&node).unwrap();
-    browser.open(dashboard.link()).unwrap();
-    browser.click("main a", "Logs").unwrap();
-    browser.wait_text(".line.o0", "started").unwrap();
-
-    // The old container keeps running beside its crashing successors, so its log does not end.
-    apply(&node, &web("echo 'fatal: no database' >&2; exit 3"));
-    let crashes = "[...document.querySelectorAll('.line.o2')]\
+        // The old container keeps running beside its crashing successors, so its log does not end.
+        apply(&node, &web("echo 'fatal: no database' >&2; exit 3"));
+        let crashes = "[...document.querySelectorAll('.line.o2')]\
                    .filter((it) => it.textContent.includes('ended with exit code 3')).length >= 3";
-    browser.wait("three exits", crashes).unwrap();
-    browser.wait_text(".line.o1", "fatal: no database").unwrap();
-    lab.docker().exec(&old, &["sh", "-c", "echo still serving > /proc/1/fd/1"]).unwrap();
-    browser.wait_text(".line.o0", "still serving").unwrap();
+        browser.wait("three exits", crashes).unwrap();
+        browser.wait_text(".line.o1", "fatal: no database").unwrap();
+        lab.docker().exec(&old, &["sh", "-c", "echo still serving > /proc/1/fd/1"]).unwrap();
+        browser.wait_text(".line.o0", "still serving").unwrap();
 
-    let init = "initContainer: {image: busybox, tag: latest, args: [sh, -c, 'echo migrating; sleep 3600'], stopSignal: SIGKILL}\n";
-    apply(&node, &(web("sleep 3600") + init));
-    browser.wait_text(".line.o0", "migrating").unwrap();
+        let init = "initContainer: {image: busybox, tag: latest, args: [sh, -c, 'echo migrating; sleep 3600'], stopSignal: SIGKILL}\n";
+        apply(&node, &(web("sleep 3600") + init));
+        browser.wait_text(".line.o0", "migrating").unwrap();
 
-    // The nodes end the log when all replicas have ended. The page resumes it.
-    let once = |command| web(command) + "  restart: never\n";
-    apply(&node, &once("echo first job"));
-    browser.wait_text(".line.o0", "first job").unwrap();
-    let completed = "[...document.querySelectorAll('.line.o2')]\
+        // The nodes end the log when all replicas have ended. The page resumes it.
+        let once = |command| web(command) + "  restart: never\n";
+        apply(&node, &once("echo first job"));
+        browser.wait_text(".line.o0", "first job").unwrap();
+        let completed = "[...document.querySelectorAll('.line.o2')]\
                      .filter((it) => it.textContent.includes('ended with exit code 0')).length >= 2";
-    browser.wait("the end of both replicas", completed).unwrap();
-    apply(&node, &once("echo second job"));
-    browser.wait_text(".line.o0", "second job").unwrap();
+        browser.wait("the end of both replicas", completed).unwrap();
+        apply(&node, &once("echo second job"));
+        browser.wait_text(".line.o0", "second job").unwrap();
+    }
 }
 
 /// A script that drops the response to a change, as a network outage would, and returns how the

@@ -42,38 +42,43 @@ fn wait_starts(cluster: &Cluster, host: u32, starts: u32) {
     .unwrap();
 }
 
-#[test]
-fn data_stays_on_its_node() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = Cluster::form(&rig, "").unwrap();
-    cluster[1].apply(&database(1, 1)).unwrap();
-    let found = cluster.wait_running("the database", "shop-db-", LIMIT, |found| found.len() == 1);
-    let home = found.unwrap()[0].1;
-    wait_starts(&cluster, home, 1);
+mod main_flow {
+    use super::*;
 
-    // Apply a changed definition through another node.
-    let other = home % 3 + 1;
-    cluster[other].apply(&database(2, 1)).unwrap();
-    wait_starts(&cluster, home, 2);
+    #[test]
+    fn data_stays_on_its_node() {
+        let Some(rig) = Rig::require(3) else { return };
+        let cluster = Cluster::form(&rig, "").unwrap();
+        cluster[1].apply(&database(1, 1)).unwrap();
+        let found =
+            cluster.wait_running("the database", "shop-db-", LIMIT, |found| found.len() == 1);
+        let home = found.unwrap()[0].1;
+        wait_starts(&cluster, home, 1);
 
-    // Scale to zero while the node gets other work.
-    cluster[1].apply(&database(2, 0)).unwrap();
-    cluster.wait_running("none", "shop-db-", LIMIT, <[_]>::is_empty).unwrap();
-    cluster[1].apply(&others(3, home)).unwrap();
-    cluster.wait_running("others", "shop-others-", LIMIT, |found| found.len() == 3).unwrap();
-    cluster[1].apply(&database(2, 1)).unwrap();
-    wait_starts(&cluster, home, 3);
+        // Apply a changed definition through another node.
+        let other = home % 3 + 1;
+        cluster[other].apply(&database(2, 1)).unwrap();
+        wait_starts(&cluster, home, 2);
 
-    let listed = cluster[other].ok(&["volume", "ls", "--output", "json"]).unwrap();
-    let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
-    assert_eq!(listed["items"][0]["source"], "shopdata", "{listed}");
-    assert_eq!(listed["items"][0]["nodeId"], home, "{listed}");
+        // Scale to zero while the node gets other work.
+        cluster[1].apply(&database(2, 0)).unwrap();
+        cluster.wait_running("none", "shop-db-", LIMIT, <[_]>::is_empty).unwrap();
+        cluster[1].apply(&others(3, home)).unwrap();
+        cluster.wait_running("others", "shop-others-", LIMIT, |found| found.len() == 3).unwrap();
+        cluster[1].apply(&database(2, 1)).unwrap();
+        wait_starts(&cluster, home, 3);
 
-    // Once the volume is forgotten, the replica starts without its data on a less loaded node.
-    cluster[1].apply(&database(2, 0)).unwrap();
-    cluster.wait_running("none", "shop-db-", LIMIT, <[_]>::is_empty).unwrap();
-    cluster[1].ok(&["volume", "forget", "containers/shop/db"]).unwrap();
-    cluster[1].apply(&database(2, 1)).unwrap();
-    let elsewhere = |found: &[(String, u32)]| found.len() == 1 && found[0].1 != home;
-    cluster.wait_running("the database elsewhere", "shop-db-", LIMIT, elsewhere).unwrap();
+        let listed = cluster[other].ok(&["volume", "ls", "--output", "json"]).unwrap();
+        let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
+        assert_eq!(listed["items"][0]["source"], "shopdata", "{listed}");
+        assert_eq!(listed["items"][0]["nodeId"], home, "{listed}");
+
+        // Once the volume is forgotten, the replica starts without its data on a less loaded node.
+        cluster[1].apply(&database(2, 0)).unwrap();
+        cluster.wait_running("none", "shop-db-", LIMIT, <[_]>::is_empty).unwrap();
+        cluster[1].ok(&["volume", "forget", "containers/shop/db"]).unwrap();
+        cluster[1].apply(&database(2, 1)).unwrap();
+        let elsewhere = |found: &[(String, u32)]| found.len() == 1 && found[0].1 != home;
+        cluster.wait_running("the database elsewhere", "shop-db-", LIMIT, elsewhere).unwrap();
+    }
 }

@@ -1,4 +1,5 @@
 //! PostgreSQL loses no acknowledged row through renames, failed releases, rollbacks and removals.
+//! The drills cover every way of deploying; this adds a real server that takes time to shut down.
 
 use std::{
     collections::BTreeSet,
@@ -11,7 +12,7 @@ use std::{
 };
 
 use serde_json::json;
-use smr_integration::{Docker, GitServer, Lab, Node, Registry, images::image_name, pace, wait};
+use smr_integration::{Docker, Lab, Node, Registry, images::image_name, pace, wait};
 
 const LIMIT: Duration = Duration::from_mins(2);
 const ROLLOUT: &[&str] = &["rollout", "status", "containers/shop/renamed"];
@@ -27,33 +28,14 @@ struct Release<'a> {
 }
 
 impl Release<'_> {
-    fn definition(self) -> String {
-        let Self { name, image: (image, tag), command } = self;
-        format!(
-            "kind: containers\nmeta: {{group: shop, name: {name}}}\nspec:\n  image: {image}\n  tag: '{tag}'\n  \
-             args: ['{command}']\n  envs: [POSTGRES_PASSWORD=x]\n  stopTimeout: 60s\n  \
-             volumes: [{{type: volume, name: data, mountPoint: /var/lib/postgresql/data}}]\n"
-        )
-    }
-
     fn compose_file(self) -> String {
         let Self { name, image: (image, tag), command } = self;
         format!(
-            "services:\n  {name}:\n    image: {image}:{tag}\n    command: ['{command}']\n    \
+            "name: shop\nservices:\n  {name}:\n    image: {image}:{tag}\n    command: ['{command}']\n    \
              environment: {{POSTGRES_PASSWORD: x}}\n    stop_grace_period: 60s\n    \
              volumes: ['data:/var/lib/postgresql/data']\nvolumes:\n  data:\n"
         )
     }
-}
-
-/// The commands of one way to deploy.
-struct Way<'a> {
-    /// Deploys a release, and removes the service that it renames.
-    deploy: &'a dyn Fn(Release<'_>),
-    /// Returns from a failed release to this one.
-    roll_back: &'a dyn Fn(Release<'_>),
-    /// Removes this release without waiting.
-    remove: &'a dyn Fn(Release<'_>),
 }
 
 /// Clients of every server that runs.
@@ -156,9 +138,19 @@ fn wait_for(node: &Node<'_>, command: &[&str], text: &str) {
     .unwrap();
 }
 
-fn lose_no_row(lab: &Lab, node: &Node<'_>, way: &Way<'_>) {
-    let Some(_registry) = Registry::require(lab, None) else { return };
+#[test]
+fn a_compose_file_loses_no_row() {
+    let Some(lab) = Lab::require() else { return };
+    let Some(_registry) = Registry::require(&lab, None) else { return };
     lab.image("postgres").unwrap();
+    let node = &Node::start(&lab, "").unwrap();
+
+    let file = |release: Release<'_>| node.file("compose.yaml", &release.compose_file()).unwrap();
+    let deploy = |release| node.ok(&["apply", &file(release), "--remove-orphans"]).unwrap();
+    let remove = |release| node.ok(&["remove", &file(release)]).unwrap();
+    let roll_back =
+        || node.ok(&["rollback", "containers/shop/renamed", "--yes", "--wait"]).unwrap();
+
     let image = image_name("postgres");
     let first = Release { name: "db", image: image.split_once(':').unwrap(), command: "postgres" };
     let good = Release { name: "renamed", ..first };
@@ -168,116 +160,33 @@ fn lose_no_row(lab: &Lab, node: &Node<'_>, way: &Way<'_>) {
         let _done = Done(&clients.is_done);
         scope.spawn(|| clients.insert());
         scope.spawn(|| clients.hold_session());
-        (way.deploy)(first);
+        deploy(first);
         clients.check("the first release", "db", "");
-        (way.deploy)(good);
+        deploy(good);
         let id = clients.check("a rename", "renamed", "");
 
-        (way.deploy)(Release { image: UNPUSHED, ..good });
+        deploy(Release { image: UNPUSHED, ..good });
         wait_for(node, &["ps"], "ImagePullFailed");
         assert_eq!(clients.check("a release without an image", "renamed", ""), id);
-        (way.roll_back)(good);
+        roll_back();
         assert_eq!(clients.check("its rollback", "renamed", ""), id);
 
-        (way.deploy)(Release { command: "false", ..good });
+        deploy(Release { command: "false", ..good });
         let is_stopped = || clients.servers().iter().all(|it| it.1 != id);
         wait("the stop", LIMIT, || is_stopped().then_some(()).ok_or_else(String::new)).unwrap();
         wait_for(node, ROLLOUT, "paused");
-        (way.roll_back)(good);
+        roll_back();
         let id = clients.check("the rollback of a release that crashes", "renamed", &id);
 
-        (way.remove)(good);
-        (way.deploy)(first);
+        remove(good);
+        deploy(first);
         let id = clients.check("remove, and at once apply under another name", "db", &id);
-        (way.remove)(first);
+        remove(first);
         wait("the removal", LIMIT, || {
             clients.servers().is_empty().then_some(()).ok_or_else(String::new)
         })
         .unwrap();
-        (way.deploy)(first);
+        deploy(first);
         clients.check("remove and apply", "db", &id);
     });
-}
-
-fn roll_back(node: &Node<'_>) {
-    node.ok(&["rollback", "containers/shop/renamed", "--yes", "--wait"]).unwrap();
-}
-
-#[test]
-fn a_definition_loses_no_row() {
-    let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
-    let file = |release: Release<'_>| node.file("db.yaml", &release.definition()).unwrap();
-    let deploy = |release: Release<'_>| {
-        let said = node.smrctl(&["apply", &file(release)]).unwrap();
-        assert_eq!(said.code, 0, "{}", said.stderr);
-        if said.stderr.contains("`smrctl remove containers/shop/db`") {
-            node.ok(&["remove", "containers/shop/db"]).unwrap();
-        }
-    };
-    let remove = |release: Release<'_>| drop(node.ok(&["remove", &file(release)]).unwrap());
-    lose_no_row(
-        &lab,
-        &node,
-        &Way { deploy: &deploy, roll_back: &|_| roll_back(&node), remove: &remove },
-    );
-}
-
-#[test]
-fn a_compose_file_loses_no_row() {
-    let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
-    let file = |release: Release<'_>| {
-        node.file("compose.yaml", &format!("name: shop\n{}", release.compose_file())).unwrap()
-    };
-    let deploy =
-        |it: Release<'_>| drop(node.ok(&["apply", &file(it), "--remove-orphans"]).unwrap());
-    let remove = |it: Release<'_>| drop(node.ok(&["remove", &file(it)]).unwrap());
-    lose_no_row(
-        &lab,
-        &node,
-        &Way { deploy: &deploy, roll_back: &|_| roll_back(&node), remove: &remove },
-    );
-}
-
-#[test]
-fn a_stack_loses_no_row() {
-    let Some(lab) = Lab::require() else { return };
-    let node = Node::start(&lab, "").unwrap();
-    let docker = |arguments: &[&str]| drop(node.docker_ok(arguments).unwrap());
-    docker(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
-    let deploy = |release: Release<'_>| {
-        let file = node
-            .file("stack.yaml", &format!("version: '3.8'\n{}", release.compose_file()))
-            .unwrap();
-        docker(&["stack", "deploy", "--prune", "--resolve-image", "never", "-c", &file, "shop"]);
-    };
-    let roll_back = |_: Release<'_>| docker(&["service", "rollback", "--detach", "shop_renamed"]);
-    let remove = |_: Release<'_>| docker(&["stack", "rm", "shop"]);
-    lose_no_row(&lab, &node, &Way { deploy: &deploy, roll_back: &roll_back, remove: &remove });
-}
-
-#[test]
-fn gitops_loses_no_row() {
-    let Some(lab) = Lab::require() else { return };
-    let launch = |program: &str| lab.command(program);
-    let Some(server) = GitServer::require(lab.dir(), &launch) else { return };
-    let repository = server.repository("shop").unwrap();
-    let node = Node::start(&lab, "").unwrap();
-    let application = format!(
-        "kind: gitops\nmeta: {{group: apps, name: shop}}\n\
-         spec: {{repoURL: '{}', revision: main, directoryPath: deploy, automaticSync: true, poolingInterval: 1s}}\n",
-        server.daemon(&repository)
-    );
-    let application = node.file("application.yaml", &application).unwrap();
-    let deploy = |release: Release<'_>| {
-        repository.commit("Release", &[("deploy/db.yaml", &release.definition())]).unwrap();
-        node.ok(&["apply", &application]).unwrap();
-    };
-    let revert = |release: Release<'_>| {
-        repository.commit("Revert", &[("deploy/db.yaml", &release.definition())]).unwrap();
-        wait_for(&node, ROLLOUT, "completed");
-    };
-    let remove = |_: Release<'_>| drop(node.ok(&["remove", "--yes", &application]).unwrap());
-    lose_no_row(&lab, &node, &Way { deploy: &deploy, roll_back: &revert, remove: &remove });
 }

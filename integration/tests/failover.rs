@@ -1,5 +1,5 @@
-//! Cluster failures: killed leaders, partitions, power cuts and lossy links. No acknowledged write
-//! is lost, and the cluster converges to exactly the desired replicas.
+//! Partitions, power cuts and crashed engines. The tests of `store` and `leader` cover the decisions;
+//! these show that real processes notice silent links and dead engines, and converge.
 
 use std::time::Duration;
 
@@ -56,31 +56,35 @@ fn others(host: u32) -> [u32; 2] {
     }
 }
 
-#[test]
-fn a_node_without_power_is_replaced_and_drops_its_copies_when_it_returns() {
-    let Some(rig) = Rig::require(3) else { return };
-    let mut cluster = with_six(&rig);
-    let victim = others(cluster.leader(1).unwrap())[1];
-    let seen_by = others(victim);
-    cluster.node(victim).kill().unwrap();
-    rig[victim].power_off().unwrap();
-    cluster.wait_running("six elsewhere", "six-", LIMIT, six_without(victim)).unwrap();
-    cluster.wait_ready_of(&seen_by, &seen_by).unwrap();
+mod main_flow {
+    use super::*;
 
-    rig[victim].start_dockerd().unwrap();
-    cluster.node(victim).restart().unwrap();
-    cluster.wait_ready().unwrap();
-    wait("the old copies to go", LIMIT, || {
-        let left = rig[victim].docker().containers(&serde_json::json!({})).unwrap();
-        if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
-    })
-    .unwrap();
-    cluster.wait_running("six, each once", "six-", LIMIT, six_without(victim)).unwrap();
+    #[test]
+    fn a_node_without_power_is_replaced_and_drops_its_copies_when_it_returns() {
+        let Some(rig) = Rig::require(3) else { return };
+        let mut cluster = with_six(&rig);
+        let victim = others(cluster.leader(1).unwrap())[1];
+        let seen_by = others(victim);
+        cluster.node(victim).kill().unwrap();
+        rig[victim].power_off().unwrap();
+        cluster.wait_running("six elsewhere", "six-", LIMIT, six_without(victim)).unwrap();
+        cluster.wait_ready_of(&seen_by, &seen_by).unwrap();
+
+        rig[victim].start_dockerd().unwrap();
+        cluster.node(victim).restart().unwrap();
+        cluster.wait_ready().unwrap();
+        wait("the old copies to go", LIMIT, || {
+            let left = rig[victim].docker().containers(&serde_json::json!({})).unwrap();
+            if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+        })
+        .unwrap();
+        cluster.wait_running("six, each once", "six-", LIMIT, six_without(victim)).unwrap();
+    }
 }
 
 #[test]
 fn a_rolling_restart_of_all_nodes_restarts_no_container() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = with_six(&rig);
     let ids = |cluster: &Cluster<'_>| {
         let containers = cluster.nodes().iter().map(|node| node.containers("six-").unwrap());
@@ -100,7 +104,7 @@ fn a_rolling_restart_of_all_nodes_restarts_no_container() {
 
 #[test]
 fn all_nodes_lose_their_power_and_nothing_is_lost() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = formed(&rig);
     under_load(&mut cluster, |cluster, writer| {
         for number in 1..=3 {
@@ -133,29 +137,8 @@ fn a_replica_goes_where_its_port_is_free() {
 }
 
 #[test]
-fn a_partitioned_leader_is_replaced() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = with_six(&rig);
-    let old = cluster.leader(1).unwrap();
-    let [a, b] = others(old);
-    rig.cut(old).unwrap();
-    wait("a new leader", LIMIT, || {
-        let leader = cluster.leader(a).map_err(|error| format!("{error:#}"))?;
-        if leader == old { Err(format!("n{leader}")) } else { Ok(()) }
-    })
-    .unwrap();
-    let elsewhere =
-        |found: &[(String, u32)]| found.iter().filter(|(_, host)| *host != old).count() == 6;
-    cluster.wait_running("six in the majority", "six-", LIMIT, elsewhere).unwrap();
-    cluster[b].apply(&SIX.replace("replicas: 6", "replicas: 7")).unwrap();
-    rig.join(old).unwrap();
-    cluster.wait_ready().unwrap();
-    cluster.wait_running("seven, each once", "six-", LIMIT, |found| found.len() == 7).unwrap();
-}
-
-#[test]
 fn a_minority_keeps_its_containers_and_refuses_writes() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let cluster = with_six(&rig);
     let victim = others(cluster.leader(1).unwrap())[0];
     let kept = cluster[victim].containers("six-").unwrap();
@@ -182,35 +165,6 @@ fn a_minority_keeps_its_containers_and_refuses_writes() {
 }
 
 #[test]
-fn a_killed_leader_loses_nothing_under_load() {
-    let Some(rig) = Rig::require(3) else { return };
-    let mut cluster = formed(&rig);
-    under_load(&mut cluster, |cluster, writer| {
-        for _ in 0..3 {
-            let leader = cluster.leader(1).or_else(|_| cluster.leader(2)).unwrap();
-            cluster.node(leader).kill().unwrap();
-            writer.wait_for(5);
-            cluster.node(leader).restart().unwrap();
-            writer.wait_for(3);
-        }
-    });
-}
-
-#[test]
-fn a_lossy_link_slows_down_and_breaks_nothing() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = formed(&rig);
-    for host in 1..=3 {
-        rig.drop_packets(host, 10).unwrap();
-    }
-    cluster[2].apply(SIX).unwrap();
-    cluster.wait_running("six replicas", "six-", LIMIT, |found| found.len() == 6).unwrap();
-    rig.heal().unwrap();
-    cluster.wait_ready().unwrap();
-    cluster.wait_running("six replicas", "six-", LIMIT, |found| found.len() == 6).unwrap();
-}
-
-#[test]
 fn a_killed_engine_is_waited_for_and_its_replicas_come_back() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = with_six(&rig);
@@ -224,7 +178,7 @@ fn a_killed_engine_is_waited_for_and_its_replicas_come_back() {
 
 #[test]
 fn one_way_and_flapping_links_disturb_no_leader() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let cluster = formed(&rig);
     let status = |by: u32| -> serde_json::Value {
         serde_json::from_str(&cluster[by].ok(&["cluster", "status", "--output", "json"]).unwrap())

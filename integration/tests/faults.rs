@@ -63,7 +63,7 @@ fn time_of(cluster: &Cluster<'_>, number: u32) -> Timestamp {
 
 #[test]
 fn an_older_copy_of_a_data_directory_is_refused() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
     let own = cluster[3].data_dir();
@@ -104,7 +104,7 @@ fn wait_ended(cluster: &mut Cluster<'_>, number: u32) {
 
 #[test]
 fn a_name_that_is_taken_is_refused_at_join() {
-    let Some(rig) = Rig::require(2) else { return };
+    let Some(rig) = Rig::require_in_memory(2) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
     cluster.bootstrap().unwrap();
     let config = cluster[2].dir().join("smr.toml");
@@ -219,7 +219,7 @@ impl Drop for Frozen {
 
 #[test]
 fn a_node_removed_before_its_first_start_is_notified() {
-    let Some(rig) = Rig::require(2) else { return };
+    let Some(rig) = Rig::require_in_memory(2) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
     cluster.bootstrap().unwrap();
     // The advertised address is unreachable, so the leader cannot send the state.
@@ -241,7 +241,7 @@ fn a_node_removed_before_its_first_start_is_notified() {
 
 #[test]
 fn a_node_that_dies_again_and_again_disturbs_no_leader() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
     let leader = cluster.leader(1).unwrap();
@@ -265,7 +265,7 @@ fn a_node_that_dies_again_and_again_disturbs_no_leader() {
 
 #[test]
 fn a_leader_with_a_stalled_disk_is_replaced_and_its_replicas_run_elsewhere() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let disk = OwnDisk::of(&rig, 3);
     let cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
@@ -303,7 +303,7 @@ fn a_leader_with_a_stalled_disk_is_replaced_and_its_replicas_run_elsewhere() {
 
 #[test]
 fn a_full_disk_on_one_node_stops_no_other_node() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let disk = SmallDisk::of(&rig, 3);
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
@@ -323,7 +323,7 @@ fn a_full_disk_on_one_node_stops_no_other_node() {
 
 #[test]
 fn a_clock_jump_disturbs_nothing() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = Cluster::prepare(&rig, "[telemetry]\nlog_level = \"debug\"\n").unwrap();
     // Issue the certificates well in the past, since ones from the future are rejected.
     for number in 1..=3 {
@@ -384,7 +384,7 @@ fn a_clock_jump_disturbs_nothing() {
 
 #[test]
 fn a_leader_with_a_full_disk_transfers_leadership() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let disk = SmallDisk::of(&rig, 3);
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
@@ -403,7 +403,7 @@ fn a_leader_with_a_full_disk_transfers_leadership() {
 
 #[test]
 fn a_clone_on_another_machine_is_refused() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
     cluster.node(3).stop().unwrap();
@@ -429,7 +429,7 @@ fn a_clone_on_another_machine_is_refused() {
 
 #[test]
 fn an_older_copy_of_a_data_directory_cannot_elect_a_leader() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
     let own = cluster[3].data_dir();
@@ -458,7 +458,7 @@ fn an_older_copy_of_a_data_directory_cannot_elect_a_leader() {
 
 #[test]
 fn a_moved_node_is_found_and_a_waiting_node_reports_why() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
     cluster.node(3).stop().unwrap();

@@ -83,6 +83,67 @@ fn with_server(test: impl FnOnce(&Lab, &Node<'_>, &GitServer<'_>, &GitRepository
     test(&lab, &node, &server, &repository);
 }
 
+mod main_flow {
+    use super::*;
+
+    #[test]
+    fn a_repository_is_kept_applied() {
+        with_server(|lab, node, server, repository| {
+            let (a, b) = (busybox("a", "one"), busybox("b", "one"));
+            repository.commit("First", &[("a.yaml", &a), ("b.yaml", &b)]).unwrap();
+            let key = server.key().unwrap().replace('\n', "\n    ");
+            let certkey = format!(
+                "kind: certkey\nmeta: {{group: examples, name: key}}\nspec:\n  privateKey: |\n    {key}\n---\n"
+            );
+            let more = "  automaticSync: true\n  certKeyRef: {group: examples, name: key}\n";
+            apply(node, &(certkey + &gitops("auto", &server.ssh(repository), more)));
+            wait_state(node, "auto", "insync");
+            wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
+
+            // Objects that a user changes or removes are restored.
+            let message = node
+                .smrctl(&["apply", &node.file("a.yaml", &busybox("a", "me")).unwrap()])
+                .unwrap();
+            assert!(
+                message.stderr.contains("is managed by `gitops/examples/auto`"),
+                "{}",
+                message.stderr
+            );
+            let message = node.smrctl(&["remove", "containers/example/b"]).unwrap();
+            assert!(
+                message.stderr.contains("will be recreated by the next sync"),
+                "{}",
+                message.stderr
+            );
+            wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
+
+            // An error in one file changes nothing and is reported with its location.
+            let wrong = b.replace("envs:", "enviroment: 1\n  replicas: x\n  envs:");
+            let changed = busybox("a", "two");
+            repository.commit("Wrong", &[("a.yaml", &changed), ("b.yaml", &wrong)]).unwrap();
+            let view = wait_state(node, "auto", "definitions_invalid");
+            let mistakes = view["status"]["mistakes"].to_string();
+            assert!(
+                mistakes.contains("b.yaml:") && mistakes.contains("spec.replicas"),
+                "{mistakes}"
+            );
+            node.ok(&["remove", "containers/example/b"]).unwrap();
+            wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
+
+            // After the fix, objects deleted from the repository are removed and new ones are created.
+            let c = busybox("c", "one");
+            repository.commit("Right", &[("b.yaml", ""), ("c.yaml", &c)]).unwrap();
+            wait_running(node, lab, &[("example-a-1", "two"), ("example-c-1", "one")]);
+            wait_state(node, "auto", "insync");
+
+            // Removing the `gitops` object also removes the objects it created.
+            node.ok(&["remove", "gitops/examples/auto"]).unwrap();
+            wait_running(node, lab, &[]);
+            assert!(!node.log().contains("PRIVATE KEY"), "a key is in the log");
+        });
+    }
+}
+
 #[test]
 fn a_repository_is_applied_on_manual_sync() {
     with_server(|lab, node, server, repository| {
@@ -144,59 +205,6 @@ fn a_repository_is_applied_on_manual_sync() {
         wait_running(node, lab, &[]);
         let log = node.log();
         assert!(!log.contains(LOGIN.1), "a password is in the log");
-    });
-}
-
-#[test]
-fn a_repository_is_kept_applied() {
-    with_server(|lab, node, server, repository| {
-        let (a, b) = (busybox("a", "one"), busybox("b", "one"));
-        repository.commit("First", &[("a.yaml", &a), ("b.yaml", &b)]).unwrap();
-        let key = server.key().unwrap().replace('\n', "\n    ");
-        let certkey = format!(
-            "kind: certkey\nmeta: {{group: examples, name: key}}\nspec:\n  privateKey: |\n    {key}\n---\n"
-        );
-        let more = "  automaticSync: true\n  certKeyRef: {group: examples, name: key}\n";
-        apply(node, &(certkey + &gitops("auto", &server.ssh(repository), more)));
-        wait_state(node, "auto", "insync");
-        wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
-
-        // Objects that a user changes or removes are restored.
-        let message =
-            node.smrctl(&["apply", &node.file("a.yaml", &busybox("a", "me")).unwrap()]).unwrap();
-        assert!(
-            message.stderr.contains("is managed by `gitops/examples/auto`"),
-            "{}",
-            message.stderr
-        );
-        let message = node.smrctl(&["remove", "containers/example/b"]).unwrap();
-        assert!(
-            message.stderr.contains("will be recreated by the next sync"),
-            "{}",
-            message.stderr
-        );
-        wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
-
-        // An error in one file changes nothing and is reported with its location.
-        let wrong = b.replace("envs:", "enviroment: 1\n  replicas: x\n  envs:");
-        let changed = busybox("a", "two");
-        repository.commit("Wrong", &[("a.yaml", &changed), ("b.yaml", &wrong)]).unwrap();
-        let view = wait_state(node, "auto", "definitions_invalid");
-        let mistakes = view["status"]["mistakes"].to_string();
-        assert!(mistakes.contains("b.yaml:") && mistakes.contains("spec.replicas"), "{mistakes}");
-        node.ok(&["remove", "containers/example/b"]).unwrap();
-        wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
-
-        // After the fix, objects deleted from the repository are removed and new ones are created.
-        let c = busybox("c", "one");
-        repository.commit("Right", &[("b.yaml", ""), ("c.yaml", &c)]).unwrap();
-        wait_running(node, lab, &[("example-a-1", "two"), ("example-c-1", "one")]);
-        wait_state(node, "auto", "insync");
-
-        // Removing the `gitops` object also removes the objects it created.
-        node.ok(&["remove", "gitops/examples/auto"]).unwrap();
-        wait_running(node, lab, &[]);
-        assert!(!node.log().contains("PRIVATE KEY"), "a key is in the log");
     });
 }
 

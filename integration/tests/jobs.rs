@@ -39,38 +39,45 @@ fn wait_alert(client: &Client, job: &str, is_active: bool) -> Result<()> {
     })
 }
 
-#[test]
-fn a_job_runs_on_request_with_its_exit_code_log_timeout_and_alert() -> Result<()> {
-    let Some(lab) = Lab::require() else { return Ok(()) };
-    let node = Node::start(&lab, "[alerts]\nafter = \"1s\"\n")?;
-    for (wrong, expected) in
-        [("0 25 * * *", "spec.schedule.cron"), ("@daily', timeZone: 'Mars", "unknown time zone")]
-    {
-        let refused =
-            node.apply(&yearly("report", "", "true").replace("@yearly", wrong)).unwrap_err();
-        assert!(refused.to_string().contains(expected), "{refused}");
-    }
-    node.apply(&yearly("report", "history: 2", "echo out; echo err >&2; exit 3"))?;
-    assert!(node.ok(&["ps"])?.contains("scheduled") && node.containers("ops-")?.is_empty());
-    assert_eq!(node.smrctl(&["job", "run", "ops/report", "--wait"])?.code, 3);
-    let log = node.smrctl(&["job", "logs", "ops/report"])?;
-    assert_eq!((log.stdout.as_str(), log.stderr.as_str()), ("out\n", "err\n"));
-    wait_alert(&node, "ops/report", true)?;
+mod main_flow {
+    use super::*;
 
-    node.apply(&yearly("report", "history: 2, timeout: 1s", "sleep 600"))?;
-    let slow = node.smrctl(&["job", "run", "ops/report", "--wait"])?;
-    assert!(slow.code != 0 && slow.stdout.contains("longer than 1s"), "{slow:?}");
-    node.apply(&yearly("report", "history: 2", "true"))?;
-    node.ok(&["job", "pause", "ops/report"])?;
-    node.ok(&["job", "run", "ops/report", "--wait"])?;
-    assert!(node.ok(&["job", "ls"])?.contains("paused"));
-    wait_states(&node, "ops/report", &["failed", "completed"])?;
-    wait_alert(&node, "ops/report", false)?;
-    assert!(
-        node.smrctl(&["job", "logs", "ops/report", "--run", "1"])?.stderr.contains("no kept run 1")
-    );
-    assert!(node.smrctl(&["job", "run", "ops/other"])?.stderr.contains("does not exist"));
-    Ok(())
+    #[test]
+    fn a_job_runs_on_request_with_its_exit_code_log_timeout_and_alert() -> Result<()> {
+        let Some(lab) = Lab::require() else { return Ok(()) };
+        let node = Node::start(&lab, "[alerts]\nafter = \"1s\"\n")?;
+        for (wrong, expected) in [
+            ("0 25 * * *", "spec.schedule.cron"),
+            ("@daily', timeZone: 'Mars", "unknown time zone"),
+        ] {
+            let refused =
+                node.apply(&yearly("report", "", "true").replace("@yearly", wrong)).unwrap_err();
+            assert!(refused.to_string().contains(expected), "{refused}");
+        }
+        node.apply(&yearly("report", "history: 2", "echo out; echo err >&2; exit 3"))?;
+        assert!(node.ok(&["ps"])?.contains("scheduled") && node.containers("ops-")?.is_empty());
+        assert_eq!(node.smrctl(&["job", "run", "ops/report", "--wait"])?.code, 3);
+        let log = node.smrctl(&["job", "logs", "ops/report"])?;
+        assert_eq!((log.stdout.as_str(), log.stderr.as_str()), ("out\n", "err\n"));
+        wait_alert(&node, "ops/report", true)?;
+
+        node.apply(&yearly("report", "history: 2, timeout: 1s", "sleep 600"))?;
+        let slow = node.smrctl(&["job", "run", "ops/report", "--wait"])?;
+        assert!(slow.code != 0 && slow.stdout.contains("longer than 1s"), "{slow:?}");
+        node.apply(&yearly("report", "history: 2", "true"))?;
+        node.ok(&["job", "pause", "ops/report"])?;
+        node.ok(&["job", "run", "ops/report", "--wait"])?;
+        assert!(node.ok(&["job", "ls"])?.contains("paused"));
+        wait_states(&node, "ops/report", &["failed", "completed"])?;
+        wait_alert(&node, "ops/report", false)?;
+        assert!(
+            node.smrctl(&["job", "logs", "ops/report", "--run", "1"])?
+                .stderr
+                .contains("no kept run 1")
+        );
+        assert!(node.smrctl(&["job", "run", "ops/other"])?.stderr.contains("does not exist"));
+        Ok(())
+    }
 }
 
 #[test]

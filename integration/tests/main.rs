@@ -1,8 +1,8 @@
 //! Tests of the real binary on real engines. They are modules of one test binary, because every
 //! further binary would link the whole product again.
 //!
-//! `.config/nextest.toml` lists the main flows; `cargo xtask test --long` runs the others. A test in a
-//! module `from_COMMIT` needs the binary of that release.
+//! A test's module decides when it runs; see `xtask/src/suite/groups.rs`. A test in a module
+//! `from_COMMIT` needs the binary of that release.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::wildcard_imports, reason = "modules such as `from_198f035` only label tests")]
@@ -43,16 +43,13 @@ mod image_copies;
 mod image_nodes;
 mod images;
 mod ingress;
-mod install;
 mod jobs;
-mod kernel_wireguard;
 mod lab;
-mod machines;
 mod moves;
 mod network;
 mod nix;
 mod overlay;
-mod packages;
+mod platform;
 mod project_files;
 mod pull;
 mod recovery;
@@ -72,13 +69,6 @@ mod upgrade;
 mod upgrade_released;
 mod usage;
 mod virtual_addresses;
-mod vm_arm;
-mod vm_boot;
-mod vm_cluster;
-mod vm_install;
-mod vm_package;
-mod vm_support;
-mod vm_unit;
 mod volume_places;
 mod workers;
 mod writer;

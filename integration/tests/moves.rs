@@ -180,72 +180,81 @@ impl<'a> Postgres<'a> {
     }
 }
 
-#[test]
-fn replicas_that_share_a_volume_move_with_an_exact_copy_and_back() -> Result<()> {
-    const FILL: &str = "echo one > a; ln a hard; ln -s a soft; mkdir d; mkfifo d/pipe; touch \"$(printf 'd/\\377')\"; \
+mod main_flow {
+    use super::*;
+
+    #[test]
+    fn replicas_that_share_a_volume_move_with_an_exact_copy_and_back() -> Result<()> {
+        const FILL: &str = "echo one > a; ln a hard; ln -s a soft; mkdir d; mkfifo d/pipe; touch \"$(printf 'd/\\377')\"; \
         truncate -s 1G sparse; head -c 9000000 /dev/urandom > big; chown 70:71 . a; chmod 4750 a; chmod 700 .; \
         setfacl -m u:5:rw,d:g:6:r d";
-    let Some(rig) = Rig::require(2) else { return Ok(()) };
-    let mut cluster = Cluster::form(&rig, "")?;
-    hide_volumes(&rig[2], cluster.node(2))?;
-    let client = &cluster[1];
-    client.apply(&(files("files", "data", "") + &files("side", "data", "")))?;
-    let first = directory(&rig[1], "data")?;
-    assert!(Command::new("sh").args(["-ec", FILL]).current_dir(&first).status()?.success());
+        let Some(rig) = Rig::require(2) else { return Ok(()) };
+        let mut cluster = Cluster::form(&rig, "")?;
+        hide_volumes(&rig[2], cluster.node(2))?;
+        let client = &cluster[1];
+        client.apply(&(files("files", "data", "") + &files("side", "data", "")))?;
+        let first = directory(&rig[1], "data")?;
+        assert!(Command::new("sh").args(["-ec", FILL]).current_dir(&first).status()?.success());
 
-    assert!(refusal(client, "volume move shop/files n1")?.contains("on n1 already"));
-    assert!(
-        client
-            .ok(&["volume", "move", "shop/files", "n2", "--dry-run"])?
-            .contains("9 MB in 5 files")
-    );
-    docker(&rig[2], &["run", "--rm", "-v", "data:/data", "busybox", "touch", "/data/foreign"])?;
-    assert!(refusal(client, "volume move shop/files n2 --wait")?.contains("has other files"));
-    client.ok(&["volume", "discard", "data", "n2", "--yes", "--wait"])?;
-    fs::remove_file(directory(&rig[2], "data")?.join("foreign"))?;
-    docker(
-        &rig[1],
-        &["run", "-d", "--name", "reader", "-v", "data:/data:ro", "busybox", "sleep", "600"],
-    )?;
-    assert!(refusal(client, "volume move shop/files n2 --wait")?.contains("the container reader"));
-    docker(&rig[1], &["rm", "-f", "reader"])?;
+        assert!(refusal(client, "volume move shop/files n1")?.contains("on n1 already"));
+        assert!(
+            client
+                .ok(&["volume", "move", "shop/files", "n2", "--dry-run"])?
+                .contains("9 MB in 5 files")
+        );
+        docker(&rig[2], &["run", "--rm", "-v", "data:/data", "busybox", "touch", "/data/foreign"])?;
+        assert!(refusal(client, "volume move shop/files n2 --wait")?.contains("has other files"));
+        client.ok(&["volume", "discard", "data", "n2", "--yes", "--wait"])?;
+        fs::remove_file(directory(&rig[2], "data")?.join("foreign"))?;
+        docker(
+            &rig[1],
+            &["run", "-d", "--name", "reader", "-v", "data:/data:ro", "busybox", "sleep", "600"],
+        )?;
+        assert!(
+            refusal(client, "volume move shop/files n2 --wait")?.contains("the container reader")
+        );
+        docker(&rig[1], &["rm", "-f", "reader"])?;
 
-    operate(client, "move", "shop/side", &["n2"])?;
-    let compared = Command::new("rsync")
-        .args(["-aHAXSnci", "--delete"])
-        .args([&first, &directory(&rig[2], "data")?])
-        .output()?;
-    assert!(compared.status.success() && compared.stdout.is_empty(), "{compared:?}");
-    wait("both replicas", LIMIT, || {
-        match ["shop-files-1", "shop-side-1"].map(|it| hosts_of(&rig, it)) {
-            found if found == [[2], [2]] => Ok(()),
-            found => Err(format!("{found:?}")),
-        }
-    })?;
-    assert_eq!(copies(client)?, ["n1 old"]);
-    assert!(refusal(client, "volume discard data n2 --yes")?.contains("has no copy"));
+        operate(client, "move", "shop/side", &["n2"])?;
+        let compared = Command::new("rsync")
+            .args(["-aHAXSnci", "--delete"])
+            .args([&first, &directory(&rig[2], "data")?])
+            .output()?;
+        assert!(compared.status.success() && compared.stdout.is_empty(), "{compared:?}");
+        wait("both replicas", LIMIT, || {
+            match ["shop-files-1", "shop-side-1"].map(|it| hosts_of(&rig, it)) {
+                found if found == [[2], [2]] => Ok(()),
+                found => Err(format!("{found:?}")),
+            }
+        })?;
+        assert_eq!(copies(client)?, ["n1 old"]);
+        assert!(refusal(client, "volume discard data n2 --yes")?.contains("has no copy"));
 
-    // Nothing starts on the old copy, and it is the base of the way back.
-    let reader = files("reader", "data, readOnly: true", "placement: {strategy: global}");
-    client.ok(&["apply", &client.file("reader.yaml", &reader)?])?;
-    wait_output(client, &["ps", "-o", "json"], "is only a copy", true)?;
-    client.ok(&["remove", "containers/shop/reader", "--wait"])?;
-    sh(client, "shop/shop-side-1", "echo two > /data/a; rm -r /data/d")?;
-    operate(client, "move", "shop/files", &["n1"])?;
-    assert_eq!(sh(client, "shop/shop-files-1", "test ! -e /data/d && cat /data/hard")?, "two\n");
-    assert!(refusal(client, "volume discard data n2")?.contains("--yes"));
-    client.ok(&["volume", "discard", "data", "n2", "--yes", "--wait"])?;
-    wait("the helpers and their volumes to go", LIMIT, || {
-        let list = |host: u32, what: &str| {
-            let text = docker(&rig[host], &what.split(' ').collect::<Vec<_>>()).unwrap();
-            // The node that has the data keeps markers of its arrival.
-            text.lines()
-                .filter(|it| host != 1 || !it.starts_with("smr-marker."))
-                .collect::<String>()
-        };
-        let left = [list(1, "volume ls -q"), list(2, "volume ls -q"), list(2, "ps -aq")];
-        if left == ["data", "", ""] { Ok(()) } else { Err(format!("{left:?}")) }
-    })
+        // Nothing starts on the old copy, and it is the base of the way back.
+        let reader = files("reader", "data, readOnly: true", "placement: {strategy: global}");
+        client.ok(&["apply", &client.file("reader.yaml", &reader)?])?;
+        wait_output(client, &["ps", "-o", "json"], "is only a copy", true)?;
+        client.ok(&["remove", "containers/shop/reader", "--wait"])?;
+        sh(client, "shop/shop-side-1", "echo two > /data/a; rm -r /data/d")?;
+        operate(client, "move", "shop/files", &["n1"])?;
+        assert_eq!(
+            sh(client, "shop/shop-files-1", "test ! -e /data/d && cat /data/hard")?,
+            "two\n"
+        );
+        assert!(refusal(client, "volume discard data n2")?.contains("--yes"));
+        client.ok(&["volume", "discard", "data", "n2", "--yes", "--wait"])?;
+        wait("the helpers and their volumes to go", LIMIT, || {
+            let list = |host: u32, what: &str| {
+                let text = docker(&rig[host], &what.split(' ').collect::<Vec<_>>()).unwrap();
+                // The node that has the data keeps markers of its arrival.
+                text.lines()
+                    .filter(|it| host != 1 || !it.starts_with("smr-marker."))
+                    .collect::<String>()
+            };
+            let left = [list(1, "volume ls -q"), list(2, "volume ls -q"), list(2, "ps -aq")];
+            if left == ["data", "", ""] { Ok(()) } else { Err(format!("{left:?}")) }
+        })
+    }
 }
 
 #[test]

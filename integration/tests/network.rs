@@ -87,49 +87,54 @@ fn deploy(cluster: &Cluster<'_>, replicas: u32) {
     cluster.wait_running("one web server on each host", "shop-web-", LIMIT, all).unwrap();
 }
 
-#[test]
-fn containers_of_all_hosts_reach_each_other_by_name_over_encrypted_links() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = form(&rig, 3);
-    assert!(cluster[2].ok(&["get", "network/internal/cluster"]).is_ok(), "it is an object");
-    deploy(&cluster, 3);
-    let capture = rig.capture().unwrap();
-    for from in 1..=3_u32 {
-        let container = format!("shop-web-{from}");
-        for to in 1..=3_u32 {
-            let name = format!("cluster.shop-web-{to}.private");
-            let address = resolve(&rig, from, &container, &name, 1).remove(0);
-            assert!(address.starts_with(&format!("10.10.{to}.")), "{address}");
-            assert!(eventually(&rig, from, &container, &fetch(&address)).contains(MARKER));
-            eventually(&rig, from, &container, &format!("ping -c 1 -W 2 {address}"));
-        }
-        // The full name and the group-local short name both resolve to all replicas.
-        for name in ["cluster.shop.web.private", "web"] {
-            let found = resolve(&rig, from, &container, name, 3);
-            for host in 1..=3 {
-                let prefix = format!("10.10.{host}.");
-                assert!(found.iter().any(|it| it.starts_with(&prefix)), "{name}: {found:?}");
+mod main_flow {
+    use super::*;
+
+    #[test]
+    fn containers_of_all_hosts_reach_each_other_by_name_over_encrypted_links() {
+        let Some(rig) = Rig::require(3) else { return };
+        let cluster = form(&rig, 3);
+        assert!(cluster[2].ok(&["get", "network/internal/cluster"]).is_ok(), "it is an object");
+        deploy(&cluster, 3);
+        let capture = rig.capture().unwrap();
+        for from in 1..=3_u32 {
+            let container = format!("shop-web-{from}");
+            for to in 1..=3_u32 {
+                let name = format!("cluster.shop-web-{to}.private");
+                let address = resolve(&rig, from, &container, &name, 1).remove(0);
+                assert!(address.starts_with(&format!("10.10.{to}.")), "{address}");
+                assert!(eventually(&rig, from, &container, &fetch(&address)).contains(MARKER));
+                eventually(&rig, from, &container, &format!("ping -c 1 -W 2 {address}"));
+            }
+            // The full name and the group-local short name both resolve to all replicas.
+            for name in ["cluster.shop.web.private", "web"] {
+                let found = resolve(&rig, from, &container, name, 3);
+                for host in 1..=3 {
+                    let prefix = format!("10.10.{host}.");
+                    assert!(found.iter().any(|it| it.starts_with(&prefix)), "{name}: {found:?}");
+                }
             }
         }
+        // A datagram reaches the other host, and the port-unreachable error comes back.
+        let far = resolve(&rig, 1, "shop-web-1", "cluster.shop-web-2.private", 1).remove(0);
+        let ask = format!("nslookup -type=a over-udp {far} 2>&1 | grep refused");
+        eventually(&rig, 1, "shop-web-1", &ask);
+
+        let frames = capture.end();
+        assert!(frames.iter().any(|frame| udp_port(frame) == Some(51820)), "WireGuard was used");
+        let has =
+            |frame: &[u8], text: &str| frame.windows(text.len()).any(|it| it == text.as_bytes());
+        let reported =
+            frames.iter().filter(|frame| has(frame, MARKER) || has(frame, "over-udp")).count();
+        assert_eq!(reported, 0, "frames with plain text among {}", frames.len());
+        let inner = frames.iter().filter(|frame| address_in(frame, [10, 10])).count();
+        assert_eq!(inner, 0, "frames with addresses of containers among {}", frames.len());
+
+        let trace = cluster[1].ok(&["net", "trace", "cluster.shop-web-3.private"]).unwrap();
+        assert!(trace.contains("n3") && trace.contains("10.10.3."), "{trace}");
+        let peers = cluster[1].ok(&["net", "peers"]).unwrap();
+        assert!(peers.contains("n2") && peers.contains("n3"), "{peers}");
     }
-    // A datagram reaches the other host, and the port-unreachable error comes back.
-    let far = resolve(&rig, 1, "shop-web-1", "cluster.shop-web-2.private", 1).remove(0);
-    let ask = format!("nslookup -type=a over-udp {far} 2>&1 | grep refused");
-    eventually(&rig, 1, "shop-web-1", &ask);
-
-    let frames = capture.end();
-    assert!(frames.iter().any(|frame| udp_port(frame) == Some(51820)), "WireGuard was used");
-    let has = |frame: &[u8], text: &str| frame.windows(text.len()).any(|it| it == text.as_bytes());
-    let reported =
-        frames.iter().filter(|frame| has(frame, MARKER) || has(frame, "over-udp")).count();
-    assert_eq!(reported, 0, "frames with plain text among {}", frames.len());
-    let inner = frames.iter().filter(|frame| address_in(frame, [10, 10])).count();
-    assert_eq!(inner, 0, "frames with addresses of containers among {}", frames.len());
-
-    let trace = cluster[1].ok(&["net", "trace", "cluster.shop-web-3.private"]).unwrap();
-    assert!(trace.contains("n3") && trace.contains("10.10.3."), "{trace}");
-    let peers = cluster[1].ok(&["net", "peers"]).unwrap();
-    assert!(peers.contains("n2") && peers.contains("n3"), "{peers}");
 }
 
 #[test]

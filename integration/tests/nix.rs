@@ -4,8 +4,7 @@
 //! `nix/lib.nix` stands in for nixpkgs' `lib`. Set `SMR_NIXPKGS_LIB` to the `lib` directory of a
 //! checkout to use the real one, which must give the same result.
 
-mod appliance;
-mod evaluator;
+pub(crate) mod evaluator;
 
 use std::{
     fmt::Write as _,
@@ -92,7 +91,7 @@ fn every_nix_file_is_formatted() {
 }
 
 /// Returns the values of a unit key, which may be repeated.
-fn values(of: &Value) -> Vec<Value> {
+pub(crate) fn values(of: &Value) -> Vec<Value> {
     of.as_array().cloned().unwrap_or_else(|| vec![of.clone()])
 }
 

@@ -37,52 +37,56 @@ fn project(dir: &Path) {
     fs::set_permissions(dir.join("acme.json"), fs::Permissions::from_mode(0o600)).unwrap();
 }
 
-#[test]
-fn a_project_has_its_own_files_on_its_node_and_copies_elsewhere() {
-    let Some(rig) = Rig::require(2) else { return };
-    let cluster = Cluster::form(&rig, "").unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    project(dir.path());
-    let apply = || {
-        let path = dir.path().display().to_string();
-        cluster[1].ok(&["apply", &path, "--wait", "--timeout", "60s"]).unwrap();
-    };
-    apply();
-    let running = |prefix: &str, count: usize| {
-        cluster.wait_running(prefix, prefix, LIMIT, |found| found.len() == count).unwrap()
-    };
-    let replicas = running("files-web-", 2);
-    let on = |host: u32| replicas.iter().find(|(_, at)| *at == host).unwrap().0.clone();
-    let run = |replica: &str, line: &str| {
-        let replica = format!("containers/files/{replica}");
-        cluster[1].ok(&["exec", &replica, "--", "sh", "-c", line]).unwrap()
-    };
-    let (here, elsewhere) = (on(1), on(2));
+mod main_flow {
+    use super::*;
 
-    // A new file is visible at once on the local node, and on the other node after the next apply.
-    fs::write(dir.path().join("music/two"), "second").unwrap();
-    assert_eq!(run(&here, "cat /music/two; ls /later").trim(), "second");
-    assert_eq!(run(&elsewhere, "ls /music; ls /later").trim(), "one");
-    apply();
-    wait("the copy to be renewed", LIMIT, || {
-        let replica = format!("containers/files/{elsewhere}");
-        let seen = cluster[1].ok(&["exec", &replica, "--", "cat", "/music/two"]);
-        if seen.as_ref().is_ok_and(|it| it.trim() == "second") {
-            Ok(())
-        } else {
-            Err(format!("{seen:?}"))
-        }
-    })
-    .unwrap();
+    #[test]
+    fn a_project_has_its_own_files_on_its_node_and_copies_elsewhere() {
+        let Some(rig) = Rig::require(2) else { return };
+        let cluster = Cluster::form(&rig, "").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        project(dir.path());
+        let apply = || {
+            let path = dir.path().display().to_string();
+            cluster[1].ok(&["apply", &path, "--wait", "--timeout", "60s"]).unwrap();
+        };
+        apply();
+        let running = |prefix: &str, count: usize| {
+            cluster.wait_running(prefix, prefix, LIMIT, |found| found.len() == count).unwrap()
+        };
+        let replicas = running("files-web-", 2);
+        let on = |host: u32| replicas.iter().find(|(_, at)| *at == host).unwrap().0.clone();
+        let run = |replica: &str, line: &str| {
+            let replica = format!("containers/files/{replica}");
+            cluster[1].ok(&["exec", &replica, "--", "sh", "-c", line]).unwrap()
+        };
+        let (here, elsewhere) = (on(1), on(2));
 
-    // A writable file is the project's original and keeps its mode, even after a restart.
-    let proxy = running("files-proxy-", 1);
-    assert_eq!(proxy[0].1, 1, "it is tied to the node that has its file");
-    run("files-proxy-1", "stat -c %a /acme.json >> /acme.json");
-    let written = fs::read_to_string(dir.path().join("acme.json")).unwrap();
-    assert_eq!(written, "account600\n");
-    apply();
-    assert_eq!(run("files-proxy-1", "cat /acme.json"), written);
+        // A new file is visible at once on the local node, and on the other node after the next apply.
+        fs::write(dir.path().join("music/two"), "second").unwrap();
+        assert_eq!(run(&here, "cat /music/two; ls /later").trim(), "second");
+        assert_eq!(run(&elsewhere, "ls /music; ls /later").trim(), "one");
+        apply();
+        wait("the copy to be renewed", LIMIT, || {
+            let replica = format!("containers/files/{elsewhere}");
+            let seen = cluster[1].ok(&["exec", &replica, "--", "cat", "/music/two"]);
+            if seen.as_ref().is_ok_and(|it| it.trim() == "second") {
+                Ok(())
+            } else {
+                Err(format!("{seen:?}"))
+            }
+        })
+        .unwrap();
+
+        // A writable file is the project's original and keeps its mode, even after a restart.
+        let proxy = running("files-proxy-", 1);
+        assert_eq!(proxy[0].1, 1, "it is tied to the node that has its file");
+        run("files-proxy-1", "stat -c %a /acme.json >> /acme.json");
+        let written = fs::read_to_string(dir.path().join("acme.json")).unwrap();
+        assert_eq!(written, "account600\n");
+        apply();
+        assert_eq!(run("files-proxy-1", "cat /acme.json"), written);
+    }
 }
 
 #[test]

@@ -62,9 +62,6 @@ spec:
 /// Forms a cluster with `box` on every node, `home` on the node it was applied at, and `bound` on
 /// the second.
 fn form(rig: &Rig) -> Cluster<'_> {
-    for host in rig.hosts() {
-        host.image("busybox").unwrap();
-    }
     let cluster = Cluster::form(rig, "").unwrap();
     cluster[1].apply(OBJECTS).unwrap();
     wait_each_once(&cluster);
@@ -224,7 +221,7 @@ fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: 
 
 #[test]
 fn one_survivor_of_three_continues_with_all_data() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = form(&rig);
 
     // Recovery is refused while the node is running or could continue normally.
@@ -288,7 +285,7 @@ fn one_survivor_of_three_continues_with_all_data() {
 
 #[test]
 fn a_backup_of_three_nodes_becomes_one_node() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = form(&rig);
     let phrase = rig[1].dir().join("phrase");
     fs::write(&phrase, "correct horse battery").unwrap();

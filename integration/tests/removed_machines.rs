@@ -143,7 +143,7 @@ fn smr(node: &Node<'_>, line: &str) -> String {
 
 /// Copies the files of the second of two nodes, lets `remove` remove it, and tries the copy.
 fn check_removal(remove: impl FnOnce(&mut Cluster<'_>)) {
-    let Some(rig) = Rig::require(2) else { return };
+    let Some(rig) = Rig::require_in_memory(2) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster[1].apply(ROUTE).unwrap();
     cluster[1].docker_ok(&["swarm", "join-token", "worker"]).unwrap();

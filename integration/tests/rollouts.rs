@@ -1,4 +1,5 @@
-//! Rollouts keep replicas serving: rolling updates, pauses, rollbacks, canaries, and node drains.
+//! Rollouts keep replicas serving. The tests of `placement` cover the order of a rollout; only the
+//! events of real engines show that no old container stops before its successor is ready.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,11 +23,6 @@ fn web(say: &str, more: &str) -> String {
          args: [sh, -c, 'sleep 1; touch /tmp/ready; exec sleep 3600']\n  \
          readiness: [{{command: [test, -e, /tmp/ready]}}]\n"
     )
-}
-
-/// Like `web`, but each container exits immediately.
-fn broken(say: &str) -> String {
-    web(say, "").replace("sleep 1; touch /tmp/ready; exec sleep 3600", "exit 7")
 }
 
 fn formed(rig: &Rig) -> Cluster<'_> {
@@ -150,6 +146,44 @@ fn events(docker: &smr_integration::Docker, since: i64) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
+mod main_flow {
+    use super::*;
+
+    #[test]
+    fn a_rolling_update_and_its_undo_keep_every_replica_served() {
+        let Some(rig) = Rig::require(3) else { return };
+        let cluster = formed(&rig);
+        all_say(&rig, "one");
+        let before = Moment::note(&rig);
+        cluster[1].apply(&web("two", "")).unwrap();
+        wait_state(&cluster, "completed");
+        all_say(&rig, "two");
+        assert_eq!(before.fewest_served(&rig), 6, "during the change");
+
+        let before = Moment::note(&rig);
+        cluster[2].ok(&["rollout", "undo", WEB]).unwrap();
+        cluster[2].ok(&["rollout", "status", WEB, "--wait"]).unwrap();
+        wait_state(&cluster, "completed");
+        all_say(&rig, "one");
+        assert_eq!(before.fewest_served(&rig), 6, "during the undoing");
+        let history = cluster[3].ok(&["rollout", "history", WEB, "--output", "name"]).unwrap();
+        assert_eq!(history.lines().collect::<Vec<_>>(), ["3", "2", "1"]);
+
+        // Parallel updates also keep every replica served.
+        let before = Moment::note(&rig);
+        cluster[1].apply(&web("three", "update: {parallelism: 3}")).unwrap();
+        wait_state(&cluster, "completed");
+        all_say(&rig, "three");
+        assert_eq!(before.fewest_served(&rig), 6, "three at a time");
+        // With stop-first, one replica at a time is unavailable.
+        let before = Moment::note(&rig);
+        cluster[1].apply(&web("four", "update: {order: stop-first}")).unwrap();
+        wait_state(&cluster, "completed");
+        all_say(&rig, "four");
+        assert_eq!(before.fewest_served(&rig), 5, "stop-first");
+    }
+}
+
 #[test]
 fn draining_a_node_moves_its_replicas_without_a_gap() {
     let Some(rig) = Rig::require(3) else { return };
@@ -161,88 +195,6 @@ fn draining_a_node_moves_its_replicas_without_a_gap() {
         |found: &[(String, u32)]| found.len() == 6 && found.iter().all(|(_, host)| *host != 3);
     cluster.wait_running("six on hosts 1 and 2", "six-", LIMIT, six).unwrap();
     assert_eq!(before.fewest_served(&rig), 6);
-}
-
-#[test]
-fn a_change_that_fails_stops_and_the_old_replicas_serve() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = formed(&rig);
-    let before = Moment::note(&rig);
-    let path = cluster[1].file("broken.yaml", &broken("broken")).unwrap();
-    let applied = cluster[1].smrctl(&["apply", &path, "--wait"]).unwrap();
-    assert_eq!(applied.code, 1, "{applied:?}");
-    let view = wait_state(&cluster, "paused");
-    let message = view["rollout"]["message"].as_str().unwrap();
-    assert!(message.starts_with("replica ") && message.contains(" is in state "), "{message}");
-    assert_eq!(view["rollout"]["changed"].as_object().unwrap().len(), 1, "{view}");
-    let waited = cluster[3].smrctl(&["rollout", "status", WEB, "--wait"]).unwrap();
-    assert_eq!(waited.code, 1, "{waited:?}");
-
-    cluster[3].ok(&["rollout", "undo", WEB]).unwrap();
-    wait_state(&cluster, "completed");
-    all_say(&rig, "one");
-
-    // A missing image stops no running container, and a corrected definition supersedes it.
-    let absent = web("absent", "").replace("tag: latest", "tag: absent");
-    let path = cluster[1].file("absent.yaml", &absent).unwrap();
-    cluster[1].ok(&["apply", &path]).unwrap();
-    wait("a replica that wants the image", LIMIT, || {
-        let view = rollout(&cluster);
-        let changed = view["rollout"]["changed"].as_object().map_or(0, serde_json::Map::len);
-        let is_current = view["rollout"]["to"] == view["generation"];
-        if is_current && changed == 1 { Ok(()) } else { Err(view.to_string()) }
-    })
-    .unwrap();
-    cluster[1].apply(&web("better", "")).unwrap();
-    wait_state(&cluster, "completed");
-    all_say(&rig, "better");
-    assert_eq!(before.fewest_served(&rig), 6, "all the time");
-
-    // With `onFailure: rollback`, it rolls back automatically.
-    let path = cluster[1]
-        .file(
-            "back.yaml",
-            &broken("worse").replace("envs:", "update: {onFailure: rollback}\n  envs:"),
-        )
-        .unwrap();
-    let applied = cluster[1].smrctl(&["apply", &path, "--wait"]).unwrap();
-    assert_eq!(applied.code, 1, "{applied:?}");
-    wait_state(&cluster, "rolled_back");
-    all_say(&rig, "better");
-}
-
-#[test]
-fn a_rolling_update_and_its_undo_keep_every_replica_served() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = formed(&rig);
-    all_say(&rig, "one");
-    let before = Moment::note(&rig);
-    cluster[1].apply(&web("two", "")).unwrap();
-    wait_state(&cluster, "completed");
-    all_say(&rig, "two");
-    assert_eq!(before.fewest_served(&rig), 6, "during the change");
-
-    let before = Moment::note(&rig);
-    cluster[2].ok(&["rollout", "undo", WEB]).unwrap();
-    cluster[2].ok(&["rollout", "status", WEB, "--wait"]).unwrap();
-    wait_state(&cluster, "completed");
-    all_say(&rig, "one");
-    assert_eq!(before.fewest_served(&rig), 6, "during the undoing");
-    let history = cluster[3].ok(&["rollout", "history", WEB, "--output", "name"]).unwrap();
-    assert_eq!(history.lines().collect::<Vec<_>>(), ["3", "2", "1"]);
-
-    // Parallel updates also keep every replica served.
-    let before = Moment::note(&rig);
-    cluster[1].apply(&web("three", "update: {parallelism: 3}")).unwrap();
-    wait_state(&cluster, "completed");
-    all_say(&rig, "three");
-    assert_eq!(before.fewest_served(&rig), 6, "three at a time");
-    // With stop-first, one replica at a time is unavailable.
-    let before = Moment::note(&rig);
-    cluster[1].apply(&web("four", "update: {order: stop-first}")).unwrap();
-    wait_state(&cluster, "completed");
-    all_say(&rig, "four");
-    assert_eq!(before.fewest_served(&rig), 5, "stop-first");
 }
 
 #[test]
@@ -284,10 +236,12 @@ fn a_changed_secret_and_a_restart_keep_every_replica_served() {
 
 #[test]
 fn a_change_waits_when_paused_and_tries_a_canary_first() {
-    let Some(rig) = Rig::require(3) else { return };
-    let cluster = formed(&rig);
-    let before = Moment::note(&rig);
-    let path = cluster[1].file("two.yaml", &web("two", "")).unwrap();
+    let Some(rig) = Rig::require_in_memory(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let web = |say, more| web(say, more).replace("[test, -e, /tmp/ready]", "['true']");
+    cluster[1].apply(&web("one", "")).unwrap();
+
+    let path = cluster[1].file("two.yaml", &web("two", "update: {monitor: 2s}")).unwrap();
     cluster[1].ok(&["apply", &path]).unwrap();
     wait("a replica that is changed", LIMIT, || {
         let found = said(&rig);
@@ -320,5 +274,4 @@ fn a_change_waits_when_paused_and_tries_a_canary_first() {
     cluster[2].ok(&["rollout", "promote", WEB]).unwrap();
     wait_state(&cluster, "completed");
     all_say(&rig, "three");
-    assert_eq!(before.fewest_served(&rig), 6);
 }

@@ -248,7 +248,7 @@ fn machines_that_had_simplecontainer_are_accepted_as_they_are() {
 
 #[test]
 fn the_older_instructions_with_names_and_a_peer_work_too() {
-    let Some(rig) = Rig::require(2) else { return };
+    let Some(rig) = Rig::require_in_memory(2) else { return };
     let machines = machines(&rig);
     let [one, two] = &machines[..] else { panic!("two machines") };
     one.ok("smrmgr start -n smr-node-1 -d node-1.simplecontainer.io");
@@ -269,7 +269,7 @@ fn the_older_instructions_with_names_and_a_peer_work_too() {
 
 #[test]
 fn ip_addresses_work_in_place_of_host_names() {
-    let Some(rig) = Rig::require(2) else { return };
+    let Some(rig) = Rig::require_in_memory(2) else { return };
     let machines = machines(&rig);
     let [one, two] = &machines[..] else { panic!("two machines") };
     // Both machines have the same host name, so the cluster names the second node.

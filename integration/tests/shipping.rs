@@ -208,3 +208,45 @@ volumes: {db: }")?;
     assert_eq!(crate::moves::docker(&rig[2], &["images", "-q", "shop"])?.lines().count(), 2);
     Ok(())
 }
+
+mod from_5864003 {
+    use smr_integration::released_binary;
+
+    use super::*;
+    use crate::backups::wait_output;
+
+    #[test]
+    fn builds_saved_logs_and_the_audit_log_outlast_an_upgrade() -> Result<()> {
+        let Some(rig) = Rig::require(2) else { return Ok(()) };
+        let released = released_binary("5864003")?;
+        let mut cluster = Cluster::prepare_binary(&rig, &released, "")?.without_last().start()?;
+        let developer = Developer::new(&rig[2], &released, &cluster[1])?;
+        let logs = ["logs", "shop", "--since", "1h"];
+
+        developer.write(
+            "compose.yaml",
+            &COMPOSE
+                .replace("&& exec httpd", "&& echo version $$(cat /www/index.html) && exec httpd"),
+        )?;
+        developer.write("Dockerfile", "FROM busybox\nCOPY index.html /www/\n")?;
+        ship(&developer, 1)?;
+        ship(&developer, 2)?;
+        wait_output(&cluster[1], &logs, "version 1", true)?;
+        let audit = cluster[1].ok(&["audit", "shop", "-o", "json"])?;
+        assert!(audit.contains("shop/web"), "{audit}");
+        let containers = cluster[1].containers("shop-")?;
+
+        cluster.node(1).stop()?;
+        cluster[1].install_private_binary(&smr_binary()?)?;
+        cluster.node(1).restart()?;
+
+        wait_output(&cluster[1], &logs, "version 1", true)?;
+        assert_eq!(cluster[1].ok(&["audit", "shop", "-o", "json"])?, audit);
+        assert_eq!(cluster[1].containers("shop-")?, containers);
+
+        developer.ok("smrctl rollback shop --yes --wait")?;
+        assert_eq!(page(&rig, 1)?, "1");
+        assert_eq!(migrations(&developer)?, "1 2");
+        Ok(())
+    }
+}

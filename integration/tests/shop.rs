@@ -4,31 +4,35 @@ use std::{path::PathBuf, time::Duration};
 
 use smr_integration::{Lab, Node, wait};
 
-#[test]
-fn the_shop_answers_through_all_its_parts() {
-    if !Lab::is_supported(&[]) {
-        return;
-    }
-    let lab = Lab::with_private_mounts(&["/var/tmp"]).unwrap();
-    for image in ["nginx", "app", "postgres", "redis", "restic"] {
-        lab.image(image).unwrap();
-    }
-    let node = Node::start(&lab, "").unwrap();
-    node.ok(&["apply", &example("shop"), "--wait"]).unwrap();
+mod main_flow {
+    use super::*;
 
-    let first = lab.curl(&["-f", "http://127.0.0.1:8090/stock"]).unwrap();
-    assert!(first.contains("STOCK\napples: 12\npears: 7\nplums: 30"), "{first}");
-    let second = lab.curl(&["-f", "http://127.0.0.1:8090/stock"]).unwrap();
-    assert_ne!(first.lines().next(), second.lines().next(), "the cache counts");
-    for verb in ["backup", "check"] {
-        node.ok(&["volume", verb, "shop/db", "--wait"]).unwrap();
-    }
+    #[test]
+    fn the_shop_answers_through_all_its_parts() {
+        if !Lab::is_supported(&[]) {
+            return;
+        }
+        let lab = Lab::with_private_mounts(&["/var/tmp"]).unwrap();
+        for image in ["nginx", "app", "postgres", "redis", "restic"] {
+            lab.image(image).unwrap();
+        }
+        let node = Node::start(&lab, "").unwrap();
+        node.ok(&["apply", &example("shop"), "--wait"]).unwrap();
 
-    // A second request follows the one that removes the network.
-    node.apply("kind: configuration\nmeta: {group: shop, name: more}\nspec: {data: {a: b}}\n")
-        .unwrap();
-    node.ok(&["remove", &example("shop"), "configuration/shop/more", "--wait"]).unwrap();
-    assert_eq!(node.containers("shop-").unwrap(), []);
+        let first = lab.curl(&["-f", "http://127.0.0.1:8090/stock"]).unwrap();
+        assert!(first.contains("STOCK\napples: 12\npears: 7\nplums: 30"), "{first}");
+        let second = lab.curl(&["-f", "http://127.0.0.1:8090/stock"]).unwrap();
+        assert_ne!(first.lines().next(), second.lines().next(), "the cache counts");
+        for verb in ["backup", "check"] {
+            node.ok(&["volume", verb, "shop/db", "--wait"]).unwrap();
+        }
+
+        // A second request follows the one that removes the network.
+        node.apply("kind: configuration\nmeta: {group: shop, name: more}\nspec: {data: {a: b}}\n")
+            .unwrap();
+        node.ok(&["remove", &example("shop"), "configuration/shop/more", "--wait"]).unwrap();
+        assert_eq!(node.containers("shop-").unwrap(), []);
+    }
 }
 
 #[test]

@@ -74,7 +74,7 @@ impl Balancer {
         );
         let file = rig.dir().join("haproxy.cfg");
         fs::write(&file, config).unwrap();
-        let mut command = Command::new("haproxy");
+        let mut command = Command::new(smr_testkit::server("haproxy"));
         command.args(["-db", "-f"]).arg(file).stdout(Stdio::null()).stderr(Stdio::null());
         Self(in_network(front, || command.spawn().unwrap()))
     }

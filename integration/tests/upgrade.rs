@@ -218,7 +218,7 @@ fn a_version_that_does_not_start_is_rolled_back_and_the_upgrade_stops() {
 
 #[test]
 fn an_unconfirmed_or_crashing_binary_is_rolled_back() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = with_six(&rig);
     let (next, before) = (next_binary().unwrap(), untouched(&cluster));
     let (old, new) = (sha256(&smr_binary().unwrap()), sha256(&next));

@@ -102,7 +102,7 @@ impl Drop for End<'_> {
 
 #[test]
 fn no_acknowledged_write_is_lost_when_nodes_are_killed_at_any_moment() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let writes: usize = smr_testkit::size(400, 3000);
     let mut dice = Random::new(smr_testkit::seed());
     let mut cluster = Cluster::form(&rig, "").unwrap();

@@ -44,43 +44,36 @@ pub(crate) const ARM: &[Tool] = &[
 pub(crate) const ARM_MACHINE: &[Tool] =
     &[("qemu-system-aarch64", "qemu-system-arm"), ("depmod", "kmod")];
 
-/// Additional tools for the tests.
-pub(crate) const TESTS: &[Tool] = &[
+/// Additional tools for the tests. A package that enables a service does not belong here, but in
+/// `integration/src/servers.rs`.
+const TESTS: &[Tool] = &[
     ("ip", "iproute2"),
     ("nsenter", "util-linux"),
     ("nft", "nftables"),
-    ("ufw", "ufw"),
     ("sysctl", "procps"),
     ("curl", "curl"),
     ("umount", "mount"),
     ("mkfs.ext4", "e2fsprogs"),
-    ("docker-registry", "docker-registry"),
     ("htpasswd", "apache2-utils"),
     ("git", "git"),
     ("openssl", "openssl"),
     ("pebble", "pebble"),
-    ("lighttpd", "lighttpd"),
-    ("haproxy", "haproxy"),
     ("rclone", "rclone"),
     ("rsync", "rsync"),
     ("setfacl", "acl"),
-    ("sshd", "openssh-server"),
+    ("ssh-keygen", "openssh-client"),
     ("faketime", "faketime"),
-    ("etcd", "etcd-server"),
     ("etcdctl", "etcd-client"),
     ("dig", "bind9-dnsutils"),
-    ("unbound", "unbound"),
     ("dnsmasq", "dnsmasq-base"),
     ("wg", "wireguard-tools"),
     ("wireguard-go", "wireguard-go"),
-    ("iperf3", "iperf3"),
     ("ping", "iputils-ping"),
     ("tcpdump", "tcpdump"),
     ("qemu-system-x86_64", "qemu-system-x86"),
     ("busybox", "busybox-static"),
     ("mmdebstrap", "mmdebstrap"),
     ("dpkg-scanpackages", "dpkg-dev"),
-    ("systemd-nspawn", "systemd-container"),
     ("qemu-img", "qemu-utils"),
     ("lintian", "lintian"),
     ("nix-instantiate", "nix-bin"),
@@ -94,6 +87,12 @@ pub(crate) const TESTS: &[Tool] = &[
     ("script", "bsdutils"),
     ("/usr/lib/python3/dist-packages/docker", "python3-docker"),
 ];
+
+/// Installs the tools of tests and benchmarks, and unpacks their servers.
+pub(crate) fn ensure_test_tools() -> Result<()> {
+    ensure(&[BUILD, ENGINE, OTHER_ENGINES, PACKAGES, TESTS])?;
+    smr_integration::prepare_servers(&say)
+}
 
 /// Installs missing tools and prints their packages. Without root, fails with the command to run.
 pub(crate) fn ensure(tools: &[&[Tool]]) -> Result<()> {

@@ -76,7 +76,7 @@ fn rig() -> Result<Rig> {
 }
 
 fn prepare() -> Result<()> {
-    apt::ensure(&[apt::ENGINE, apt::TESTS])?;
+    apt::ensure_test_tools()?;
     if !apt::is_root() {
         bail!("benches start an engine of their own, which needs root");
     }

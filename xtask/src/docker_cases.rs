@@ -10,7 +10,7 @@ use crate::{
 
 /// Records the named cases and topics, or without names, the new and changed cases.
 pub(crate) fn record(names: &[&str]) -> Result<()> {
-    apt::ensure(&[apt::ENGINE, apt::OTHER_ENGINES, apt::TESTS])?;
+    apt::ensure_test_tools()?;
     let mut test = cargo();
     test.args(["test", "--workspace", "--test", "integration", "--", "--ignored", "--nocapture"]);
     test.arg("record_cases_against_real_engines");

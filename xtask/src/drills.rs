@@ -11,7 +11,7 @@ use crate::{
 
 pub(crate) fn drills(words: &[&str]) -> Result<()> {
     ensure!(apt::is_root(), "drills start hosts of their own, which needs root");
-    apt::ensure(&[apt::BUILD, apt::ENGINE, apt::TESTS])?;
+    apt::ensure_test_tools()?;
     // Generated sequences may begin with an upgrade; given ones say so.
     let given: Vec<&&str> = words.iter().filter(|word| word.contains('=')).collect();
     let is_generated = given.is_empty() && !words.contains(&"--soak");

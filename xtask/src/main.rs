@@ -50,8 +50,9 @@ Developer commands; run as `cargo xtask COMMAND`.
   down [--purge]       stop it; --purge removes its data and the examples' containers too
   test                 lints, crate tests, the simulator and the main flows on real Docker hosts; without root or
                        an engine, it lists what it left out
-  test --long          all other tests; needs root, and a test that cannot run fails
-  test --guards        the part of --long that CI runs, with all tests that guard invariants
+  test --long          all other behaviour on real hosts; needs root, and a test that cannot run fails
+  test --platform      the surroundings: packages, systemd, virtual machines, other engines and older releases
+  test --ci            the part of --long that CI runs: whole areas, and the tests that guard invariants
   test NAME...         the tests whose paths contain one of these names, without a retry
   explore [--minutes 30] [--seed S] [--only NAME]
                        generated tests with new seeds and at full size, in rounds until the time has passed
@@ -94,6 +95,10 @@ fn main() -> ExitCode {
         ["down", "--purge"] => down::down(true),
         ["test", "--arm", rest @ ..] => suite::arm::test(rest),
         ["test", rest @ ..] => suite::test(rest),
+        ["measure-test", program, rest @ ..] => match suite::measure_test(program, rest) {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
         ["explore", rest @ ..] => suite::explore::explore(rest),
         ["prepare"] => suite::prepare(),
         ["macos"] => macos::check(),

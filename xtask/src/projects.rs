@@ -9,7 +9,7 @@ use crate::{
 };
 
 pub(crate) fn projects(names: &[&str]) -> Result<()> {
-    apt::ensure(&[apt::ENGINE, apt::TESTS])?;
+    apt::ensure_test_tools()?;
     let mut tests =
         integration_tests::command(&integration_tests::select("compose_projects::", &[])?);
     tests.env("SMR_BIN", crate::paths::target()?.join("debug/smr"));

@@ -12,7 +12,7 @@ use crate::{
 };
 
 pub(crate) fn stories(names: &[&str]) -> Result<()> {
-    apt::ensure(&[apt::ENGINE, apt::TESTS])?;
+    apt::ensure_test_tools()?;
     let stories = integration_tests::select("dashboard_stories::", names)?;
     let mut tests = integration_tests::command(&stories);
     tests.env("SMR_BIN", target()?.join("debug/smr"));

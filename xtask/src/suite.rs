@@ -1,9 +1,9 @@
-//! `cargo xtask test` and `cargo xtask test --long`. Together they run every test, and
-//! `.config/nextest.toml` says which runs where.
+//! `cargo xtask test`, with `--long` and `--platform`. Together they run every test.
 
 pub(crate) mod arm;
+mod cpu_time;
 pub(crate) mod explore;
-mod guards;
+mod groups;
 mod prepare;
 mod report;
 mod results;
@@ -12,9 +12,9 @@ mod runner;
 use std::{panic::resume_unwind, thread};
 
 use anyhow::{Context, Result, bail};
-use smr_integration::{DockerVersion, Lab, RELEASES};
+use smr_integration::{DockerVersion, Lab, RELEASES, ReleasedCommit};
 
-pub(crate) use self::prepare::prepare;
+pub(crate) use self::{cpu_time::measure_test, prepare::prepare};
 use self::{
     report::{Step, Suite},
     runner::{Run, Runner, in_ci, make, target_dir},
@@ -29,10 +29,13 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
     let mut suite = Suite::start();
     match words {
         [] => main_tests(&mut suite),
-        ["--long"] => long_tests(&mut suite, "all()"),
-        ["--guards"] => long_tests(&mut suite, &guards::filter()?),
+        ["--long"] => long_tests(&mut suite, &groups::long()),
+        ["--ci"] => long_tests(&mut suite, &groups::ci()?),
+        ["--platform"] => platform_tests(&mut suite),
         names if names.iter().all(|name| !name.starts_with('-')) => named_tests(&mut suite, names),
-        _ => bail!("give one of `--long`, `--guards` and `--arm`, or parts of test names"),
+        _ => {
+            bail!("give one of `--long`, `--platform`, `--ci` and `--arm`, or parts of test names")
+        }
     };
     suite.end()
 }
@@ -46,12 +49,17 @@ fn main_tests(suite: &mut Suite) -> Option<()> {
     if let Err(error) = &lab {
         suite.note(format!("no Docker engine for the tests: {error:#}"));
     }
-    let run = Run { profile: "main", lab: lab.as_ref().ok(), may_skip: true, ..Run::default() };
+
+    let filter = &groups::main();
+    let run = Run { filter, lab: lab.as_ref().ok(), may_skip: true, ..Run::default() };
     // Tests leave the CPU idle while they wait, so clippy runs beside them at the lowest priority.
     let results = thread::scope(|scope| {
         let lints = scope.spawn(|| Step::run("clippy, beside the tests", clippy));
         let results = runner.first_attempt(suite, "crate tests and main flows", &run);
-        suite.record(lints.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        let lints = lints.join().unwrap_or_else(|panic| resume_unwind(panic));
+        if let Some(warnings) = suite.record(lints).flatten() {
+            suite.note(format!("WARNING, an error in CI: {warnings}"));
+        }
         results
     });
     runner.retry_failures(suite, &run, results?);
@@ -60,26 +68,36 @@ fn main_tests(suite: &mut Suite) -> Option<()> {
     Some(())
 }
 
-fn clippy() -> Result<String> {
+/// Returns the warnings of clippy, if any. Each Rust release adds lints, which must not fail the
+/// tests of an unchanged checkout, so they are an error only in CI.
+fn clippy() -> Result<Option<String>> {
     // On Linux the priority belongs to the thread, and its child processes inherit it.
     rustix::process::nice(19).context("lower the priority")?;
-    output(&mut make(&[
-        "clippy",
-        "--workspace",
-        "--all-targets",
-        "--quiet",
-        "--",
-        "-D",
-        "warnings",
-    ]))
+
+    let mut clippy = make(&["clippy", "--workspace", "--all-targets", "--quiet"]);
+    match output(clippy.args(["--", "-D", "warnings"])) {
+        Ok(_) => Ok(None),
+        Err(error) if in_ci() => Err(error),
+        Err(error) => Ok(Some(format!("{error:#}"))),
+    }
 }
 
 fn long_tests(suite: &mut Suite, filter: &str) -> Option<()> {
-    let of_missing_releases = build_releases(suite)?;
-    let (runner, lab) = build_with_lab(suite)?;
-    let filter = format!("({filter}) and not default() and not ({of_missing_releases})");
-    let run = Run { profile: "main", filter: &filter, lab: Some(&lab), ..Run::default() };
-    runner.run(suite, "long tests", &run);
+    let [.., newest] = RELEASES;
+    build_releases(suite, &[newest])?;
+    let (runner, lab) = build_with_lab(suite, prepare::prepare_long_tests)?;
+
+    runner.run(suite, "long tests", &Run { filter, lab: Some(&lab), ..Run::default() });
+    Some(())
+}
+
+fn platform_tests(suite: &mut Suite) -> Option<()> {
+    build_releases(suite, &RELEASES)?;
+    let (runner, lab) = build_with_lab(suite, prepare)?;
+
+    let filter = &groups::platform();
+    runner.run(suite, "platform tests", &Run { filter, lab: Some(&lab), ..Run::default() });
+
     for version in DockerVersion::ALL.into_iter().filter(|version| *version != DockerVersion::V28) {
         let lab =
             suite.attempt(&format!("starting Docker {version}"), || Lab::start_on(version))?;
@@ -91,42 +109,24 @@ fn long_tests(suite: &mut Suite, filter: &str) -> Option<()> {
 }
 
 fn named_tests(suite: &mut Suite, names: &[&str]) -> Option<()> {
-    let (runner, lab) = build_with_lab(suite)?;
-    let run = Run { filter: &filter_by_names(names), lab: Some(&lab), ..Run::default() };
+    let (runner, lab) = build_with_lab(suite, prepare)?;
+    let run = Run { filter: &groups::named(names), lab: Some(&lab), ..Run::default() };
     let results = runner.first_attempt(suite, "tests", &run)?;
     suite.add("tests", results);
     Some(())
 }
 
-fn filter_by_names(names: &[&str]) -> String {
-    names.iter().map(|name| format!("test(~{name})")).collect::<Vec<_>>().join(" | ")
+/// Builds those of these releases whose binaries are not cached.
+fn build_releases(suite: &mut Suite, releases: &[ReleasedCommit]) -> Option<()> {
+    suite.attempt("binaries of releases", || {
+        anyhow::ensure!(apt::is_root(), "these tests start Docker hosts, which needs root");
+        apt::ensure(&[apt::BUILD])?;
+        releases.iter().try_for_each(|release| released::ensure(*release, target_dir()))
+    })
 }
 
-/// Builds the releases whose binaries are not cached. Each takes minutes, so CI builds only the newest.
-/// Returns a filter for the tests that lack their binary.
-fn build_releases(suite: &mut Suite) -> Option<String> {
-    suite.attempt("tools for releases", || {
-        anyhow::ensure!(apt::is_root(), "the long tests start Docker hosts, which needs root");
-        apt::ensure(&[apt::BUILD])
-    })?;
-    let mut left_out = "none()".to_owned();
-    for release in RELEASES.into_iter().filter(|release| !release.binary_path().exists()) {
-        let name = release.name();
-        if in_ci() && RELEASES.last() != Some(&release) {
-            suite.note(format!(
-                "LEFT OUT: upgrades from {name}; `cargo xtask released {name}` builds its binary"
-            ));
-            left_out += &format!(" | test(from_{name}::)");
-        } else {
-            suite
-                .attempt(&format!("release {name}"), || released::ensure(release, target_dir()))?;
-        }
-    }
-    Some(left_out)
-}
-
-/// Builds and caches all that any test needs, and starts an engine.
-fn build_with_lab(suite: &mut Suite) -> Option<(Runner, Lab)> {
+/// Builds the tests, fills their caches, and starts an engine.
+fn build_with_lab(suite: &mut Suite, prepare: fn() -> Result<()>) -> Option<(Runner, Lab)> {
     let (runner, prepared) = build(suite, prepare)?;
     let lab = suite.attempt("starting Docker", || prepared.and_then(|()| Lab::start()))?;
     Some((runner, lab))

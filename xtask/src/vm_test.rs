@@ -1,4 +1,4 @@
-//! `cargo xtask vm-test`: runs `integration/tests/vm_*.rs`, including the tests that need a
+//! `cargo xtask vm-test`: runs `integration/tests/platform/vm_*.rs`, including the tests that need a
 //! release build, which `cargo xtask test` leaves out.
 
 use anyhow::Result;
@@ -20,7 +20,7 @@ const ARM_TEST: &str = "an_arm_machine_joins_gets_only_its_images_and_is_upgrade
 
 /// Runs the tests sequentially. `words` are passed on as name filters.
 pub(crate) fn vm_test(words: &[&str]) -> Result<()> {
-    apt::ensure(&[apt::ENGINE, apt::PACKAGES, apt::TESTS])?;
+    apt::ensure_test_tools()?;
     for recipe in images::RECIPES {
         images::prepare(recipe.name, &say)?;
     }
@@ -28,7 +28,7 @@ pub(crate) fn vm_test(words: &[&str]) -> Result<()> {
     for release in [Release::Bookworm, Release::Trixie] {
         release.tree(&say)?;
     }
-    let select = || integration_tests::select("vm_", words);
+    let select = || integration_tests::select("platform::vm_", words);
     let tests = timed("building", select)?;
     for release in RELEASES {
         if tests.iter().any(|test| release.is_needed_by(test)) && !release.binary_path().exists() {

@@ -1,9 +1,7 @@
 //! The applications that drills deploy. All run `app.sh`, which answers with the version of every
 //! part that it was given, and counts the rows that are written to it.
 
-pub(crate) const CONFIG_PATH: &str = "/etc/app.conf";
-pub(crate) const SECRET_PATH: &str = "/run/secrets/password";
-pub(crate) const DATA_PATH: &str = "/data";
+pub(crate) use smr_integration::memory::{CONFIG_PATH, DATA_PATH, SECRET_PATH};
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Application {

@@ -5,16 +5,14 @@ use std::{
     fs,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
-    sync::Arc,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
-use smr_integration::{Node, NodeForm, RELEASES, Rig, wait};
+use smr_integration::{Node, RELEASES, Rig, wait};
 
 use crate::{
-    memory::MemoryEngine,
     operations::FIRST_WITH_ALL_WAYS,
     operator::Operator,
     registry::{ADDRESS, Registry},
@@ -47,8 +45,6 @@ pub(crate) struct Hosts<'a> {
     pub(crate) spared: Option<u32>,
     /// The members of the cluster, by host number.
     nodes: BTreeMap<u32, Node<'a>>,
-    /// The in-memory engines, by host number; empty on real hosts.
-    engines: BTreeMap<u32, MemoryEngine>,
 }
 
 impl<'a> Hosts<'a> {
@@ -58,23 +54,10 @@ impl<'a> Hosts<'a> {
         registry: &Registry,
         binary: &'a Path,
     ) -> Result<Self> {
-        let mut engines = BTreeMap::new();
-        for host in rig.hosts() {
-            if let Registry::Memory(catalog) = registry {
-                engines.insert(host.number(), MemoryEngine::start(host, Arc::clone(catalog))?);
-            } else {
-                host.allow_plain_registry(ADDRESS)?;
-            }
+        if let Registry::Real(_) = registry {
+            rig.hosts().iter().try_for_each(|host| host.allow_plain_registry(ADDRESS))?;
         }
-        Ok(Self {
-            rig,
-            operator,
-            binary,
-            setup: Vec::new(),
-            spared: None,
-            nodes: BTreeMap::new(),
-            engines,
-        })
+        Ok(Self { rig, operator, binary, setup: Vec::new(), spared: None, nodes: BTreeMap::new() })
     }
 
     pub(crate) fn members(&self) -> BTreeSet<u32> {
@@ -161,10 +144,6 @@ impl<'a> Hosts<'a> {
             config += &format!("[telemetry]\nlisten = [\"{TELEMETRY}\"]\n");
         }
         let mut node = Node::prepare(host, binary, &config)?;
-        // An engine in memory runs no processes.
-        if self.engines.contains_key(&number) {
-            node.form = NodeForm::Native;
-        }
         if RELEASES[FIRST_WITH_ALL_WAYS..].iter().any(|release| binary == release.binary_path()) {
             give_own_socket(&node)?;
         }
@@ -215,25 +194,17 @@ impl<'a> Hosts<'a> {
     }
 
     pub(crate) fn stop_engine(&self, host: u32) -> Result<()> {
-        match self.engines.get(&host) {
-            Some(engine) => engine.stop(),
-            None => self.rig[host].stop_dockerd()?,
-        }
-        Ok(())
+        self.rig[host].stop_dockerd()
     }
 
     pub(crate) fn start_engine(&self, host: u32) -> Result<()> {
-        self.engines.get(&host).map_or_else(|| self.rig[host].start_dockerd(), MemoryEngine::resume)
+        self.rig[host].start_dockerd()
     }
 
     pub(crate) fn cut_power(&mut self, host: u32) -> Result<()> {
         self.rig.cut(host)?;
         self.node(host)?.kill()?;
-        match self.engines.get(&host) {
-            Some(engine) => engine.power_off(),
-            None => self.rig[host].power_off()?,
-        }
-        Ok(())
+        self.rig[host].power_off()
     }
 
     /// Starts the engine and the node of a machine that was off.
@@ -264,7 +235,7 @@ impl<'a> Hosts<'a> {
 
     /// Returns the requests that the in-memory engines could not answer.
     pub(crate) fn unknown_requests(&self) -> BTreeSet<String> {
-        self.engines.values().flat_map(MemoryEngine::unknown_requests).collect()
+        self.rig.hosts().iter().flat_map(|host| host.take_unknown_requests()).collect()
     }
 
     pub(crate) fn log_files(&self) -> impl Iterator<Item = (u32, PathBuf)> {

@@ -14,7 +14,6 @@ mod drill;
 mod generate;
 mod hosts;
 mod judge;
-mod memory;
 mod operations;
 mod operator;
 mod project;

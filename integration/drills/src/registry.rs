@@ -11,9 +11,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use smr_integration::{images, in_namespace, wait};
-
-use crate::memory::{Catalog, Image};
+use smr_integration::{images, in_namespace, memory::Catalog, wait};
 
 /// The number of the machine that has the registry and the clients of the applications.
 pub(crate) const OUTSIDE: u32 = 100;
@@ -56,14 +54,7 @@ impl Registry {
         }
         match self {
             Self::Real(server) => server.push(tag, &config)?,
-            Self::Memory(catalog) => {
-                let id = digest(config.to_string());
-                let (digest, repository) = (digest(&id), REPOSITORY.to_owned());
-                catalog.push(
-                    tag,
-                    Image { id, repository, digest, architecture: ARCHITECTURE, config },
-                );
-            }
+            Self::Memory(catalog) => catalog.push(REPOSITORY, tag, config),
         }
         Ok(())
     }
@@ -77,7 +68,7 @@ impl Server {
         let storage = json!({"filesystem": {"rootdirectory": dir.join("storage")}});
         let config = json!({"version": 0.1, "storage": storage, "http": {"addr": ADDRESS}});
         fs::write(dir.join("config.yml"), config.to_string())?;
-        let mut command = in_namespace(namespace, "docker-registry");
+        let mut command = in_namespace(namespace, smr_testkit::server("docker-registry"));
         command
             .arg("serve")
             .arg(dir.join("config.yml"))

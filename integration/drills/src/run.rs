@@ -112,7 +112,10 @@ fn with_hosts(
     work: impl FnOnce(&mut Hosts, &mut Drill) -> Result<()>,
 ) -> Result<()> {
     let (rig, registry, outside) = match campaign.engines {
-        Engines::Memory => (Rig::without_engines(HOSTS)?, Registry::Memory(Arc::default()), None),
+        Engines::Memory => {
+            let catalog = Arc::default();
+            (Rig::start_in_memory(HOSTS, &catalog)?, Registry::Memory(catalog), None)
+        }
         Engines::Real | Engines::Swarm => {
             let mut rig = Rig::start(HOSTS)?;
             let outside = rig.add_bare_machine(OUTSIDE)?;

@@ -163,12 +163,16 @@ mod from_6f08f85 {
             ]))
             .unwrap();
     }
+}
+
+mod from_5864003 {
+    use super::*;
 
     #[test]
     fn a_generated_sequence_passes_after_an_upgrade() {
         let Some(campaign) = campaign(Engines::Memory) else { return };
         let upgrades =
-            |sequence: &Sequence| sequence.release().is_some_and(|old| old.name() == "6f08f85");
+            |sequence: &Sequence| sequence.release().is_some_and(|old| old.name() == "5864003");
         let sequence =
             (smr_testkit::seed()..).take(1000).map(Sequence::generate).find(upgrades).unwrap();
         campaign.run(&[sequence]).unwrap();

@@ -128,7 +128,8 @@ impl SystemContainer {
         command.arg("while [ \"$1\" != -- ]; do echo $$ >\"$1\"; shift; done; shift; exec \"$@\"");
         command.arg("sh").args(self.groups.iter().map(|group| group.join("cgroup.procs")));
         command
-            .args(["--", PROGRAM, "--quiet", "--boot", "--register=no", "--keep-unit"])
+            .args(["--", &smr_testkit::server(PROGRAM)])
+            .args(["--quiet", "--boot", "--register=no", "--keep-unit"])
             .args([
                 "--private-network",
                 "--resolv-conf=off",

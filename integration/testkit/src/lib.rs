@@ -63,11 +63,34 @@ pub fn is_root() -> bool {
     fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
 }
 
-/// Looks for a program on `PATH` and in the `sbin` directories. An absolute path only has to exist.
+/// Returns the directory for downloads and builds: `$SMR_CACHE`, or `~/.cache/smr`.
+pub fn cache_dir() -> PathBuf {
+    if let Some(dir) = env::var_os("SMR_CACHE") {
+        return dir.into();
+    }
+    let home = env::var_os("HOME").unwrap_or_else(|| "/tmp".into());
+    Path::new(&home).join(".cache/smr")
+}
+
+/// Returns the directory of the servers that `cargo xtask prepare` unpacks instead of installing.
+pub fn servers_dir() -> PathBuf {
+    cache_dir().join("servers")
+}
+
+/// Looks for a program among the unpacked servers, on `PATH`, and in the `sbin` directories. An
+/// absolute path only has to exist.
 pub fn find_program(program: &str) -> Option<PathBuf> {
-    let path = env::var("PATH").unwrap_or_default();
-    let folders = path.split(':').chain(["/usr/sbin", "/sbin"]);
-    folders.map(|folder| Path::new(folder).join(program)).find(|file| file.exists())
+    let mut folders = vec![servers_dir()];
+    folders.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
+    folders.extend(["/usr/sbin", "/sbin"].map(PathBuf::from));
+
+    folders.into_iter().map(|folder| folder.join(program)).find(|file| file.exists())
+}
+
+/// Returns the path of a server, which is usually not on `PATH`. A missing one fails to start.
+pub fn server(program: &str) -> String {
+    let path = find_program(program).unwrap_or_else(|| servers_dir().join(program));
+    path.display().to_string()
 }
 
 /// Returns the first seed for generated input: 1, unless `cargo xtask explore` has set `SMR_SEED`.

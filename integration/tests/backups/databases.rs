@@ -1,4 +1,5 @@
-//! Databases under load, whose node is lost for good.
+//! Databases under load, whose node is lost for good. Each mode runs once; `recipes.rs` restores
+//! every database in place.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -32,7 +33,7 @@ const MARIADB: Database = Database {
     image: "mariadb",
     fields: "readiness: [{command: [mariadb, -e, 'create database if not exists d'], timeout: 2m}]",
     client: "mariadb d -Ne",
-    dump: "dump: [mariadb-dump, --single-transaction, --databases, d], load: [mariadb]",
+    dump: "",
 };
 
 const REPLICA: &str = "shop/shop-db-1";
@@ -148,11 +149,6 @@ impl Database {
 }
 
 #[test]
-fn postgres_has_its_rows_after_a_pause_or_a_stop() -> Result<()> {
-    POSTGRES.survives(&["stop", "pause"])
-}
-
-#[test]
 fn mariadb_has_its_rows_after_a_pause_or_a_stop() -> Result<()> {
     MARIADB.survives(&["pause", "stop"])
 }
@@ -160,11 +156,6 @@ fn mariadb_has_its_rows_after_a_pause_or_a_stop() -> Result<()> {
 #[test]
 fn postgres_has_its_rows_after_a_dump() -> Result<()> {
     POSTGRES.survives(&["dump"])
-}
-
-#[test]
-fn mariadb_has_its_rows_after_a_dump() -> Result<()> {
-    MARIADB.survives(&["dump"])
 }
 
 #[test]

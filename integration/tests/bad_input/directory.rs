@@ -8,7 +8,7 @@ use super::{GOOD, state, told::MessageSnapshot};
 
 #[test]
 fn a_damaged_data_directory_is_refused_and_nothing_is_regenerated() {
-    let Some(lab) = Lab::require() else { return };
+    let Some(lab) = Lab::require_in_memory() else { return };
     let mut node = Node::start(&lab, "[node]\nname = \"pinned\"\n").unwrap();
     node.apply(GOOD).unwrap();
     let mut told = MessageSnapshot::new("directory.txt");

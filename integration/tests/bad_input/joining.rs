@@ -116,7 +116,7 @@ fn altered(token: &str, at: usize) -> String {
 
 #[test]
 fn a_rejected_joiner_gets_the_reason_and_the_cluster_is_unchanged() {
-    let Some(lab) = Lab::require() else { return };
+    let Some(lab) = Lab::require_in_memory() else { return };
     let address = ["addr", "add", "10.77.0.1/32", "dev", "lo"];
     assert!(lab.command("ip").args(address).status().unwrap().success());
     let (node, authority) = node_with_authority(

@@ -31,7 +31,7 @@ fn refusal(lab: &Lab, node: &Node<'_>) -> String {
 
 #[test]
 fn a_host_that_reaches_only_the_leaders_public_address_is_told_the_fix() {
-    let Some(lab) = Lab::require() else { return };
+    let Some(lab) = Lab::require_in_memory() else { return };
     ip(&lab, "route add unreachable 10.99.0.0/16");
     let printed = refusal(&lab, &first_node(&lab, r#""10.99.0.1", "10.77.0.1""#));
     assert!(printed.contains("cannot reach the leader `first` at `10.99.0.1:9212`"), "{printed}");
@@ -40,7 +40,7 @@ fn a_host_that_reaches_only_the_leaders_public_address_is_told_the_fix() {
 
 #[test]
 fn a_host_with_an_address_in_the_overlays_range_is_refused() {
-    let Some(lab) = Lab::require() else { return };
+    let Some(lab) = Lab::require_in_memory() else { return };
     let node = first_node(&lab, r#""10.77.0.1""#);
     wait("the overlay's range", std::time::Duration::from_secs(30), || {
         let status = node.ok(&["net", "status"]).map_err(|error| error.to_string())?;

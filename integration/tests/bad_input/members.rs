@@ -54,7 +54,7 @@ fn wait_lead(cluster: &Cluster<'_>) {
 
 #[test]
 fn errors_for_required_down_cloned_or_removed_members() {
-    let Some(rig) = Rig::require(3) else { return };
+    let Some(rig) = Rig::require_in_memory(3) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
     cluster.bootstrap().unwrap();
     let token = cluster[1].ok(&["token", "create", "--quiet", "--uses", "2"]).unwrap();

@@ -51,32 +51,36 @@ fn until(what: &str, expected: &str, read: impl Fn() -> String) {
     wait(what, LIMIT, || Some(read()).filter(|it| it != expected).map_or(Ok(()), Err)).unwrap();
 }
 
-#[test]
-fn a_container_lives_as_on_one_engine() {
-    let Some(rig) = Rig::require(2) else { return };
-    let mut cluster = Cluster::form(&rig, "").unwrap();
-    commands_run_in_the_foreground(&cluster[1], &rig);
-    the_container_is_kept(&cluster[1], &rig);
+mod main_flow {
+    use super::*;
 
-    let starts = || on_engine(&rig, 2, "inspect -f {{.Id}}{{.State.StartedAt}} db flaky");
-    let before = starts();
-    cluster.node(2).kill().unwrap();
-    cluster.node(2).restart().unwrap();
-    cluster.wait_ready().unwrap();
-    // The node has planned all its replicas when it has carried out a request.
-    ok(&cluster[1], "update --pids-limit 40 db");
-    assert_eq!(starts(), before);
+    #[test]
+    fn a_container_lives_as_on_one_engine() {
+        let Some(rig) = Rig::require(2) else { return };
+        let mut cluster = Cluster::form(&rig, "").unwrap();
+        commands_run_in_the_foreground(&cluster[1], &rig);
+        the_container_is_kept(&cluster[1], &rig);
 
-    let client = &cluster[1];
-    fails(client, "rm db", 1, "container is running");
-    assert!(ok(client, "container prune -f").contains(&on_engine(
-        &rig,
-        2,
-        "inspect -f {{.Config.Hostname}} flaky"
-    )));
-    ok(client, "rm -fv db");
-    assert_eq!(on_engine(&rig, 2, "ps -aq"), "");
-    until("only the named volume is left", "named", || on_engine(&rig, 2, "volume ls -q"));
+        let starts = || on_engine(&rig, 2, "inspect -f {{.Id}}{{.State.StartedAt}} db flaky");
+        let before = starts();
+        cluster.node(2).kill().unwrap();
+        cluster.node(2).restart().unwrap();
+        cluster.wait_ready().unwrap();
+        // The node has planned all its replicas when it has carried out a request.
+        ok(&cluster[1], "update --pids-limit 40 db");
+        assert_eq!(starts(), before);
+
+        let client = &cluster[1];
+        fails(client, "rm db", 1, "container is running");
+        assert!(ok(client, "container prune -f").contains(&on_engine(
+            &rig,
+            2,
+            "inspect -f {{.Config.Hostname}} flaky"
+        )));
+        ok(client, "rm -fv db");
+        assert_eq!(on_engine(&rig, 2, "ps -aq"), "");
+        until("only the named volume is left", "named", || on_engine(&rig, 2, "volume ls -q"));
+    }
 }
 
 fn commands_run_in_the_foreground(client: &Client, rig: &Rig) {

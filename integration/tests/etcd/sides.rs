@@ -94,7 +94,7 @@ impl Real {
         let free = || SocketAddr::from(([127, 0, 0, 1], free_port().unwrap()));
         let (address, peer) = (free(), free());
         let (client_url, peer_url) = (format!("http://{address}"), format!("http://{peer}"));
-        let child = Command::new("etcd")
+        let child = Command::new(smr_testkit::server("etcd"))
             .arg("--data-dir")
             .arg(dir.path().join("etcd"))
             .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])

@@ -49,53 +49,64 @@ fn export_root(cluster: &Cluster<'_>) -> String {
     cluster[1].file("root.pem", &cluster[1].ok(&["cert", "root"]).unwrap()).unwrap()
 }
 
-#[test]
-fn every_node_serves_a_host_name_over_https() {
-    let Some((rig, client)) = rig_with_client() else { return };
-    rig[2].image("nginx").unwrap();
-    let cluster = Cluster::form(&rig, "").unwrap();
-    cluster[1].apply(SHOP).unwrap();
-    let container = rig[2].container_pid("shop-web-1").unwrap();
-    // Without a route, ports 80 and 443 are free for other programs.
-    let foreign = in_network(rig[3].namespace(), || TcpListener::bind("0.0.0.0:443").unwrap());
-    let file = cluster[1].file("routes.yaml", &format!("{SHOP}{ROUTES}")).unwrap();
-    let applied = cluster[1].smrctl(&["apply", &file, "--wait"]).unwrap();
-    assert!(applied.code == 0 && applied.stderr.contains("https://shop.test"), "{applied:?}");
-    assert_eq!(rig[2].container_pid("shop-web-1").unwrap(), container, "a route restarts nothing");
-    wait_for_net_status(&cluster, 3, "443/tcp is used by");
-    drop(foreign);
+mod main_flow {
+    use super::*;
 
-    let root = export_root(&cluster);
-    let client_address = rig.address_of(super::CLIENT);
-    for host in 1..=3 {
-        let get = |arguments: &[&str]| {
-            let summary = " %{http_version} %{http_code} %{redirect_url}";
-            curl(client, &rig, host, &[&["--cacert", &root, "-w", summary], arguments].concat())
-        };
-        let page = wait_for_text(" 200", || get(&["--http2", "https://shop.test/a?b"]));
-        assert_eq!(page, format!("/a?b for {client_address} by https 2 200 "));
-        let expect = |arguments: &[&str], ending: &str| {
-            let page = get(arguments).unwrap();
-            assert!(page.trim_end().ends_with(ending), "{arguments:?} on host {host}: {page}");
-        };
-        expect(&["--http1.1", "https://shop.test/"], "1.1 200");
-        expect(&["http://shop.test/a"], "308 https://shop.test/a");
-        wait_for_text("https://shop.test/a", || get(&["https://www.shop.test/a"]));
-        expect(&["https://shop.test/admin/users"], "401");
-        let page =
-            get(&["-u", "staff:only-for-the-test", "https://shop.test/admin/users"]).unwrap();
-        assert!(page.starts_with("/users for "), "{page}");
-        expect(&["http://other.test/"], "404");
-        assert!(get(&["--insecure", "https://other.test/"]).is_err(), "no certificate of others");
+    #[test]
+    fn every_node_serves_a_host_name_over_https() {
+        let Some((rig, client)) = rig_with_client() else { return };
+        rig[2].image("nginx").unwrap();
+        let cluster = Cluster::form(&rig, "").unwrap();
+        cluster[1].apply(SHOP).unwrap();
+        let container = rig[2].container_pid("shop-web-1").unwrap();
+        // Without a route, ports 80 and 443 are free for other programs.
+        let foreign = in_network(rig[3].namespace(), || TcpListener::bind("0.0.0.0:443").unwrap());
+        let file = cluster[1].file("routes.yaml", &format!("{SHOP}{ROUTES}")).unwrap();
+        let applied = cluster[1].smrctl(&["apply", &file, "--wait"]).unwrap();
+        assert!(applied.code == 0 && applied.stderr.contains("https://shop.test"), "{applied:?}");
+        assert_eq!(
+            rig[2].container_pid("shop-web-1").unwrap(),
+            container,
+            "a route restarts nothing"
+        );
+        wait_for_net_status(&cluster, 3, "443/tcp is used by");
+        drop(foreign);
+
+        let root = export_root(&cluster);
+        let client_address = rig.address_of(super::CLIENT);
+        for host in 1..=3 {
+            let get = |arguments: &[&str]| {
+                let summary = " %{http_version} %{http_code} %{redirect_url}";
+                curl(client, &rig, host, &[&["--cacert", &root, "-w", summary], arguments].concat())
+            };
+            let page = wait_for_text(" 200", || get(&["--http2", "https://shop.test/a?b"]));
+            assert_eq!(page, format!("/a?b for {client_address} by https 2 200 "));
+            let expect = |arguments: &[&str], ending: &str| {
+                let page = get(arguments).unwrap();
+                assert!(page.trim_end().ends_with(ending), "{arguments:?} on host {host}: {page}");
+            };
+            expect(&["--http1.1", "https://shop.test/"], "1.1 200");
+            expect(&["http://shop.test/a"], "308 https://shop.test/a");
+            wait_for_text("https://shop.test/a", || get(&["https://www.shop.test/a"]));
+            expect(&["https://shop.test/admin/users"], "401");
+            let page =
+                get(&["-u", "staff:only-for-the-test", "https://shop.test/admin/users"]).unwrap();
+            assert!(page.starts_with("/users for "), "{page}");
+            expect(&["http://other.test/"], "404");
+            assert!(
+                get(&["--insecure", "https://other.test/"]).is_err(),
+                "no certificate of others"
+            );
+        }
+        let routes = cluster[2].ok(&["get", "routes"]).unwrap();
+        assert!(routes.contains("shop.test") && routes.contains("valid until"), "{routes}");
+
+        cluster[1].apply(SHOP).unwrap();
+        wait_for_text("free", || {
+            let bound = in_network(rig[1].namespace(), || TcpListener::bind("0.0.0.0:80"));
+            bound.map(|_| "free".to_owned()).map_err(|error| error.to_string())
+        });
     }
-    let routes = cluster[2].ok(&["get", "routes"]).unwrap();
-    assert!(routes.contains("shop.test") && routes.contains("valid until"), "{routes}");
-
-    cluster[1].apply(SHOP).unwrap();
-    wait_for_text("free", || {
-        let bound = in_network(rig[1].namespace(), || TcpListener::bind("0.0.0.0:80"));
-        bound.map(|_| "free".to_owned()).map_err(|error| error.to_string())
-    });
 }
 
 /// Accepts one WebSocket in a container's network namespace, and echoes its bytes.

@@ -59,61 +59,70 @@ pub(super) fn form(rig: &Rig) -> Cluster<'_> {
     Cluster::form(rig, "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n").unwrap()
 }
 
-#[test]
-fn a_stack_is_reachable_by_name_and_port_and_left_alone_by_a_second_deploy() {
-    let Some(rig) = Rig::require(2) else { return };
-    let cluster = form(&rig);
-    let (one, two) = (&cluster[1], &cluster[2]);
-    let file = rig.dir().join("stack.yml");
-    fs::write(&file, STACK).unwrap();
-    let deploy = format!("stack deploy --resolve-image never -c {} my_app", file.display());
-    ok(one, &deploy);
-    expect(
-        two,
-        "stack services my_app --format {{.Replicas}}{{.Ports}}",
-        "1/1\n1/1\n2/2*:30000->80/tcp",
-    );
-    for host in rig.hosts() {
-        let page = || host.curl(&["http://localhost:30000"]).map_err(|it| it.to_string());
-        assert_eq!(wait("the page", LIMIT, page).unwrap().trim(), "my_app_web-((x))");
-    }
+mod main_flow {
+    use super::*;
 
-    let exec = |service: &str| {
-        let id = ok(
-            one,
-            &format!("ps -q --filter label=com.docker.swarm.service.name=my_app_{service}"),
+    #[test]
+    fn a_stack_is_reachable_by_name_and_port_and_left_alone_by_a_second_deploy() {
+        let Some(rig) = Rig::require(2) else { return };
+        let cluster = form(&rig);
+        let (one, two) = (&cluster[1], &cluster[2]);
+        let file = rig.dir().join("stack.yml");
+        fs::write(&file, STACK).unwrap();
+        let deploy = format!("stack deploy --resolve-image never -c {} my_app", file.display());
+        ok(one, &deploy);
+        expect(
+            two,
+            "stack services my_app --format {{.Replicas}}{{.Ports}}",
+            "1/1\n1/1\n2/2*:30000->80/tcp",
         );
-        format!("exec {}", id.lines().next().unwrap())
-    };
-    let edge = exec("edge");
-    for name in ["web", "www", "my_app_web", "tasks.web", "tasks.my_app_web"] {
-        expect(one, &format!("{edge} timeout 3 wget -qO- {name}"), "my_app_web-((x))");
+        for host in rig.hosts() {
+            let page = || host.curl(&["http://localhost:30000"]).map_err(|it| it.to_string());
+            assert_eq!(wait("the page", LIMIT, page).unwrap().trim(), "my_app_web-((x))");
+        }
+
+        let exec = |service: &str| {
+            let id = ok(
+                one,
+                &format!("ps -q --filter label=com.docker.swarm.service.name=my_app_{service}"),
+            );
+            format!("exec {}", id.lines().next().unwrap())
+        };
+        let edge = exec("edge");
+        for name in ["web", "www", "my_app_web", "tasks.web", "tasks.my_app_web"] {
+            expect(one, &format!("{edge} timeout 3 wget -qO- {name}"), "my_app_web-((x))");
+        }
+        let lookup = format!("{edge} ping -c 1 -W 1 db");
+        let hidden = one.docker(&lookup.split(' ').collect::<Vec<_>>()).unwrap();
+        assert!(hidden.stderr.contains("bad address"), "{}{}", hidden.stdout, hidden.stderr);
+        assert_eq!(ok(one, &format!("{} stat -fc %T /z", exec("web"))), "tmpfs");
+
+        let inspect = |field: &str| {
+            ok(one, &format!("service inspect -f {{{{{field}}}}} my_app_web my_app_db"))
+        };
+        let (specs, before) = (inspect(".Spec|json"), containers(&rig, "my_app_web"));
+        ok(two, &deploy);
+        assert_eq!(inspect(".Spec|json"), specs);
+        // Only `Spec` is shown with defaults.
+        let arguments =
+            ["Spec", "PreviousSpec"].map(|it| format!(".{it}.TaskTemplate.ContainerSpec.Args"));
+        assert_eq!(inspect(&arguments[0]), inspect(&arguments[1]));
+        ok(two, "service update -d --label-add a=b my_app_web");
+        ok(two, "service scale -d my_app_web=3");
+        expect(
+            one,
+            "service ls -f label=a=b --format {{.Replicas}}{{.Ports}}",
+            "3/3*:30000->80/tcp",
+        );
+        let after = containers(&rig, "my_app_web");
+        assert!(
+            before.len() == 2 && before.iter().all(|id| after.contains(id)),
+            "{before:?} {after:?}"
+        );
+
+        ok(one, "stack rm my_app");
+        assert_eq!(ok(two, "service ls -q") + &ok(two, "network ls -q -f name=my_app"), "");
     }
-    let lookup = format!("{edge} ping -c 1 -W 1 db");
-    let hidden = one.docker(&lookup.split(' ').collect::<Vec<_>>()).unwrap();
-    assert!(hidden.stderr.contains("bad address"), "{}{}", hidden.stdout, hidden.stderr);
-    assert_eq!(ok(one, &format!("{} stat -fc %T /z", exec("web"))), "tmpfs");
-
-    let inspect =
-        |field: &str| ok(one, &format!("service inspect -f {{{{{field}}}}} my_app_web my_app_db"));
-    let (specs, before) = (inspect(".Spec|json"), containers(&rig, "my_app_web"));
-    ok(two, &deploy);
-    assert_eq!(inspect(".Spec|json"), specs);
-    // Only `Spec` is shown with defaults.
-    let arguments =
-        ["Spec", "PreviousSpec"].map(|it| format!(".{it}.TaskTemplate.ContainerSpec.Args"));
-    assert_eq!(inspect(&arguments[0]), inspect(&arguments[1]));
-    ok(two, "service update -d --label-add a=b my_app_web");
-    ok(two, "service scale -d my_app_web=3");
-    expect(one, "service ls -f label=a=b --format {{.Replicas}}{{.Ports}}", "3/3*:30000->80/tcp");
-    let after = containers(&rig, "my_app_web");
-    assert!(
-        before.len() == 2 && before.iter().all(|id| after.contains(id)),
-        "{before:?} {after:?}"
-    );
-
-    ok(one, "stack rm my_app");
-    assert_eq!(ok(two, "service ls -q") + &ok(two, "network ls -q -f name=my_app"), "");
 }
 
 #[test]

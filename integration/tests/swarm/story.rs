@@ -84,7 +84,8 @@ struct Shell {
 }
 
 impl Shell {
-    fn open(node: &Client, version: DockerVersion) -> Result<Self> {
+    fn open(node: &Client) -> Result<Self> {
+        let version = DockerVersion::V28;
         symlink("/bin/sh", node.dir().join("bin/sh"))?;
         let shell = Self { node: node.clone(), client: version.programs(&|_| ())? };
         shell.run("bin/smrctl env --default")?;
@@ -192,7 +193,8 @@ fn without_failed_request(
     })
 }
 
-fn follow_courses(version: DockerVersion) -> Result<()> {
+#[test]
+fn the_swarm_courses_work() -> Result<()> {
     let Some(rig) = Rig::require(3) else { return Ok(()) };
     install_images(&rig)?;
     // Three separate nodes with the default addresses, as after an installation.
@@ -200,7 +202,7 @@ fn follow_courses(version: DockerVersion) -> Result<()> {
     for host in rig.hosts() {
         let config = format!("[node]\nname = \"node{}\"\n{NO_UPSTREAM}", host.number());
         let node = Node::start(host, &config)?;
-        shells.push(Shell::open(&node, version)?);
+        shells.push(Shell::open(&node)?);
         nodes.push(node);
     }
     form_swarm(&shells, &rig).context("form the swarm")?;
@@ -349,16 +351,6 @@ fn upgrade(cluster: &Cluster<'_>, rig: &Rig, shell: &Shell) -> Result<()> {
 }
 
 #[test]
-fn the_swarm_courses_work_with_client_20() -> Result<()> {
-    follow_courses(DockerVersion::V20)
-}
-
-#[test]
-fn the_swarm_courses_work_with_client_28() -> Result<()> {
-    follow_courses(DockerVersion::V28)
-}
-
-#[test]
 fn a_stack_survives_a_power_cut_a_lost_manager_and_an_upgrade() -> Result<()> {
     let Some(rig) = Rig::require(3) else { return Ok(()) };
     install_images(&rig)?;
@@ -369,7 +361,7 @@ fn a_stack_survives_a_power_cut_a_lost_manager_and_an_upgrade() -> Result<()> {
     cluster.bootstrap()?;
     (2..=3).try_for_each(|number| cluster.node(number).restart())?;
     cluster.wait_voters(3)?;
-    let shells = cluster.nodes().iter().map(|node| Shell::open(node, DockerVersion::V28));
+    let shells = cluster.nodes().iter().map(|node| Shell::open(node));
     let shells = shells.collect::<Result<Vec<_>>>()?;
     deploy_drupal(&shells[0], &rig)?;
     shells[0].write("web.yml", &GET_STARTED.replace("replicas: 5", "replicas: 3"))?;

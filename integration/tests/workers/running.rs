@@ -4,65 +4,73 @@ use smr_integration::next_binary;
 
 use super::*;
 
-#[test]
-fn workers_have_volumes_names_ports_logs_and_exec() -> Result<()> {
-    let Some(rig) = Rig::require(3) else { return Ok(()) };
-    let cluster = form(&rig, 1, "")?;
-    let manager = &cluster[1];
-    for (name, node, port) in [("a", 1, 8001), ("b", 2, 8002), ("c", 3, 8003)] {
-        manager.apply(&site(name, node, port)).with_context(|| cluster[node].log())?;
-    }
-    for (host, from) in rig.hosts().iter().zip(["a", "b", "c"]) {
-        for (name, port) in [("a", 8001), ("b", 8002), ("c", 8003)] {
-            let secret = format!("secret-of-{name}");
-            wait_page(&rig[1], &format!("http://{}:{port}/secret", host.address()), &secret)?;
-            let replica = format!("containers/{from}/{from}-web-1");
-            let url = format!("http://cluster.{name}.web.private/secret");
-            assert_eq!(manager.ok(&["exec", &replica, "--", "wget", "-qO-", &url])?.trim(), secret);
+mod main_flow {
+    use super::*;
+
+    #[test]
+    fn workers_have_volumes_names_ports_logs_and_exec() -> Result<()> {
+        let Some(rig) = Rig::require(3) else { return Ok(()) };
+        let cluster = form(&rig, 1, "")?;
+        let manager = &cluster[1];
+        for (name, node, port) in [("a", 1, 8001), ("b", 2, 8002), ("c", 3, 8003)] {
+            manager.apply(&site(name, node, port)).with_context(|| cluster[node].log())?;
         }
-    }
-    assert_eq!(manager.ok(&["logs", "containers/b/b-web-1"])?.trim(), "started");
-    assert_eq!(manager.docker_ok(&["exec", "b-web-1", "cat", "/www/secret"])?, "secret-of-b");
-    assert_eq!(
-        manager.docker_ok(&[
-            "run",
-            "--rm",
-            "-e",
-            "constraint:node==n3",
-            "busybox",
-            "echo",
+        for (host, from) in rig.hosts().iter().zip(["a", "b", "c"]) {
+            for (name, port) in [("a", 8001), ("b", 8002), ("c", 8003)] {
+                let secret = format!("secret-of-{name}");
+                wait_page(&rig[1], &format!("http://{}:{port}/secret", host.address()), &secret)?;
+                let replica = format!("containers/{from}/{from}-web-1");
+                let url = format!("http://cluster.{name}.web.private/secret");
+                assert_eq!(
+                    manager.ok(&["exec", &replica, "--", "wget", "-qO-", &url])?.trim(),
+                    secret
+                );
+            }
+        }
+        assert_eq!(manager.ok(&["logs", "containers/b/b-web-1"])?.trim(), "started");
+        assert_eq!(manager.docker_ok(&["exec", "b-web-1", "cat", "/www/secret"])?, "secret-of-b");
+        assert_eq!(
+            manager.docker_ok(&[
+                "run",
+                "--rm",
+                "-e",
+                "constraint:node==n3",
+                "busybox",
+                "echo",
+                "hi"
+            ])?,
             "hi"
-        ])?,
-        "hi"
-    );
+        );
 
-    // A new secret reaches the worker, and the new container finds the data.
-    let url = |path: &str| format!("http://{}:8002/{path}", rig[3].address());
-    let id = rig[1].curl(&[&url("data/id")])?;
-    manager.apply(&site("b", 2, 8002).replace("secret-of-b", "changed"))?;
-    wait_page(&rig[1], &url("secret"), "changed")?;
-    wait_page(&rig[1], &url("data/id"), id.trim())?;
+        // A new secret reaches the worker, and the new container finds the data.
+        let url = |path: &str| format!("http://{}:8002/{path}", rig[3].address());
+        let id = rig[1].curl(&[&url("data/id")])?;
+        manager.apply(&site("b", 2, 8002).replace("secret-of-b", "changed"))?;
+        wait_page(&rig[1], &url("secret"), "changed")?;
+        wait_page(&rig[1], &url("data/id"), id.trim())?;
 
-    // Leaving the worker's view deletes no volume; removing the object does.
-    let has_volume =
-        || rig[2].docker().call("GET", "/volumes", None).unwrap().to_string().contains("b-data");
-    manager.ok(&["remove", "containers/b/web", "--wait"])?;
-    manager.apply(&site("b", 2, 8002))?;
-    wait_page(&rig[1], &url("data/id"), id.trim())?;
-    manager.ok(&["remove", "containers/b/web", "--wait"])?;
-    assert!(has_volume());
-    manager.ok(&["remove", "volume/b/b-data"])?;
-    wait("the volume to be deleted", LIMIT, || {
-        if has_volume() { Err(String::new()) } else { Ok(()) }
-    })?;
+        // Leaving the worker's view deletes no volume; removing the object does.
+        let has_volume = || {
+            rig[2].docker().call("GET", "/volumes", None).unwrap().to_string().contains("b-data")
+        };
+        manager.ok(&["remove", "containers/b/web", "--wait"])?;
+        manager.apply(&site("b", 2, 8002))?;
+        wait_page(&rig[1], &url("data/id"), id.trim())?;
+        manager.ok(&["remove", "containers/b/web", "--wait"])?;
+        assert!(has_volume());
+        manager.ok(&["remove", "volume/b/b-data"])?;
+        wait("the volume to be deleted", LIMIT, || {
+            if has_volume() { Err(String::new()) } else { Ok(()) }
+        })?;
 
-    let removed = manager.smrctl(&["node", "rm", "n3", "--force"])?;
-    assert!(
-        removed.stderr.contains("secret/vault/c") && !removed.stderr.contains("vault/a"),
-        "{removed:?}"
-    );
-    assert!(!removed.stderr.contains("rotate-ca"), "{removed:?}");
-    Ok(())
+        let removed = manager.smrctl(&["node", "rm", "n3", "--force"])?;
+        assert!(
+            removed.stderr.contains("secret/vault/c") && !removed.stderr.contains("vault/a"),
+            "{removed:?}"
+        );
+        assert!(!removed.stderr.contains("rotate-ca"), "{removed:?}");
+        Ok(())
+    }
 }
 
 #[test]

@@ -44,7 +44,7 @@ pub(super) fn ship() -> Result<()> {
             .to_string(),
     )?;
     let mut registry = rig[SWARM]
-        .command("docker-registry")
+        .command(smr_testkit::server("docker-registry"))
         .arg("serve")
         .arg(config)
         .stdout(Stdio::null())

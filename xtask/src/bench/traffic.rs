@@ -133,7 +133,7 @@ pub(super) fn iperf(
     seconds: u32,
 ) -> Result<f64> {
     let port = address.port().to_string();
-    let mut listener = command(server, "iperf3");
+    let mut listener = command(server, smr_testkit::server("iperf3"));
     let _server =
         Server::start(listener.args(["--server", "--port", &port]), &rig.dir().join("iperf3.log"))?;
     wait("iperf3 to listen", PATIENCE, || {
@@ -141,7 +141,7 @@ pub(super) fn iperf(
         let sockets = sockets.map_err(|error| format!("{error:#}"))?;
         if sockets.is_empty() { Err("no socket".to_owned()) } else { Ok(()) }
     })?;
-    let mut client = command(client, "iperf3");
+    let mut client = command(client, smr_testkit::server("iperf3"));
     client.args(["--client", &address.ip().to_string(), "--port", &port, "--json"]);
     client.args(["--time", &seconds.to_string(), "--parallel", &streams.to_string()]);
     let report: Value =

@@ -31,8 +31,9 @@ pub(super) fn volume_move(rig: &Rig) -> Result<()> {
         .arg(dir.join("key")))?;
     let key = dir.join("key").display().to_string();
     fs::create_dir_all("/run/sshd")?;
+    let sshd = smr_testkit::server("sshd");
     let server = format!(
-        "/usr/sbin/sshd -i -f /dev/null -h {key} -oAuthorizedKeysFile={key}.pub -oStrictModes=no -oUsePAM=yes"
+        "{sshd} -i -f /dev/null -h {key} -oAuthorizedKeysFile={key}.pub -oStrictModes=no -oUsePAM=no"
     );
     let ssh = format!(
         "ssh -i {key} -oStrictHostKeyChecking=no -oUserKnownHostsFile=/dev/null -oLogLevel=error '-oProxyCommand={server}'"

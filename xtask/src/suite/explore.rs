@@ -8,11 +8,14 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-use super::{Run, Suite, build_with_lab, filter_by_names};
+use super::{Run, Suite, build_with_lab, groups, prepare};
 use crate::{options, paths::root, tidy::rust_files};
 
 /// All tests at full size take an hour or more, so a round runs only one of this many parts.
 const PARTS: u64 = 12;
+
+/// More tests per core than it can serve. The stalls that this causes have found real faults.
+const OVERLOAD: usize = 4;
 
 /// Runs rounds until one fails or the time has passed.
 pub(crate) fn explore(words: &[&str]) -> Result<()> {
@@ -24,11 +27,11 @@ pub(crate) fn explore(words: &[&str]) -> Result<()> {
     };
     let time = Duration::from_mins(number(minutes, 30)?.into());
     let first_seed = number(seed, RandomState::new().hash_one(()) as u32 >> 2)?;
-    let filter = only.as_deref().map_or_else(generated_tests, |name| filter_by_names(&[name]));
+    let filter = only.as_deref().map_or_else(generated_tests, |name| groups::named(&[name]));
     let parts = if only.is_some() { 1 } else { PARTS };
 
     let mut suite = Suite::start();
-    let Some((runner, lab)) = build_with_lab(&mut suite) else { return suite.end() };
+    let Some((runner, lab)) = build_with_lab(&mut suite, prepare) else { return suite.end() };
     let start = Instant::now();
     // Tests count up from their seed. The step is a prime, so the parts take turns.
     for seed in (u64::from(first_seed)..).step_by(100_003) {
@@ -45,6 +48,7 @@ pub(crate) fn explore(words: &[&str]) -> Result<()> {
             variables,
             arguments,
             may_skip: false,
+            slots_per_core: OVERLOAD,
         };
         let what = format!("seed {seed}");
         let results = runner.first_attempt(&mut suite, &what, &run);

@@ -13,18 +13,24 @@ use crate::{apt, run::say};
 /// Installs packages and caches what the main flows need, because a lab has no network access.
 pub(super) fn prepare_main_flows() -> Result<()> {
     ensure!(apt::is_root(), "test hosts need root");
-    apt::ensure(&[apt::ENGINE, apt::OTHER_ENGINES, apt::TESTS])?;
+    apt::ensure_test_tools()?;
     for recipe in images::RECIPES {
         images::prepare(recipe.name, &say)?;
     }
     DockerVersion::selected()?.programs(&say).map(drop)
 }
 
-/// Also caches the other engines, clients, servers and virtual machines.
+/// Also caches the other engines, clients and servers.
+pub(super) fn prepare_long_tests() -> Result<()> {
+    prepare_main_flows()?;
+    prepare_programs()
+}
+
+/// Caches all that any test needs, including virtual machines.
 pub(crate) fn prepare() -> Result<()> {
     prepare_main_flows()?;
     // Tests package the binaries of releases.
-    apt::ensure(&[apt::PACKAGES, apt::RELEASES])?;
+    apt::ensure(&[apt::RELEASES])?;
     thread::scope(|scope| {
         let machines = scope.spawn(prepare_machines);
         prepare_programs().and(machines.join().unwrap_or_else(|panic| resume_unwind(panic)))

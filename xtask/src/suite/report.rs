@@ -2,14 +2,24 @@
 
 use std::{
     collections::BTreeMap,
+    fs,
     process::Command,
     time::{Duration, Instant},
 };
 
 use anyhow::{Result, ensure};
 
-use super::results::{Count, Results, run_counting};
-use crate::run::{say, timed};
+use super::{
+    results::{Cost, Count, Results, run_counting},
+    runner::target_dir,
+};
+use crate::{
+    paths,
+    run::{say, timed},
+};
+
+/// How many of the costliest tests are printed.
+const COSTLIEST: usize = 20;
 
 /// The results so far.
 #[derive(Debug)]
@@ -73,18 +83,33 @@ impl Suite {
         self.notes.push(line);
     }
 
+    /// Prints the costliest tests, and saves the whole list.
+    fn report_costs(&self) -> Result<()> {
+        let costs = self.results.by_cost();
+        if costs.is_empty() {
+            return Ok(());
+        }
+
+        let file = target_dir().map_or_else(paths::target, Ok)?.join("test-times.tsv");
+        say(&format!("CPU and wall time of the costliest tests; all are in {}", file.display()));
+        for (cost, test) in costs.iter().take(COSTLIEST) {
+            println!("    {} {}  {test}", minutes(cost.cpu), minutes(cost.wall));
+        }
+
+        let mut table = "cpu_seconds\twall_seconds\ttest\n".to_owned();
+        for (Cost { cpu, wall }, test) in costs {
+            table += &format!("{:.2}\t{:.2}\t{test}\n", cpu.as_secs_f64(), wall.as_secs_f64());
+        }
+        Ok(fs::write(file, table)?)
+    }
+
     /// Prints the report, which ends with the summary line that CI parses.
     pub(super) fn end(self) -> Result<()> {
-        let row = |time: Duration, what: &str| {
-            println!("    {:3}:{:02}  {what}", time.as_secs() / 60, time.as_secs() % 60);
-        };
-        let slowest = self.results.slowest();
-        if !slowest.is_empty() {
-            say("slowest tests");
+        if let Err(error) = self.report_costs() {
+            say(&format!("cannot save the times of the tests: {error:#}"));
         }
-        for (time, test) in slowest {
-            row(time, test);
-        }
+
+        let row = |time: Duration, what: &str| println!("    {}  {what}", minutes(time));
         say("time by step");
         for (time, what) in &self.steps {
             row(*time, what);
@@ -114,6 +139,10 @@ impl Suite {
         ensure!(self.failures.is_empty(), "{} steps failed", self.failures.len());
         Ok(())
     }
+}
+
+fn minutes(time: Duration) -> String {
+    format!("{:3}:{:02}", time.as_secs() / 60, time.as_secs() % 60)
 }
 
 /// A finished step.

@@ -1,4 +1,4 @@
-//! Reads the results of tests from the output of nextest and libtest.
+//! Reads the results of tests from the JUnit report of nextest and the output of libtest.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,8 +10,13 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-/// How many of the slowest tests are listed.
-const SLOWEST: usize = 20;
+/// The time that a test took.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Cost {
+    /// The time of all its processes on any core.
+    pub(super) cpu: Duration,
+    pub(super) wall: Duration,
+}
 
 /// Counts of passed and failed tests. A failed non-test step counts as one failure.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -20,12 +25,12 @@ pub(super) struct Count {
     pub(super) failed: u64,
 }
 
-/// What the output of test runners says.
+/// What test runners have reported.
 #[derive(Debug, Default)]
 pub(super) struct Results {
     pub(super) count: Count,
-    /// The time of each test, by `BINARY TEST`. Only nextest names single tests.
-    times: BTreeMap<String, Duration>,
+    /// The cost of each test, by `BINARY TEST`. Only nextest names single tests.
+    costs: BTreeMap<String, Cost>,
     passed: BTreeSet<String>,
     pub(super) failed: BTreeSet<String>,
     /// Tests that could not run, with the reason.
@@ -35,24 +40,42 @@ pub(super) struct Results {
 }
 
 impl Results {
-    fn read(&mut self, line: &str) {
-        if let Some(seen) = summary(line) {
-            self.count.passed += seen.passed;
-            self.count.failed += seen.failed;
-        } else if let Some((status, time, test)) = finished_test(line) {
-            if matches!(status, "PASS" | "LEAK") {
-                self.passed.insert(test.clone());
-            } else {
-                self.failed.insert(test.clone());
+    pub(super) fn from_junit(report: &str) -> Result<Self> {
+        let report = roxmltree::Document::parse(report)?;
+        let mut results = Self::default();
+
+        for case in report.descendants().filter(|node| node.has_tag_name("testcase")) {
+            let attribute =
+                |name| case.attribute(name).with_context(|| format!("a test has no `{name}`"));
+            let has = |tag| case.children().any(|child| child.has_tag_name(tag));
+            if has("skipped") {
+                continue;
             }
-            self.times.insert(test, time);
+
+            let test = format!("{} {}", attribute("classname")?, attribute("name")?);
+            let wall = Duration::try_from_secs_f64(attribute("time")?.parse()?)?;
+            results.costs.insert(test.clone(), Cost { wall, ..Cost::default() });
+
+            if has("failure") || has("error") {
+                results.count.failed += 1;
+                results.failed.insert(test);
+            } else {
+                results.count.passed += 1;
+                results.passed.insert(test);
+            }
         }
+        Ok(results)
     }
 
     pub(super) fn add(&mut self, other: Self) {
         self.count.passed += other.count.passed;
         self.count.failed += other.count.failed;
-        self.times.extend(other.times);
+        for (test, cost) in other.costs {
+            // A test can run on several engines.
+            let total = self.costs.entry(test).or_default();
+            total.cpu += cost.cpu;
+            total.wall += cost.wall;
+        }
         self.flaky.extend(other.flaky);
         self.passed.extend(other.passed);
         self.failed.extend(other.failed);
@@ -80,11 +103,20 @@ impl Results {
         }
     }
 
-    pub(super) fn slowest(&self) -> Vec<(Duration, &str)> {
-        let mut times: Vec<_> = self.times.iter().map(|(test, time)| (*time, &**test)).collect();
-        times.sort_by(|a, b| b.cmp(a));
-        times.truncate(SLOWEST);
-        times
+    /// Adds the milliseconds that `xtask measure-test` has recorded.
+    pub(super) fn apply_cpu_times(&mut self, lines: &str) {
+        for (test, millis) in lines.lines().filter_map(|line| line.split_once('\t')) {
+            if let (Some(cost), Ok(millis)) = (self.costs.get_mut(test), millis.parse()) {
+                cost.cpu = Duration::from_millis(millis);
+            }
+        }
+    }
+
+    /// Returns all tests, the one with the most CPU time first.
+    pub(super) fn by_cost(&self) -> Vec<(Cost, &str)> {
+        let mut costs: Vec<_> = self.costs.iter().map(|(test, cost)| (*cost, &**test)).collect();
+        costs.sort_by(|a, b| b.cmp(a));
+        costs
     }
 }
 
@@ -118,44 +150,19 @@ fn forward(stream: impl Read, print: impl Fn(&str)) -> Results {
     for line in BufReader::new(stream).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
         print(&line);
-        results.read(&line);
+        if let Some(count) = summary(&line) {
+            results.add(Results { count, ..Results::default() });
+        }
     }
     results
 }
 
-/// Parses nextest's line for a finished test into its status, time and name.
-fn finished_test(line: &str) -> Option<(&str, Duration, String)> {
-    let (status, rest) = line.trim_start().split_once(" [")?;
-    let (seconds, rest) = rest.split_once("s] ")?;
-    let time = Duration::try_from_secs_f64(seconds.trim().parse().ok()?).ok()?;
-    let mut words = rest.split_whitespace().rev();
-    let (test, binary) = (words.next()?, words.next()?);
-    (!status.contains(char::is_lowercase)).then(|| (status, time, format!("{binary} {test}")))
-}
-
-/// Parses the totals from the summary line of nextest or a libtest binary.
+/// Parses the totals from the summary line of a libtest binary.
 fn summary(line: &str) -> Option<Count> {
-    let is_nextest = line.contains("Summary [") && line.contains(" run: ");
-    let numbers = if is_nextest {
-        line.split_once(" run: ")?.1
-    } else {
-        // Ignore indented lines, which are nextest's output for a single failed test or attempt.
-        line.strip_prefix("test result: ")?.split_once(". ")?.1
-    };
-    let mut count = Count::default();
-    for part in numbers.split([',', ';']) {
-        let mut words = part.split_whitespace();
-        let (Some(number), Some(word)) = (words.next(), words.next()) else { continue };
-        let Ok(number) = number.parse::<u64>() else { continue };
-        match (word, words.next()) {
-            ("passed", _) => count.passed += number,
-            ("failed", _) | ("timed", Some("out")) | ("exec", Some("failed")) => {
-                count.failed += number;
-            }
-            _ => {}
-        }
-    }
-    Some(count)
+    let (_, numbers) = line.strip_prefix("test result: ")?.split_once(". ")?;
+    let number =
+        |label| numbers.split("; ").find_map(|part| part.strip_suffix(label)?.parse().ok());
+    Some(Count { passed: number(" passed")?, failed: number(" failed")? })
 }
 
 #[cfg(test)]
@@ -165,15 +172,6 @@ mod tests {
     fn check(line: &str, expected: Option<(u64, u64)>) {
         let expected = expected.map(|(passed, failed)| Count { passed, failed });
         assert_eq!(summary(line), expected);
-    }
-
-    #[test]
-    fn totals_of_nextest_are_read() {
-        check("     Summary [  12.631s] 14 tests run: 14 passed, 0 skipped", Some((14, 0)));
-        check(
-            "     Summary [  63.463s] 14 tests run: 12 passed (1 slow), 1 failed, 1 timed out, 0 skipped",
-            Some((12, 2)),
-        );
     }
 
     #[test]
@@ -189,25 +187,27 @@ mod tests {
 
     #[test]
     fn only_a_passed_retry_clears_a_failure_and_a_skipped_test_has_not_passed() {
-        let first: &[u8] = b"\
-        PASS [   0.250s] (1/4) crate quick
-        PASS [   0.001s] (2/4) crate privileged
-        SLOW [> 60.000s] (---) crate hangs
-        FAIL [  70.500s] (3/4) crate flaky
-    node said [ 99.000s] \xff something else
-     TIMEOUT [ 600.000s] (4/4) crate hangs
-     Summary [ 612.631s] 4 tests run: 2 passed, 1 failed, 1 timed out, 9 skipped
-        FAIL [  70.500s] (3/4) crate flaky
-";
-        let second: &[u8] =
-            b"PASS [ 9.000s] (1/2) crate flaky\nSIGSEGV [ 1.000s] (2/2) crate hangs\n";
-        let mut results = forward(first, |_| {});
+        let first = r#"<testsuites><testsuite name="crate">
+            <testcase name="quick" classname="crate" time="0.250"/>
+            <testcase name="privileged" classname="crate" time="0.001"/>
+            <testcase name="flaky" classname="crate" time="70.5"><failure>PASS</failure></testcase>
+            <testcase name="hangs" classname="crate" time="600"><failure type="test timeout"/></testcase>
+        </testsuite></testsuites>"#;
+        let second = r#"<testsuites><testsuite name="crate">
+            <testcase name="flaky" classname="crate" time="9"/>
+            <testcase name="hangs" classname="crate" time="1"><error/></testcase>
+        </testsuite></testsuites>"#;
+
+        let mut results = Results::from_junit(first).unwrap();
         results.apply_skips("crate privileged\tneeds root\ncrate privileged\tneeds root\n");
-        results.apply_retry(forward(second, |_| {}));
+        results.apply_cpu_times("crate quick\t20\ncrate flaky\t3000\n");
+        results.apply_retry(Results::from_junit(second).unwrap());
+
         assert_eq!(results.count, Count { passed: 2, failed: 1 });
         assert_eq!(results.flaky, ["crate flaky".to_owned()].into());
         assert_eq!(results.failed, ["crate hangs".to_owned()].into());
         assert_eq!(results.skipped["crate privileged"], "needs root");
-        assert_eq!(results.slowest()[0], (Duration::from_mins(10), "crate hangs"));
+        let cost = Cost { cpu: Duration::from_secs(3), wall: Duration::from_millis(70_500) };
+        assert_eq!(results.by_cost()[0], (cost, "crate flaky"));
     }
 }

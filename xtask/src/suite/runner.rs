@@ -7,13 +7,11 @@ use std::{
     thread,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
 use smr_integration::{Lab, vm};
 
-use super::{
-    report::Suite,
-    results::{Results, run_counting},
-};
+use super::{cpu_time, report::Suite, results::Results};
 use crate::{
     paths::{self, root},
     run::{self, cargo, output, timed},
@@ -22,8 +20,9 @@ use crate::{
 /// What is installed where `.config/nextest.toml` accepts no present version.
 const NEXTEST: &str = "cargo-nextest@0.9.143";
 
-/// Tests on real hosts mostly wait. `.config/nextest.toml` gives the busy ones several slots.
-const SLOTS_PER_CORE: usize = 4;
+/// A test on real hosts waits for part of its time, so two keep a core busy. More only make each one
+/// slower. `.config/nextest.toml` gives several slots to those that never wait.
+const SLOTS_PER_CORE: usize = 2;
 
 /// More hosts at a time exceed the kernel's default limits for neighbours and inotify.
 const MAX_SLOTS: usize = 12;
@@ -52,6 +51,7 @@ pub(super) struct Run<'a> {
     pub(super) lab: Option<&'a Lab>,
     /// Whether a test that cannot run on this machine is reported instead of failing.
     pub(super) may_skip: bool,
+    pub(super) slots_per_core: usize,
     pub(super) variables: &'a [(&'a str, String)],
     /// More arguments for nextest.
     pub(super) arguments: &'a [&'a str],
@@ -64,6 +64,7 @@ impl Default for Run<'_> {
             filter: "default()",
             lab: None,
             may_skip: false,
+            slots_per_core: SLOTS_PER_CORE,
             variables: &[],
             arguments: &[],
         }
@@ -102,7 +103,7 @@ impl Runner {
         run: &Run<'_>,
     ) -> Option<Results> {
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        suite.attempt(what, || self.nextest(run, MAX_SLOTS.min(cores * SLOTS_PER_CORE)))
+        suite.attempt(what, || self.nextest(run, MAX_SLOTS.min(cores * run.slots_per_core)))
     }
 
     /// Runs each failed test once more and records the results. Nextest's own retry would run beside
@@ -123,11 +124,38 @@ impl Runner {
 
     fn nextest(&self, run: &Run<'_>, slots: usize) -> Result<Results> {
         let skips = tempfile::NamedTempFile::new()?;
-        let mut tests = make(&["nextest", "run", "--no-fail-fast", "--color", "never"]);
+        let cpu_times = tempfile::NamedTempFile::new()?;
+        let junit = tempfile::NamedTempFile::new()?;
+
+        // Each run has its own report, so that two can run side by side.
+        let config = tempfile::Builder::new().suffix(".toml").tempfile()?;
+        fs::write(
+            &config,
+            format!("[profile.{}.junit]\npath = {}\n", run.profile, json!(junit.path())),
+        )?;
+        let wrapper = json!([self.program.with_file_name("xtask"), "measure-test"]);
+
+        let mut tests = self.command(run, slots);
+        tests.arg(format!("--tool-config-file=xtask:{}", config.path().display()));
+        tests.arg(format!("--config=target.'cfg(unix)'.runner={wrapper}"));
+        tests.env("SMR_SKIPS", skips.path()).env(cpu_time::FILE_VARIABLE, cpu_times.path());
+        let status = tests.status().context("cannot run nextest")?;
+
+        let mut results = Results::from_junit(&fs::read_to_string(&junit)?)
+            .with_context(|| format!("nextest ended with {status} and left no report"))?;
+        ensure!(status.success() || !results.failed.is_empty(), "nextest ended with {status}");
+        results.apply_skips(&fs::read_to_string(skips)?);
+        results.apply_cpu_times(&fs::read_to_string(cpu_times)?);
+        Ok(results)
+    }
+
+    fn command(&self, run: &Run<'_>, slots: usize) -> Command {
+        let mut tests = make(&["nextest", "run", "--no-fail-fast"]);
         tests.arg("--binaries-metadata").arg(&self.binaries);
         tests.args(["--profile", run.profile, "--ignore-default-filter", "-E", run.filter]);
         tests.args(["--test-threads", &slots.to_string()]).args(run.arguments);
-        tests.env("SMR_BIN", &self.program).env("SMR_SKIPS", skips.path());
+
+        tests.env("SMR_BIN", &self.program);
         // Polling creates thousands of errors, and each would capture a backtrace.
         tests.env("RUST_LIB_BACKTRACE", "0");
         tests.envs(run.variables.iter().cloned());
@@ -138,9 +166,7 @@ impl Runner {
             Some(lab) => tests = lab.wrap(tests.env("SMR_TEST_DOCKER", lab.docker().socket())),
             None => _ = tests.env("SMR_NO_ENGINE", "1"),
         }
-        let mut results = run_counting(&mut tests)?;
-        results.apply_skips(&fs::read_to_string(skips.path())?);
-        Ok(results)
+        tests
     }
 }
 

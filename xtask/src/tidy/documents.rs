@@ -45,6 +45,11 @@ fn architecture(root: &Path, text: &str) -> Vec<String> {
             ));
         }
         for (file, test) in references {
+            if file.starts_with("integration/tests/platform/") {
+                problems.push(format!(
+                    "ARCHITECTURE.md: invariant {number} names `{file}`, which CI does not run"
+                ));
+            }
             let source = fs::read_to_string(root.join(&file)).unwrap_or_default();
             let function = format!("fn {test}(");
             if !source.contains(&function) && !source.contains(&format!("fn {test}<")) {

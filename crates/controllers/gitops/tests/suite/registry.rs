@@ -72,7 +72,7 @@ async fn run(dir: &TempDir, address: &str) -> (String, Child) {
     // JSON is valid YAML.
     let file = dir.path().join("config.yml");
     std::fs::write(&file, config.to_string()).unwrap();
-    let mut command = Command::new("docker-registry");
+    let mut command = Command::new(smr_testkit::server("docker-registry"));
     command.arg("serve").arg(file).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.kill_on_drop(true).spawn().unwrap();
     let mut log = BufReader::new(child.stderr.take().unwrap()).lines();

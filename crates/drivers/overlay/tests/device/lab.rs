@@ -176,12 +176,12 @@ impl Space {
 
     /// Returns the iperf3 throughput in bits per second from here to `to` in `server`.
     pub(crate) fn iperf(&self, server: &Self, to: &str, extra: &[&str]) -> f64 {
-        let mut listener = server.command("iperf3");
+        let mut listener = server.command(&smr_testkit::server("iperf3"));
         let mut listener =
             Killed(listener.args(["-s", "-1"]).stdout(Stdio::null()).spawn().unwrap());
         let start = Instant::now();
         loop {
-            let mut client = self.command("iperf3");
+            let mut client = self.command(&smr_testkit::server("iperf3"));
             client.args(["-c", to, "-t", "2", "-J"]).args(extra);
             let output = client.output().unwrap();
             let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();

@@ -78,7 +78,7 @@ impl Registry {
         }
         let file = dir.path().join("config.yml");
         fs::write(&file, config.to_string()).unwrap();
-        let mut child = Command::new("docker-registry")
+        let mut child = Command::new(smr_testkit::server("docker-registry"))
             .arg("serve")
             .arg(file)
             .stdout(Stdio::null())

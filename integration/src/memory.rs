@@ -2,7 +2,7 @@
 //! nothing. It works with any binary of `smr`, also a released one.
 //!
 //! Networks are real bridges, because nodes listen on them, and volumes are real directories. A
-//! request that it does not know fails the drill, so it never silently pretends.
+//! request that it does not know fails the test, so it never silently pretends.
 
 mod containers;
 mod files;
@@ -28,10 +28,13 @@ use anyhow::Result;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use smr_integration::Lab;
 
-use self::containers::Container;
-pub(crate) use self::images::{Catalog, Image};
+use self::{containers::Container, images::Image};
+pub use self::{
+    images::Catalog,
+    program::{CONFIG_PATH, DATA_PATH, SECRET_PATH},
+};
+use crate::Lab;
 
 /// The engine of one host. It loses power when it is dropped.
 pub(crate) struct MemoryEngine(Arc<Shared>);
@@ -123,9 +126,14 @@ impl MemoryEngine {
         let _ = fs::remove_file(&self.0.socket);
     }
 
+    /// Adds an image that is in no registry, as `docker import` does.
+    pub(crate) fn import(&self, name: &str) {
+        self.0.lock().import(name);
+    }
+
     /// Returns the requests that this engine does not implement.
-    pub(crate) fn unknown_requests(&self) -> Vec<String> {
-        self.0.lock().unknown_requests.clone()
+    pub(crate) fn take_unknown_requests(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unknown_requests)
     }
 }
 

@@ -7,7 +7,7 @@ use smr_integration::{
     vm::{Contents, Release, Shell as _, SystemContainer},
 };
 
-use crate::install::{machine, page};
+use crate::platform::install::{machine, page};
 
 const NUMBER: u32 = 71;
 

@@ -1,8 +1,8 @@
 //! The commands of `docs/install.md` and `docs/reference/installation.md`.
 
 const PAGE: &str = concat!(
-    include_str!("../../../docs/install.md"),
-    include_str!("../../../docs/reference/installation.md")
+    include_str!("../../../../docs/install.md"),
+    include_str!("../../../../docs/reference/installation.md")
 );
 
 /// Returns the titles of the sections that have commands.

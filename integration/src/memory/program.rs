@@ -1,4 +1,5 @@
-//! What a container does while it runs: the same as `app.sh` on real hosts, but faster.
+//! What a container does while it runs: the same as the drills' `app.sh` on real hosts, but faster.
+//! Without that program's variables, it idles until it is stopped.
 
 use std::{
     fs,
@@ -15,7 +16,13 @@ use super::{
     server::{Outcome, Refusal, Reply},
     text,
 };
-use crate::applications::{CONFIG_PATH, DATA_PATH, SECRET_PATH};
+
+/// Where the program reads its config.
+pub const CONFIG_PATH: &str = "/etc/app.conf";
+/// Where the program reads its secret.
+pub const SECRET_PATH: &str = "/run/secrets/password";
+/// Where the program stores its rows.
+pub const DATA_PATH: &str = "/data";
 
 const CRASHES_AFTER: Duration = Duration::from_millis(50);
 const HEALTHY_AFTER: Duration = Duration::from_millis(400);
@@ -41,6 +48,7 @@ impl Container {
     fn run(&self, command: &[&str]) -> std::io::Result<String> {
         let read = |path| fs::read_to_string(self.host_path(path)).unwrap_or_default();
         match command {
+            ["true"] => Ok(String::new()),
             ["/app", "answer"] => Ok(format!(
                 "image={} variable={} config={} secret={}",
                 self.variable("IMAGE"),

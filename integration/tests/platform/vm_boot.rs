@@ -10,7 +10,7 @@ use smr_integration::{
     vm::{Contents, Guest, Release, Shell, SystemContainer},
 };
 
-use crate::vm_support::{LIMIT, WORKLOAD, enabled};
+use crate::platform::vm_support::{LIMIT, WORKLOAD, enabled};
 
 const NUMBER: u32 = 70;
 

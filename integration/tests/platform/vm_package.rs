@@ -7,7 +7,7 @@ use smr_integration::{
     vm::{Contents, Release, Shell as _, SystemContainer},
 };
 
-use crate::vm_support::{WORKLOAD, package};
+use crate::platform::vm_support::{WORKLOAD, package};
 
 const NUMBER: u32 = 70;
 

@@ -6,7 +6,7 @@ use smr_integration::wait;
 
 use super::Machine;
 
-const GUIDE: &str = include_str!("../../../docs/image.md");
+const GUIDE: &str = include_str!("../../../../docs/image.md");
 
 fn wait_for_site(machine: &Machine) {
     wait("the site", Duration::from_mins(2), || {

@@ -13,7 +13,7 @@ use smr_integration::{
     wait,
 };
 
-use crate::vm_support::{LIMIT, enabled};
+use crate::platform::vm_support::{LIMIT, enabled};
 
 /// The ARM machine's number on the switch. Its node is `n3`.
 const GUEST: u32 = 63;

@@ -7,7 +7,7 @@ use smr_integration::{
     wait,
 };
 
-use crate::vm_support::{LIMIT, by_hand};
+use crate::platform::vm_support::{LIMIT, by_hand};
 
 const NUMBER: u32 = 70;
 
@@ -166,7 +166,7 @@ spec:
 macro_rules! tests {
     ($($suite:ident $release:ident),*) => {$(
         mod $suite {
-            use crate::vm_unit::{self, Release, SystemContainer};
+            use crate::platform::vm_unit::{self, Release, SystemContainer};
 
             #[test]
             fn the_service_stays_down_only_after_a_deliberate_stop() {

@@ -1,4 +1,4 @@
-//! Images, and the registry that all in-memory engines of a drill pull from.
+//! Images, and the registry that all in-memory engines of a rig pull from.
 
 use std::{
     collections::BTreeMap,
@@ -6,31 +6,45 @@ use std::{
 };
 
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use super::{
     State,
     server::{Outcome, Refusal, Reply, Request},
 };
 
+const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+
+/// An image without files.
 #[derive(Debug, Clone)]
-pub(crate) struct Image {
-    pub(crate) id: String,
-    pub(crate) repository: String,
+pub(super) struct Image {
+    pub(super) id: String,
+    /// `None` if it is in no registry.
+    repository: Option<String>,
     /// The digest of its manifest.
-    pub(crate) digest: String,
-    pub(crate) architecture: &'static str,
-    pub(crate) config: Value,
+    digest: String,
+    pub(super) config: Value,
+}
+
+impl Image {
+    fn new(repository: Option<&str>, config: Value) -> Self {
+        let id = format!("sha256:{:x}", Sha256::digest(config.to_string()));
+        let digest = format!("sha256:{:x}", Sha256::digest(&id));
+        Self { id, repository: repository.map(str::to_owned), digest, config }
+    }
 }
 
 /// The images of the registry, by tag and by digest.
 #[derive(Debug, Default)]
-pub(crate) struct Catalog(Mutex<BTreeMap<String, Image>>);
+pub struct Catalog(Mutex<BTreeMap<String, Image>>);
 
 impl Catalog {
-    pub(crate) fn push(&self, tag: &str, image: Image) {
+    /// Points a tag at an image with this `Config`.
+    pub fn push(&self, repository: &str, tag: &str, config: Value) {
+        let image = Image::new(Some(repository), config);
         let mut images = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         images.insert(image.digest.clone(), image.clone());
-        images.insert(format!("{}:{tag}", image.repository), image);
+        images.insert(format!("{repository}:{tag}"), image);
     }
 
     fn find(&self, reference: &str) -> Result<Image, Refusal> {
@@ -41,6 +55,12 @@ impl Catalog {
 }
 
 impl State {
+    pub(super) fn import(&mut self, name: &str) {
+        let image = Image::new(None, json!({"Cmd": ["sh"]}));
+        self.tags.insert(name.to_owned(), image.id.clone());
+        self.images.insert(image.id.clone(), image);
+    }
+
     /// Finds a local image by its tag, digest or id.
     pub(super) fn image(&self, reference: &str) -> Result<&Image, Refusal> {
         let found = match reference.split_once('@') {
@@ -53,9 +73,10 @@ impl State {
     /// Returns the fields that a list and an inspection share.
     fn show_image(&self, image: &Image) -> Value {
         let tags = self.tags.iter().filter(|(_, id)| **id == image.id).map(|(tag, _)| tag);
+        let digests = image.repository.iter().map(|name| format!("{name}@{}", image.digest));
         json!({
             "Id": image.id, "RepoTags": tags.collect::<Vec<_>>(), "Size": 1000,
-            "RepoDigests": [format!("{}@{}", image.repository, image.digest)],
+            "RepoDigests": digests.collect::<Vec<_>>(),
             "ParentId": "", "SharedSize": -1, "Containers": -1, "Labels": {}, "Created": 0,
         })
     }
@@ -69,7 +90,7 @@ impl State {
         let mut shown = self.show_image(image);
         shown["Created"] = "1970-01-01T00:00:00Z".into();
         shown["Os"] = "linux".into();
-        shown["Architecture"] = image.architecture.into();
+        shown["Architecture"] = ARCHITECTURE.into();
         shown["Config"] = image.config.clone();
         shown["RootFS"] = json!({"Type": "layers", "Layers": [image.id]});
         Ok(Reply::Json(200, shown))
@@ -102,7 +123,7 @@ impl State {
         let kind = "application/vnd.oci.image.manifest.v1+json";
         let body = json!({
             "Descriptor": {"mediaType": kind, "digest": image.digest, "size": 1000},
-            "Platforms": [{"os": "linux", "architecture": image.architecture}],
+            "Platforms": [{"os": "linux", "architecture": ARCHITECTURE}],
         });
         Ok(Reply::Json(200, body))
     }

@@ -9,7 +9,7 @@ use smr_integration::{
     wait,
 };
 
-use crate::vm_support::{LIMIT, enabled};
+use crate::platform::vm_support::{LIMIT, enabled};
 
 const GUESTS: [u32; 2] = [61, 62];
 

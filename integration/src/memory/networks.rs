@@ -5,13 +5,13 @@ use std::net::Ipv4Addr;
 use anyhow::anyhow;
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use smr_integration::in_namespace;
 
 use super::{
     State, object,
     server::{Outcome, Refusal, Reply, Request},
     text,
 };
+use crate::in_namespace;
 
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 const DEFAULT_NETWORKS: [&str; 3] = ["bridge", "host", "none"];

@@ -4,7 +4,7 @@ use smr_integration::vm::Shell as _;
 
 use super::laptop::Laptop;
 
-const PAGE: &str = include_str!("../../../docs/reference/certificates.md");
+const PAGE: &str = include_str!("../../../../docs/reference/certificates.md");
 
 #[test]
 fn the_manuals_wrapper_lets_a_hook_write_to_etc() {

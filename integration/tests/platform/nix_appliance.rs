@@ -8,8 +8,8 @@ use smr_integration::{
     vm::{Contents, Guest, Release, Shell as _},
 };
 
-use super::{Nix, values};
-use crate::vm_support::{LIMIT, enabled};
+use crate::nix::{evaluator::Nix, values};
+use crate::platform::vm_support::{LIMIT, enabled};
 
 const SETTINGS: &str = r#"evaluate { services.smr = { enable = true; settings = {
     bootstrap.manifests = "/etc/smr/shop"; node.domains = [ "node-1.test" ]; }; }; }"#;

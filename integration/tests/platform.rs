@@ -1,0 +1,15 @@
+//! The surroundings of a node: packages, installation, systemd, SSH and other kernels.
+//! `cargo xtask test --platform` runs these.
+
+mod install;
+mod kernel_wireguard;
+mod machines;
+mod nix_appliance;
+mod packages;
+mod vm_arm;
+mod vm_boot;
+mod vm_cluster;
+mod vm_install;
+mod vm_package;
+mod vm_support;
+mod vm_unit;
