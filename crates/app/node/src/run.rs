@@ -486,7 +486,7 @@ impl Components {
     /// Stops in reverse order: no new requests, then no new actions; statuses are stored last.
     async fn stop(self, store: &Store, restarts: bool) {
         tracing::info!(restarts, "stopping");
-        // Do not send `STOPPING` before a re-exec: systemd would terminate the service.
+        // Do not send `ReasonCode::Stopping` before a re-exec: systemd would terminate the service.
         if !restarts {
             let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
         }

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use smr_endpoints::{CLUSTER, Endpoint, Endpoints, ExposedPorts, LocalEndpoints};
 use smr_ingress::Exposures;
 use smr_keyspace::list_together;
-use smr_model::{ListedVolume, NodeVolumes, ReplicaKey, ReplicaVolumes, VolumeClaim};
+use smr_model::{ListedVolume, NodeVolumes, ReasonCode, ReplicaKey, ReplicaVolumes, VolumeClaim};
 use smr_reconcile::{
     Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, Outcome, Role,
 };
@@ -260,7 +260,7 @@ impl Agent {
                 let Some((_, kind)) = self.busy.remove(&key) else { return };
                 let problem = ActionError {
                     kind: ActionErrorKind::Cancelled,
-                    code: "Cancelled".to_owned(),
+                    code: ReasonCode::Cancelled,
                     message: "no longer needed".to_owned(),
                 };
                 self.controller.action_finished(clock, &key, kind, Outcome::Failed(problem));
@@ -337,14 +337,14 @@ impl Agent {
     pub(crate) fn on_claim_result(
         &mut self,
         claim: &Claim,
-        known: Result<ReplicaVolumes, &str>,
+        known: Result<ReplicaVolumes, ReasonCode>,
         clock: Timestamp,
     ) {
         let outcome = known.map_or_else(
             |code| {
                 let message = format!("{code}, simulated");
                 let kind = ActionErrorKind::Refused;
-                Outcome::Failed(ActionError { kind, code: code.to_owned(), message })
+                Outcome::Failed(ActionError { kind, code, message })
             },
             Outcome::Claimed,
         );

@@ -10,7 +10,7 @@ use std::{
 
 use jiff::Timestamp;
 use smr_endpoints::CLUSTER;
-use smr_model::{EngineState, Mount, MountKind, ReplicaKey};
+use smr_model::{EngineState, Mount, MountKind, ReasonCode, ReplicaKey};
 use smr_reconcile::{Action, ActionError, ActionErrorKind, ObservedContainer, Outcome, Role};
 use smr_replicas::{ContainerChange, ContainerEvent};
 
@@ -243,20 +243,20 @@ impl Engine {
             }
         }
         if !self.up {
-            return failed(ActionErrorKind::Unavailable, "EngineUnavailable");
+            return failed(ActionErrorKind::Unavailable, ReasonCode::EngineUnavailable);
         }
         let fails = random.chance(self.failure_rate);
         if fails && random.chance(500) {
-            return failed(ActionErrorKind::Refused, "EngineFailed");
+            return failed(ActionErrorKind::Refused, ReasonCode::EngineFailed);
         }
         let outcome = self.apply(now, key, op);
-        if fails { failed(ActionErrorKind::Refused, "EngineFailed") } else { outcome }
+        if fails { failed(ActionErrorKind::Refused, ReasonCode::EngineFailed) } else { outcome }
     }
 
     fn apply(&mut self, now: Timestamp, key: &ReplicaKey, op: &EngineOp) -> Outcome {
         match op {
             EngineOp::Pull(image) if image.starts_with("missing") => {
-                failed(ActionErrorKind::PullFailed, "ImagePullFailed")
+                failed(ActionErrorKind::PullFailed, ReasonCode::ImagePullFailed)
             }
             EngineOp::Pull(image) => {
                 self.images.insert(image.clone());
@@ -265,16 +265,16 @@ impl Engine {
             EngineOp::Noop => Outcome::Done,
             EngineOp::Create { name, image, hash, generation, mounts, has_check } => {
                 if self.containers.values().any(|it| it.name == *name) {
-                    return failed(ActionErrorKind::Refused, "Conflict");
+                    return failed(ActionErrorKind::Refused, ReasonCode::Conflict);
                 }
                 if !self.images.contains(image) {
-                    return failed(ActionErrorKind::ImageMissing, "ImageMissing");
+                    return failed(ActionErrorKind::ImageMissing, ReasonCode::ImageMissing);
                 }
                 let mut required = mounts
                     .iter()
                     .filter(|mount| mount.must_exist && mount.kind == MountKind::Volume);
                 if required.any(|mount| !self.volumes.contains_key(&mount.source)) {
-                    return failed(ActionErrorKind::Refused, "VolumeMissing");
+                    return failed(ActionErrorKind::Refused, ReasonCode::VolumeMissing);
                 }
                 let id = self.next_id();
                 for volume in mounts.iter().filter(|it| it.kind == MountKind::Volume) {
@@ -328,10 +328,10 @@ impl Engine {
             }
             EngineOp::Rename { id, name, image } => {
                 if image.as_ref().is_some_and(|image| !self.images.contains(image)) {
-                    return failed(ActionErrorKind::ImageMissing, "ImageMissing");
+                    return failed(ActionErrorKind::ImageMissing, ReasonCode::ImageMissing);
                 }
                 if self.containers.iter().any(|(other, it)| it.name == *name && other != id) {
-                    return failed(ActionErrorKind::Refused, "Conflict");
+                    return failed(ActionErrorKind::Refused, ReasonCode::Conflict);
                 }
                 match self.containers.get_mut(id) {
                     None => return not_found(),
@@ -353,13 +353,13 @@ impl Engine {
             EngineOp::Check(id) => match self.containers.get_mut(id) {
                 None => not_found(),
                 Some(it) if it.image.starts_with("unready") => {
-                    failed(ActionErrorKind::CheckFailed, "ReadinessFailed")
+                    failed(ActionErrorKind::CheckFailed, ReasonCode::ReadinessFailed)
                 }
                 Some(it) if it.observed.state == EngineState::Running => {
                     it.awaits_check = false;
                     Outcome::Done
                 }
-                Some(_) => failed(ActionErrorKind::CheckFailed, "ReadinessFailed"),
+                Some(_) => failed(ActionErrorKind::CheckFailed, ReasonCode::ReadinessFailed),
             },
         }
     }
@@ -437,14 +437,10 @@ fn fresh(id: &str, hash: &str) -> ObservedContainer {
     }
 }
 
-fn failed(kind: ActionErrorKind, code: &str) -> Outcome {
-    Outcome::Failed(ActionError {
-        kind,
-        code: code.to_owned(),
-        message: format!("{code}, simulated"),
-    })
+fn failed(kind: ActionErrorKind, code: ReasonCode) -> Outcome {
+    Outcome::Failed(ActionError { kind, message: format!("{code}, simulated"), code })
 }
 
 fn not_found() -> Outcome {
-    failed(ActionErrorKind::NotFound, "NotFound")
+    failed(ActionErrorKind::NotFound, ReasonCode::NotFound)
 }

@@ -10,7 +10,7 @@ use std::{
 use jiff::Timestamp;
 use smr_keyspace::{Change, HEALTH, MEMBERS, NODE_SETTINGS, NODES, list_together};
 use smr_model::{
-    Assignment, Definition, Kind, Member, NodeRole, NodeStatus, ObjectKey, ReplicaKey,
+    Assignment, Definition, Kind, Member, NodeRole, NodeStatus, ObjectKey, ReasonCode, ReplicaKey,
     ReplicaState, ReplicaVolumes, Rollout, Spec, spec::ContainersSpec,
 };
 use smr_placement::{
@@ -112,12 +112,12 @@ impl Control {
                 };
                 let previous = previous.as_ref().and_then(containers).map(Request::from_spec);
                 // The leader's reason tells what it saw in the replica's status.
-                let code = assignment.reason.as_ref().map(|it| it.code.as_str());
+                let code = assignment.reason.as_ref().map(|it| it.code.clone());
                 let is_kept = containers(definition).is_some_and(|it| it.keep_container);
                 replicas.push(Replica {
                     index: replica.index,
                     node: assignment.node,
-                    is_ready: code == Some(Assignment::MOVE_QUEUED),
+                    is_ready: code == Some(ReasonCode::MoveQueued),
                     kept: code.filter(|_| is_kept).map(|_| KeptContainer::Stopped),
                     changed: previous.is_none() && !is_current(assignment, object),
                     misplaced: assignment.is_misplaced(),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use smr_keyspace::{GITOPS, GITOPS_REQUESTS, OBJECTS, RowKey};
 use smr_model::{
-    Definition, Event, Feature, Kind, ObjectKey, Owner, ReplicaKey, Spec, hide_login,
+    Definition, Event, Feature, Kind, ObjectKey, Owner, ReasonCode, ReplicaKey, Spec, hide_login,
     spec::GitopsSpec,
 };
 use smr_state::{Revision, Txn};
@@ -90,7 +90,9 @@ impl Control {
             {
                 let message =
                     format!("the release of {} has failed: {}", object.key, rollout.message);
-                status.reason.get_or_insert(smr_model::Reason::new("ReleaseFailed", message));
+                status
+                    .reason
+                    .get_or_insert(smr_model::Reason::new(ReasonCode::ReleaseFailed, message));
             }
         }
         let requests = self.gitops_requests(&key.group, &key.name)?;

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use smr_keyspace::{STOPS, service_object};
-use smr_model::{Health, ObjectKey, Reason, ReplicaKey, ReplicaStatus, StoppedReplicas};
+use smr_model::{
+    Health, ObjectKey, Reason, ReasonCode, ReplicaKey, ReplicaStatus, StoppedReplicas,
+};
 
 use crate::{Control, Error};
-
-/// Reason code of a replica whose node is down.
-const NODE_UNAVAILABLE: &str = "NodeUnavailable";
 
 /// Names and health of all known nodes.
 #[derive(Debug, Clone, Default)]
@@ -70,14 +69,14 @@ impl NodeStates {
         status.ready = false;
         status.node_down = true;
         // Prefer the leader's explanation of why the replica stays on that node.
-        status.reason = match why.filter(|why| why.code == NODE_UNAVAILABLE) {
+        status.reason = match why.filter(|why| why.code == ReasonCode::NodeUnavailable) {
             Some(why) => Some(why.clone()),
             None => {
                 let mut message = format!("node `{}` is down", self.name(status.node_id));
                 if !cause.is_empty() {
                     message = format!("{message}: {cause}");
                 }
-                Some(Reason::new(NODE_UNAVAILABLE, message))
+                Some(Reason::new(ReasonCode::NodeUnavailable, message))
             }
         };
         status
@@ -106,10 +105,10 @@ mod tests {
         let lost = nodes.mark_if_down(on(2, ReplicaState::Running), None);
         let reason = lost.reason.unwrap();
         assert_eq!((lost.state, lost.ready, lost.node_down), (ReplicaState::Running, false, true));
-        assert_eq!(reason.code, "NodeUnavailable");
+        assert_eq!(reason.code, ReasonCode::NodeUnavailable);
         assert_eq!(reason.message, "node `berta` is down: no response for 5 s");
         let kept = Reason::new(
-            NODE_UNAVAILABLE,
+            ReasonCode::NodeUnavailable,
             "node `berta` is down and holds the replica's volume data",
         );
         let lost = nodes.mark_if_down(on(2, ReplicaState::Running), Some(&kept));

@@ -7,8 +7,8 @@ use std::{
 
 use smr_keyspace::{ASSIGNMENTS, RESTARTS, STATUSES, decode};
 use smr_model::{
-    Assignment, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus, RunRequest, Spec,
-    StopOptions, natural_cmp,
+    Assignment, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus,
+    RunRequest, Spec, StopOptions, natural_cmp,
 };
 use smr_state::{KeyValue, Revision};
 use smr_wire::{
@@ -333,7 +333,9 @@ impl ReplicaRecords {
             status.state = ReplicaState::Stopped;
         } else if wanted.node.is_none() {
             status.state = ReplicaState::Pending;
-            status.reason.get_or_insert_with(|| Reason::new("NoNode", "no eligible node"));
+            status
+                .reason
+                .get_or_insert_with(|| Reason::new(ReasonCode::NoNode, "no eligible node"));
         }
         view(nodes.mark_if_down(status, wanted.reason.as_ref()), false)
     }

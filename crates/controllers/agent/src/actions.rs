@@ -7,7 +7,7 @@ use std::{
 
 use smr_control::Control;
 use smr_engine::{Container, ContainerEngine, Ownership, Progress, PullProgress};
-use smr_model::{EngineSpec, ReplicaKey};
+use smr_model::{EngineSpec, ReasonCode, ReplicaKey};
 use smr_reconcile::{Action, ActionError, ActionErrorKind, ObservedContainer, Outcome, Role};
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
@@ -159,7 +159,7 @@ impl Executor {
         }
         Err(ActionError {
             kind: ActionErrorKind::NotFound,
-            code: "NotFound".to_owned(),
+            code: ReasonCode::NotFound,
             message: format!(
                 "waiting for the DNS resolver on network `{name}`; see `smrctl net status` on this node"
             ),
@@ -381,7 +381,7 @@ impl Executor {
 async fn acquire_permit(semaphore: &Semaphore) -> Result<SemaphorePermit<'_>, ActionError> {
     semaphore.acquire().await.map_err(|_| ActionError {
         kind: ActionErrorKind::Cancelled,
-        code: "Cancelled".to_owned(),
+        code: ReasonCode::Cancelled,
         message: "the node is shutting down".to_owned(),
     })
 }

@@ -2,9 +2,8 @@
 
 use smr_engine::{Conflict, Container, Error, ErrorClass, Health};
 use smr_listener::PortHolder;
-use smr_reconcile::{
-    ActionError, ActionErrorKind, ContainerDetails, HOST_PORT_TAKEN, ObservedContainer,
-};
+use smr_model::ReasonCode;
+use smr_reconcile::{ActionError, ActionErrorKind, ContainerDetails, ObservedContainer};
 
 /// Docker's helper process that binds published ports.
 const DOCKER_PROXY: &str = "docker-proxy";
@@ -43,26 +42,26 @@ pub(crate) fn health_text(health: Health) -> &'static str {
 /// Converts an engine error. The message includes all causes, because it is shown in a status.
 pub(crate) fn action_error(error: &Error) -> ActionError {
     let (kind, code) = match error.class() {
-        ErrorClass::Unavailable => (ActionErrorKind::Unavailable, "EngineUnavailable"),
-        ErrorClass::NotFound => (ActionErrorKind::NotFound, "NotFound"),
-        ErrorClass::Conflict => (ActionErrorKind::Refused, "Conflict"),
-        ErrorClass::ImageMissing => (ActionErrorKind::ImageMissing, "ImageMissing"),
-        ErrorClass::PullFailed => (ActionErrorKind::PullFailed, "ImagePullFailed"),
+        ErrorClass::Unavailable => (ActionErrorKind::Unavailable, ReasonCode::EngineUnavailable),
+        ErrorClass::NotFound => (ActionErrorKind::NotFound, ReasonCode::NotFound),
+        ErrorClass::Conflict => (ActionErrorKind::Refused, ReasonCode::Conflict),
+        ErrorClass::ImageMissing => (ActionErrorKind::ImageMissing, ReasonCode::ImageMissing),
+        ErrorClass::PullFailed => (ActionErrorKind::PullFailed, ReasonCode::ImagePullFailed),
         // Another pull may fetch the right platform.
-        ErrorClass::WrongPlatform => (ActionErrorKind::ImageMissing, "WrongPlatform"),
-        ErrorClass::Refused => (ActionErrorKind::Refused, "EngineRefused"),
-        ErrorClass::NotOurs => (ActionErrorKind::Refused, "NotOurs"),
-        ErrorClass::Other => (ActionErrorKind::Refused, "EngineFailed"),
+        ErrorClass::WrongPlatform => (ActionErrorKind::ImageMissing, ReasonCode::WrongPlatform),
+        ErrorClass::Refused => (ActionErrorKind::Refused, ReasonCode::EngineRefused),
+        ErrorClass::NotOurs => (ActionErrorKind::Refused, ReasonCode::NotOurs),
+        ErrorClass::Other => (ActionErrorKind::Refused, ReasonCode::EngineFailed),
     };
-    let mut problem = ActionError { kind, code: code.to_owned(), message: error_chain(error) };
+    let mut problem = ActionError { kind, code, message: error_chain(error) };
     if matches!(error, Error::PullFailed { failure: smr_engine::PullFailure::Denied, .. }) {
         problem.message.push_str("; `smrctl registry login` stores credentials for all nodes");
     }
     if matches!(error, Error::Secrets { .. }) {
-        "SecretsUnavailable".clone_into(&mut problem.code);
+        problem.code = ReasonCode::SecretsUnavailable;
     }
     if let Error::Conflict { conflict: Conflict::Port(port), .. } = error {
-        HOST_PORT_TAKEN.clone_into(&mut problem.code);
+        problem.code = ReasonCode::HostPortTaken;
         if let Some(holder) = describe_port_holder(port) {
             problem.message =
                 format!("host port `{port}` is in use by {holder}: {}", problem.message);

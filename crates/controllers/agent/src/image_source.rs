@@ -24,8 +24,8 @@ use smr_engine::{
     Archive, Container, ContainerEngine, Error, PresentLayers, Progress, PullFailure, PullProgress,
 };
 use smr_model::{
-    ImageOffer, ImageQuery, ImageRequest, RegistryAuth, ReplicaKey, annotations, copy_name,
-    registry_of,
+    ImageOffer, ImageQuery, ImageRequest, ReasonCode, RegistryAuth, ReplicaKey, annotations,
+    copy_name, registry_of,
 };
 use smr_reconcile::{ActionError, ActionErrorKind};
 use tokio::{sync::OnceCell, time::Instant};
@@ -173,7 +173,7 @@ impl ImageSource {
         if self.control.is_build(&object, image) {
             return self.copy_exactly(&object, image, progress).await.map_err(|why| ActionError {
                 kind: ActionErrorKind::ImageMissing,
-                code: "ImageMissing".to_owned(),
+                code: ReasonCode::ImageMissing,
                 message: format!("the build `{image}` is unavailable: {why}; `smrctl apply --build` sends it again"),
             });
         }
@@ -217,7 +217,7 @@ impl ImageSource {
             let Some(message) = wrong_platform else {
                 return Err(missing_image_error(image, pushed, &why));
             };
-            let (kind, code) = (ActionErrorKind::ImageMissing, "WrongPlatform".to_owned());
+            let (kind, code) = (ActionErrorKind::ImageMissing, ReasonCode::WrongPlatform);
             return Err(ActionError { kind, code, message });
         };
         pull_error.message.push_str(&why);
@@ -486,7 +486,7 @@ fn missing_image_error(image: &str, pushed: Option<&PushedImage>, why: &str) -> 
         }
         None => format!("image `{image}` is not on this node and pullPolicy is Never"),
     };
-    let (kind, code) = (ActionErrorKind::ImageMissing, "ImageMissing".to_owned());
+    let (kind, code) = (ActionErrorKind::ImageMissing, ReasonCode::ImageMissing);
     ActionError { kind, code, message: message + why }
 }
 

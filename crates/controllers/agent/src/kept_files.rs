@@ -4,7 +4,7 @@ use http::Request;
 use http_body_util::{BodyExt as _, Full};
 use smr_control::{Control, KeptArchive};
 use smr_engine::ContainerEngine;
-use smr_model::ReplicaKey;
+use smr_model::{ReasonCode, ReplicaKey};
 use smr_reconcile::{ActionError, ActionErrorKind};
 
 /// The timeout for uploading all archives to the engine. They are small.
@@ -31,7 +31,7 @@ pub(crate) async fn restore(
     }
     Err(ActionError {
         kind: ActionErrorKind::Refused,
-        code: "FilesNotRestored".to_owned(),
+        code: ReasonCode::FilesNotRestored,
         message: format!("cannot put back the files that were copied into the container: {reason}"),
     })
 }

@@ -18,7 +18,7 @@ use smr_engine::{
     Channel, Chunk, Container, ContainerEngine, ExecControl, ExecRequest, ExecSession, Role,
     TerminalSize,
 };
-use smr_model::{Mount, Reason, ReplicaKey, spec::PullPolicy};
+use smr_model::{Mount, Reason, ReasonCode, ReplicaKey, spec::PullPolicy};
 use smr_operations::RunKey;
 use smr_reconcile::{
     Access, Action, ActionError, ActionErrorKind, Cause, ContainerKind, ObservedContainer, OneOff,
@@ -325,7 +325,7 @@ fn refused(Reason { code, message }: Reason) -> ActionError {
 }
 
 fn cancelled() -> ActionError {
-    let code = "Cancelled".to_owned();
+    let code = ReasonCode::Cancelled;
     let message = "the node is shutting down".to_owned();
     ActionError { kind: ActionErrorKind::Cancelled, code, message }
 }

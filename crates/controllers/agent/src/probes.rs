@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::future::join_all;
 use smr_engine::{Container, ContainerEngine, ErrorClass, Health};
-use smr_model::spec::HttpMethod;
+use smr_model::{ReasonCode, spec::HttpMethod};
 use smr_reconcile::{ActionError, ActionErrorKind, Outcome, Probe, ProbeCheck, Rendered};
 use tokio::{net::TcpStream, time::Instant};
 
@@ -58,7 +58,8 @@ pub(crate) async fn readiness(
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             if remaining.is_zero() {
-                return failed(engine, "ReadinessFailed", "readiness", probe, last_error).await;
+                return failed(engine, ReasonCode::ReadinessFailed, "readiness", probe, last_error)
+                    .await;
             }
             match attempt(engine, id, probe, remaining.min(ATTEMPT_TIMEOUT)).await {
                 Ok(()) => break,
@@ -66,7 +67,8 @@ pub(crate) async fn readiness(
                 Err(ProbeError::NoHealthcheck) if has_healthcheck_liveness => break,
                 Err(ProbeError::NoHealthcheck) => {
                     let why = "neither the definition nor the image has a `healthcheck`".to_owned();
-                    return failed(engine, "ReadinessFailed", "readiness", probe, why).await;
+                    return failed(engine, ReasonCode::ReadinessFailed, "readiness", probe, why)
+                        .await;
                 }
                 Err(ProbeError::Retry(why)) => last_error = why,
                 Err(ProbeError::Unhealthy(output)) => {
@@ -78,7 +80,7 @@ pub(crate) async fn readiness(
                         } else {
                             ActionErrorKind::Unhealthy
                         };
-                        let code = "Unhealthy".to_owned();
+                        let code = ReasonCode::Unhealthy;
                         return Outcome::Failed(ActionError { kind, code, message: last_error });
                     }
                 }
@@ -132,10 +134,10 @@ pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[P
             Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
             Err(ProbeError::Unhealthy(_)) => {
                 let why = "the engine reports the container as unhealthy".to_owned();
-                return failed(engine, "LivenessFailed", "liveness", probe, why).await;
+                return failed(engine, ReasonCode::LivenessFailed, "liveness", probe, why).await;
             }
             Err(ProbeError::Retry(why)) => {
-                return failed(engine, "LivenessFailed", "liveness", probe, why).await;
+                return failed(engine, ReasonCode::LivenessFailed, "liveness", probe, why).await;
             }
         }
     }
@@ -144,7 +146,7 @@ pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[P
 
 async fn failed(
     engine: &dyn ContainerEngine,
-    code: &str,
+    code: ReasonCode,
     what: &str,
     probe: &Probe,
     mut why: String,
@@ -158,11 +160,7 @@ async fn failed(
         timeout => format!(" within {timeout:?}"),
     };
     let message = format!("{what} check `{}` did not succeed{within}: {why}", probe.name);
-    Outcome::Failed(ActionError {
-        kind: ActionErrorKind::CheckFailed,
-        code: code.to_owned(),
-        message,
-    })
+    Outcome::Failed(ActionError { kind: ActionErrorKind::CheckFailed, code, message })
 }
 
 async fn attempt(
@@ -237,7 +235,7 @@ async fn running_container(
     let gone = |message: String| {
         ProbeError::ContainerGone(ActionError {
             kind: ActionErrorKind::NotFound,
-            code: "NotFound".to_owned(),
+            code: ReasonCode::NotFound,
             message,
         })
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use smr_control::{Control, DecryptedObject, Error};
 use smr_keyspace::{HISTORY, list_together};
-use smr_model::{Definition, EngineSpec, ObjectKey, Reason};
+use smr_model::{Definition, EngineSpec, ObjectKey, Reason, ReasonCode};
 use smr_replicas::{ObjectView, PREFIXES};
 use smr_store::KeyValue;
 
@@ -59,7 +59,7 @@ impl smr_replicas::Records for Records {
                 "cannot read the objects that `{key}` references at generation {generation}"
             );
             tracing::error!(object = %key, generation, %error, "{message}");
-            Reason::new("UnreadableObject", message)
+            Reason::new(ReasonCode::UnreadableObject, message)
         })
     }
 

@@ -12,10 +12,10 @@ use smr_control::Control;
 use smr_engine::{ContainerEngine, Error};
 use smr_keyspace::{HEALTH, LOCATIONS};
 use smr_model::{
-    EngineSpec, Health, LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeFacts, VolumeOrigin,
-    VolumeScope, is_same_path,
+    EngineSpec, Health, LocatedVolume, ReasonCode, ReplicaKey, ReplicaVolumes, VolumeFacts,
+    VolumeOrigin, VolumeScope, is_same_path,
 };
-use smr_reconcile::{ActionError, ActionErrorKind, QUORUM_TIMEOUT, SHARE_MISSING};
+use smr_reconcile::{ActionError, ActionErrorKind, QUORUM_TIMEOUT};
 use smr_replicas::{Quorum, SoleWriter};
 use tokio::{
     sync::watch,
@@ -302,7 +302,7 @@ fn recorded(control: &Control, key: &ReplicaKey) -> ReplicaVolumes {
 pub(crate) fn share_missing(key: &ReplicaKey, what: &str) -> ActionError {
     ActionError {
         kind: ActionErrorKind::Refused,
-        code: SHARE_MISSING.to_owned(),
+        code: ReasonCode::ShareMissing,
         message: format!(
             "{what}: mount or create the shared storage here; if its data is gone, also run `smrctl volume forget {}`",
             key.object().short()

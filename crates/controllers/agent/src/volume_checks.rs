@@ -7,8 +7,8 @@ use smr_control::{Control, Report};
 use smr_engine::{ContainerEngine, Error, VolumeRequest};
 use smr_keyspace::{OBJECTS, VOLUME_DATA};
 use smr_model::{
-    Definition, Event, Kind, LocatedVolume, Mount, MountKind, ObjectKey, Reason, ReplicaKey, Spec,
-    VolumeClaim, VolumeContents, VolumeData, VolumeOrigin,
+    Definition, Event, Kind, LocatedVolume, Mount, MountKind, ObjectKey, Reason, ReasonCode,
+    ReplicaKey, Spec, VolumeClaim, VolumeContents, VolumeData, VolumeOrigin,
 };
 use smr_operations::{Plan, StartVerdict};
 use smr_reconcile::{ActionError, ActionErrorKind};
@@ -129,7 +129,7 @@ async fn claim_lost(control: &Control, key: &ReplicaKey, mount: &Mount) -> Optio
 fn unreadable(error: impl std::error::Error + 'static) -> ActionError {
     ActionError {
         kind: ActionErrorKind::Refused,
-        code: "UnreadableObject".to_owned(),
+        code: ReasonCode::UnreadableObject,
         message: error_chain(&error),
     }
 }

@@ -6,12 +6,10 @@
 use smr_control::{ClaimError, Control};
 use smr_engine::{ContainerEngine, Error, ErrorClass};
 use smr_model::{
-    EngineSpec, LocatedVolume, Mount, MountKind, ReplicaKey, ReplicaVolumes, VolumeClaim,
+    EngineSpec, LocatedVolume, Mount, MountKind, ReasonCode, ReplicaKey, ReplicaVolumes,
+    VolumeClaim,
 };
-use smr_reconcile::{
-    ActionError, ActionErrorKind, DATA_ELSEWHERE, NOT_CLAIMED, Outcome, service_image_volume,
-    service_of,
-};
+use smr_reconcile::{ActionError, ActionErrorKind, Outcome, service_image_volume, service_of};
 
 use crate::{
     convert::{action_error, error_chain},
@@ -87,7 +85,7 @@ fn volume_missing(key: &ReplicaKey, what: &str) -> ActionError {
     let replica = format!("containers/{}/{}", key.group, key.generated_name());
     ActionError {
         kind: ActionErrorKind::NotFound,
-        code: smr_model::Reason::VOLUME_MISSING.to_owned(),
+        code: ReasonCode::VolumeMissing,
         message: format!(
             "{what}, but it held this replica's data: restore it (check for an unmounted disk), or run `smrctl volume \
              forget {replica}` to start without the data"
@@ -115,16 +113,13 @@ pub(crate) async fn claim(
     for claim in &mut claims {
         admit(control, engine, key, &mut claim.volume).await?;
     }
-    let refused = |code: &str, message| ActionError {
-        kind: ActionErrorKind::Refused,
-        code: code.to_owned(),
-        message,
-    };
+    let refused =
+        |code: ReasonCode, message| ActionError { kind: ActionErrorKind::Refused, code, message };
     control.claim_volumes(key, &claims).await.map(Outcome::Claimed).map_err(|error| match error {
-        ClaimError::Elsewhere { .. } => refused(DATA_ELSEWHERE, error.to_string()),
-        ClaimError::Reassigned => refused(NOT_CLAIMED, error.to_string()),
+        ClaimError::Elsewhere { .. } => refused(ReasonCode::DataElsewhere, error.to_string()),
+        ClaimError::Reassigned => refused(ReasonCode::VolumeNotClaimed, error.to_string()),
         ClaimError::Other(error) => refused(
-            NOT_CLAIMED,
+            ReasonCode::VolumeNotClaimed,
             format!(
                 "failed to record that the replica's data is on this node: {}",
                 error_chain(&error)
@@ -142,7 +137,7 @@ pub(crate) async fn discard(
 ) -> Result<Outcome, ActionError> {
     let refused = |message| ActionError {
         kind: ActionErrorKind::Refused,
-        code: NOT_CLAIMED.to_owned(),
+        code: ReasonCode::VolumeNotClaimed,
         message,
     };
     let mut unwanted = Vec::new();

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use smr_control::Rollouts;
 use smr_model::{
-    Availability, DiskState, Health, JobRun, NodeHealth, ReplicaKey, ReplicaState, ReplicaStatus,
-    RolloutState, Task,
+    Availability, DiskState, Health, JobRun, NodeHealth, ReasonCode, ReplicaKey, ReplicaState,
+    ReplicaStatus, RolloutState, Task,
 };
 use smr_operations::DataProblem;
 use smr_reconcile::recovery_period;
@@ -507,7 +507,7 @@ fn unhealthy_condition(status: &ReplicaStatus, now: Timestamp) -> Option<Conditi
             since: status.since,
         });
     }
-    let reason = status.reason.as_ref().filter(|it| it.code == smr_model::Reason::UNHEALTHY);
+    let reason = status.reason.as_ref().filter(|it| it.code == ReasonCode::Unhealthy);
     status.is_unhealthy().then(|| Condition {
         is_waiting: false,
         node: status.node.clone(),

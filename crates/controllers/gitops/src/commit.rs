@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use smr_control::Actor;
 use smr_git::{Author, Change, Error as GitError};
-use smr_model::{Definition, Kind, ObjectKey, Spec};
+use smr_model::{Definition, Kind, ObjectKey, ReasonCode, Spec};
 use smr_wire::{ApiError, Code, GitopsAction, GitopsCommit, GitopsCommitted};
 
 use crate::{
@@ -92,14 +92,18 @@ impl Gitops {
                 let edited_file = edited_file.ok_or_else(|| no_definition(&request.object))?;
                 let text = String::from_utf8(edited_file.bytes.clone()).map_err(|_| {
                     Failure::definitions(
-                        "Encoding",
+                        ReasonCode::Encoding,
                         format!("`{file}` is not UTF-8; edit it manually"),
                         Vec::new(),
                     )
                 })?;
                 edited_file.bytes = edit(&text, &request.object, &request.patch)
                     .map_err(|why| {
-                        Failure::definitions("Edit", format!("`{file}`: {why}"), Vec::new())
+                        Failure::definitions(
+                            ReasonCode::Edit,
+                            format!("`{file}`: {why}"),
+                            Vec::new(),
+                        )
                     })?
                     .into_bytes();
                 let bytes = edited_file.bytes.clone();
@@ -112,7 +116,10 @@ impl Gitops {
                     Err(error) => return Err(error.into()),
                 }
             }
-            Err(Failure::git("Moved", "the branch keeps changing during the push; try again"))
+            Err(Failure::git(
+                ReasonCode::Moved,
+                "the branch keeps changing during the push; try again",
+            ))
         };
         let committed = self.with_clone(&address, &revision, work).await;
         let (commit, file) = committed.map_err(Failure::into_api_error)?;
@@ -131,7 +138,7 @@ fn find_definition<'w>(
 
 fn no_definition(key: &ObjectKey) -> Failure {
     let message = format!("definition not found: no file in the repository defines `{key}`");
-    Failure::definitions("NoDefinition", message, Vec::new())
+    Failure::definitions(ReasonCode::NoDefinition, message, Vec::new())
 }
 
 /// Verifies a textual edit: the definition must equal the patched original, and no other definition
@@ -156,7 +163,7 @@ fn verify_edit(
     let parsed = smr_model::parse_value(&expected, &"patch".into());
     let wanted = parsed.documents.first().map(|document| &document.definition);
     if let Some(issue) = parsed.issues.iter().find(|issue| issue.is_error()) {
-        return Err(Failure::definitions("Invalid", issue.to_string(), Vec::new()));
+        return Err(Failure::definitions(ReasonCode::Invalid, issue.to_string(), Vec::new()));
     }
     if before == after && changed.is_some() && changed.as_ref() == wanted {
         return Ok(());
@@ -165,5 +172,5 @@ fn verify_edit(
         "only modifications allowed - file {file} has unsupported changes: this field cannot be changed without \
          affecting others; edit the file manually"
     );
-    Err(Failure::definitions("Edit", message, Vec::new()))
+    Err(Failure::definitions(ReasonCode::Edit, message, Vec::new()))
 }

@@ -7,7 +7,7 @@ use std::{
 
 use smr_control::{Error as ControlError, ProjectData};
 use smr_git::{Repository, Tree};
-use smr_model::{Definition, DirectoryMount, FileName, ObjectKey};
+use smr_model::{Definition, DirectoryMount, FileName, ObjectKey, ReasonCode};
 use smr_pack::{ComposeOptions, Error as PackError, MemoryDir, SourceText};
 use smr_wire::{ErrorDetail, Warning};
 use tokio_util::sync::CancellationToken;
@@ -126,7 +126,7 @@ pub(crate) fn read(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions, Fa
             "no definitions found {location} or in its `definitions` subdirectory; set `directoryPath` to the directory \
              that contains them; to remove all synced objects, remove the `gitops` object"
         );
-        return Err(Failure::definitions("NoDefinitions", message, Vec::new()));
+        return Err(Failure::definitions(ReasonCode::NoDefinitions, message, Vec::new()));
     }
     Ok(read)
 }
@@ -136,8 +136,9 @@ pub(crate) fn read(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions, Fa
 pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions, Failure> {
     let mut dir = MemoryDir::new(&tree.directory);
     for file in &tree.files {
-        dir.add(&file.path, &file.bytes, file.executable)
-            .map_err(|error| Failure::definitions("Files", error.to_string(), Vec::new()))?;
+        dir.add(&file.path, &file.bytes, file.executable).map_err(|error| {
+            Failure::definitions(ReasonCode::Files, error.to_string(), Vec::new())
+        })?;
     }
     let decryptor = Decryptor::new(&inputs.age_key);
     let dir_name = if tree.directory.is_empty() { &inputs.repository } else { &tree.directory };
@@ -157,7 +158,11 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
     let now = jiff::Timestamp::now();
     let found = smr_pack::read_memory_dir(&dir, &inputs.set, now, &compose, &decrypt);
     let found = found.map_err(|error| {
-        let code = if matches!(error, PackError::Encrypted { .. }) { "Encrypted" } else { "Pack" };
+        let code = if matches!(error, PackError::Encrypted { .. }) {
+            ReasonCode::Encrypted
+        } else {
+            ReasonCode::Pack
+        };
         let message = decryptor.redact(describe(&error));
         Failure::definitions(code, message.clone(), vec![message])
     })?;
@@ -224,7 +229,7 @@ fn too_large(file: &str) -> Failure {
          definitions across several `gitops` objects",
         MAX_EXPANDED_BYTES >> 20
     );
-    Failure::definitions("TooLarge", message.clone(), vec![message])
+    Failure::definitions(ReasonCode::TooLarge, message.clone(), vec![message])
 }
 
 /// Maps an error's location from the rendered text back to the source file.

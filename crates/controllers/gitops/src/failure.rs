@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use smr_control::Error as ControlError;
 use smr_git::Error as GitError;
-use smr_model::Reason;
+use smr_model::{Reason, ReasonCode};
 use smr_registry::Error as RegistryError;
 use smr_wire::{ApiError, Code, ErrorDetail, GitopsState};
 
@@ -27,7 +27,7 @@ pub(crate) struct Failure {
 
 impl Failure {
     /// Creates a failure to fetch or read the repository.
-    pub(crate) fn git(code: &str, message: impl Into<String>) -> Self {
+    pub(crate) fn git(code: ReasonCode, message: impl Into<String>) -> Self {
         let reason = Reason::new(code, message.into());
         let state = GitopsState::GitInvalid;
         let (errors, details) = (Vec::new(), Vec::new());
@@ -43,7 +43,11 @@ impl Failure {
     }
 
     /// Creates a failure caused by definitions that cannot be applied.
-    pub(crate) fn definitions(code: &str, message: impl Into<String>, errors: Vec<String>) -> Self {
+    pub(crate) fn definitions(
+        code: ReasonCode,
+        message: impl Into<String>,
+        errors: Vec<String>,
+    ) -> Self {
         let reason = Reason::new(code, message.into());
         let state = GitopsState::DefinitionsInvalid;
         let details = Vec::new();
@@ -64,14 +68,14 @@ impl Failure {
             "reading the source timed out after {} s; reduce its size, or raise `gitops.fetch_timeout` in smr.toml",
             limit.as_secs()
         );
-        Self { is_costly: true, ..Self::definitions("TimedOut", message, Vec::new()) }
+        Self { is_costly: true, ..Self::definitions(ReasonCode::TimedOut, message, Vec::new()) }
     }
 
     /// Creates a failure for a panic triggered by this commit.
     pub(crate) fn panicked() -> Self {
         let message = "internal error in smr while reading the source (see the leader's log); push another commit, or \
             report the bug";
-        Self { is_costly: true, ..Self::definitions("Internal", message, Vec::new()) }
+        Self { is_costly: true, ..Self::definitions(ReasonCode::Internal, message, Vec::new()) }
     }
 
     /// Creates a failure for work that was cancelled because the object was changed or removed.
@@ -81,7 +85,7 @@ impl Failure {
 
     /// Creates a transient internal failure.
     pub(crate) fn internal(message: &str) -> Self {
-        Self { is_transient: true, ..Self::git("Internal", message) }
+        Self { is_transient: true, ..Self::git(ReasonCode::Internal, message) }
     }
 }
 
@@ -91,22 +95,22 @@ impl From<GitError> for Failure {
             return Self::cancelled();
         }
         let code = match &error {
-            GitError::Unreachable { .. } | GitError::Busy { .. } => "Unreachable",
-            GitError::TimedOut { .. } => "TimedOut",
+            GitError::Unreachable { .. } | GitError::Busy { .. } => ReasonCode::Unreachable,
+            GitError::TimedOut { .. } => ReasonCode::TimedOut,
             GitError::TooLarge { .. }
             | GitError::TooManyFiles { .. }
             | GitError::TooManyRefs { .. }
             | GitError::LargeObject { .. }
-            | GitError::Pack { .. } => "TooLarge",
-            GitError::Redirected { .. } => "Redirected",
-            GitError::Unauthorized { .. } => "Unauthorized",
-            GitError::NoRepository { .. } | GitError::NotGit { .. } => "NoRepository",
-            GitError::HostKeyChanged { .. } => "HostKeyChanged",
-            GitError::Key { .. } => "PrivateKey",
-            GitError::Empty { .. } | GitError::NoRevision { .. } => "NoRevision",
-            GitError::NoDirectory { .. } => "NoDirectory",
-            GitError::SymlinkEscapes { .. } => "LeadsOut",
-            _ => "Git",
+            | GitError::Pack { .. } => ReasonCode::TooLarge,
+            GitError::Redirected { .. } => ReasonCode::Redirected,
+            GitError::Unauthorized { .. } => ReasonCode::Unauthorized,
+            GitError::NoRepository { .. } | GitError::NotGit { .. } => ReasonCode::NoRepository,
+            GitError::HostKeyChanged { .. } => ReasonCode::HostKeyChanged,
+            GitError::Key { .. } => ReasonCode::PrivateKey,
+            GitError::Empty { .. } | GitError::NoRevision { .. } => ReasonCode::NoRevision,
+            GitError::NoDirectory { .. } => ReasonCode::NoDirectory,
+            GitError::SymlinkEscapes { .. } => ReasonCode::LeadsOut,
+            _ => ReasonCode::Git,
         };
         let retry_after = match error {
             GitError::Busy { retry_after, .. } => retry_after,
@@ -120,27 +124,30 @@ impl From<RegistryError> for Failure {
     fn from(error: RegistryError) -> Self {
         let (code, hint) = match &error {
             RegistryError::Unreachable { .. } | RegistryError::ConnectionLost { .. } => {
-                ("Unreachable", "")
+                (ReasonCode::Unreachable, "")
             }
-            RegistryError::Tls { .. } => ("Unreachable", ""),
-            RegistryError::Busy { .. } => ("Unreachable", ""),
-            RegistryError::Timeout { .. } => ("TimedOut", ""),
+            RegistryError::Tls { .. } => (ReasonCode::Unreachable, ""),
+            RegistryError::Busy { .. } => (ReasonCode::Unreachable, ""),
+            RegistryError::Timeout { .. } => (ReasonCode::TimedOut, ""),
             RegistryError::Unauthorized { user: None, .. } => {
-                ("Unauthorized", "; set `httpAuthRef` to an `httpauth` object")
+                (ReasonCode::Unauthorized, "; set `httpAuthRef` to an `httpauth` object")
             }
-            RegistryError::Unauthorized { .. } => {
-                ("Unauthorized", "; check the `httpauth` object that `httpAuthRef` references")
-            }
-            RegistryError::Forbidden { .. } => ("Unauthorized", ""),
+            RegistryError::Unauthorized { .. } => (
+                ReasonCode::Unauthorized,
+                "; check the `httpauth` object that `httpAuthRef` references",
+            ),
+            RegistryError::Forbidden { .. } => (ReasonCode::Unauthorized, ""),
             RegistryError::NotFound { .. } => {
-                ("NoRevision", "; `smrctl pack ls` lists the available versions")
+                (ReasonCode::NoRevision, "; `smrctl pack ls` lists the available versions")
             }
-            RegistryError::TooLarge { .. } => ("TooLarge", ""),
+            RegistryError::TooLarge { .. } => (ReasonCode::TooLarge, ""),
             RegistryError::Altered { .. } => {
-                ("Altered", "; do not use it until it is pushed again")
+                (ReasonCode::Altered, "; do not use it until it is pushed again")
             }
-            RegistryError::NotAPack { .. } | RegistryError::Archive(_) => ("NotAPack", ""),
-            _ => ("Registry", ""),
+            RegistryError::NotAPack { .. } | RegistryError::Archive(_) => {
+                (ReasonCode::NotAPack, "")
+            }
+            _ => (ReasonCode::Registry, ""),
         };
         Self::git(code, format!("{}{hint}", describe(&error)))
     }
@@ -155,7 +162,7 @@ impl From<ControlError> for Failure {
             error.code(),
             Code::Conflict | Code::TooLarge | Code::BadRequest | Code::Invalid
         );
-        let failure = Self::definitions("Refused", describe(&error), Vec::new());
+        let failure = Self::definitions(ReasonCode::Refused, describe(&error), Vec::new());
         Self { is_transient: is_passing, ..failure }
     }
 }
@@ -170,7 +177,10 @@ impl Failure {
             [first, more @ ..] => format!("{first} (and {} more)", more.len()),
             [] => "the definitions are not valid".to_owned(),
         };
-        Self { details: details.to_vec(), ..Self::definitions("Invalid", message, errors) }
+        Self {
+            details: details.to_vec(),
+            ..Self::definitions(ReasonCode::Invalid, message, errors)
+        }
     }
 
     /// Converts the failure to an API error.

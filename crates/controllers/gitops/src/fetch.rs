@@ -2,7 +2,7 @@
 //! (`pack_source.rs`).
 
 use smr_git::Commit;
-use smr_model::{ObjectKey, hide_login, spec::GitopsSpec};
+use smr_model::{ObjectKey, ReasonCode, hide_login, spec::GitopsSpec};
 use smr_wire::{GitCommit, GitopsState, GitopsStatus};
 
 use crate::{
@@ -42,7 +42,7 @@ impl Gitops {
             let fetched = clone.repository.fetch(&source, &revision)?;
             if !trusted.is_empty() {
                 let signed = clone.repository.verify_signature(&fetched.commit.id, &trusted);
-                signed.map_err(|error| Failure::git("Signature", error.to_string()))?;
+                signed.map_err(|error| Failure::git(ReasonCode::Signature, error.to_string()))?;
             }
             Ok(fetched)
         };

@@ -53,6 +53,8 @@ pub(crate) async fn run<T: Send + 'static>(
 mod tests {
     use std::sync::mpsc;
 
+    use smr_model::ReasonCode;
+
     use super::*;
 
     const LONG: Duration = Duration::from_secs(600);
@@ -73,7 +75,7 @@ mod tests {
         let (sender, ended) = mpsc::channel();
         let never = CancellationToken::new();
         let late = run(Duration::from_millis(1), &never, endless(sender.clone())).await;
-        assert_eq!(late.unwrap_err().reason.code, "TimedOut");
+        assert_eq!(late.unwrap_err().reason.code, ReasonCode::TimedOut);
         ended.recv().unwrap();
 
         let removed = CancellationToken::new();
@@ -95,7 +97,7 @@ mod tests {
         }
         let never = CancellationToken::new();
         let failure = run::<()>(LONG, &never, |_| panic!("a bug")).await.unwrap_err();
-        assert_eq!((failure.reason.code.as_str(), failure.is_transient), ("Internal", false));
+        assert_eq!((failure.reason.code, failure.is_transient), (ReasonCode::Internal, false));
         assert_eq!(run(LONG, &never, |_| Ok(depth(20_000))).await, Ok(20_000));
     }
 }

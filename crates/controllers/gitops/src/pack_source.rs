@@ -5,7 +5,7 @@ use std::{fs, io, path::Path, time::Duration};
 
 use jiff::Timestamp;
 use smr_git::{File, Tree};
-use smr_model::{Kind, ObjectKey, Spec, spec::GitopsSpec};
+use smr_model::{Kind, ObjectKey, ReasonCode, Spec, spec::GitopsSpec};
 use smr_registry::{
     Bundle, Client, Credential, Digest, Options, Reference, ReferenceError, Version,
 };
@@ -134,8 +134,9 @@ impl Gitops {
 
 /// Returns the reference to an object's pack at `revision`.
 fn reference(spec: &GitopsSpec, revision: &str) -> Result<Reference, Failure> {
-    let invalid =
-        |error: ReferenceError| Failure::git("Address", format!("{error}; {}", error.hint()));
+    let invalid = |error: ReferenceError| {
+        Failure::git(ReasonCode::Address, format!("{error}; {}", error.hint()))
+    };
     let version = match revision.parse::<Digest>() {
         Ok(digest) => format!("@{digest}"),
         Err(_) => format!(":{revision}"),
@@ -201,6 +202,6 @@ mod tests {
         let digest = Digest::compute(b"");
         assert_eq!(named(digest.as_str()).unwrap(), format!("localhost:5000/a/b@{digest}"));
         assert_eq!(named("1+2").unwrap(), "localhost:5000/a/b:1_2");
-        assert_eq!(named("1~2").unwrap_err().reason.code, "Address");
+        assert_eq!(named("1~2").unwrap_err().reason.code, ReasonCode::Address);
     }
 }

@@ -2,7 +2,7 @@
 //! directories.
 
 use smr_control::{Actor, Control};
-use smr_model::{Definition, Owner};
+use smr_model::{Definition, Owner, ReasonCode};
 use smr_wire::{GitopsObject, GitopsObjectState};
 
 use crate::{
@@ -54,7 +54,9 @@ pub(crate) fn check_owners(objects: &[GitopsObject]) -> Result<(), Failure> {
     let conflicts: Vec<String> =
         conflicts.map(|it| format!("{}: `{}`: {}", it.file, it.key, it.message)).collect();
     match conflicts.first() {
-        Some(first) => Err(Failure::definitions("NotOwner", first.clone(), conflicts.clone())),
+        Some(first) => {
+            Err(Failure::definitions(ReasonCode::NotOwner, first.clone(), conflicts.clone()))
+        }
         None => Ok(()),
     }
 }

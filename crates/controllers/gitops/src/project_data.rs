@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use smr_control::Control;
 use smr_git::Tree;
-use smr_model::{Definition, DirectoryMount, Kind, ObjectKey, Owner, Spec, spec::VolumeType};
+use smr_model::{
+    Definition, DirectoryMount, Kind, ObjectKey, Owner, ReasonCode, Spec, spec::VolumeType,
+};
 use smr_pack::SourceText;
 use smr_wire::Warning;
 
@@ -90,7 +92,7 @@ impl SubmoduleMount {
         if *is_partial || is_empty_already {
             return Ok(Warning { message });
         }
-        Err(Failure::definitions("Submodule", message.clone(), vec![message]))
+        Err(Failure::definitions(ReasonCode::Submodule, message.clone(), vec![message]))
     }
 }
 
@@ -116,7 +118,7 @@ async fn check_name(control: &Control, me: &Owner, new: &SourcedDefinition) -> R
         "{file}: the project `{old}` would be renamed to `{project}` after its directory, and start with empty volumes; \
          add `name: {old}` to keep its data, or `name: {project}` to start without it"
     );
-    Err(Failure::definitions("ProjectRenamed", message.clone(), vec![message]))
+    Err(Failure::definitions(ReasonCode::ProjectRenamed, message.clone(), vec![message]))
 }
 
 /// Refuses to remove services for new ones that cannot start.
@@ -126,7 +128,7 @@ pub(crate) async fn check_replacements(
     removed: &[ObjectKey],
 ) -> Result<(), Failure> {
     let problem = control.missing_replacement(new_images, removed).await?;
-    problem.map_or(Ok(()), |it| Err(Failure::definitions("ImageMissing", it, Vec::new())))
+    problem.map_or(Ok(()), |it| Err(Failure::definitions(ReasonCode::ImageMissing, it, Vec::new())))
 }
 
 fn mounts(definition: &Definition) -> &[smr_model::spec::Volume] {

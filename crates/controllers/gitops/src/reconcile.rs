@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use jiff::Timestamp;
 use smr_control::{Actor, Control, PendingRequest, ProjectData};
-use smr_model::{Event, Kind, ObjectKey, Owner, Spec, spec::GitopsSpec};
+use smr_model::{Event, Kind, ObjectKey, Owner, ReasonCode, Spec, spec::GitopsSpec};
 use smr_wire::{
     ApplyAction, GitCommit, GitopsAction, GitopsObjectState, GitopsState, GitopsStatus, GitopsSync,
 };
@@ -233,7 +233,7 @@ impl Round<'_> {
     /// Returns the failure of the previous fetch, for rounds that do not fetch.
     fn previous_failure(&self) -> Option<Failure> {
         let reason = self.status.reason.clone().filter(|_| self.status.failures > 0)?;
-        Some(Failure { reason, ..Failure::git("", "") })
+        Some(Failure::git(reason.code, reason.message))
     }
 
     fn synced_commit(&self) -> Option<GitCommit> {
@@ -356,7 +356,7 @@ impl Round<'_> {
                     "`{}` was applied manually and differs; run `smrctl gitops sync {}` to take ownership of it",
                     object.key, self.key
                 );
-                Err(Failure::definitions("AppliedByHand", message, Vec::new()))
+                Err(Failure::definitions(ReasonCode::AppliedByHand, message, Vec::new()))
             }
         }
     }

@@ -48,6 +48,7 @@ fn later(now: Timestamp, delay: Duration) -> Timestamp {
 
 #[cfg(test)]
 mod tests {
+    use smr_model::ReasonCode;
     use smr_wire::GitCommit;
 
     use super::*;
@@ -60,16 +61,16 @@ mod tests {
             [1, 2, 3, 6, 60].map(|it| next_retry(now, interval, it, &last).as_second())
         };
         assert_eq!(next_poll(now, None).as_second(), 360);
-        assert_eq!(after("Unauthorized", None), [10, 20, 40, 320, 360]);
-        assert_eq!(after("Unreachable", None), [2, 4, 8, 64, 360]);
-        assert_eq!(after("TimedOut", Some(5)), [2, 4, 5, 5, 5]);
+        assert_eq!(after(ReasonCode::Unauthorized, None), [10, 20, 40, 320, 360]);
+        assert_eq!(after(ReasonCode::Unreachable, None), [2, 4, 8, 64, 360]);
+        assert_eq!(after(ReasonCode::TimedOut, Some(5)), [2, 4, 5, 5, 5]);
     }
 
     #[test]
     fn retry_after_delays_a_fetch_by_an_hour_at_most() {
         let after = |seconds| {
             let retry_after = Some(Duration::from_secs(seconds));
-            let last = Failure { retry_after, ..Failure::git("Unreachable", "") };
+            let last = Failure { retry_after, ..Failure::git(ReasonCode::Unreachable, "") };
             next_retry(Timestamp::UNIX_EPOCH, None, 1, &last).as_second()
         };
         assert_eq!([0, 900, u64::MAX].map(after), [2, 900, 3600]);

@@ -3,6 +3,7 @@
 //! Each node configures its own (`[packs]` in `smr.toml`) and publishes it in its status. A pack
 //! must satisfy all of them, so no existing or joining node can weaken the policy of the others.
 
+use smr_model::ReasonCode;
 use smr_registry::{Bundle, PublicKey, SignatureStatus, TrustedKey};
 
 use crate::{Gitops, failure::Failure};
@@ -55,7 +56,7 @@ impl SignaturePolicy {
                     "`{pack}` was modified after it was signed; do not use it, and notify its publisher"
                 ),
             };
-            return Err(Failure::git("Signature", why));
+            return Err(Failure::git(ReasonCode::Signature, why));
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use smr_control::Control;
 use smr_git::{Credentials, Limits, RepoUrl, Source};
 use smr_model::{
-    Kind, ObjectKey, Spec,
+    Kind, ObjectKey, ReasonCode, Spec,
     spec::{CredentialRef, GitopsSpec},
 };
 
@@ -18,7 +18,7 @@ pub(crate) async fn source(
     known_host_key: &str,
 ) -> Result<Source, Failure> {
     let address = RepoUrl::parse(&spec.repo_url)
-        .map_err(|error| Failure::git("Address", error.to_string()))?;
+        .map_err(|error| Failure::git(ReasonCode::Address, error.to_string()))?;
     let mut credentials = Credentials::None;
     if let Some(reference) = &spec.http_auth_ref
         && let Spec::Httpauth(auth) = look_up(control, Kind::Httpauth, reference).await?
@@ -59,7 +59,7 @@ pub(crate) async fn look_up(
     match control.object(&key).await? {
         Some(object) => Ok(object.definition.spec),
         None => Err(Failure::git(
-            "NoCredentials",
+            ReasonCode::NoCredentials,
             format!("gitops reference {kind} not found: `{key}` does not exist"),
         )),
     }

@@ -178,7 +178,7 @@ fn summary(plan: &PlacementPlan) -> String {
 
 #[cfg(test)]
 mod tests {
-    use smr_model::{ObjectKey, Reason};
+    use smr_model::{ObjectKey, Reason, ReasonCode};
     use smr_wire::{FilterRefusal, PlacedReplica};
 
     use super::*;
@@ -204,7 +204,7 @@ mod tests {
             name: format!("shop-web-{index}"),
             node_id,
             node: node_id.map(|id| format!("node-{id}")).unwrap_or_default(),
-            reason: reason.map(|text| Reason::new("NoNode", text)),
+            reason: reason.map(|text| Reason::new(ReasonCode::NoNode, text)),
         };
         let explanation = PlacementExplanation {
             revision: 1,
@@ -239,7 +239,9 @@ mod tests {
             node_id,
             node: node_id.map(|id| format!("node-{id}")).unwrap_or_default(),
             from: from.to_owned(),
-            reason: node_id.is_none().then(|| Reason::new("NoNode", "no node fits: 3 port")),
+            reason: node_id
+                .is_none()
+                .then(|| Reason::new(ReasonCode::NoNode, "no node fits: 3 port")),
         };
         let replicas = vec![
             replica(1, PlanAction::Create, Some(1), ""),

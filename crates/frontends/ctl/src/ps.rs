@@ -15,7 +15,7 @@ use smr_cli_runtime::{
     settings::{Persona, Settings, stderr_is_terminal},
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectRef, ReplicaStatus};
+use smr_model::{Kind, ObjectRef, ReasonCode, ReplicaStatus};
 use smr_wire::{ReplicaList, ReplicaQuery, StreamItem, WatchKind, WatchQuery};
 
 use super::{DONE, Outcome, inspect, names, replica};
@@ -140,7 +140,7 @@ fn print(
             let is_shown = |replica: &&ReplicaStatus| {
                 shows_all
                     || replica.reason.as_ref().is_some_and(|reason| {
-                        reason.is_about_data() || reason.code == smr_model::Reason::DATA_BUSY
+                        reason.is_about_data() || reason.code == ReasonCode::DataBusy
                     })
             };
             let reasons = reason_lines(&list.iter().filter(is_shown).cloned().collect::<Vec<_>>());

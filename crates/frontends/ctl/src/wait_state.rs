@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::Value;
 use smr_model::{
-    Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus,
+    Blame, Kind, ObjectKey, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus,
     spec::{Condition, Dependency, UpdatePolicy},
 };
 use smr_wire::{WatchEvent, WatchKind};
@@ -35,7 +35,7 @@ pub(crate) struct ReadinessWait {
 struct ReportedStates {
     generation: u64,
     /// The reported states, each with its reason code.
-    states: BTreeSet<(&'static str, String)>,
+    states: BTreeSet<(&'static str, Option<ReasonCode>)>,
 }
 
 #[derive(Debug, Default)]
@@ -218,7 +218,7 @@ impl ReadinessWait {
             *messages =
                 ReportedStates { generation: replica.generation, ..ReportedStates::default() };
         }
-        let code = replica.reason.as_ref().map(|reason| reason.code.clone()).unwrap_or_default();
+        let code = replica.reason.as_ref().map(|reason| reason.code.clone());
         messages.states.insert((replica.state.as_str(), code)).then_some(replica)
     }
 
@@ -393,10 +393,11 @@ pub(crate) fn is_ready(replica: &ReplicaStatus) -> bool {
 pub(crate) fn has_failed_permanently(replica: &ReplicaStatus) -> bool {
     match replica.state {
         ReplicaState::Failed | ReplicaState::Backoff => true,
-        ReplicaState::DaemonFailure => {
-            let code = replica.reason.as_ref().map(|reason| reason.code.as_str());
-            matches!(code, Some("EngineRefused" | "WrongPlatform" | "SecretsUnavailable"))
-        }
+        ReplicaState::DaemonFailure => replica.reason.as_ref().is_some_and(|reason| {
+            // Other faults of a node may pass, but this one needs a change of its setup.
+            reason.code.blame() == Blame::Definition
+                || reason.code == ReasonCode::SecretsUnavailable
+        }),
         _ => false,
     }
 }
@@ -409,7 +410,7 @@ pub(crate) fn line(replica: &ReplicaStatus) -> String {
         line.push_str(&reason.message);
     }
     if replica.state == ReplicaState::Failed
-        && replica.reason.as_ref().is_none_or(|it| it.code != "Exited")
+        && replica.reason.as_ref().is_none_or(|it| it.code != ReasonCode::Exited)
         && let Some(code) = replica.exit_code
     {
         line.push_str(&format!(" (exit code {code})"));

@@ -14,7 +14,7 @@ use http::{Method, StatusCode};
 use smr_control::RelayBody;
 use smr_docker_spec::lifecycle::{SIGKILL, ends_container, signal_number, stop_options};
 use smr_model::{
-    Availability, EngineState, Reason, ReplicaState, ReplicaStatus, RunRequest, RunStatus,
+    Availability, EngineState, ReasonCode, ReplicaState, ReplicaStatus, RunRequest, RunStatus,
     StopOptions,
     spec::{Reschedule, RestartPolicy},
 };
@@ -223,7 +223,8 @@ impl Call {
         let is_handled = |it: &ReplicaStatus| it.run.as_ref().is_some_and(is_handled);
         let status = follower.until(ACTION_TIMEOUT + grace, &is_handled).await;
         let status = status.map_err(|it| it.failure("start", container))?;
-        let is_refused = status.reason.as_ref().is_some_and(|it| it.code == Reason::START_REFUSED);
+        let is_refused =
+            status.reason.as_ref().is_some_and(|it| it.code == ReasonCode::StartRefused);
         match status.run.as_ref().map_or("", |run| &run.start_error) {
             "" => Ok(empty(StatusCode::NO_CONTENT)),
             error if is_refused => Err(Failure::invalid(error)),

@@ -3,7 +3,8 @@
 use jiff::Timestamp;
 use smr_keyspace::{LOCATIONS, MEMBERS, VOLUME_DATA};
 use smr_model::{
-    Absence, CopyState, Reason, ReplicaKey, Task, VolumeData, docker_names::is_container_key,
+    Absence, CopyState, Reason, ReasonCode, ReplicaKey, Task, VolumeData,
+    docker_names::is_container_key,
 };
 
 use crate::plan::{Plan, Result};
@@ -54,7 +55,7 @@ impl Plan<'_> {
                          mounted; bring them back and back up again, or accept that with `smrctl volume place {} {node}`",
                         quoted(&source)
                     );
-                    ("backups missing", Reason::new(Reason::BACKUPS_MISSING, message))
+                    ("backups missing", Reason::new(ReasonCode::BackupsMissing, message))
                 }
                 None if data.lost_since().is_some() => {
                     ("lost", self.describe_loss(replica, node_id, &source, &data)?)
@@ -106,7 +107,7 @@ impl Plan<'_> {
                 source,
                 state: "disputed",
                 since: stored.copy.since,
-                reason: Reason::new(Reason::DATA_DISPUTED, message),
+                reason: Reason::new(ReasonCode::DataDisputed, message),
             });
         }
         Ok(problems)
@@ -159,14 +160,14 @@ impl Plan<'_> {
                      lost, {place} lets it replace them; add `--may-be-empty` for a spool",
                     data.suspect_since().unwrap_or(self.now)
                 );
-                return Ok(Reason::new(Reason::DATA_DOUBTED, message));
+                return Ok(Reason::new(ReasonCode::DataDoubted, message));
             }
         };
         let message = format!(
             "`{source}` on {name} {found}; nothing starts on it until the files are back (check for an unmounted disk). \
              {ways_back} To start empty, which deletes nothing: {start_empty}"
         );
-        Ok(Reason::new(Reason::VOLUME_MISSING, message))
+        Ok(Reason::new(ReasonCode::VolumeMissing, message))
     }
 
     /// Returns the ways to get a replica's data back while its node is down or removed, or after a failed restore.

@@ -42,9 +42,7 @@ pub use images::{GenerationImages, RecordedImage, RecordedImages, ReplicaNode, T
 pub use membership::RaftMembers;
 pub use nodes::{NODE_PREFIXES, Nodes};
 pub use object::{AppliedObject, GenerationCause};
-pub use volumes::{
-    UnlocatedReplica, VOLUME_SEARCH, VOLUME_UNCLEAR, VolumeDirectory, VolumeNode, VolumePlacement,
-};
+pub use volumes::{UnlocatedReplica, VolumeDirectory, VolumeNode, VolumePlacement};
 
 /// Group and name of a `containers` object.
 pub type GroupName = (String, String);

@@ -7,8 +7,8 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{
-    Assignment, Definition, GoDuration, Reason, ReplicaState, ReplicaStatus, ReplicaVolumes,
-    Rollout, Spec, VolumeOrigin, VolumeSearch, is_in_place_change,
+    Assignment, Definition, GoDuration, Reason, ReasonCode, ReplicaState, ReplicaStatus,
+    ReplicaVolumes, Rollout, Spec, VolumeOrigin, VolumeSearch, is_in_place_change,
     spec::{ContainersSpec, FailureAction, Probe, UpdatePolicy},
 };
 use smr_reconcile::{data_on, has_named_volumes, shares_volumes, without_abandoned_volumes};
@@ -240,14 +240,9 @@ impl Object {
 
     /// Adds to the reason that a replica stays on a lost or drained node which mount keeps it there.
     pub(crate) fn naming_pin(&self, reason: &Reason, index: u32, generation: u64) -> Reason {
-        let codes = [
-            smr_scheduler::NODE_UNAVAILABLE,
-            Assignment::STAYS_ON_DRAINED,
-            Assignment::STAYS_ON_STOPPED,
-        ];
+        let codes = [ReasonCode::NodeUnavailable, ReasonCode::NodeDrained, ReasonCode::NodeStopped];
         let pin = || {
-            let known =
-                self.locations.get(&index).filter(|_| codes.contains(&reason.code.as_str()))?;
+            let known = self.locations.get(&index).filter(|_| codes.contains(&reason.code))?;
             let Spec::Containers(spec, init) = &self.definition(generation)?.spec else {
                 return None;
             };
@@ -259,7 +254,7 @@ impl Object {
         } else {
             ""
         };
-        Reason::new(&reason.code, format!("{} (`{}`{why})", reason.message, pin.mount_point))
+        Reason::new(reason.code.clone(), format!("{} (`{}`{why})", reason.message, pin.mount_point))
     }
 
     /// Returns the volumes that a replica has not used, according to its assignment. Empty while
@@ -492,9 +487,13 @@ impl ObservedStatus {
         let is_idle = status.state.is_inactive() && has_ended;
         let refusal = status.reason.as_ref().filter(|reason| {
             matches!(
-                (state, reason.code.as_str()),
-                (ReplicaState::DaemonFailure, "EngineRefused" | "ImagePullFailed" | "ImageMissing")
-                    | (ReplicaState::DependsFailed, "DependencyFailed")
+                (state, &reason.code),
+                (
+                    ReplicaState::DaemonFailure,
+                    ReasonCode::EngineRefused
+                        | ReasonCode::ImagePullFailed
+                        | ReasonCode::ImageMissing
+                ) | (ReplicaState::DependsFailed, ReasonCode::DependencyFailed)
             )
         });
         Self {
@@ -502,10 +501,13 @@ impl ObservedStatus {
             entered: status.since,
             has_container,
             is_idle,
-            is_wrong_platform: status.reason.as_ref().is_some_and(|it| it.code == "WrongPlatform"),
+            is_wrong_platform: status
+                .reason
+                .as_ref()
+                .is_some_and(|it| it.code == ReasonCode::WrongPlatform),
             cannot_start: status.reason.as_ref().is_some_and(|it| match status.state {
-                ReplicaState::DaemonFailure => it.code != "EngineUnavailable",
-                ReplicaState::Pending => it.code == "MissingObject" && !has_container,
+                ReplicaState::DaemonFailure => it.code != ReasonCode::EngineUnavailable,
+                ReplicaState::Pending => it.code == ReasonCode::MissingObject && !has_container,
                 _ => false,
             }),
             has_started: (ready && state == ReplicaState::Running)

@@ -7,8 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::ReplicaStatus;
-use smr_reconcile::{HOST_PORT_TAKEN, SHARE_MISSING};
+use smr_model::{ReasonCode, ReplicaStatus};
 
 use crate::GroupName;
 
@@ -32,9 +31,13 @@ impl PortConflicts {
         if status.ready {
             return self.0.remove(&key).is_some();
         }
-        let code = status.reason.as_ref().map_or("", |it| it.code.as_str());
-        let conflict = (now + CONFLICT_TTL, code == SHARE_MISSING);
-        matches!(code, HOST_PORT_TAKEN | SHARE_MISSING) && self.0.insert(key, conflict).is_none()
+
+        let lacks_share = match status.reason.as_ref().map(|reason| &reason.code) {
+            Some(ReasonCode::ShareMissing) => true,
+            Some(ReasonCode::HostPortTaken) => false,
+            _ => return false,
+        };
+        self.0.insert(key, (now + CONFLICT_TTL, lacks_share)).is_none()
     }
 
     /// Returns whether a node is avoided because it does not reach the object's shared storage.
@@ -73,7 +76,7 @@ mod tests {
         let mut failed = ReplicaStatus::new(ReplicaKey::new("g", "web", 1), "n", 1, now);
         let mut blocked = PortConflicts::default();
         assert!(!blocked.observe(&web, 1, &failed, now));
-        failed.reason = Some(Reason::new(HOST_PORT_TAKEN, "`8080`"));
+        failed.reason = Some(Reason::new(ReasonCode::HostPortTaken, "`8080`"));
         assert!(blocked.observe(&web, 1, &failed, now));
         assert!(!blocked.observe(&web, 1, &failed, now), "no news");
         assert!(blocked.observe(&web, 2, &failed, now));

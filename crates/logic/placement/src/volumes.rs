@@ -22,18 +22,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
-    Definition, ListedVolume, NodeVolumes, ObjectKey, Reason, ReplicaKey, ReplicaVolumes, Spec,
-    VolumeOrigin, VolumeScope, VolumeSearch, spec::ContainersSpec,
+    Definition, ListedVolume, NodeVolumes, ObjectKey, Reason, ReasonCode, ReplicaKey,
+    ReplicaVolumes, Spec, VolumeOrigin, VolumeScope, VolumeSearch, spec::ContainersSpec,
 };
 use smr_reconcile::{NamedVolume, Objects, has_per_node_volumes, named_volumes};
 use smr_state::Revision;
 
 use crate::GroupName;
-
-/// Reason code of a replica whose volumes are being searched for.
-pub const VOLUME_SEARCH: &str = "VolumeSearch";
-/// Reason code of a replica that waits for `smrctl volume place`.
-pub const VOLUME_UNCLEAR: &str = "VolumeUnclear";
 
 /// Time a live node has to answer a search before its last list is used.
 const SEARCH_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
@@ -337,7 +332,7 @@ impl VolumeDirectory {
                 describe(first, *first_node),
                 describe(second, *second_node)
             );
-            placement.blocked_reason = Some(Reason::new(VOLUME_UNCLEAR, message));
+            placement.blocked_reason = Some(Reason::new(ReasonCode::VolumeUnclear, message));
         }
         if placement.blocked_reason.is_some() {
             placement.data_on = None;
@@ -510,14 +505,14 @@ fn explain(volume: &str, found: &VolumeLocation, nodes: &[VolumeNode]) -> Reason
         VolumeLocation::Several(nodes) => {
             let message =
                 format!("several nodes have a volume `{volume}`: {}; {command}", names(nodes));
-            (VOLUME_UNCLEAR, message)
+            (ReasonCode::VolumeUnclear, message)
         }
         VolumeLocation::Missing => {
             let message = format!(
                 "external volume `{volume}` not found on any node: create it on one with `docker volume create \
                  {volume}`"
             );
-            (VOLUME_UNCLEAR, message)
+            (ReasonCode::VolumeUnclear, message)
         }
         VolumeLocation::Waiting { never_listed: Some(node), .. } => {
             let node = name(nodes, *node);
@@ -525,13 +520,14 @@ fn explain(volume: &str, found: &VolumeLocation, nodes: &[VolumeNode]) -> Reason
                 "{node} has never reported whether it has the volume `{volume}`; {command}, or `smrctl node rm \
                  {node}` if the node is permanently gone"
             );
-            (VOLUME_SEARCH, message)
+            (ReasonCode::VolumeSearch, message)
         }
-        VolumeLocation::Waiting { nodes, .. } => {
-            (VOLUME_SEARCH, format!("searching for the volume `{volume}` on {}", names(nodes)))
-        }
+        VolumeLocation::Waiting { nodes, .. } => (
+            ReasonCode::VolumeSearch,
+            format!("searching for the volume `{volume}` on {}", names(nodes)),
+        ),
         VolumeLocation::Nowhere | VolumeLocation::Anywhere | VolumeLocation::On(_) => {
-            (VOLUME_SEARCH, format!("searching for the volume `{volume}`"))
+            (ReasonCode::VolumeSearch, format!("searching for the volume `{volume}`"))
         }
     };
     Reason::new(code, message)

@@ -2,10 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use smr_model::{CopyState, Mount, MountKind, Reason, ReplicaKey};
-
-/// Reason code: the replica was stopped, because the cluster may start it elsewhere.
-pub(crate) const QUORUM_LOST: &str = "QuorumLost";
+use smr_model::{CopyState, Mount, MountKind, Reason, ReasonCode, ReplicaKey};
 
 /// What a container may do with its volumes. The strictest comes first.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -191,7 +188,7 @@ impl Cause {
     pub fn reason(&self) -> Reason {
         match self {
             Self::IncompleteRestore(replica, source) => Reason::new(
-                Reason::DATA_BUSY,
+                ReasonCode::DataBusy,
                 format!(
                     "the restore of `{source}` for {}/{} is not complete; see `smrctl operation ls`",
                     replica.group,
@@ -199,11 +196,11 @@ impl Cause {
                 ),
             ),
             Self::OperationStops | Self::OperationPauses => Reason::new(
-                Reason::DATA_BUSY,
+                ReasonCode::DataBusy,
                 "its data is being copied or restored; see `smrctl operation ls`",
             ),
             Self::OnlyCopy { of, source, state, node } => Reason::new(
-                Reason::DATA_BUSY,
+                ReasonCode::DataBusy,
                 format!(
                     "`{source}` on this node is only a copy ({}) of the data of {}; \
                      `smrctl volume ls` shows where that is, and whether this is its last copy; \
@@ -212,27 +209,29 @@ impl Cause {
                     of.generated_name()
                 ),
             ),
-            Self::TakingOver(None) => Reason::new(Reason::DATA_BUSY, "its standby is taking over"),
+            Self::TakingOver(None) => {
+                Reason::new(ReasonCode::DataBusy, "its standby is taking over")
+            }
             Self::TakingOver(Some(error)) => Reason::new(
-                Reason::DATA_BUSY,
+                ReasonCode::DataBusy,
                 format!(
                     "its standby cannot take over: {error}; `smrctl volume place` returns to the old copy, and \
                      `smrctl volume restore` uses a backup"
                 ),
             ),
             Self::MayHaveMoved => Reason::new(
-                Reason::DATA_BUSY,
+                ReasonCode::DataBusy,
                 "its data may have gone to another node, so it waits until the cluster says where that is",
             ),
             Self::QuorumUnconfirmed => Reason::new(
-                "NoQuorum",
+                ReasonCode::NoQuorum,
                 "it may have failed over, so it waits until the cluster confirms that it runs nowhere else",
             ),
             Self::QuorumLost => Reason::new(
-                QUORUM_LOST,
+                ReasonCode::QuorumLost,
                 "its node has no quorum or counts as down, so another may write to its data",
             ),
-            Self::ReplicaLeft => Reason::new("NotHere", "its replica has left this node"),
+            Self::ReplicaLeft => Reason::new(ReasonCode::NotHere, "its replica has left this node"),
             Self::DataElsewhere(reason) | Self::OtherWriter(reason) | Self::Handover(reason) => {
                 reason.clone()
             }
@@ -262,7 +261,7 @@ mod tests {
 
     #[test]
     fn every_cause_with_every_kind_of_container() {
-        let reason = || Reason::new("", "");
+        let reason = || Reason::new(ReasonCode::VolumeInUse, "");
         let copy = Cause::OnlyCopy {
             of: key("db"),
             source: String::new(),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_model::{Definition, Mask, ObjectKey, Spec, spec::BackupTargetSpec};
+use smr_model::{Definition, Mask, ObjectKey, ReasonCode, Spec, spec::BackupTargetSpec};
 
 use crate::variables::Scope;
 
@@ -52,8 +52,8 @@ fn render(key: &ObjectKey, scope: &Scope<'_>) -> Result<BackupTarget, String> {
     ];
     for (field, text) in fields.into_iter().chain(spec.envs.iter_mut().map(|it| ("envs", it))) {
         // The message of a syntax error quotes the text, which may be a password.
-        *text = scope.text(field, text).map_err(|reason| match reason.code.as_str() {
-            crate::plan::MISSING_OBJECT => format!("`{name}`: {}", reason.message),
+        *text = scope.text(field, text).map_err(|reason| match reason.code {
+            ReasonCode::MissingObject => format!("`{name}`: {}", reason.message),
             _ => {
                 format!("`{name}`: the template in `{field}` is invalid, or its key does not exist")
             }

@@ -1,14 +1,13 @@
 //! The desired state of one replica on one node: present, unchanged or absent.
 
 use smr_model::{
-    Assignment, Definition, Reason, ReplicaKey, ReplicaVolumes, Spec,
+    Assignment, Definition, Reason, ReasonCode, ReplicaKey, ReplicaVolumes, Spec,
     annotations::SWARM_ID,
     spec::{ContainersSpec, UpdateOrder},
 };
 
 use crate::{
     handover::{OtherNode, ReplicaRole, handover, handover_order, replacement_mode},
-    plan::DATA_ELSEWHERE,
     volumes::{MovableMounts, VolumeLocations, pinning_volume},
 };
 
@@ -62,7 +61,7 @@ impl Desired {
         let Some(assignment) = view.assignment else {
             // The object was just created, or was stored by a version without assignments.
             return if runs_here && !current.is_global() && key.index <= current.replica_count() {
-                Self::Unchanged(Reason::new("Unassigned", "not scheduled on a node yet"))
+                Self::Unchanged(Reason::new(ReasonCode::Unassigned, "not scheduled on a node yet"))
             } else {
                 Self::Absent
             };
@@ -71,14 +70,14 @@ impl Desired {
             let to = assignment.node.map_or_else(|| "another node".to_owned(), &name);
             let message =
                 format!("moved to {to}; this container is kept until the object is removed");
-            return Self::LeftBehind(Reason::new("Moved", message));
+            return Self::LeftBehind(Reason::new(ReasonCode::Moved, message));
         }
-        let stop = assignment.reason.as_ref().filter(|it| it.code == Assignment::STOPPED_BY_DRAIN);
+        let stop = assignment.reason.as_ref().filter(|it| it.code == ReasonCode::StoppedByDrain);
         if let Some(reason) = stop.filter(|_| current.keep_container) {
             return Self::LeftBehind(reason.clone());
         }
         let order = || assigned.map_or(UpdateOrder::StopFirst, handover_order);
-        let transfering = |message| Reason::new("Transfering", message);
+        let transfering = |message| Reason::new(ReasonCode::Transfering, message);
         let transfer = match handover(me, Some(assignment), runs_here, others, order) {
             ReplicaRole::Leave => return Self::Absent,
             ReplicaRole::Run => None,
@@ -96,7 +95,7 @@ impl Desired {
             }
             None => {
                 let message = format!("the definition of generation {generation} was not found");
-                Self::Unchanged(Reason::new("UnknownGeneration", message))
+                Self::Unchanged(Reason::new(ReasonCode::UnknownGeneration, message))
             }
         }
     }
@@ -117,7 +116,7 @@ impl VolumeLocations {
         });
         let elsewhere = pinning.filter(|volume| volume.node != me).map(|volume| {
             let message = format!("its data (`{}`) is on {}", volume.source, name(volume.node));
-            Reason::new(DATA_ELSEWHERE, message)
+            Reason::new(ReasonCode::DataElsewhere, message)
         });
         let movable = definition.map(|it| MovableMounts::new(&volumes, it)).unwrap_or_default();
         let id = definition.and_then(|it| it.meta.annotations.get(SWARM_ID));
@@ -203,7 +202,7 @@ mod tests {
     #[test]
     fn a_drain_with_stop_leaves_a_kept_container_stopped() {
         let spec = ContainersSpec { keep_container: true, ..ContainersSpec::default() };
-        let reason = Reason::new(Assignment::STOPPED_BY_DRAIN, "drained");
+        let reason = Reason::new(ReasonCode::StoppedByDrain, "drained");
         let view = ReplicaView {
             me: 1,
             key: &ReplicaKey::new("g", "n", 1),

@@ -57,10 +57,9 @@ pub use observed_container::ObservedContainer;
 pub use one_off::OneOff;
 pub use pin_notes::{DeployFacts, claim_note, deploy_notes, is_in_stack};
 pub use plan::{
-    Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DATA_ELSEWHERE,
-    DesiredReplica, HOST_PORT_TAKEN, KeptReplica, NOT_CLAIMED, Outcome, PREVIOUS_SUFFIX, Plan,
-    PlannerState, RenderedTarget, Replica, VOLUME_IN_USE, VOLUME_RELEASING, fixed_part,
-    is_previous, needs_relist, plan, record_outcome,
+    Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DesiredReplica, KeptReplica,
+    Outcome, PREVIOUS_SUFFIX, Plan, PlannerState, RenderedTarget, Replica, fixed_part, is_previous,
+    needs_relist, plan, record_outcome,
 };
 pub use render::{NodeFacts, Probe, ProbeCheck, Rendered, container_name, mask_commands, render};
 pub use role::Role;
@@ -73,8 +72,8 @@ pub use volume_names::{
     read_volumes,
 };
 pub use volumes::{
-    MovableMounts, SHARE_MISSING, VolumeLocations, VolumeSettings, changed_mount_point, data_on,
-    image_volume, is_mounted_by, is_same_service, pinning_volume, pinning_volumes,
-    service_image_volume, service_of, shares_volumes, without_abandoned_volumes,
+    MovableMounts, VolumeLocations, VolumeSettings, changed_mount_point, data_on, image_volume,
+    is_mounted_by, is_same_service, pinning_volume, pinning_volumes, service_image_volume,
+    service_of, shares_volumes, without_abandoned_volumes,
 };
 pub use writers::{Hold, Writer, hold_name, written_sources};

@@ -6,7 +6,9 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use smr_model::{EngineSpec, HealthCommand, Mount, MountKind, Reason, VolumeClaim, is_same_path};
+use smr_model::{
+    EngineSpec, HealthCommand, Mount, MountKind, Reason, ReasonCode, VolumeClaim, is_same_path,
+};
 
 use crate::{ContainerKind, ObservedContainer, RenderedTarget, Replica, Role, VolumeLocations};
 
@@ -34,7 +36,7 @@ impl OneOff {
     /// Returns the reason that such a container cannot start now.
     pub fn new(replica: &Replica, kind: ContainerKind) -> Result<Self, Reason> {
         let Some(wanted) = &replica.wanted else {
-            return Err(Reason::new("NotHere", "it is being removed from this node"));
+            return Err(Reason::new(ReasonCode::NotHere, "it is being removed from this node"));
         };
         let target = wanted.target.clone()?;
         let restricted = replica.access(kind).cause().map(|cause| cause.reason());

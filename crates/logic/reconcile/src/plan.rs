@@ -22,7 +22,7 @@ mod successor;
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{EngineState, Reason, ReplicaState};
+use smr_model::{EngineState, Reason, ReasonCode, ReplicaState};
 
 pub use action::{Action, ActionError, ActionErrorKind, ActionKind, Outcome};
 pub use in_place::fixed_part;
@@ -35,19 +35,6 @@ use steps::Planner;
 use self::replica::to_signed;
 pub use self::replica::{DesiredReplica, Plan, PlannerState, RenderedTarget, Replica};
 use crate::{observed_container::ObservedContainer, role::Role};
-
-/// Reason code: a referenced object does not exist.
-pub(crate) const MISSING_OBJECT: &str = "MissingObject";
-/// Reason code: the replica's data is on another node.
-pub const DATA_ELSEWHERE: &str = "DataElsewhere";
-/// Reason code: the volume claim cannot be persisted at the moment.
-pub const NOT_CLAIMED: &str = "VolumeNotClaimed";
-/// Reason code: another object writes to the replica's volume, and the user must decide.
-pub const VOLUME_IN_USE: &str = "VolumeInUse";
-/// Reason code: a container that is being removed still writes to the replica's volume.
-pub const VOLUME_RELEASING: &str = "VolumeReleasing";
-/// Reason code: something else persistently holds a required host port.
-pub const HOST_PORT_TAKEN: &str = "HostPortTaken";
 
 /// How long a container runs without becoming ready before its service name may lead to it. During
 /// a replacement, new connections wait that long for a ready one.
@@ -219,10 +206,11 @@ impl Planner<'_> {
                 return;
             }
             // A missing prerequisite makes the replica pending, not failed.
-            let state = match problem.code.as_str() {
-                MISSING_OBJECT | DATA_ELSEWHERE | NOT_CLAIMED | Reason::VOLUME_MISSING => {
-                    ReplicaState::Pending
-                }
+            let state = match problem.code {
+                ReasonCode::MissingObject
+                | ReasonCode::DataElsewhere
+                | ReasonCode::VolumeNotClaimed
+                | ReasonCode::VolumeMissing => ReplicaState::Pending,
                 _ => ReplicaState::DaemonFailure,
             };
             self.enter(state, Some(problem));
@@ -268,13 +256,19 @@ impl Planner<'_> {
 
     fn engine_is_down(&mut self) -> bool {
         let Some(why) = self.replica.engine_down.clone() else {
-            if self.replica.status.reason.as_ref().is_some_and(|r| r.code == "EngineUnavailable") {
+            if self
+                .replica
+                .status
+                .reason
+                .as_ref()
+                .is_some_and(|r| r.code == ReasonCode::EngineUnavailable)
+            {
                 self.replica.status.reason = None;
             }
             return false;
         };
         self.replica.status.engine_state = None;
-        self.replica.status.reason = Some(Reason::new("EngineUnavailable", why));
+        self.replica.status.reason = Some(Reason::new(ReasonCode::EngineUnavailable, why));
         true
     }
 
@@ -323,7 +317,7 @@ impl Planner<'_> {
         status.spec_hash.clone_from(&target.main_hash);
         self.enter(
             ReplicaState::Completed,
-            Some(Reason::new("Completed", "not run, because of a rollback")),
+            Some(Reason::new(ReasonCode::Completed, "not run, because of a rollback")),
         );
     }
 
@@ -418,7 +412,7 @@ impl Planner<'_> {
         if main.state == EngineState::Paused {
             // A paused container cannot answer probes, which is not a failure.
             let text = "the container is paused; resume it with `docker unpause`";
-            self.replica.status.reason = Some(Reason::new("Paused", text));
+            self.replica.status.reason = Some(Reason::new(ReasonCode::Paused, text));
             return;
         }
         let ready = self.replica.status.ready
@@ -455,7 +449,7 @@ impl Planner<'_> {
         self.replica.status.reason = self.crash_loop_reason().or_else(|| {
             let text =
                 "its health check fails; it gets no new clients while another replica is healthy";
-            self.replica.status.is_unhealthy().then(|| Reason::new(Reason::UNHEALTHY, text))
+            self.replica.status.is_unhealthy().then(|| Reason::new(ReasonCode::Unhealthy, text))
         }).or_else(|| self.replica.refused_route(&target.rendered));
         if self.replica.previous.is_some() && self.remove_previous(target) {
             return;

@@ -9,8 +9,8 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use smr_model::{
     ContainerFile, Definition, Device, EngineSpec, HealthCommand, HostOriginal, Kind, LogConfig,
-    Mask, Mount, MountKind, NetworkAttachment, ObjectKey, PortMapping, Reason, RegistryAuth,
-    ReplicaKey, Spec,
+    Mask, Mount, MountKind, NetworkAttachment, ObjectKey, PortMapping, Reason, ReasonCode,
+    RegistryAuth, ReplicaKey, Spec,
     spec::{self, ContainersSpec, HttpMethod, PullPolicy, RestartPolicy, VolumeSpec, VolumeType},
 };
 
@@ -159,7 +159,10 @@ pub fn render(
     now: Timestamp,
 ) -> (Result<Rendered, Reason>, BTreeSet<ObjectKey>) {
     let Spec::Containers(spec, init) = &definition.spec else {
-        return (Err(Reason::new("NotContainers", "not a containers object")), BTreeSet::new());
+        return (
+            Err(Reason::new(ReasonCode::NotContainers, "not a containers object")),
+            BTreeSet::new(),
+        );
     };
     let mut variables = replica_variables(key);
     variables.extend([
@@ -210,7 +213,7 @@ fn rendered(
         let label = object.short();
         let Some(Spec::Configuration(data)) = scope.object(object).map(|d| &d.spec) else {
             let message = format!("spec.configurations[{i}]: object `{label}` does not exist");
-            return Err(Reason::new("MissingObject", message));
+            return Err(Reason::new(ReasonCode::MissingObject, message));
         };
         scope.define(&label, &data.data)?;
     }
@@ -291,7 +294,7 @@ fn container(
         labels.insert(name.clone(), scope.text(&format!("{at}.labels.{name}"), value)?);
     }
     let invalid = |what: &str, message: String| {
-        Reason::new("InvalidDefinition", format!("{at}.{what}: {message}"))
+        Reason::new(ReasonCode::InvalidDefinition, format!("{at}.{what}: {message}"))
     };
     let ports = smr_model::ports(spec).map_err(|problems| {
         let messages: Vec<_> = problems.into_iter().map(|p| p.message).collect();
@@ -514,12 +517,12 @@ fn files(at: &str, spec: &ContainersSpec, scope: &Scope<'_>) -> Result<Vec<Conta
         let label = object.short();
         let Some(Spec::Resource(data)) = scope.object(object).map(|d| &d.spec) else {
             let message = format!("{at}.resources[{i}]: object `{label}` does not exist");
-            return Err(Reason::new("MissingObject", message));
+            return Err(Reason::new(ReasonCode::MissingObject, message));
         };
         let binary = data.binary_data.get(&mount.key);
         let Some(text) = data.data.get(&mount.key).or(binary) else {
             let message = format!("{at}.resources[{i}].key: `{label}` has no key `{}`", mount.key);
-            return Err(Reason::new("MissingKey", message));
+            return Err(Reason::new(ReasonCode::MissingKey, message));
         };
         let content = if mount.raw || binary.is_some_and(|text| !text.contains("((")) {
             text.clone()
@@ -527,14 +530,14 @@ fn files(at: &str, spec: &ContainersSpec, scope: &Scope<'_>) -> Result<Vec<Conta
             let field = if binary.is_some() { "binaryData" } else { "data" };
             let rendered = scope.text(&format!("{label} spec.{field}.{}", mount.key), text);
             let rendered = rendered.map_err(|mut reason| {
-                if reason.code == "TemplateFailed" && binary.is_none() {
+                if reason.code == ReasonCode::TemplateFailed && binary.is_none() {
                     reason.message.push_str("; set `raw: true` to use the file without templating");
                 }
                 reason
             })?;
             if binary.is_some() && STANDARD.decode(&rendered).is_err() {
                 let message = format!("{label} spec.binaryData.{}: invalid base64", mount.key);
-                return Err(Reason::new("InvalidDefinition", message));
+                return Err(Reason::new(ReasonCode::InvalidDefinition, message));
             }
             rendered
         };
@@ -569,7 +572,7 @@ fn registry_auth(scope: &Scope<'_>, at: &str, text: &str) -> Result<Option<Regis
         Some(auth) => Ok(Some(auth)),
         None => {
             let message = format!("{at}.registryAuth: expected base64-encoded `user:password`");
-            Err(Reason::new("InvalidRegistryAuth", message))
+            Err(Reason::new(ReasonCode::InvalidRegistryAuth, message))
         }
     }
 }
@@ -599,7 +602,7 @@ fn rendered_probe(field: &str, probe: &spec::Probe, scope: &Scope<'_>) -> Result
             // The rendered value may be secret, so show only the template.
             let message =
                 format!("{field}.tcp: `{}` does not evaluate to a port number", probe.tcp);
-            Reason::new("InvalidDefinition", message)
+            Reason::new(ReasonCode::InvalidDefinition, message)
         })?;
         ProbeCheck::Tcp(port)
     };

@@ -8,7 +8,8 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{
-    Definition, Kind, Mask, ObjectKey, Reason, ReplicaKey, Spec, docker_names::swarm_slot_id,
+    Definition, Kind, Mask, ObjectKey, Reason, ReasonCode, ReplicaKey, Spec,
+    docker_names::swarm_slot_id,
 };
 use smr_template::{Context, Delimiters, Lookup, LookupError, ObjectKind, Reference};
 
@@ -216,7 +217,11 @@ impl Lookup for NestedLookup<'_, '_> {
 
 /// Converts a template error in `field` to the reason the replica is pending.
 fn reason(field: &str, err: &smr_template::Error) -> Reason {
-    let code = if err.missing_object().is_some() { "MissingObject" } else { "TemplateFailed" };
+    let code = if err.missing_object().is_some() {
+        ReasonCode::MissingObject
+    } else {
+        ReasonCode::TemplateFailed
+    };
     let mut message = format!("{field}: {err}");
     let mut cause = std::error::Error::source(err);
     while let Some(inner) = cause {

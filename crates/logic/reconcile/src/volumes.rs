@@ -16,9 +16,6 @@ use smr_model::{
 
 use crate::{observed_container::ObservedContainer, role::Role};
 
-/// Reason code: the node does not reach the shared storage that has the replica's data.
-pub const SHARE_MISSING: &str = "ShareMissing";
-
 /// Settings of a volume that are not part of its mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeSettings {

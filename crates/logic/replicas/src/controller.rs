@@ -8,7 +8,7 @@ use std::{
 use jiff::Timestamp;
 use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STOPS, service_object};
 use smr_model::{
-    Definition, Event, Kind, ObjectKey, REGISTRIES_GROUP, Reason, ReplicaKey, ReplicaState,
+    Definition, Event, Kind, ObjectKey, REGISTRIES_GROUP, ReasonCode, ReplicaKey, ReplicaState,
     ReplicaStatus,
 };
 use smr_reconcile::{
@@ -19,7 +19,6 @@ use smr_state::{EventKind, KeyValue};
 use crate::{
     Command, Infrastructure, Records, Report,
     cluster::{Effect, dependency_view},
-    engine::PULLING,
     node_state::NodeState,
     replica_entry::{ReplicaEntry, stopped_by},
 };
@@ -311,9 +310,9 @@ impl<R: Records> Controller<R> {
         if let Outcome::Failed(problem) = &mut outcome {
             // The probe has masked a check's output, which it had to do before shortening it.
             // The refusal of a start quotes only records, and a mask would garble its commands.
-            let quotes_records =
-                problem.code == Reason::VOLUME_MISSING && problem.kind == ActionErrorKind::Refused;
-            if problem.code != Reason::UNHEALTHY && !quotes_records {
+            let quotes_records = problem.code == ReasonCode::VolumeMissing
+                && problem.kind == ActionErrorKind::Refused;
+            if problem.code != ReasonCode::Unhealthy && !quotes_records {
                 problem.message = self.masked(key, &problem.message);
             }
             failure = Some(problem.clone());
@@ -335,7 +334,13 @@ impl<R: Records> Controller<R> {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
         entry.changed_at = self.change_counter;
         entry.stopping.clear();
-        if entry.replica.status.reason.as_ref().is_some_and(|reason| reason.code == PULLING) {
+        if entry
+            .replica
+            .status
+            .reason
+            .as_ref()
+            .is_some_and(|reason| reason.code == ReasonCode::Pulling)
+        {
             entry.replica.status.reason = None;
         }
         if needs_relist(kind, &outcome) {

@@ -2,7 +2,9 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use smr_model::{EngineSpec, Kind, ObjectKey, Reason, ReplicaKey, Spec, spec::Dependency};
+use smr_model::{
+    EngineSpec, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, Spec, spec::Dependency,
+};
 use smr_reconcile::{
     DependencyState, Desired, DesiredReplica, KeptReplica, NodeFacts, Rendered, RenderedTarget,
     ReplicaView, VolumeLocations, container_name, dependencies, fixed_part, last_admitted, render,
@@ -288,23 +290,26 @@ impl<R: Records> NodeState<R> {
         let lost = lost.map(|object| format!("the bridge of `{object}` is missing on the host"));
         let disconnected = || self.entries.get(key)?.disconnected.clone();
         let why = lost.or_else(disconnected)?;
-        Some(Reason::new("NetworkLost", format!("{why}; reconnecting")))
+        Some(Reason::new(ReasonCode::NetworkLost, format!("{why}; reconnecting")))
     }
 
     /// Returns the reason that a required network or volume is missing, if one is.
     fn missing_reason(&self, target: &RenderedTarget) -> Option<Reason> {
         target.rendered.needs.iter().find_map(|object| match self.infrastructure.get(object) {
             Some(Ok(())) => None,
-            Some(Err(why)) => {
-                Some(Reason::new("MissingObject", format!("cannot create `{object}`: {why}")))
+            Some(Err(why)) => Some(Reason::new(
+                ReasonCode::MissingObject,
+                format!("cannot create `{object}`: {why}"),
+            )),
+            None => {
+                Some(Reason::new(ReasonCode::MissingObject, format!("`{object}` is being created")))
             }
-            None => Some(Reason::new("MissingObject", format!("`{object}` is being created"))),
         })
     }
 }
 
 fn unreadable_object(key: &ObjectKey) -> Reason {
-    Reason::new("UnreadableObject", format!("the stored object `{key}` cannot be read"))
+    Reason::new(ReasonCode::UnreadableObject, format!("the stored object `{key}` cannot be read"))
 }
 
 /// Returns the digests of the main and the init container.

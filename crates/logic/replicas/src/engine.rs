@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_model::{EngineState, Reason, ReplicaKey};
+use smr_model::{EngineState, Reason, ReasonCode, ReplicaKey};
 use smr_reconcile::{ActionKind, ContainerKind, ContainerSlot, ObservedContainer, OneOff};
 
 use crate::{
@@ -11,9 +11,6 @@ use crate::{
     controller::{LIST_DEBOUNCE, LIST_RETRY_DELAY, event},
     replica_entry::ReplicaEntry,
 };
-
-/// Reason code for image pull progress.
-pub(crate) const PULLING: &str = "Pulling";
 
 /// A managed container from the engine's list.
 #[derive(Debug, Clone)]
@@ -290,7 +287,7 @@ impl<R: Records> Controller<R> {
         {
             return;
         }
-        entry.replica.status.reason = Some(Reason::new(PULLING, progress));
+        entry.replica.status.reason = Some(Reason::new(ReasonCode::Pulling, progress));
         self.report(key, Vec::new());
     }
 
@@ -312,7 +309,7 @@ impl<R: Records> Controller<R> {
     ///
     /// Returns the reason that such a container cannot run now.
     pub fn one_off(&self, key: &ReplicaKey, kind: ContainerKind) -> Result<OneOff, Reason> {
-        let not_here = || Reason::new("NotHere", "it is not running on any node");
+        let not_here = || Reason::new(ReasonCode::NotHere, "it is not running on any node");
         OneOff::new(self.replica(key).ok_or_else(not_here)?, kind)
     }
 

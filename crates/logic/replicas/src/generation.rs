@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_model::{Definition, Kind, ObjectKey, Reason, Spec, spec::VolumeType};
+use smr_model::{Definition, Kind, ObjectKey, Reason, ReasonCode, Spec, spec::VolumeType};
 use smr_reconcile::{Objects, Rendered};
 
 use crate::{Records, node_state::NodeState};
@@ -68,6 +68,6 @@ impl<'a, R: Records> GenerationObjects<'a, R> {
         let missing = used.iter().find(|key| matches!(self.pinned.get(*key), Some(None)))?;
         let message =
             format!("the version of `{missing}` that this generation references is not available");
-        Some(Reason::new("UnknownGeneration", message))
+        Some(Reason::new(ReasonCode::UnknownGeneration, message))
     }
 }

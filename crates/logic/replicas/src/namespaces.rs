@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use smr_model::{EngineSpec, EngineState, Reason, ReplicaKey, spec::RestartPolicy};
+use smr_model::{EngineSpec, EngineState, Reason, ReasonCode, ReplicaKey, spec::RestartPolicy};
 use smr_reconcile::ObservedContainer;
 
 use crate::{Records, node_state::NodeState, replica_entry::OwnerRun};
@@ -39,7 +39,7 @@ impl<R: Records> NodeState<R> {
             let Some((run, is_serving)) = run else {
                 let message =
                     format!("waiting for `{name}`, whose namespace it shares, to run on this node");
-                wanted.missing.get_or_insert(Reason::new("NamespaceMissing", message));
+                wanted.missing.get_or_insert(Reason::new(ReasonCode::NamespaceMissing, message));
                 continue;
             };
             match entry.replica.main.as_ref().filter(|it| it.state != EngineState::Created) {
@@ -56,7 +56,7 @@ impl<R: Records> NodeState<R> {
                         && target.rendered.restart != RestartPolicy::Never =>
                 {
                     let message = format!("`{name}`, whose namespace it shares, was restarted");
-                    wanted.lost_namespace = Some(Reason::new("NamespaceLost", message));
+                    wanted.lost_namespace = Some(Reason::new(ReasonCode::NamespaceLost, message));
                 }
                 _ => {}
             }

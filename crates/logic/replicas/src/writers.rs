@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use smr_model::{Reason, ReplicaKey, ReplicaState};
-use smr_reconcile::{ContainerSlot, VOLUME_IN_USE, VOLUME_RELEASING, hold_name, written_sources};
+use smr_model::{Reason, ReasonCode, ReplicaKey, ReplicaState};
+use smr_reconcile::{ContainerSlot, hold_name, written_sources};
 
 use crate::{Records, node_state::NodeState, replica_entry::ReplicaEntry};
 
@@ -51,7 +51,7 @@ impl<R: Records> NodeState<R> {
         let source = written.intersection(sources).next()?;
         let message =
             format!("waiting for `{}` to stop writing to `{source}`", other.generated_name());
-        Some(Reason::new(VOLUME_RELEASING, message))
+        Some(Reason::new(ReasonCode::VolumeReleasing, message))
     }
 
     /// Checks whether an apply has made `key` wait for `other`, which writes to one of `sources`.
@@ -84,6 +84,6 @@ impl<R: Records> NodeState<R> {
         let message = format!(
             "`{object}` also writes to `{source}`; if it was renamed, run `smrctl remove {object}`"
         );
-        Some(Reason::new(VOLUME_IN_USE, message))
+        Some(Reason::new(ReasonCode::VolumeInUse, message))
     }
 }

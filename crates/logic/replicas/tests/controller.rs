@@ -137,7 +137,7 @@ impl Node {
     }
 
     fn failed(&mut self, kind: ActionKind, problem: ActionErrorKind) {
-        let (code, message) = ("Test".to_owned(), "it failed".to_owned());
+        let (code, message) = (smr_model::ReasonCode::EngineFailed, "it failed".to_owned());
         self.ended(kind, Outcome::Failed(ActionError { kind: problem, code, message }));
     }
 

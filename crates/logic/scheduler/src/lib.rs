@@ -41,12 +41,6 @@ pub use workload::{KeptContainer, Replica, Workload};
 use jiff::Timestamp;
 use smr_model::ReplicaKey;
 
-/// Reason code: the replica fits on no node.
-pub const UNSCHEDULABLE: &str = smr_model::Assignment::UNSCHEDULABLE;
-
-/// Reason code: the replica is waiting for its node to come back.
-pub const NODE_UNAVAILABLE: &str = "NodeUnavailable";
-
 /// All inputs to scheduling.
 #[derive(Debug, Clone)]
 pub struct Cluster {

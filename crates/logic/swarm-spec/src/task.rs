@@ -11,16 +11,13 @@ mod tests;
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
-    ContainerEnd, EngineState, ImageState, PastContainer, ReplicaState, ReplicaStatus, Rollout,
-    RolloutState,
+    ContainerEnd, EngineState, ImageState, PastContainer, ReasonCode, ReplicaState, ReplicaStatus,
+    Rollout, RolloutState,
     docker_names::{swarm_id, swarm_node_id},
     spec::ContainersSpec,
 };
 
 pub use self::json::{TaskContext, TaskNetwork};
-
-/// The reason code of a replica whose outdated container serves until the new one is ready.
-const PREVIOUS_SERVES: &str = "PreviousServes";
 
 /// The observed or desired state of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -299,7 +296,7 @@ impl<'a> Task<'a> {
         let is_serving = !status.ready
             && !status.node_down
             && (!status.serving.is_empty()
-                || status.reason.as_ref().is_some_and(|it| it.code == PREVIOUS_SERVES));
+                || status.reason.as_ref().is_some_and(|it| it.code == ReasonCode::PreviousServes));
         if !is_stopping && !is_serving {
             return None;
         }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{node_volumes::VolumeSearch, status::Reason};
+use crate::{Reason, ReasonCode, node_volumes::VolumeSearch};
 
 /// The node that runs a replica, and the generation it runs. Only the leader writes assignments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -39,32 +39,18 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// Reason code of a replica that keeps running on a drained node because no other node can run
-    /// it.
-    pub const STAYS_ON_DRAINED: &str = "NodeDrained";
-    /// Reason code of a replica that keeps running despite `node drain --stop`. It is a separate
-    /// code so that an assignment written before that command is not taken for the leader's
-    /// response to it.
-    pub const STAYS_ON_STOPPED: &str = "NodeStopped";
-    /// Reason code of a replica whose node stops its kept container until `node drain --stop` ends.
-    pub const STOPPED_BY_DRAIN: &str = "StoppedByDrain";
-    /// Reason code of a replica that leaves its drained node once other replicas are ready.
-    pub const MOVE_QUEUED: &str = "MoveQueued";
-
-    /// Reason code of a replica that fits on no node.
-    pub const UNSCHEDULABLE: &str = "Unschedulable";
-
     /// Returns whether the replica runs on a node that violates its placement rules because no
     /// other node was eligible.
     pub fn is_misplaced(&self) -> bool {
         self.node.is_some()
-            && self.reason.as_ref().is_some_and(|reason| reason.code == Self::UNSCHEDULABLE)
+            && self.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::Unschedulable)
     }
 
     /// Returns whether the replica stays on its drained node on purpose, so that the drain need not
     /// wait for it. `settings` are those of that node.
     pub fn stays_on_drained(&self, settings: &NodeSettings) -> bool {
-        let code = if settings.stops_all { Self::STAYS_ON_STOPPED } else { Self::STAYS_ON_DRAINED };
+        let code =
+            if settings.stops_all { ReasonCode::NodeStopped } else { ReasonCode::NodeDrained };
         settings.availability == Availability::Drain
             && self.node.is_some()
             && self.reason.as_ref().is_some_and(|reason| reason.code == code)

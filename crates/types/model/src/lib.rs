@@ -33,6 +33,7 @@ mod parser;
 mod past_container;
 mod ports;
 mod project_directories;
+mod reason;
 mod redact;
 mod route_guards;
 mod route_label;
@@ -97,6 +98,7 @@ pub use ports::{
 };
 pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectories};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
+pub use reason::{Blame, Reason, ReasonCode};
 pub use redact::{MASK, confidential, hide_login, redact};
 pub use route_guards::keep_guards;
 pub use route_label::{ROUTES_LABEL, misplaced_guard, routes_in_label, show_routes_in_label};
@@ -120,7 +122,7 @@ pub use socket_access::{
     SOCKET_LABEL, SWARM_SOCKET_LABEL, SocketAccess, SocketLabel, is_docker_socket,
 };
 pub use status::{
-    EngineState, Event, ImageState, NodeStatus, PortMapping, Reason, ReplicaState, ReplicaStatus,
+    EngineState, Event, ImageState, NodeStatus, PortMapping, ReplicaState, ReplicaStatus,
 };
 pub use stopped::StoppedReplicas;
 pub use text::{DecodeError, FileName, decode_text, is_wrapping};

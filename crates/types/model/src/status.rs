@@ -6,7 +6,10 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::key::{ObjectKey, ReplicaKey};
+use crate::{
+    Reason, ReasonCode,
+    key::{ObjectKey, ReplicaKey},
+};
 
 /// Lifecycle state of a replica. The names are a stable interface: scripts wait for them.
 #[derive(
@@ -222,55 +225,6 @@ impl ImageState {
     }
 }
 
-/// Why a replica is in its state: a machine-readable code and a human-readable message.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Reason {
-    /// Stable code in CamelCase, for example `MissingObject`, `ImagePullFailed`, `CrashLoop`.
-    pub code: String,
-    /// Description of what happened and what the replica is waiting for. Contains no secret values.
-    pub message: String,
-}
-
-impl Reason {
-    /// Code of a crash-looping replica. It is set between runs and while the latest run is still
-    /// short.
-    pub const CRASH_LOOP: &str = "CrashLoop";
-
-    /// Code of a replica whose health check fails in the engine.
-    pub const UNHEALTHY: &str = "Unhealthy";
-
-    /// Code of a kept container whose start the engine will never accept.
-    pub const START_REFUSED: &str = "StartRefused";
-
-    /// Code of a replica whose volume has lost its files, and must not displace a copy or a backup.
-    pub const DATA_DOUBTED: &str = "DataDoubted";
-    /// After a restore of the cluster, another node reports newer data.
-    pub const DATA_DISPUTED: &str = "DataDisputed";
-
-    /// Code of a replica whose volume or host directory is gone.
-    pub const VOLUME_MISSING: &str = "VolumeMissing";
-
-    /// Code of a replica whose backups are gone from their target.
-    pub const BACKUPS_MISSING: &str = "BackupsMissing";
-
-    /// Code of a replica that accepts no connections on the port of a route.
-    pub const NOT_LISTENING: &str = "NotListening";
-
-    /// Code of a replica that waits for work on its data.
-    pub const DATA_BUSY: &str = "DataBusy";
-
-    /// Returns whether data needs attention, whatever the replica's state.
-    pub fn is_about_data(&self) -> bool {
-        [Self::DATA_DOUBTED, Self::DATA_DISPUTED, Self::VOLUME_MISSING, Self::BACKUPS_MISSING]
-            .contains(&self.code.as_str())
-    }
-
-    /// Creates a reason.
-    pub fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
-        Self { code: code.into(), message: message.into() }
-    }
-}
-
 /// A port as tables show it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -438,7 +392,7 @@ impl ReplicaStatus {
 
     /// Returns whether the replica is crash-looping, even if it is running right now.
     pub fn is_crash_looping(&self) -> bool {
-        self.reason.as_ref().is_some_and(|reason| reason.code == Reason::CRASH_LOOP)
+        self.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::CrashLoop)
     }
 
     /// Returns whether the replica became ready, and the engine's health check fails now.
@@ -448,7 +402,7 @@ impl ReplicaStatus {
 
     /// Returns whether it is ready, but refuses the clients of one of its routes.
     pub fn is_not_listening(&self) -> bool {
-        self.ready && self.reason.as_ref().is_some_and(|it| it.code == Reason::NOT_LISTENING)
+        self.ready && self.reason.as_ref().is_some_and(|it| it.code == ReasonCode::NotListening)
     }
 
     /// Returns whether its container runs and has yet to become ready.

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use smr_model::{ObjectKey, Reason};
+use smr_model::{ObjectKey, Reason, ReasonCode};
 
 use crate::FieldChange;
 
@@ -117,7 +117,8 @@ impl GitopsState {
     /// Returns whether the failure usually resolves by itself: the server is busy, slow or
     /// unreachable.
     pub fn is_transient(self, reason: &Reason) -> bool {
-        self == Self::GitInvalid && matches!(reason.code.as_str(), "Unreachable" | "TimedOut")
+        self == Self::GitInvalid
+            && matches!(reason.code, ReasonCode::Unreachable | ReasonCode::TimedOut)
     }
 }
 

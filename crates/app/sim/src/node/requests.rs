@@ -3,9 +3,8 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use smr_keyspace::{LOCATIONS, Writer};
-use smr_model::ReplicaVolumes;
+use smr_model::{ReasonCode, ReplicaVolumes};
 use smr_placement::{ClaimCheck, check_claims};
-use smr_reconcile::{DATA_ELSEWHERE, NOT_CLAIMED};
 use smr_state::{Command, CommandResult, RangeQuery, Response};
 
 use super::Node;
@@ -250,7 +249,11 @@ impl Node {
             Purpose::Report => self.agent.reporter.on_write_result(cx.now, succeeded == Some(true)),
             Purpose::Claim(it) => {
                 let (claim, known) = *it;
-                let known = if succeeded == Some(true) { Ok(known) } else { Err(NOT_CLAIMED) };
+                let known = if succeeded == Some(true) {
+                    Ok(known)
+                } else {
+                    Err(ReasonCode::VolumeNotClaimed)
+                };
                 self.agent.on_claim_result(&claim, known, self.clock(cx.now));
             }
             Purpose::Barrier => {
@@ -311,9 +314,11 @@ impl Node {
         };
         match check {
             ClaimCheck::Elsewhere(_) => {
-                self.agent.on_claim_result(&claim, Err(DATA_ELSEWHERE), clock)
+                self.agent.on_claim_result(&claim, Err(ReasonCode::DataElsewhere), clock)
             }
-            ClaimCheck::Reassigned => self.agent.on_claim_result(&claim, Err(NOT_CLAIMED), clock),
+            ClaimCheck::Reassigned => {
+                self.agent.on_claim_result(&claim, Err(ReasonCode::VolumeNotClaimed), clock)
+            }
             ClaimCheck::Allowed(txn) => {
                 let txn = txn.when(row.unchanged(seen)).then(row.put(&known));
                 let purpose = Purpose::Claim(Box::new((claim, known)));

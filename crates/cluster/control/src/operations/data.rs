@@ -1,7 +1,9 @@
 //! Stores requests to back up, check and restore data, and lists what has become of them.
 
 use smr_keyspace::{JOB_RUNS, OBJECTS};
-use smr_model::{DataJob, GoDuration, JobKey, JobRun, MoveTask, Reason, ReplicaKey, ReplicaStatus};
+use smr_model::{
+    DataJob, GoDuration, JobKey, JobRun, MoveTask, Reason, ReasonCode, ReplicaKey, ReplicaStatus,
+};
 use smr_operations::{Plan, PlanError, SnapshotRequest, data_job_key, job_state_key};
 use smr_wire::{BackupState, DataAction, DataRequest, OperationList, OperationView, VolumeList};
 
@@ -80,7 +82,7 @@ impl Control {
             let problem =
                 problems.iter().find(|it| it.replicas.contains(&status.key)).map(|it| &it.reason);
             // Neither the node nor the scheduler knows of a dispute.
-            let is_disputed = problem.is_some_and(|it| it.code == Reason::DATA_DISPUTED);
+            let is_disputed = problem.is_some_and(|it| it.code == ReasonCode::DataDisputed);
             status.reason = match &status.reason {
                 Some(reason) if !is_disputed => Some(self.with_ways_to_data(&status.key, reason)),
                 _ => problem.cloned(),
@@ -91,7 +93,9 @@ impl Control {
     /// Adds the copies and backups to the reason of a replica whose data is out of reach.
     pub(crate) fn with_ways_to_data(&self, replica: &ReplicaKey, reason: &Reason) -> Reason {
         match self.data_plan().ways_to_data(replica) {
-            Ok(Some(ways)) => Reason::new(&reason.code, format!("{}. {ways}", reason.message)),
+            Ok(Some(ways)) => {
+                Reason::new(reason.code.clone(), format!("{}. {ways}", reason.message))
+            }
             _ => reason.clone(),
         }
     }

@@ -5,8 +5,8 @@ use futures_util::StreamExt as _;
 use smr_control::{ApplyOptions, AssignmentBatch, Control, Error, KEPT_GENERATIONS, Report};
 use smr_keyspace::{HISTORY, MEMBERS, NAMES, NODES, OBJECTS, STATUSES};
 use smr_model::{
-    Assignment, EngineState, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus,
-    Rollout, RolloutState,
+    Assignment, EngineState, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, ReplicaState,
+    ReplicaStatus, Rollout, RolloutState,
 };
 use smr_wire::{
     Code, ObjectQuery, ReplicaQuery, RolloutAction, StreamItem, WatchEvent, WatchKind, WatchQuery,
@@ -47,7 +47,9 @@ fn to(node: Option<u64>, generation: u64) -> Assignment {
         node,
         uid: "u".to_owned(),
         generation,
-        reason: node.is_none().then(|| Reason::new("Unschedulable", "no memory on 2 nodes")),
+        reason: node
+            .is_none()
+            .then(|| Reason::new(ReasonCode::Unschedulable, "no memory on 2 nodes")),
         search: None,
         unused_volumes: Vec::new(),
         has_started: false,

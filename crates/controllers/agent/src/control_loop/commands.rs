@@ -5,7 +5,7 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use smr_engine::PullProgress;
-use smr_model::{EngineSpec, ReplicaKey, SecretFile};
+use smr_model::{EngineSpec, ReasonCode, ReplicaKey, SecretFile};
 use smr_reconcile::{Action, ActionError, ActionErrorKind, ActionKind, Outcome};
 use smr_replicas::Command;
 use tokio_util::sync::CancellationToken;
@@ -158,12 +158,12 @@ impl ControlLoop {
             let outcome = tokio::select! {
                 outcome = run => outcome.unwrap_or_else(|_| Outcome::Failed(ActionError {
                     kind: ActionErrorKind::Refused,
-                    code: "Panicked".to_owned(),
+                    code: ReasonCode::Panicked,
                     message: format!("the action {kind:?} panicked; see the node's log"),
                 })),
                 () = cancel.cancelled() => Outcome::Failed(ActionError {
                     kind: ActionErrorKind::Cancelled,
-                    code: "Cancelled".to_owned(),
+                    code: ReasonCode::Cancelled,
                     message: "no longer needed".to_owned(),
                 }),
             };

@@ -1,6 +1,6 @@
 //! Creating, changing and deleting the objects that containers are rendered from.
 
-use smr_model::{Kind, ReplicaState};
+use smr_model::{Kind, ReasonCode, ReplicaState};
 
 use crate::support::{Node, configuration, containers, kim, secret};
 
@@ -93,7 +93,7 @@ async fn a_replica_waits_for_a_missing_secret_and_starts_when_it_appears() {
     node.apply(&containers("web", "1", 1, &uses("secret", "later"))).await;
     let statuses = node.until_all(&["shop-web-1"], ReplicaState::Pending).await;
     let reason = statuses["shop-web-1"].reason.clone().unwrap();
-    assert_eq!(reason.code, "MissingObject");
+    assert_eq!(reason.code, ReasonCode::MissingObject);
     assert!(reason.message.contains("spec.envs[0]") && reason.message.contains("shop/later"));
     assert!(node.engine.names().is_empty());
     node.apply(&secret("later", "there")).await;

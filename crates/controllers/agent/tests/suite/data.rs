@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use smr_engine::{ContainerEngine as _, Operation};
-use smr_model::{Kind, ObjectKey, ReplicaState, annotations::SWARM_ID};
+use smr_model::{Kind, ObjectKey, ReasonCode, ReplicaState, annotations::SWARM_ID};
 use smr_wire::DeleteResponse;
 
 use crate::{
@@ -39,7 +39,9 @@ async fn warnings(node: &Node, text: &str) -> String {
 
 async fn until_held(node: &Node, name: &str) {
     node.until("it waits for the other writer", |all| {
-        all.get(name).and_then(|it| it.reason.as_ref()).is_some_and(|it| it.code == "VolumeInUse")
+        all.get(name)
+            .and_then(|it| it.reason.as_ref())
+            .is_some_and(|it| it.code == ReasonCode::VolumeInUse)
     })
     .await;
 }
@@ -122,7 +124,7 @@ async fn a_declared_volume_that_held_data_is_created_again_only_on_request() {
     node.engine.lose_volume("shop-data");
     node.start_agent().await;
     node.until("it waits for its data", |all| {
-        all["shop-db-1"].reason.as_ref().is_some_and(|it| it.code == "VolumeMissing")
+        all["shop-db-1"].reason.as_ref().is_some_and(|it| it.code == ReasonCode::VolumeMissing)
     })
     .await;
     assert!(!node.engine.volume_exists("shop-data").await.unwrap());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use smr_engine::Program;
-use smr_model::ReplicaState;
+use smr_model::{ReasonCode, ReplicaState};
 
 use crate::support::{Node, Statuses, containers, containers_in};
 
@@ -45,7 +45,7 @@ async fn a_late_dependency_fails_first_and_then_resolves() {
     node.apply(&containers("web", "1", 1, spec)).await;
     let statuses = node.until_all(&["shop-web-1"], ReplicaState::DependsFailed).await;
     let reason = statuses["shop-web-1"].reason.clone().unwrap();
-    assert_eq!(reason.code, "DependencyTimeout");
+    assert_eq!(reason.code, ReasonCode::DependencyTimeout);
     assert!(reason.message.contains("`data/db`"), "{}", reason.message);
     node.apply(&database()).await;
     node.apply(SECRET).await;
@@ -98,12 +98,13 @@ async fn dependents_wait_for_a_job_to_complete_and_name_a_failed_one() {
     };
     let web = containers("web", "1", 1, "dependencies: [{group: data, name: job}]");
     node.apply(&(job(1) + &web)).await;
-    let names_job = |all: &Statuses, code: &str| {
+    let names_job = |all: &Statuses, code: ReasonCode| {
         let reason = all.get("shop-web-1").and_then(|status| status.reason.as_ref());
         reason.is_some_and(|r| r.code == code && r.message.contains("data-job-1"))
     };
-    node.until("it waits for the job", |all| names_job(all, "DependencyNotReady")).await;
-    let all = node.until("the job has failed", |all| names_job(all, "DependencyFailed")).await;
+    node.until("it waits for the job", |all| names_job(all, ReasonCode::DependencyNotReady)).await;
+    let all =
+        node.until("the job has failed", |all| names_job(all, ReasonCode::DependencyFailed)).await;
     assert_eq!(all["shop-web-1"].state, ReplicaState::DependsFailed);
     assert!(node.engine.container("shop-web-1").is_none());
     node.engine.set_program("data-job-1", Program::exits_after(soon, 0));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use smr_agent::EngineStatus;
 use smr_engine::{Operation, Program};
 use smr_keyspace::STATUSES;
-use smr_model::{Kind, ReplicaState};
+use smr_model::{Kind, ReasonCode, ReplicaState};
 use smr_store::Store;
 
 use crate::support::{CHANGING, Node, calls_of, containers};
@@ -26,7 +26,7 @@ async fn after_an_outage_each_dead_replica_is_restarted_once() {
     node.engine.set_reachable(false);
     node.engine_is(down).await;
     let reported = |s: &smr_model::ReplicaStatus| {
-        s.reason.as_ref().is_some_and(|r| r.code == "EngineUnavailable")
+        s.reason.as_ref().is_some_and(|r| r.code == ReasonCode::EngineUnavailable)
     };
     node.until("all say why nothing is known", |all| all.values().all(reported)).await;
     for name in before.keys() {
@@ -188,7 +188,7 @@ async fn unmanaged_containers_are_never_touched() {
     node.apply(&containers("web", "1", 1, "")).await;
     let statuses = node.until_all(&["shop-web-1"], ReplicaState::DaemonFailure).await;
     let reason = statuses["shop-web-1"].reason.clone().unwrap();
-    assert_eq!(reason.code, "Conflict");
+    assert_eq!(reason.code, ReasonCode::Conflict);
     assert!(reason.message.contains("shop-web-1"), "{}", reason.message);
     // The foreign container also survives deleting the replica with the same name.
     node.remove(Kind::Containers, "shop", "web").await;

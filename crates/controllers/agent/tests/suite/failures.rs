@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use smr_agent::PastLogs;
 use smr_engine::{Channel, ErrorClass, LogRequest, Operation, Program, PullFailure};
-use smr_model::{ImageState, Kind, ReplicaKey, ReplicaState};
+use smr_model::{ImageState, Kind, ReasonCode, ReplicaKey, ReplicaState};
 
 use crate::support::{CHANGING, Node, calls_of, containers};
 
@@ -18,7 +18,7 @@ async fn a_crash_loop_backs_off_and_a_restart_revives_it() {
     assert!(status.quick_deaths >= 6 && status.retry_at.is_some());
     assert_eq!(status.exit_code, Some(7));
     let reason = status.reason.as_ref().unwrap();
-    assert_eq!(reason.code, "CrashLoop");
+    assert_eq!(reason.code, ReasonCode::CrashLoop);
     node.engine.set_program("web:1", Program::forever());
     node.restart("shop", "shop-web-1").await;
     let statuses = node.until_running(&["shop-web-1"]).await;
@@ -57,7 +57,7 @@ async fn a_failed_pull_is_reported_and_retried() {
     assert_eq!(status.image_state, ImageState::Failed);
     assert!(status.retry_at.is_some());
     let reason = status.reason.as_ref().unwrap();
-    assert_eq!(reason.code, "ImagePullFailed");
+    assert_eq!(reason.code, ReasonCode::ImagePullFailed);
     assert!(reason.message.contains("web:3"), "{}", reason.message);
     node.engine.set_pull("web:3", Ok(()));
     let statuses = node.until_running(&["shop-web-1"]).await;
@@ -101,7 +101,7 @@ async fn pull_policy_never_does_not_pull() {
     node.engine.set_pull("web:3", Ok(()));
     node.apply(&containers("web", "3", 1, "pullPolicy: Never")).await;
     let statuses = node.until_all(&["shop-web-1"], ReplicaState::DaemonFailure).await;
-    assert_eq!(statuses["shop-web-1"].reason.as_ref().unwrap().code, "ImageMissing");
+    assert_eq!(statuses["shop-web-1"].reason.as_ref().unwrap().code, ReasonCode::ImageMissing);
     node.engine.add_image("web:3");
     node.until_running(&["shop-web-1"]).await;
     assert!(calls_of(&node.engine.take_calls(), &[Operation::Pull]).is_empty());
@@ -240,15 +240,15 @@ async fn a_paused_container_is_left_alone() {
     let id = node.id("shop-web-1");
     node.engine.pause("shop-web-1", true);
     node.engine.set_program("check", Program::exits_after(Duration::ZERO, 1));
-    let is = |code: &'static str| {
+    let is = |code: Option<ReasonCode>| {
         move |all: &crate::support::Statuses| {
             let reason = all["shop-web-1"].reason.as_ref();
-            reason.map_or(code.is_empty(), |reason| reason.code == code)
+            reason.map(|reason| &reason.code) == code.as_ref()
         }
     };
-    node.until("it says so", is("Paused")).await;
+    node.until("it says so", is(Some(ReasonCode::Paused))).await;
     node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     node.engine.pause("shop-web-1", false);
-    node.until("it goes on", is("")).await;
+    node.until("it goes on", is(None)).await;
     assert_eq!(node.id("shop-web-1"), id);
 }

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use smr_agent::{ImageHolder, OtherNodesImages, image_offers};
 use smr_engine::{Archive, ImageStore as _, MemoryEngine, Operation, Owner, PullFailure};
-use smr_model::{ImageOffer, ImageQuery, ImageRequest, ReplicaState};
+use smr_model::{ImageOffer, ImageQuery, ImageRequest, ReasonCode, ReplicaState};
 
 use crate::support::{Node, calls_of, containers, kim};
 
@@ -71,7 +71,7 @@ async fn a_full_disk_does_not_trigger_an_image_copy() {
     node.engine.set_pull("web:3", Err(PullFailure::DiskFull));
     node.apply(&containers("web", "3", 1, "")).await;
     let statuses = node.until_all(&["shop-web-1"], ReplicaState::DaemonFailure).await;
-    assert_eq!(statuses["shop-web-1"].reason.as_ref().unwrap().code, "ImagePullFailed");
+    assert_eq!(statuses["shop-web-1"].reason.as_ref().unwrap().code, ReasonCode::ImagePullFailed);
     assert!(calls_of(&node.engine.take_calls(), &[Operation::LoadImage]).is_empty());
 }
 
@@ -95,7 +95,7 @@ async fn an_image_for_another_architecture_is_not_used() {
         node.apply(&containers("web", "3", 1, "pullPolicy: Never")).await;
         let statuses = node.until_all(&["shop-web-1"], ReplicaState::DaemonFailure).await;
         let reason = statuses["shop-web-1"].reason.clone().unwrap();
-        assert_eq!(reason.code, "WrongPlatform");
+        assert_eq!(reason.code, ReasonCode::WrongPlatform);
         assert!(reason.message.contains("is for sparc64, and this node is amd64"), "{reason:?}");
         let loads = calls_of(&node.engine.take_calls(), &[Operation::LoadImage]);
         assert_eq!(loads.len(), usize::from(is_older));

@@ -2,7 +2,7 @@
 
 use smr_engine::{ContainerEngine as _, ErrorClass, Operation};
 use smr_keyspace::OBJECTS;
-use smr_model::{Kind, ReplicaState};
+use smr_model::{Kind, ReasonCode, ReplicaState};
 
 use crate::support::{Node, calls_of, containers};
 
@@ -54,7 +54,7 @@ async fn a_replica_waits_for_a_network_that_is_applied_later() {
     node.apply(&containers("web", "1", 1, spec)).await;
     let statuses = node.until_all(&["shop-web-1"], ReplicaState::Pending).await;
     let reason = statuses["shop-web-1"].reason.clone().unwrap();
-    assert_eq!(reason.code, "MissingObject");
+    assert_eq!(reason.code, ReasonCode::MissingObject);
     assert!(reason.message.contains("front"), "{}", reason.message);
     node.apply(NETWORK).await;
     node.until_running(&["shop-web-1"]).await;
@@ -110,7 +110,7 @@ async fn infrastructure_of_unreadable_objects_is_kept() {
     let reported = |all: &crate::support::Statuses| {
         let is_told = |name: &str| {
             let reason = all.get(name).and_then(|status| status.reason.as_ref());
-            reason.is_some_and(|reason| reason.code == "UnreadableObject")
+            reason.is_some_and(|reason| reason.code == ReasonCode::UnreadableObject)
         };
         is_told("shop-web-1")
             && is_told("shop-job-1")

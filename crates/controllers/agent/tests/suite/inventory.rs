@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use smr_agent::{ClusterNetwork, Host};
 use smr_engine::{ContainerEngine as _, ErrorClass, NetworkRequest, Operation, Owner};
 use smr_keyspace::INVENTORIES;
-use smr_model::{Inventory, Kind, MadeState, ObjectKey};
+use smr_model::{Inventory, Kind, MadeState, ObjectKey, ReasonCode};
 
 use crate::support::{DEADLINE, Node, containers, kim};
 
@@ -139,7 +139,7 @@ async fn a_container_disconnected_from_its_network_is_reconnected() {
     node.engine.disconnect("shop-web-1", "front");
     let lost = |all: &crate::support::Statuses| {
         let status = &all["shop-web-1"];
-        !status.ready && status.reason.as_ref().is_some_and(|it| it.code == "NetworkLost")
+        !status.ready && status.reason.as_ref().is_some_and(|it| it.code == ReasonCode::NetworkLost)
     };
     node.until("it is not ready, with the reason", lost).await;
     node.until("it is ready again", |all| all["shop-web-1"].ready).await;

@@ -7,7 +7,7 @@ use futures_util::StreamExt as _;
 use jiff::Timestamp;
 use smr_engine::{ContainerEngine as _, EngineEventKind, Operation, Program};
 use smr_keyspace::{ASSIGNMENTS, HEALTH, MEMBERS, STATUSES};
-use smr_model::{Health, NodeHealth, ReplicaKey, ReplicaState, ReplicaStatus};
+use smr_model::{Health, NodeHealth, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus};
 use smr_store::Store;
 use tempfile::TempDir;
 
@@ -250,7 +250,7 @@ async fn a_container_without_a_current_assignment_is_kept() {
     pair.one
         .until("it says so", |all| {
             let reason = all["shop-web-1"].reason.as_ref();
-            reason.is_some_and(|reason| reason.code == "Unassigned")
+            reason.is_some_and(|reason| reason.code == ReasonCode::Unassigned)
         })
         .await;
     assert_eq!(pair.one.ids(), before);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use smr_engine::{ErrorClass, Operation, Program};
-use smr_model::ReplicaState;
+use smr_model::{ReasonCode, ReplicaState};
 
 use crate::support::{DEADLINE, Node, containers};
 
@@ -45,7 +45,10 @@ async fn the_previous_container_runs_until_the_new_one_is_ready() {
         status.state == ReplicaState::ReadinessCheck
             && !status.ready
             && status.generation == 2
-            && status.reason.as_ref().is_some_and(|reason| reason.code == "PreviousServes")
+            && status
+                .reason
+                .as_ref()
+                .is_some_and(|reason| reason.code == ReasonCode::PreviousServes)
     })
     .await;
     assert_eq!(node.engine.names(), BOTH);
@@ -102,8 +105,9 @@ async fn a_missing_image_is_pulled_while_the_previous_container_keeps_its_name()
         let status = &all["shop-web-1"];
         let reason = status.reason.as_ref();
         status.state == ReplicaState::DaemonFailure
-            && reason
-                .is_some_and(|r| r.code == "ImagePullFailed" && r.message.contains("keeps running"))
+            && reason.is_some_and(|r| {
+                r.code == ReasonCode::ImagePullFailed && r.message.contains("keeps running")
+            })
     })
     .await;
     assert_eq!(node.engine.names(), ["shop-web-1"]);

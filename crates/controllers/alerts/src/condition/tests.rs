@@ -1,7 +1,7 @@
 //! Tests of which states cause alerts.
 
 use serde_json::json;
-use smr_model::{ObjectKey, Reason, ReplicaKey, Rollout};
+use smr_model::{ObjectKey, Reason, ReasonCode, ReplicaKey, Rollout};
 
 use super::*;
 use crate::state::{AlertState, Delivery, Timing};
@@ -71,7 +71,8 @@ fn failing_and_waiting_replicas_are_detected() {
     let states = [S::Running, S::Backoff, S::Pending, S::Start, S::Completed, S::Failed];
     let mut replicas: Vec<ReplicaStatus> =
         (1..).zip(states).map(|(index, state)| status(index, 1, state)).collect();
-    replicas[1].reason = Some(Reason::new("CrashLoop", "exit code 137, six times in a row"));
+    replicas[1].reason =
+        Some(Reason::new(ReasonCode::CrashLoop, "exit code 137, six times in a row"));
     let view = ClusterView { replicas, nodes: vec![node(1, |_| ())], ..ClusterView::default() };
     let found = view.evaluate(&BTreeSet::new(), now()).conditions;
     let shown = ["backoff", "pending", "failed"];
@@ -276,20 +277,25 @@ fn a_failing_replica_is_not_resolved_because_its_node_goes_down() {
 
 #[test]
 fn a_short_outage_of_a_git_host_sends_no_alert() {
-    let outage = |code: &str, failures, end| {
+    let outage = |code: ReasonCode, failures, end| {
         messages(|second| {
             let mut it = repository("a", GitopsState::InSync);
             if second < end {
                 it.status.state = GitopsState::GitInvalid;
-                (it.status.reason, it.status.failures) = (Some(Reason::new(code, "")), failures);
+                (it.status.reason, it.status.failures) =
+                    (Some(Reason::new(code.clone(), "")), failures);
             }
             ClusterView { gitops: vec![it], ..ClusterView::default() }
         })
     };
-    assert_eq!(outage("Unreachable", 1, 900), [""; 0], "one failure, with a long `Retry-After`");
-    assert_eq!(outage("TimedOut", 3, 30), [""; 0]);
-    assert_eq!(outage("Unreachable", 3, 1200), ["60 begun gitops/shop/a"]);
-    assert_eq!(outage("Unauthorized", 1, 1200), ["10 begun gitops/shop/a"]);
+    assert_eq!(
+        outage(ReasonCode::Unreachable, 1, 900),
+        [""; 0],
+        "one failure, with a long `Retry-After`"
+    );
+    assert_eq!(outage(ReasonCode::TimedOut, 3, 30), [""; 0]);
+    assert_eq!(outage(ReasonCode::Unreachable, 3, 1200), ["60 begun gitops/shop/a"]);
+    assert_eq!(outage(ReasonCode::Unauthorized, 1, 1200), ["10 begun gitops/shop/a"]);
 }
 
 #[test]
@@ -345,7 +351,7 @@ fn a_run_hangs_beyond_its_timeout_or_else_after_three_skipped_runs() {
 
 #[test]
 fn a_ready_replica_that_refuses_its_route_is_detected() {
-    let reason = Some(Reason::new(Reason::NOT_LISTENING, "port 80"));
+    let reason = Some(Reason::new(ReasonCode::NotListening, "port 80"));
     let replica = ReplicaStatus { ready: true, reason, ..status(1, 1, ReplicaState::Running) };
     let view = ClusterView { replicas: vec![replica], ..ClusterView::default() };
     assert_eq!(objects(&view), ["containers/shop/shop-web-1 not listening"]);

@@ -9,7 +9,7 @@ use std::sync::{
 use jiff::Timestamp;
 use smr_alerts::Alerting;
 use smr_control::Report;
-use smr_model::{Reason, ReplicaKey, ReplicaState, ReplicaStatus};
+use smr_model::{Reason, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus};
 use smr_wire::NotificationState;
 use tokio::task::JoinHandle;
 
@@ -19,7 +19,7 @@ use crate::servers::{Node, answer, web};
 async fn report(node: &Node, replicas: u32, state: ReplicaState) {
     let status = |index| {
         let key = ReplicaKey::new("shop", "web", index);
-        let reason = Reason::new("CrashLoop", "exit code 137, six times in a row");
+        let reason = Reason::new(ReasonCode::CrashLoop, "exit code 137, six times in a row");
         let reason = state.needs_attention().then_some(reason);
         ReplicaStatus { state, reason, ..ReplicaStatus::new(key, "node-1", 1, Timestamp::now()) }
     };

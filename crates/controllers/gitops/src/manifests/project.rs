@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use smr_control::{ApplyOptions, read_definitions};
-use smr_model::{Kind, ObjectKey};
+use smr_model::{Kind, ObjectKey, ReasonCode};
 use smr_pack::{ComposeOptions, LoadedSources};
 
 use super::Manifests;
@@ -71,7 +71,7 @@ impl Manifests {
 }
 
 async fn load(dir: &Path) -> Result<LoadedSources, Failure> {
-    let refuse = |message: String| Failure::definitions("Pack", message, Vec::new());
+    let refuse = |message: String| Failure::definitions(ReasonCode::Pack, message, Vec::new());
     let dir = dir.to_owned();
     let options = ComposeOptions { reads_definitions: true, ..ComposeOptions::default() };
     let read = tokio::task::spawn_blocking(move || {

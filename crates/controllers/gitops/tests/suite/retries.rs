@@ -1,5 +1,6 @@
 //! The retry schedule after a failed fetch.
 
+use smr_model::ReasonCode;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     net::TcpListener,
@@ -26,9 +27,9 @@ async fn failing_host(head: &'static str) -> String {
 async fn a_busy_host_is_retried_soon_or_as_it_requests() {
     let Some(it) = Fixture::new().await else { return };
     for (name, head, code, seconds) in [
-        ("busy", "502 Bad Gateway", "Unreachable", 2..10),
-        ("limited", "429 Too Many Requests\r\nretry-after: 900", "Unreachable", 900..901),
-        ("locked", "401 Unauthorized", "Unauthorized", 10..11),
+        ("busy", "502 Bad Gateway", ReasonCode::Unreachable, 2..10),
+        ("limited", "429 Too Many Requests\r\nretry-after: 900", ReasonCode::Unreachable, 900..901),
+        ("locked", "401 Unauthorized", ReasonCode::Unauthorized, 10..11),
     ] {
         let url = failing_host(head).await;
         let meta = format!("{{group: g, name: {name}}}");

@@ -3,7 +3,7 @@
 use std::os::unix::fs::symlink;
 
 use smr_integration::{GitRepository, LOGIN};
-use smr_model::Kind;
+use smr_model::{Kind, ReasonCode};
 use smr_wire::{GitopsState, GitopsStatus};
 
 use super::support::{Fixture, configuration};
@@ -150,7 +150,7 @@ async fn server_errors_are_reported() {
     assert!(message(&it, &status).ends_with("as a deploy key"), "{}", message(&it, &status));
     it.apply(&object(&ssh, host_key)).await;
     let status = it.refresh("app").await;
-    assert_eq!(status.reason.unwrap().code, "HostKeyChanged");
+    assert_eq!(status.reason.unwrap().code, ReasonCode::HostKeyChanged);
     it.apply(&object(&ssh, "  certKeyRef: {group: g, name: bot}\n")).await;
     let status = it.refresh("app").await;
     case.check(&status, GitopsState::InSync, "");
@@ -270,7 +270,7 @@ async fn definition_errors_are_reported() {
     assert_eq!(it.values().await[1].1, "1");
     other.commit("Nothing", &[("b.yaml", ""), ("x.yaml", "")]).unwrap();
     let status = it.refresh("other").await;
-    assert_eq!(status.reason.unwrap().code, "NoDefinitions");
+    assert_eq!(status.reason.unwrap().code, ReasonCode::NoDefinitions);
     assert_eq!(it.values().await.len(), 2);
 }
 

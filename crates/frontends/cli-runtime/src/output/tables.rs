@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_model::{ObjectKey, PortMapping, ReplicaState, ReplicaStatus, natural_cmp};
+use smr_model::{ObjectKey, PortMapping, ReasonCode, ReplicaState, ReplicaStatus, natural_cmp};
 use smr_wire::Image;
 
 use super::{CellColour, Table, age};
@@ -106,9 +106,13 @@ pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
 /// Returns a note for each node that is down or whose engine is unreachable, so that stale states
 /// are not mistaken for current ones.
 pub fn unavailable_node_notes(replicas: &[ReplicaStatus]) -> Vec<String> {
-    let outage = |r: &ReplicaStatus| match r.reason.as_ref()?.code.as_str() {
-        "EngineUnavailable" => Some(format!("the engine on node {} is not responding", r.node)),
-        "NodeUnavailable" if is_unavailable(r) => Some(format!("node {} is down", r.node)),
+    let outage = |r: &ReplicaStatus| match r.reason.as_ref()?.code {
+        ReasonCode::EngineUnavailable => {
+            Some(format!("the engine on node {} is not responding", r.node))
+        }
+        ReasonCode::NodeUnavailable if is_unavailable(r) => {
+            Some(format!("node {} is down", r.node))
+        }
         _ => None,
     };
     let nodes: BTreeSet<_> = replicas.iter().filter_map(outage).collect();
@@ -278,7 +282,8 @@ mod tests {
     #[test]
     fn wide_shows_reasons() {
         let mut pending = replica("web", 1, ReplicaState::Pending, 3);
-        pending.reason = Some(Reason::new("MissingObject", "secret/db/root\ndoes not exist"));
+        pending.reason =
+            Some(Reason::new(ReasonCode::MissingObject, "secret/db/root\ndoes not exist"));
         pending.addresses.insert("bridge".into(), "172.17.0.2".into());
         insta::assert_snapshot!(
             replica_table(&[pending.clone()], &BTreeMap::new(), true, now()).render(false)
@@ -293,9 +298,9 @@ mod tests {
     fn an_unreachable_node_or_engine_is_reported_once() {
         let mut list = [1, 2, 3].map(|index| replica("web", index, ReplicaState::Running, 3));
         assert_eq!(unavailable_node_notes(&list), [""; 0]);
-        list[2].reason = Some(Reason::new("Other", "x"));
+        list[2].reason = Some(Reason::new(ReasonCode::Exited, "x"));
         for silent in &mut list[..2] {
-            silent.reason = Some(Reason::new("EngineUnavailable", "no answer"));
+            silent.reason = Some(Reason::new(ReasonCode::EngineUnavailable, "no answer"));
         }
         assert_eq!(
             unavailable_node_notes(&list),
@@ -304,7 +309,7 @@ mod tests {
             ]
         );
         for lost in &mut list {
-            lost.reason = Some(Reason::new("NodeUnavailable", "no answer"));
+            lost.reason = Some(Reason::new(ReasonCode::NodeUnavailable, "no answer"));
         }
         let line = "note: node smr-agent-1 is down; showing the last known states";
         assert_eq!(unavailable_node_notes(&list), [line]);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use smr_cli_runtime::error::count;
-use smr_model::{Assignment, ReplicaState, ReplicaStatus};
+use smr_model::{ReasonCode, ReplicaState, ReplicaStatus};
 use smr_wire::{WatchEvent, WatchKind};
 
 use crate::wait_state::line;
@@ -52,8 +52,8 @@ impl Evacuation {
     /// Returns whether the leader keeps the replica on the drained node because it cannot run
     /// elsewhere, or does not run.
     fn must_stay(&self, replica: &ReplicaStatus) -> bool {
-        let code = replica.reason.as_ref().map(|reason| reason.code.as_str());
-        let stay_codes = [Assignment::STAYS_ON_DRAINED, Assignment::STAYS_ON_STOPPED].map(Some);
+        let code = replica.reason.as_ref().map(|reason| reason.code.clone());
+        let stay_codes = [ReasonCode::NodeDrained, ReasonCode::NodeStopped].map(Some);
         let is_stopped = replica.is_at_rest() || replica.is_left_behind();
         replica.node_id == self.node && (is_stopped || stay_codes.contains(&code))
     }
@@ -166,7 +166,7 @@ mod tests {
         evacuation.observe(put(on(1, 3, ReplicaState::Start)));
         assert_eq!(evacuation.counts(), (1, 2));
         let mut pending = on(0, 2, ReplicaState::Pending);
-        pending.reason = Some(Reason::new("NoNode", "no node fits: 1 drained"));
+        pending.reason = Some(Reason::new(ReasonCode::NoNode, "no node fits: 1 drained"));
         evacuation.observe(put(pending));
         assert!(evacuation.missing().is_empty());
         assert_eq!(evacuation.to_string(), " (1 replica moved, 1 unschedulable)");
@@ -181,7 +181,8 @@ mod tests {
         let running = ReplicaState::Running;
         let mut evacuation = Evacuation::new(2, [on(2, 1, running), on(2, 2, running)]);
         let mut stays = on(2, 1, running);
-        stays.reason = Some(Reason::new("NodeDrained", "node `node-2` is drained, and ..."));
+        stays.reason =
+            Some(Reason::new(ReasonCode::NodeDrained, "node `node-2` is drained, and ..."));
         evacuation.observe(put(stays));
         assert_eq!(
             evacuation.missing(),

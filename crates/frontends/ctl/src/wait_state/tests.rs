@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde_json::json;
-use smr_model::{Reason, ReplicaKey};
+use smr_model::{Reason, ReasonCode, ReplicaKey};
 use smr_wire::Object;
 
 use super::*;
@@ -80,7 +80,7 @@ fn all_replicas_of_the_new_definition_have_to_be_ready() {
 fn a_replica_whose_node_is_down_is_waited_for() {
     let mut lost = status(1, 2, ReplicaState::Running);
     (lost.ready, lost.node_down) = (false, true);
-    lost.reason = Some(Reason::new("NodeUnavailable", "node `n` is down"));
+    lost.reason = Some(Reason::new(ReasonCode::NodeUnavailable, "node `n` is down"));
     let waits = after([object(2, json!({})), replica(lost), event(WatchKind::Synced)]);
     assert_eq!((waits.progress(), waits.counts()), (Progress::Waiting, (0, 1)));
     assert_eq!(waits.missing(), ["containers/shop/shop-web-1: node_down: node `n` is down"]);
@@ -120,7 +120,7 @@ fn completed_replicas_are_done_and_permanent_failures_are_reported() {
     assert_eq!(ready.progress(), Progress::Done(1));
     let mut failed = status(1, 2, ReplicaState::Failed);
     failed.exit_code = Some(3);
-    failed.reason = Some(Reason::new("Exited", "terminated with exit code 3"));
+    failed.reason = Some(Reason::new(ReasonCode::Exited, "terminated with exit code 3"));
     let ready = after([object(2, json!({})), synced, replica(failed)]);
     assert_eq!(
         ready.progress(),
@@ -132,14 +132,17 @@ fn completed_replicas_are_done_and_permanent_failures_are_reported() {
 
 #[test]
 fn a_crash_loop_and_a_refused_definition_end_the_wait_but_a_failed_pull_does_not() {
-    let trouble = |state, code: &str| {
+    let trouble = |state, code: ReasonCode| {
         let mut status = status(1, 2, state);
         status.reason = Some(Reason::new(code, "why"));
         after([object(2, json!({})), event(WatchKind::Synced), replica(status)]).progress()
     };
-    assert!(matches!(trouble(ReplicaState::Backoff, "CrashLoop"), Progress::Failed(_)));
-    assert!(matches!(trouble(ReplicaState::DaemonFailure, "EngineRefused"), Progress::Failed(_)));
-    let pull = trouble(ReplicaState::DaemonFailure, "ImagePullFailed");
+    assert!(matches!(trouble(ReplicaState::Backoff, ReasonCode::CrashLoop), Progress::Failed(_)));
+    assert!(matches!(
+        trouble(ReplicaState::DaemonFailure, ReasonCode::EngineRefused),
+        Progress::Failed(_)
+    ));
+    let pull = trouble(ReplicaState::DaemonFailure, ReasonCode::ImagePullFailed);
     assert_eq!(pull, Progress::Waiting);
 }
 
@@ -183,14 +186,14 @@ fn a_retried_failure_is_reported_once() {
     let mut reported = 0;
     for attempt in 1..=3 {
         for (state, code) in [
-            (ReplicaState::Start, ""),
-            (ReplicaState::DaemonFailure, "ImagePullFailed"),
-            (ReplicaState::Dead, "Exited"),
+            (ReplicaState::Start, None),
+            (ReplicaState::DaemonFailure, Some(ReasonCode::ImagePullFailed)),
+            (ReplicaState::Dead, Some(ReasonCode::Exited)),
         ] {
             let mut status = status(1, 2, state);
             status.restarts = attempt;
-            status.reason = (!code.is_empty())
-                .then(|| Reason::new(code, format!("attempt {attempt} at 10:00:0{attempt}")));
+            status.reason = code
+                .map(|code| Reason::new(code, format!("attempt {attempt} at 10:00:0{attempt}")));
             reported += usize::from(ready.observe(replica(status)).is_some());
         }
     }
@@ -198,7 +201,7 @@ fn a_retried_failure_is_reported_once() {
     ready.restart();
     assert!(ready.observe(replica(status(1, 2, ReplicaState::Start))).is_none());
     let mut other = status(1, 2, ReplicaState::DaemonFailure);
-    other.reason = Some(Reason::new("EngineRefused", "why"));
+    other.reason = Some(Reason::new(ReasonCode::EngineRefused, "why"));
     assert!(ready.observe(replica(other)).is_some(), "another reason is news");
     assert!(
         ready.observe(replica(status(1, 3, ReplicaState::Start))).is_some(),

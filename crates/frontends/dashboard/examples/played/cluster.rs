@@ -12,7 +12,8 @@ use smr_dashboard::{
     ApiResponse, Cluster, ClusterSession, Contexts, LogChunk, Request, RunOutput, Stream,
 };
 use smr_model::{
-    EngineState, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus,
+    EngineState, Event, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, ReplicaState,
+    ReplicaStatus,
 };
 use smr_wire::{
     ApiError, Code, EventQuery, LinesQuery, LogLine, LogQuery, NodeView, StreamItem, WatchEvent,
@@ -155,7 +156,8 @@ fn replica(number: u32, nodes: u32) -> ReplicaStatus {
             status.state = ReplicaState::Backoff;
             status.ready = false;
             status.since = ago(130);
-            status.reason = Some(Reason::new("CrashLoop", "exit code 137, six times in a row"));
+            status.reason =
+                Some(Reason::new(ReasonCode::CrashLoop, "exit code 137, six times in a row"));
             status.exit_code = Some(137);
             status.engine_state = Some(EngineState::Exited);
             (status.restarts, status.quick_deaths) = (6, 6);
@@ -165,13 +167,13 @@ fn replica(number: u32, nodes: u32) -> ReplicaStatus {
             status = ReplicaStatus::new(status.key, "", 0, ago(300));
             status.state = ReplicaState::Pending;
             let message = "no node is fit: 2 lack memory (need 2 GiB), 1 has port 8080 taken";
-            status.reason = Some(Reason::new("NoNode", message));
+            status.reason = Some(Reason::new(ReasonCode::NoNode, message));
         }
         (2, 1) => {
             status.state = ReplicaState::DaemonFailure;
             status.ready = false;
             status.since = ago(3000);
-            status.reason = Some(Reason::new("Engine", HOSTILE));
+            status.reason = Some(Reason::new(ReasonCode::EngineFailed, HOSTILE));
         }
         _ => {}
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
-use smr_model::{ReplicaState, ReplicaStatus};
+use smr_model::{ReasonCode, ReplicaState, ReplicaStatus};
 use smr_wire::{ApiError, Code, LogQuery};
 
 use super::{Feed, RETRY_DELAY, STATUS_TIMEOUT, has_crashed, now, run_id};
@@ -53,8 +53,10 @@ impl<'a> Reader<'a> {
                 return;
             }
             // The merged log tells how a container ended.
-            if let Some(reason) =
-                status.reason.as_ref().filter(|it| !matches!(&*it.code, "Exited" | "Completed"))
+            if let Some(reason) = status
+                .reason
+                .as_ref()
+                .filter(|it| !matches!(it.code, ReasonCode::Exited | ReasonCode::Completed))
                 && !may_be_running(&status)
             {
                 self.note(&format!("{}: {}", status.state, reason.message));

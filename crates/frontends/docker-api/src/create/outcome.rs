@@ -6,8 +6,7 @@ use http::StatusCode;
 use smr_control::ReplicaView;
 use smr_docker_spec::identity::container_key;
 use smr_keyspace::{ASSIGNMENTS, MEMBERS, OBJECTS, STATUSES};
-use smr_model::{ImageState, ReplicaKey, ReplicaState};
-use smr_placement::VOLUME_SEARCH;
+use smr_model::{ImageState, ReasonCode, ReplicaKey, ReplicaState};
 use tokio::time::{Instant, timeout_at};
 
 use super::no_resources;
@@ -24,7 +23,8 @@ const PULL_TIMEOUT: Duration = Duration::from_hours(1);
 fn outcome(view: &ReplicaView, has_peers: bool) -> Option<Result<Vec<String>, Failure>> {
     let (status, assignment) = (&view.status, view.assignment.as_ref()?);
     if assignment.node.is_none() {
-        let reason = status.reason.as_ref().filter(|reason| reason.code != VOLUME_SEARCH)?;
+        let reason =
+            status.reason.as_ref().filter(|reason| reason.code != ReasonCode::VolumeSearch)?;
         return Some(Err(no_resources(&reason.message)));
     }
     if !status.container_id.is_empty() {
@@ -33,12 +33,12 @@ fn outcome(view: &ReplicaView, has_peers: bool) -> Option<Result<Vec<String>, Fa
     let reason = status.reason.as_ref()?;
     let has_failed = status.state == ReplicaState::DaemonFailure
         || (status.state == ReplicaState::Pending && status.retry_at.is_some());
-    let code = match reason.code.as_str() {
+    let code = match reason.code {
         _ if status.node_down => return None,
-        "TemplateFailed" | "InvalidDefinition" => StatusCode::BAD_REQUEST,
+        ReasonCode::TemplateFailed | ReasonCode::InvalidDefinition => StatusCode::BAD_REQUEST,
         _ if !has_failed => return None,
-        "EngineRefused" | "MissingObject" => StatusCode::BAD_REQUEST,
-        "Conflict" => StatusCode::CONFLICT,
+        ReasonCode::EngineRefused | ReasonCode::MissingObject => StatusCode::BAD_REQUEST,
+        ReasonCode::Conflict => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     // Clients compare the engine's own words, and the hint only applies to YAML definitions.
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn only_a_refusal_or_a_failed_attempt_ends_the_wait() {
         let since = Timestamp::UNIX_EPOCH;
-        let code = |node, state, code: &str, retry_at| {
+        let code = |node, state, code: ReasonCode, retry_at| {
             let status = ReplicaStatus::new(ReplicaKey::new("docker", "c", 1), "n", 1, since);
             let reason = Some(Reason::new(code, "why"));
             let assignment = Assignment {
@@ -122,16 +122,16 @@ mod tests {
             outcome(&view, true).map(|outcome| outcome.unwrap_err().status.as_u16())
         };
         let (pending, failed) = (ReplicaState::Pending, ReplicaState::DaemonFailure);
-        assert_eq!(code(None, pending, VOLUME_SEARCH, None), None);
-        assert_eq!(code(None, pending, "Unschedulable", None), Some(500));
+        assert_eq!(code(None, pending, ReasonCode::VolumeSearch, None), None);
+        assert_eq!(code(None, pending, ReasonCode::Unschedulable, None), Some(500));
         assert_eq!(
-            code(Some(1), pending, "MissingObject", None),
+            code(Some(1), pending, ReasonCode::MissingObject, None),
             None,
             "a network is being created"
         );
-        assert_eq!(code(Some(1), failed, "EngineRefused", Some(since)), Some(400));
+        assert_eq!(code(Some(1), failed, ReasonCode::EngineRefused, Some(since)), Some(400));
         assert_eq!(
-            code(Some(1), failed, "ImageMissing", Some(since)),
+            code(Some(1), failed, ReasonCode::ImageMissing, Some(since)),
             Some(500),
             "404 would start a pull"
         );

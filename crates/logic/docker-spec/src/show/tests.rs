@@ -2,7 +2,8 @@
 
 use serde_json::json;
 use smr_model::{
-    EngineState, MountedPath, NodeSettings, Reason, ReplicaKey, ReplicaState, Spec, annotations,
+    EngineState, MountedPath, NodeSettings, Reason, ReasonCode, ReplicaKey, ReplicaState, Spec,
+    annotations,
 };
 
 use super::{state::human_duration, *};
@@ -175,7 +176,7 @@ fn a_container_is_exited_then_pending_when_its_node_is_lost() {
     let mut sample = Sample::new(json!({"image": "app"}), None);
     assert_eq!(status_text(&sample.status, NOW), "Up 17 seconds");
     sample.status.node_down = true;
-    sample.status.reason = Some(Reason::new("NodeUnavailable", "node `node-1` is down"));
+    sample.status.reason = Some(Reason::new(ReasonCode::NodeUnavailable, "node `node-1` is down"));
     assert_eq!(status_text(&sample.status, NOW), "Exited (node `node-1` is down)");
     let state = &inspect(&sample.view(), Value::Null, &Value::Null)["State"];
     assert_eq!(
@@ -183,7 +184,8 @@ fn a_container_is_exited_then_pending_when_its_node_is_lost() {
         (&json!(false), &json!("node `node-1` is down"))
     );
     let mut status = ReplicaStatus::new(sample.status.key, "", 0, NOW);
-    (status.state, status.reason) = (ReplicaState::Pending, Some(Reason::new("X", "no\n node")));
+    (status.state, status.reason) =
+        (ReplicaState::Pending, Some(Reason::new(ReasonCode::NoNode, "no\n node")));
     assert_eq!(status_text(&status, NOW), "Pending (no node)");
 }
 

@@ -3,7 +3,8 @@
 use jiff::{SignedDuration, Timestamp};
 use smr_keyspace::{LOCATIONS, NODE_SETTINGS, STATUSES};
 use smr_model::{
-    Availability, CheckState, CopyState, EngineState, FailoverCheck, Reason, ReplicaKey, VolumeCopy,
+    Availability, CheckState, CopyState, EngineState, FailoverCheck, ReasonCode, ReplicaKey,
+    VolumeCopy,
 };
 
 use super::standby::RETRY_DELAY;
@@ -80,7 +81,7 @@ impl Plan<'_> {
             if matches!(status.engine_state, Some(EngineState::Running | EngineState::Paused)) {
                 return Ok(None);
             }
-            waits |= status.reason.is_some_and(|it| it.code == Reason::VOLUME_MISSING);
+            waits |= status.reason.is_some_and(|it| it.code == ReasonCode::VolumeMissing);
         }
         let lost = self.data_of(placed)?.into_iter().filter_map(|(_, data)| data.lost_since());
         Ok(lost.min().filter(|_| waits))

@@ -3,7 +3,8 @@
 use jiff::Timestamp;
 use smr_keyspace::{COPIES, LOCATIONS, OBJECTS, VOLUME_DATA};
 use smr_model::{
-    CopyState, Reason, ReplicaKey, VolumeContents, VolumeData, docker_names::is_container_key,
+    CopyState, Reason, ReasonCode, ReplicaKey, VolumeContents, VolumeData,
+    docker_names::is_container_key,
 };
 use smr_reconcile::{Cause, is_mounted_by, pinning_volumes};
 
@@ -66,7 +67,7 @@ impl Plan<'_> {
         // A failover may have come while the volume was examined.
         if self.read(&COPIES.key((replica, node)))?.is_some_and(|it| it.set.has_source(source)) {
             return Ok(StartVerdict::Refused(Reason::new(
-                Reason::VOLUME_MISSING,
+                ReasonCode::VolumeMissing,
                 Cause::MayHaveMoved.reason().message,
             )));
         }
@@ -92,7 +93,7 @@ impl Plan<'_> {
         };
         let message =
             format!("`{source}` {what}; the replica starts once a quorum has recorded that");
-        Ok(StartVerdict::AfterCommit(Reason::new(Reason::VOLUME_MISSING, message)))
+        Ok(StartVerdict::AfterCommit(Reason::new(ReasonCode::VolumeMissing, message)))
     }
 
     /// Returns whether a replica would miss what a volume had. A path may be reused for something new,

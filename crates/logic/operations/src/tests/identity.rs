@@ -1,7 +1,7 @@
 //! Copies stay with their data, and nothing replaces the last one.
 
 use smr_keyspace::{HISTORY, VOLUME_DATA};
-use smr_model::{MoveTask, Reason, VolumeContents};
+use smr_model::{MoveTask, Reason, ReasonCode, VolumeContents};
 
 use super::*;
 use crate::{SnapshotRequest, StartVerdict};
@@ -80,7 +80,7 @@ fn failover_after_acts_on_lost_data_but_never_on_doubted_data() {
         let mut keyspace = Keyspace::with_standby("failoverAfter: 1m");
         keyspace.start(contents);
         let mut status = ReplicaStatus::new(db(1), "", 1, keyspace.now());
-        status.reason = Some(Reason::new(Reason::VOLUME_MISSING, ""));
+        status.reason = Some(Reason::new(ReasonCode::VolumeMissing, ""));
         keyspace.put(&STATUSES.key((db(1), 1)), &json!(status));
         keyspace.second = 61;
         keyspace.lead();

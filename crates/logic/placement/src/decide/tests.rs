@@ -8,8 +8,8 @@ use smr_keyspace::{
 };
 use smr_model::{
     Definition, DownCause, EngineState, Health, ListedVolume, LocatedVolume, Member, NodeHealth,
-    NodeSettings, NodeStatus, NodeVolumes, ReplicaState, ReplicaStatus, ReplicaVolumes, SourceName,
-    VolumeOrigin, parse,
+    NodeSettings, NodeStatus, NodeVolumes, ReasonCode, ReplicaState, ReplicaStatus, ReplicaVolumes,
+    SourceName, VolumeOrigin, parse,
 };
 use smr_state::{KeyRange, KeyValue, Op};
 
@@ -390,7 +390,7 @@ fn a_learned_platform_moves_a_replica_only_once_its_node_refuses_the_image() {
     assert_eq!([cluster.place(1), cluster.place(2)], [(Some(1), 12), (Some(2), 12)]);
     let mut status = ReplicaStatus::new(web(1), "n1", 1, cluster.now);
     (status.generation, status.state) = (12, ReplicaState::DaemonFailure);
-    status.reason = Some(Reason::new("WrongPlatform", ""));
+    status.reason = Some(Reason::new(ReasonCode::WrongPlatform, ""));
     cluster.put(STATUSES.path((web(1), 1)), &status);
     cluster.settle();
     assert_eq!(cluster.place(1), (Some(2), 12));

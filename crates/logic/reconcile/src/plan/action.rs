@@ -8,7 +8,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_model::{EngineSpec, LocatedVolume, RegistryAuth, ReplicaVolumes, VolumeClaim};
+use smr_model::{EngineSpec, LocatedVolume, ReasonCode, RegistryAuth, ReplicaVolumes, VolumeClaim};
 
 use super::replica::RenderedTarget;
 use crate::{observed_container::ObservedContainer, role::Role};
@@ -300,8 +300,8 @@ pub enum ActionErrorKind {
 pub struct ActionError {
     /// The category of the failure.
     pub kind: ActionErrorKind,
-    /// Stable code, see [`smr_model::Reason`].
-    pub code: String,
+    /// The code for the replica's status.
+    pub code: ReasonCode,
     /// Human-readable message. Contains no secrets.
     pub message: String,
 }

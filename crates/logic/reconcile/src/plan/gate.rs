@@ -1,6 +1,6 @@
 //! Makes the planner obey [`access`].
 
-use smr_model::{Mount, MountKind, Reason, ReplicaState};
+use smr_model::{Mount, MountKind, ReasonCode, ReplicaState};
 
 use super::{DesiredReplica, Replica, steps::Planner};
 use crate::access::{Access, Cause, ContainerKind, access};
@@ -47,7 +47,7 @@ impl Replica {
     pub(super) fn is_suspended(&self) -> bool {
         match self.access(ContainerKind::Replica) {
             Access::MustStop(_) => true,
-            Access::NoStart(cause) => cause.reason().code == Reason::DATA_BUSY,
+            Access::NoStart(cause) => cause.reason().code == ReasonCode::DataBusy,
             Access::Allowed => false,
         }
     }

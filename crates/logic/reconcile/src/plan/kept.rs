@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use smr_model::{
-    Assignment, EngineState, Reason, ReplicaState, RunIntent, RunState, RunStatus,
+    EngineState, Reason, ReasonCode, ReplicaState, RunIntent, RunState, RunStatus,
     spec::RestartPolicy,
 };
 
@@ -178,8 +178,11 @@ impl Planner<'_> {
         }
         self.replica.acknowledge_start(kept);
         (self.replica.memory.problem, self.replica.memory.failures) = (None, 0);
-        let code =
-            if error.code == "EngineRefused" { Reason::START_REFUSED } else { "StartFailed" };
+        let code = if error.code == ReasonCode::EngineRefused {
+            ReasonCode::StartRefused
+        } else {
+            ReasonCode::StartFailed
+        };
         self.enter(ReplicaState::Failed, Some(Reason::new(code, &error.message)));
         let run = self.replica.run_mut();
         (run.start_error, run.is_restart_due) = (error.message, false);
@@ -287,7 +290,8 @@ impl Planner<'_> {
 
     fn rest(&mut self) {
         if !self.replica.status.state.is_inactive() {
-            let reason = Reason::new("NotStarted", "the container is created but not started");
+            let reason =
+                Reason::new(ReasonCode::NotStarted, "the container is created but not started");
             self.enter(ReplicaState::Stopped, Some(reason));
         }
     }
@@ -321,8 +325,7 @@ impl Planner<'_> {
     /// has no new node.
     pub(super) fn hide_left_behind(&mut self) {
         let Replica { status, .. } = &mut *self.replica;
-        let stays =
-            status.reason.as_ref().is_some_and(|it| it.code == Assignment::STOPPED_BY_DRAIN);
+        let stays = status.reason.as_ref().is_some_and(|it| it.code == ReasonCode::StoppedByDrain);
         if status.is_left_behind() && !stays {
             status.engine_state = None;
             status.container_id.clear();

@@ -1,6 +1,6 @@
 //! Applies the container state reported by the engine to a replica.
 
-use smr_model::{Reason, ReplicaStatus, spec::UpdateOrder};
+use smr_model::{Reason, ReasonCode, ReplicaStatus, spec::UpdateOrder};
 
 use super::{
     ActionErrorKind, ActionKind, Outcome,
@@ -147,7 +147,7 @@ impl Replica {
 pub fn needs_relist(kind: ActionKind, outcome: &Outcome) -> bool {
     let Outcome::Failed(problem) = outcome else { return false };
     let is_rename = matches!(kind, ActionKind::RenameOld | ActionKind::RestoreName);
-    problem.code == "Conflict"
+    problem.code == ReasonCode::Conflict
         || problem.kind == ActionErrorKind::NotFound
         || kind == ActionKind::Resume
         || (is_rename && problem.kind != ActionErrorKind::ImageMissing)

@@ -1,10 +1,10 @@
 //! Records the outcome of an action in the replica.
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{EngineState, ImageState, Reason, ReplicaState};
+use smr_model::{EngineState, ImageState, Reason, ReasonCode, ReplicaState};
 
 use super::{
-    ActionKind, HOST_PORT_TAKEN, MISSING_OBJECT,
+    ActionKind,
     action::{ActionError, ActionErrorKind, Outcome},
     replica::{Replica, to_signed},
 };
@@ -47,7 +47,7 @@ impl Replica {
 pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, outcome: Outcome) {
     let hash = replica.busy.take().map(|(_, hash)| hash).unwrap_or_default();
     if !matches!(outcome, Outcome::Failed(_)) {
-        replica.status.reason.take_if(|reason| reason.code == Reason::VOLUME_MISSING);
+        replica.status.reason.take_if(|reason| reason.code == ReasonCode::VolumeMissing);
     }
     match outcome {
         Outcome::Connected(answers) => replica.memory.port_checks.record(now, answers),
@@ -162,7 +162,7 @@ fn record_failure(
     if kind == ActionKind::Update && problem.kind != ActionErrorKind::Cancelled {
         return replica.record_update(now, Some(problem));
     }
-    if problem.code == Reason::VOLUME_MISSING && kind != ActionKind::RestartOld {
+    if problem.code == ReasonCode::VolumeMissing && kind != ActionKind::RestartOld {
         let reason = Reason::new(problem.code, problem.message);
         if kind == ActionKind::Resume {
             replica.memory.start_refused = Some(reason.clone());
@@ -242,7 +242,7 @@ fn record_failure(
             // On create, `NotFound` refers to a network or similar resource that may still appear.
             let mut reason = reason;
             if problem_kind == ActionErrorKind::NotFound && matches!(kind, ActionKind::Create(_)) {
-                MISSING_OBJECT.clone_into(&mut reason.code);
+                reason.code = ReasonCode::MissingObject;
             }
             if problem_kind == ActionErrorKind::PullFailed
                 || problem_kind == ActionErrorKind::ImageMissing
@@ -254,8 +254,10 @@ fn record_failure(
             replica.memory.image_missing = false;
             replica.memory.failures += 1;
             // A container that was just stopped may still have held the port.
-            if reason.code == HOST_PORT_TAKEN && replica.memory.failures < MAX_PORT_ATTEMPTS {
-                "Conflict".clone_into(&mut reason.code);
+            if reason.code == ReasonCode::HostPortTaken
+                && replica.memory.failures < MAX_PORT_ATTEMPTS
+            {
+                reason.code = ReasonCode::Conflict;
             }
             let delay = retry_delay(replica.memory.failures, &replica.status.key.generated_name());
             replica.status.retry_at = Some(now + to_signed(delay));

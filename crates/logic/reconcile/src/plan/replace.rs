@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use smr_model::{
-    EngineState, Reason, ReplicaState,
+    EngineState, Reason, ReasonCode, ReplicaState,
     spec::{RestartPolicy, UpdateOrder},
 };
 
@@ -24,8 +24,6 @@ use crate::{
 
 /// Name suffix of a previous container.
 pub const PREVIOUS_SUFFIX: &str = ".previous";
-/// Reason code: the previous container is still serving.
-const PREVIOUS_SERVES: &str = "PreviousServes";
 const PREVIOUS_SERVES_MESSAGE: &str =
     "the previous container keeps running until the new one is ready";
 
@@ -301,10 +299,10 @@ impl Planner<'_> {
         let reason = &mut replica.status.reason;
         match reason {
             None if is_serving => {
-                *reason = Some(Reason::new(PREVIOUS_SERVES, PREVIOUS_SERVES_MESSAGE))
+                *reason = Some(Reason::new(ReasonCode::PreviousServes, PREVIOUS_SERVES_MESSAGE))
             }
-            Some(it) if it.code == PREVIOUS_SERVES && !is_serving => *reason = None,
-            Some(it) if it.code == PREVIOUS_SERVES => {}
+            Some(it) if it.code == ReasonCode::PreviousServes && !is_serving => *reason = None,
+            Some(it) if it.code == ReasonCode::PreviousServes => {}
             Some(it) => {
                 let prefix = it
                     .message

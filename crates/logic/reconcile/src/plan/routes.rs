@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{Reason, ReplicaState};
+use smr_model::{Reason, ReasonCode, ReplicaState};
 
 use super::{Action, RenderedTarget, Replica, steps::Planner};
 use crate::{observed_container::ObservedContainer, render::Rendered};
@@ -102,7 +102,7 @@ impl Replica {
             "port {port}{fallback} of the route `{route}` accepts no connections; unless it is still starting, listen on \
              0.0.0.0 instead of 127.0.0.1, or set the route's `port`"
         );
-        Some(Reason::new(Reason::NOT_LISTENING, message))
+        Some(Reason::new(ReasonCode::NotListening, message))
     }
 
     /// Describes a route whose clients the ready container refuses.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
-    ImageState, Reason, ReplicaState, VolumeOrigin,
+    ImageState, Reason, ReasonCode, ReplicaState, VolumeOrigin,
     spec::{PullPolicy, RestartPolicy},
 };
 
@@ -83,7 +83,13 @@ impl<'a> Planner<'a> {
     /// Advances through the startup states up to `target`, recording each transition.
     pub(super) fn advance_to(&mut self, target: ReplicaState) {
         // The attempts to find missing data are frequent, and each would otherwise add its events.
-        if self.replica.status.reason.as_ref().is_some_and(|it| it.code == Reason::VOLUME_MISSING) {
+        if self
+            .replica
+            .status
+            .reason
+            .as_ref()
+            .is_some_and(|it| it.code == ReasonCode::VolumeMissing)
+        {
             return;
         }
         let index_of = |state| STARTUP_STATES.iter().position(|&s| s == state);
@@ -303,11 +309,11 @@ impl<'a> Planner<'a> {
         let deadline = since + to_signed(timeout);
         if deadline > self.now {
             self.advance_to(ReplicaState::DependsChecking);
-            self.replica.status.reason = Some(Reason::new("DependencyNotReady", message));
+            self.replica.status.reason = Some(Reason::new(ReasonCode::DependencyNotReady, message));
             self.wake_at(deadline);
         } else {
             let message = format!("{message}; still waiting after {} s", timeout.as_secs());
-            self.depends_failed(Reason::new("DependencyTimeout", message));
+            self.depends_failed(Reason::new(ReasonCode::DependencyTimeout, message));
         }
     }
 
@@ -399,7 +405,10 @@ impl<'a> Planner<'a> {
             let name = self.replica.status.key.generated_name();
             let at = self.now + to_signed(retry_delay(self.replica.memory.failures, &name));
             self.replica.status.retry_at = Some(at);
-            self.enter(ReplicaState::InitFailed, Some(Reason::new("InitFailed", message)));
+            self.enter(
+                ReplicaState::InitFailed,
+                Some(Reason::new(ReasonCode::InitFailed, message)),
+            );
             self.wake_at(at);
         }
         false
@@ -465,7 +474,7 @@ impl<'a> Planner<'a> {
         }
         self.wake_at(recovered);
         let message = format!("exited {deaths} times in a row and was restarted recently");
-        Some(Reason::new(Reason::CRASH_LOOP, message))
+        Some(Reason::new(ReasonCode::CrashLoop, message))
     }
 
     pub(super) fn record_exit(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
@@ -480,15 +489,16 @@ impl<'a> Planner<'a> {
         // A daemon also exits with 0 when its host shuts down, and has to come back.
         let is_one_off = target.rendered.complete_on_success && !self.replica.status.interrupted;
         if (policy != RestartPolicy::Always || is_one_off) && succeeded {
-            return self.enter(ReplicaState::Completed, Some(Reason::new("Completed", text)));
+            return self
+                .enter(ReplicaState::Completed, Some(Reason::new(ReasonCode::Completed, text)));
         }
         let reason = match killed {
             Some((_, reason)) => reason,
             None if self.replica.status.interrupted && !main.oom_killed => Reason::new(
-                "Exited",
+                ReasonCode::Exited,
                 format!("{text} (stopped from outside, or while the node was down)"),
             ),
-            None => Reason::new("Exited", text),
+            None => Reason::new(ReasonCode::Exited, text),
         };
         self.enter(ReplicaState::Dead, Some(reason.clone()));
         if policy == RestartPolicy::Never && !self.replica.memory.exit_excused {
@@ -536,7 +546,7 @@ impl<'a> Planner<'a> {
                 reason.message,
                 delay.as_secs_f64()
             );
-            self.enter(ReplicaState::Backoff, Some(Reason::new(Reason::CRASH_LOOP, message)));
+            self.enter(ReplicaState::Backoff, Some(Reason::new(ReasonCode::CrashLoop, message)));
         }
     }
 }

@@ -1,13 +1,9 @@
 //! Planning for replicas that a user has stopped. Such a replica keeps its node and its exited
 //! container, so its log stays readable.
 
-use smr_model::{Reason, ReplicaState};
+use smr_model::{Reason, ReasonCode, ReplicaState};
 
 use super::{Action, replica::DesiredReplica, steps::Planner};
-use crate::access::QUORUM_LOST;
-
-/// Reason code: the container is being stopped at a user's request.
-const STOPPING: &str = "Stopping";
 
 impl Planner<'_> {
     /// Stops all running containers of the replica.
@@ -36,7 +32,7 @@ impl Planner<'_> {
         // The engine may have rejected the last attempt.
         let problem = self.replica.memory.problem.as_ref().map(|it| format!(": {}", it.message));
         let message = format!("stopping{}", problem.unwrap_or_default());
-        self.enter(ReplicaState::Kill, Some(Reason::new(STOPPING, message)));
+        self.enter(ReplicaState::Kill, Some(Reason::new(ReasonCode::Stopping, message)));
         if !self.waits_for_retry() {
             self.start_action(action, &hash);
         }
@@ -54,7 +50,7 @@ impl Planner<'_> {
     pub(super) fn clear_stopped_container(&mut self) -> bool {
         let status = &self.replica.status;
         let is_stopping = status.reason.as_ref().is_some_and(|it| {
-            [STOPPING, Reason::DATA_BUSY, QUORUM_LOST].contains(&it.code.as_str())
+            [ReasonCode::Stopping, ReasonCode::DataBusy, ReasonCode::QuorumLost].contains(&it.code)
         });
         if status.state != ReplicaState::Stopped && !is_stopping {
             return false;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use smr_model::{
-    EngineState, ImageState, Reason, ReplicaState,
+    EngineState, ImageState, Reason, ReasonCode, ReplicaState,
     spec::{PullPolicy, RestartPolicy},
 };
 
@@ -90,7 +90,7 @@ impl Planner<'_> {
                 self.wait_for_dependencies(message, *timeout);
             }
             DependencyState::Failed { message } => {
-                self.depends_failed(Reason::new("DependencyFailed", message));
+                self.depends_failed(Reason::new(ReasonCode::DependencyFailed, message));
             }
         }
         desired.dependencies == DependencyState::Solved

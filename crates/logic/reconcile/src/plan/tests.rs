@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use smr_model::{EngineSpec, ImageState, ReplicaKey, ReplicaStatus, spec::UpdateOrder};
+use smr_model::{EngineSpec, ImageState, ReasonCode, ReplicaKey, ReplicaStatus, spec::UpdateOrder};
 
 mod corrections;
 mod delays;
@@ -281,7 +281,7 @@ fn a_missing_image_is_pulled_and_the_creation_retried() {
     let create = story.plan().action.unwrap();
     let problem = ActionError {
         kind: ActionErrorKind::ImageMissing,
-        code: "ImageMissing".into(),
+        code: ReasonCode::ImageMissing,
         message: "no image".into(),
     };
     story.record_outcome(&create, Outcome::Failed(problem));
@@ -310,7 +310,7 @@ fn a_failed_pull_backs_off_and_a_corrected_definition_does_not_wait() {
     let pull = story.plan().action.unwrap();
     let problem = ActionError {
         kind: ActionErrorKind::PullFailed,
-        code: "ImagePullFailed".into(),
+        code: ReasonCode::ImagePullFailed,
         message: "registry says no".into(),
     };
     story.record_outcome(&pull, Outcome::Failed(problem));
@@ -377,7 +377,7 @@ fn failed_readiness_kills_and_counts_as_a_death() {
         let outcome = match &action {
             Action::Readiness { .. } => Outcome::Failed(ActionError {
                 kind: ActionErrorKind::CheckFailed,
-                code: "ReadinessFailed".into(),
+                code: ReasonCode::ReadinessFailed,
                 message: "refused".into(),
             }),
             other => story.good_outcome(other),
@@ -414,7 +414,7 @@ fn late_dependencies_fail_first_and_then_resolve() {
 
 #[test]
 fn a_render_failure_waits_and_a_running_container_is_kept() {
-    let missing = || Err(Reason::new("MissingObject", "no secret"));
+    let missing = || Err(Reason::new(ReasonCode::MissingObject, "no secret"));
     let mut story = Story::new(rendered("a"));
     let target = story.replica.wanted.as_ref().unwrap().target.clone();
     story.replica.wanted.as_mut().unwrap().target = missing();
@@ -426,7 +426,7 @@ fn a_render_failure_waits_and_a_running_container_is_kept() {
     story.replica.wanted.as_mut().unwrap().target = missing();
     assert!(story.plan().action.is_none());
     story.check(ReplicaState::Running);
-    assert_eq!(story.replica.status.reason.as_ref().unwrap().code, "MissingObject");
+    assert_eq!(story.replica.status.reason.as_ref().unwrap().code, ReasonCode::MissingObject);
 }
 
 #[test]
@@ -465,7 +465,7 @@ fn without_an_engine_nothing_is_done_and_deaths_by_its_restart_are_forgiven() {
     story.run();
     story.replica.engine_down = Some("docker does not answer".into());
     assert!(story.plan().action.is_none());
-    assert_eq!(story.replica.status.reason.as_ref().unwrap().code, "EngineUnavailable");
+    assert_eq!(story.replica.status.reason.as_ref().unwrap().code, ReasonCode::EngineUnavailable);
     story.replica.engine_down = None;
     story.replica.memory.excuse_next_exit();
     story.die(137);
@@ -485,7 +485,7 @@ fn liveness_failures_in_a_row_restart_the_replica() {
         let action = story.plan().action.unwrap();
         let problem = ActionError {
             kind: ActionErrorKind::CheckFailed,
-            code: "LivenessFailed".into(),
+            code: ReasonCode::LivenessFailed,
             message: "refused".into(),
         };
         story.record_outcome(&action, Outcome::Failed(problem));
@@ -505,14 +505,14 @@ fn a_paused_container_is_not_checked_and_not_failed() {
     story.replica.main.as_mut().unwrap().state = EngineState::Paused;
     assert!(story.plan().cancel);
     let kind = ActionErrorKind::Cancelled;
-    let problem = ActionError { kind, code: "Cancelled".into(), message: String::new() };
+    let problem = ActionError { kind, code: ReasonCode::Cancelled, message: String::new() };
     story.record_outcome(&check, Outcome::Failed(problem));
     for _ in 0..5 {
         story.advance(Duration::from_secs(60));
         assert!(story.plan().action.is_none());
     }
     story.check(ReplicaState::Running);
-    assert_eq!(story.replica.status.reason.as_ref().unwrap().code, "Paused");
+    assert_eq!(story.replica.status.reason.as_ref().unwrap().code, ReasonCode::Paused);
     story.replica.main.as_mut().unwrap().state = EngineState::Running;
     story.now = story.plan().wake_at.expect("checks go on");
     assert_eq!(story.plan().action.unwrap().kind(), ActionKind::Liveness);
@@ -546,7 +546,7 @@ fn a_failed_job_is_the_reason_at_once_and_its_success_unblocks_dependents() {
     story.replica.wanted.as_mut().unwrap().dependencies = DependencyState::Failed { message };
     story.run();
     story.check(ReplicaState::DependsFailed);
-    assert_eq!(story.replica.status.reason.as_ref().unwrap().code, "DependencyFailed");
+    assert_eq!(story.replica.status.reason.as_ref().unwrap().code, ReasonCode::DependencyFailed);
     assert!(story.plan().transitions.is_empty());
     story.replica.wanted.as_mut().unwrap().dependencies = DependencyState::Solved;
     story.run();
@@ -567,11 +567,12 @@ fn waiting_replicas_do_not_repeat_their_reason() {
     };
     let mut story = Story::new(rendered("a"));
     let wanted = story.replica.wanted.as_mut().unwrap();
-    let target = std::mem::replace(&mut wanted.target, Err(Reason::new("MissingObject", "no")));
+    let target =
+        std::mem::replace(&mut wanted.target, Err(Reason::new(ReasonCode::MissingObject, "no")));
     still(&mut story, ReplicaState::Pending);
     let wanted = story.replica.wanted.as_mut().unwrap();
     wanted.target = target;
-    wanted.missing = Some(Reason::new("MissingObject", "network `a` is being made"));
+    wanted.missing = Some(Reason::new(ReasonCode::MissingObject, "network `a` is being made"));
     still(&mut story, ReplicaState::Pending);
     let wanted = story.replica.wanted.as_mut().unwrap();
     wanted.missing = None;
@@ -620,7 +621,7 @@ fn a_death_during_a_check_ends_the_check() {
     story.die(1);
     assert!(story.plan().cancel);
     let kind = ActionErrorKind::Cancelled;
-    let problem = ActionError { kind, code: "Cancelled".into(), message: String::new() };
+    let problem = ActionError { kind, code: ReasonCode::Cancelled, message: String::new() };
     story.record_outcome(&check, Outcome::Failed(problem));
     story.run();
     story.check(ReplicaState::Running);
@@ -633,14 +634,14 @@ fn something_missing_at_creation_is_waited_for_until_it_appears() {
     let create = story.plan().action.unwrap();
     let missing = ActionError {
         kind: ActionErrorKind::NotFound,
-        code: "NotFound".into(),
+        code: ReasonCode::NotFound,
         message: "network `x` does not exist".into(),
     };
     story.record_outcome(&create, Outcome::Failed(missing));
     let plan = story.plan();
     assert!(plan.action.is_none() && plan.wake_at.is_some());
     story.check(ReplicaState::Pending);
-    assert_eq!(story.replica.status.reason.as_ref().unwrap().code, "MissingObject");
+    assert_eq!(story.replica.status.reason.as_ref().unwrap().code, ReasonCode::MissingObject);
     story.replica.reset_backoff();
     story.run();
     story.check(ReplicaState::Running);

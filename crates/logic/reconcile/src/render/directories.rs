@@ -1,7 +1,7 @@
 //! Directories whose files come from `resource` objects.
 
 use smr_model::{
-    ContainerFile, FileDirectory, Kind, ObjectKey, Reason, ReplicaKey, Spec,
+    ContainerFile, FileDirectory, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, Spec,
     spec::{ContainersSpec, Volume, VolumeType},
 };
 
@@ -49,7 +49,7 @@ fn directory(
     let label = object.short();
     let Some(Spec::Resource(data)) = scope.object(object).map(|definition| &definition.spec) else {
         let message = format!("{field}: object `{label}` does not exist");
-        return Err(Reason::new("MissingObject", message));
+        return Err(Reason::new(ReasonCode::MissingObject, message));
     };
     let info = volume.file_info.clone().unwrap_or_default();
     let texts = data.data.iter().map(|(path, text)| (path, text, false));
@@ -58,13 +58,13 @@ fn directory(
         let is_invalid = |part: &str| matches!(part, "" | "." | "..") || part.contains('\0');
         if path.split('/').any(is_invalid) {
             let message = format!("{field}: `{path}` in `{label}` is not a valid file path");
-            return Err(Reason::new("InvalidDefinition", message));
+            return Err(Reason::new(ReasonCode::InvalidDefinition, message));
         }
         if base64 && text.contains("((") {
             let message = format!(
                 "{field}: `{path}` in `{label}` is a template; templates are rendered only in `resources`"
             );
-            return Err(Reason::new("InvalidDefinition", message));
+            return Err(Reason::new(ReasonCode::InvalidDefinition, message));
         }
         Ok(ContainerFile {
             path: path.clone(),

@@ -1,7 +1,7 @@
 //! Renders the secrets that a container mounts as files.
 
 use smr_model::{
-    ContainerFile, Kind, ObjectKey, Reason, SecretFile, Spec,
+    ContainerFile, Kind, ObjectKey, Reason, ReasonCode, SecretFile, Spec,
     spec::{ContainersSpec, ResourceMount, SecretChange, SecretMount},
 };
 
@@ -20,12 +20,12 @@ pub(super) fn files(
         let label = object.short();
         let Some(Spec::Secret(secret)) = scope.object(object).map(|it| &it.spec) else {
             let message = format!("{at}.secrets[{i}]: object `{label}` does not exist");
-            return Err(Reason::new("MissingObject", message));
+            return Err(Reason::new(ReasonCode::MissingObject, message));
         };
         let binary = secret.binary_data.get(&mount.key);
         let Some(content) = binary.or(secret.data.get(&mount.key)) else {
             let message = format!("{at}.secrets[{i}].key: `{label}` has no key `{}`", mount.key);
-            return Err(Reason::new("MissingKey", message));
+            return Err(Reason::new(ReasonCode::MissingKey, message));
         };
         let permissions = mount.permissions.clone().unwrap_or_default();
         let file = ContainerFile {

@@ -1,6 +1,6 @@
 //! Tests of rendered container specs and rendering errors.
 
-use smr_model::{SourceName, canonical_json, parse};
+use smr_model::{ReasonCode, SourceName, canonical_json, parse};
 
 use super::*;
 
@@ -57,7 +57,7 @@ fn secret() -> String {
 }
 
 #[track_caller]
-fn refused(spec: &str, code: &str, parts: &[&str]) {
+fn refused(spec: &str, code: ReasonCode, parts: &[&str]) {
     let reason = world(&(containers(spec) + &secret())).reason();
     assert_eq!(reason.code, code, "{}", reason.message);
     for part in parts {
@@ -169,7 +169,7 @@ configuration: {name: "my-(( .name ))"}"#;
 #[test]
 fn circular_variables_are_reported_as_a_reason() {
     let spec = "configuration: {a: '(( .b ))', b: '(( .a ))'}";
-    refused(spec, "TemplateFailed", &["spec.configuration.a", "no value for `.b`"]);
+    refused(spec, ReasonCode::TemplateFailed, &["spec.configuration.a", "no value for `.b`"]);
 }
 
 #[test]
@@ -186,30 +186,38 @@ fn configuration_objects_are_rendered_and_override() {
 fn reasons_name_the_field_the_object_and_the_key() {
     refused(
         r#"envs: ['A=(( lookup "secret/shop/nope:key" ))']"#,
-        "MissingObject",
+        ReasonCode::MissingObject,
         &["spec.envs[0]", "shop/nope"],
     );
     refused(
         r#"envs: [B=1, 'A=(( lookup "secret/shop/db:nope" ))']"#,
-        "TemplateFailed",
+        ReasonCode::TemplateFailed,
         &["spec.envs[1]", "shop/db", "`nope`"],
     );
     refused(
         "configurations: [{group: shop, name: nope}]",
-        "MissingObject",
+        ReasonCode::MissingObject,
         &["spec.configurations[0]", "`configuration/shop/nope`"],
     );
     refused(
         "resources: [{group: shop, name: nope, key: k, mountPoint: /k}]",
-        "MissingObject",
+        ReasonCode::MissingObject,
         &["spec.resources[0]", "`resource/shop/nope`"],
     );
-    refused("configuration: {a: '(( if ))'}", "TemplateFailed", &["spec.configuration.a"]);
-    refused("labels: {a: '(( .nope ))'}", "TemplateFailed", &["spec.labels.a", "`.nope`"]);
-    refused("registryAuth: '(( .nope ))'", "TemplateFailed", &["spec.registryAuth"]);
+    refused(
+        "configuration: {a: '(( if ))'}",
+        ReasonCode::TemplateFailed,
+        &["spec.configuration.a"],
+    );
+    refused(
+        "labels: {a: '(( .nope ))'}",
+        ReasonCode::TemplateFailed,
+        &["spec.labels.a", "`.nope`"],
+    );
+    refused("registryAuth: '(( .nope ))'", ReasonCode::TemplateFailed, &["spec.registryAuth"]);
     refused(
         "readiness: [{name: r, url: 'http://localhost/', body: {k: '(( .nope ))'}}]",
-        "TemplateFailed",
+        ReasonCode::TemplateFailed,
         &["spec.readiness[0].body.k"],
     );
 }
@@ -219,7 +227,7 @@ fn a_missing_key_of_a_resource_is_named() {
     let text = containers("resources: [{group: shop, name: files, key: nope, mountPoint: /k}]")
         + "kind: resource\nmeta: {group: shop, name: files}\nspec: {data: {k: v}}\n";
     let reason = world(&text).reason();
-    assert_eq!(reason.code, "MissingKey");
+    assert_eq!(reason.code, ReasonCode::MissingKey);
     assert_eq!(reason.message, "spec.resources[0].key: `resource/shop/files` has no key `nope`");
 }
 
@@ -257,10 +265,14 @@ fn no_reason_contains_a_secret() {
     }
     refused(
         &format!("readiness: [{{name: r, tcp: '(( {value} ))'}}]"),
-        "InvalidDefinition",
+        ReasonCode::InvalidDefinition,
         &["spec.readiness[0].tcp"],
     );
-    refused(&format!("registryAuth: '(( {value} ))'"), "InvalidRegistryAuth", &["registryAuth"]);
+    refused(
+        &format!("registryAuth: '(( {value} ))'"),
+        ReasonCode::InvalidRegistryAuth,
+        &["registryAuth"],
+    );
 }
 
 #[test]
@@ -355,7 +367,7 @@ fn registry_credentials_are_decoded() {
     assert_eq!((auth.username.as_str(), auth.password.as_str()), ("kim", "a:b"));
     for bad in ["%%%", "bm9jb2xvbg=="] {
         let spec = format!("registryAuth: '(( \"{bad}\" ))'");
-        refused(&spec, "InvalidRegistryAuth", &["spec.registryAuth", "`user:password`"]);
+        refused(&spec, ReasonCode::InvalidRegistryAuth, &["spec.registryAuth", "`user:password`"]);
     }
 }
 

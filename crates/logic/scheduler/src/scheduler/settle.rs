@@ -6,7 +6,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_model::{Assignment, Availability, Reason, spec::Reschedule};
+use smr_model::{Availability, Reason, ReasonCode, spec::Reschedule};
 
 use super::{
     Scheduler,
@@ -16,7 +16,6 @@ use super::{
     workloads::{ReplicaEntry, WorkloadEntry},
 };
 use crate::{
-    NODE_UNAVAILABLE, UNSCHEDULABLE,
     decision::{Change, Decision},
     reason::{Refusal, RefusalFormatter},
     rules::Mode,
@@ -301,7 +300,7 @@ impl Scheduler {
         let formatter = words(&self.nodes, entry, None);
         let why = formatter.describe(refusal).message;
         let text = format!("node {} no longer fits: it {why}; no other node fits", self.name(node));
-        let reason = Reason::new(UNSCHEDULABLE, text);
+        let reason = Reason::new(ReasonCode::Unschedulable, text);
         Decision::Waiting { node: self.nodes.id(node), reason }
     }
 
@@ -353,7 +352,7 @@ impl Scheduler {
                 if may_stay {
                     continue;
                 }
-                let decision = Decision::Pending(Reason::new(UNSCHEDULABLE, text));
+                let decision = Decision::Pending(Reason::new(ReasonCode::Unschedulable, text));
                 self.record_decision(replica, decision, pass);
                 continue;
             }
@@ -391,7 +390,7 @@ impl Scheduler {
                     if !may_stay {
                         self.record_decision(
                             replica,
-                            Decision::Pending(Reason::new(UNSCHEDULABLE, text)),
+                            Decision::Pending(Reason::new(ReasonCode::Unschedulable, text)),
                             pass,
                         );
                     }
@@ -415,7 +414,7 @@ impl Scheduler {
             "node {} is drained; the replica moves once the others are ready (`update.parallelism`)",
             self.name(node)
         );
-        let reason = Reason::new(Assignment::MOVE_QUEUED, text);
+        let reason = Reason::new(ReasonCode::MoveQueued, text);
         Err(Decision::Waiting { node: self.nodes.id(node), reason })
     }
 
@@ -452,13 +451,13 @@ impl Scheduler {
                     let why = self.why_no_node(&view, entry, &item);
                     let text =
                         format!("node {} is down, and no other node fits: {why}", self.name(node));
-                    let reason = Reason::new(NODE_UNAVAILABLE, text);
+                    let reason = Reason::new(ReasonCode::NodeUnavailable, text);
                     Decision::Waiting { node: self.nodes.id(node), reason }
                 }
                 None if stays => self.misplaced(&view, entry, &item, node),
                 None => {
                     let text = self.why_no_node(&view, entry, &item);
-                    Decision::Pending(Reason::new(UNSCHEDULABLE, text))
+                    Decision::Pending(Reason::new(ReasonCode::Unschedulable, text))
                 }
             };
             if stays {
@@ -485,7 +484,7 @@ impl Scheduler {
                 _ => format!("no other node fits: {}", self.why_no_node(view, entry, item)),
             };
             let text = format!("node {} is drained, and {others}", self.name(node));
-            let reason = Reason::new(Assignment::STAYS_ON_DRAINED, text);
+            let reason = Reason::new(ReasonCode::NodeDrained, text);
             return Decision::Waiting { node: self.nodes.id(node), reason };
         }
         match view.refusal(&self.nodes, entry, item, node, true) {
@@ -554,7 +553,7 @@ impl Scheduler {
         let item = &mut entry.items[replica.1 as usize];
         item.changed = false;
         item.misplaced = decision.node().is_some()
-            && decision.reason().is_some_and(|reason| reason.code == UNSCHEDULABLE);
+            && decision.reason().is_some_and(|reason| reason.code == ReasonCode::Unschedulable);
         if item.decision.as_ref() != Some(&decision) {
             item.decision = Some(decision.clone());
             let key = entry.key(&entry.items[replica.1 as usize]);

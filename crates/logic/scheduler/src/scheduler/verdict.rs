@@ -1,14 +1,14 @@
 //! Decides whether a replica stays on its node or needs another one, before any placement.
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{Assignment, Availability, GoDuration, Health, Reason, spec::Reschedule};
+use smr_model::{Availability, GoDuration, Health, Reason, ReasonCode, spec::Reschedule};
 
 use super::{
     nodes::Nodes,
     settle::name,
     workloads::{ReplicaEntry, WorkloadEntry},
 };
-use crate::{KeptContainer, NODE_UNAVAILABLE, Node, decision::Decision};
+use crate::{KeptContainer, Node, decision::Decision};
 
 /// The classification of a replica before any placement.
 pub(super) enum Verdict {
@@ -37,11 +37,11 @@ pub(super) fn verdict(
         return (Verdict::Stay(Decision::Node(id)), None);
     }
     let Some(info) = nodes.info(node) else { return (Verdict::Place, None) };
-    let wait_with = |code: &str, why: String| {
+    let wait_with = |code: ReasonCode, why: String| {
         let reason = Reason::new(code, format!("node {} {why}", name(nodes, node)));
         Verdict::Stay(Decision::Waiting { node: id, reason })
     };
-    let wait = |why: String| wait_with(NODE_UNAVAILABLE, why);
+    let wait = |why: String| wait_with(ReasonCode::NodeUnavailable, why);
     // Its data was moved, restored or failed over to another node.
     let follows_data = item.data_on.is_some_and(|data| data != id);
     let never_moves = rules.reschedule == Reschedule::Never
@@ -107,23 +107,25 @@ pub(super) fn verdict(
 /// Returns the reason code and text for a replica that stays with its kept container. A drain is
 /// planned, so unlike the loss of a node it does not justify losing the container's files. That
 /// includes the reboot that follows it.
-fn kept_reason(node: &Node, container: KeptContainer) -> Option<(&'static str, &'static str)> {
+fn kept_reason(node: &Node, container: KeptContainer) -> Option<(ReasonCode, &'static str)> {
     let is_drained = node.availability == Availability::Drain;
     if is_drained && node.stops_all && node.stops_kept_containers {
         let why = "is drained; the container starts again when the node is uncordoned";
-        Some((Assignment::STOPPED_BY_DRAIN, why))
+        Some((ReasonCode::StoppedByDrain, why))
     } else if node.health == Health::Down && container == KeptContainer::Stopped {
         // If the node started it before it counts as up, the replica would look lost, and move.
-        Some((Assignment::STOPPED_BY_DRAIN, "is down; the container starts again when it returns"))
+        Some((ReasonCode::StoppedByDrain, "is down; the container starts again when it returns"))
     } else if node.health == Health::Down {
-        is_drained
-            .then_some((NODE_UNAVAILABLE, "is down after a drain, and holds the container's files"))
+        is_drained.then_some((
+            ReasonCode::NodeUnavailable,
+            "is down after a drain, and holds the container's files",
+        ))
     } else {
         is_drained.then(|| (staying_code(node), "is drained, and holds the container's files"))
     }
 }
 
 /// Returns the reason code for a replica that keeps running on this drained node.
-fn staying_code(node: &Node) -> &'static str {
-    if node.stops_all { Assignment::STAYS_ON_STOPPED } else { Assignment::STAYS_ON_DRAINED }
+fn staying_code(node: &Node) -> ReasonCode {
+    if node.stops_all { ReasonCode::NodeStopped } else { ReasonCode::NodeDrained }
 }

@@ -1,10 +1,10 @@
 //! Tests of replicas that stay on a drained or lost node.
 
 use smr_model::{
-    Assignment, Availability, Health,
+    Availability, Health, ReasonCode,
     spec::{ContainersSpec, Reschedule},
 };
-use smr_scheduler::{KeptContainer, NODE_UNAVAILABLE, Node, Replica, Scheduler, schedule};
+use smr_scheduler::{KeptContainer, Node, Replica, Scheduler, schedule};
 
 use crate::support::*;
 
@@ -21,21 +21,21 @@ fn a_kept_container_stays_through_a_drain_and_moves_when_its_node_is_lost() {
         let placement = schedule(&cluster(vec![first.clone(), node(2)], vec![web]));
         let decision = &placement.decisions[&key("web", 1)];
         assert_eq!(decision.node() == Some(1), decision.reason().is_some());
-        decision.reason().map_or("moves".to_owned(), |it| it.code.clone())
+        decision.reason().map(|reason| reason.code.clone())
     };
     let drained = Node { availability: Availability::Drain, ..node(1) };
     let older = Node { stops_all: true, ..drained.clone() };
     let stopped = Node { stops_kept_containers: true, ..older.clone() };
     for (first, container, expected) in [
-        (&drained, Some(Created), Assignment::STAYS_ON_DRAINED),
-        (&drained, None, "moves"),
-        (&stopped, Some(Created), Assignment::STOPPED_BY_DRAIN),
-        (&older, Some(Created), Assignment::STAYS_ON_STOPPED),
-        (&down(stopped.clone()), Some(Stopped), Assignment::STOPPED_BY_DRAIN),
-        (&down(drained.clone()), Some(Created), NODE_UNAVAILABLE),
+        (&drained, Some(Created), Some(ReasonCode::NodeDrained)),
+        (&drained, None, None),
+        (&stopped, Some(Created), Some(ReasonCode::StoppedByDrain)),
+        (&older, Some(Created), Some(ReasonCode::NodeStopped)),
+        (&down(stopped.clone()), Some(Stopped), Some(ReasonCode::StoppedByDrain)),
+        (&down(drained.clone()), Some(Created), Some(ReasonCode::NodeUnavailable)),
         // Uncordoned before it has booted.
-        (&down(node(1)), Some(Stopped), Assignment::STOPPED_BY_DRAIN),
-        (&down(node(1)), Some(Created), "moves"),
+        (&down(node(1)), Some(Stopped), Some(ReasonCode::StoppedByDrain)),
+        (&down(node(1)), Some(Created), None),
     ] {
         assert_eq!(decide(first, &kept, container), expected, "{first:?} {container:?}");
     }
@@ -43,7 +43,7 @@ fn a_kept_container_stays_through_a_drain_and_moves_when_its_node_is_lost() {
     let allowed =
         ContainersSpec { keep_container: true, ..placed(1, |it| it.move_on_drain = true) };
     for spec in [always, allowed] {
-        assert_eq!(decide(&drained, &spec, Some(Created)), "moves");
+        assert_eq!(decide(&drained, &spec, Some(Created)), None);
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::support::*;
 use jiff::SignedDuration;
 use smr_model::{
-    Assignment, Availability, GoDuration, Health, ReplicaKey,
+    Availability, GoDuration, Health, ReasonCode, ReplicaKey,
     spec::{ContainersSpec, Reschedule, Spread, SpreadKind, Strategy, Volume, VolumeType},
 };
 use smr_scheduler::{Decision, Node, Replica, Request, Scheduler, Workload, explain, schedule};
@@ -430,7 +430,7 @@ fn a_drain_leaves_running_what_no_other_node_can_run() {
     else {
         panic!("{:?}", scheduler.decision(&key("web", 1)))
     };
-    assert_eq!(reason.code, Assignment::STAYS_ON_DRAINED);
+    assert_eq!(reason.code, ReasonCode::NodeDrained);
     assert!(scheduler.settle(now()).is_empty(), "nothing is decided twice");
     assert_eq!(scheduler.replicas_on(1), [key("web", 1)]);
     // A replica with an affinity to it may stay too.
@@ -601,7 +601,7 @@ fn a_volume_shared_by_several_replicas_is_created_on_one_node() {
 
 #[test]
 fn a_replica_waits_with_a_reason_while_its_data_is_searched() {
-    let hold = Some(smr_model::Reason::new("VolumeSearch", "looks for `v`"));
+    let hold = Some(smr_model::Reason::new(ReasonCode::VolumeSearch, "looks for `v`"));
     let spec = placed(1, |_| {});
     let with = |node| {
         let replica =

@@ -68,7 +68,10 @@ fn an_outdated_container_is_never_the_running_task_of_the_new_generation() {
 
 #[test]
 fn problems_are_errors() {
-    let with_reason = |status| ReplicaStatus { reason: Some(Reason::new("Any", "why")), ..status };
+    let with_reason = |status| ReplicaStatus {
+        reason: Some(Reason::new(smr_model::ReasonCode::Exited, "why")),
+        ..status
+    };
     let mut pending = with_reason(status(ReplicaState::Pending, None));
     pending.node.clear();
     assert_eq!(summary(&pending), ["running pending  no suitable node (why)"]);

@@ -1,6 +1,7 @@
 //! The pace of drains, and the first start of a release.
 
 use jiff::SignedDuration;
+use smr_model::ReasonCode;
 
 use super::*;
 
@@ -39,7 +40,7 @@ fn replicas_leave_drained_nodes_one_at_a_time() {
         assert_eq!(cluster.nodes_of_web(), [3, 2]);
         assert_eq!(
             cluster.assignment(&web(2)).reason.as_ref().unwrap().code,
-            Assignment::MOVE_QUEUED
+            ReasonCode::MoveQueued
         );
         cluster.report(1, 3, 1, ReplicaState::ReadinessCheck);
         assert_eq!(cluster.nodes_of_web(), [3, 2]);

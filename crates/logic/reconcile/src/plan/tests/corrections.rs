@@ -1,5 +1,7 @@
 //! The failure of a definition is never reported as the failure of its correction.
 
+use smr_model::ReasonCode;
+
 use super::*;
 
 /// Plans until the container is about to start, and returns that action.
@@ -15,7 +17,7 @@ fn until_start(story: &mut Story) -> Action {
 }
 
 fn refuse(story: &mut Story, action: &Action) {
-    let (code, message) = ("EngineRefused".into(), "no such command".into());
+    let (code, message) = (ReasonCode::EngineRefused, "no such command".into());
     let problem = ActionError { kind: ActionErrorKind::Refused, code, message };
     story.record_outcome(action, Outcome::Failed(problem));
 }

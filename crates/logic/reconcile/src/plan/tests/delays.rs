@@ -3,7 +3,11 @@
 use super::*;
 
 fn problem(kind: ActionErrorKind) -> Outcome {
-    Outcome::Failed(ActionError { kind, code: "Code".into(), message: "no".into() })
+    Outcome::Failed(ActionError {
+        kind,
+        code: smr_model::ReasonCode::EngineFailed,
+        message: "no".into(),
+    })
 }
 
 /// Fails `action`, asserts that the retry is delayed, and returns the waiting plan.

@@ -1,6 +1,7 @@
 //! Property test: a replica converges after any sequence of events.
 
 use proptest::prelude::*;
+use smr_model::ReasonCode;
 
 use super::*;
 
@@ -51,13 +52,14 @@ fn suffer(story: &mut Story, shock: &Shock) {
         Shock::Die(_) => {}
         Shock::Missing(missing) => {
             if let Some(wanted) = &mut story.replica.wanted {
-                wanted.missing = missing.then(|| Reason::new("MissingObject", "no network"));
+                wanted.missing =
+                    missing.then(|| Reason::new(ReasonCode::MissingObject, "no network"));
             }
         }
         Shock::Unrendered(unrendered) => {
             if let Some(wanted) = &mut story.replica.wanted {
                 wanted.target = match unrendered {
-                    true => Err(Reason::new("MissingObject", "no secret")),
+                    true => Err(Reason::new(ReasonCode::MissingObject, "no secret")),
                     false => self::wanted(rendered("0")).target,
                 };
             }
@@ -112,7 +114,7 @@ fn suffer(story: &mut Story, shock: &Shock) {
             let Some(action) = story.plan().action else { return };
             let problem = ActionError {
                 kind: ActionErrorKind::Refused,
-                code: "Refused".into(),
+                code: ReasonCode::EngineFailed,
                 message: "no".into(),
             };
             let outcome = match shock {

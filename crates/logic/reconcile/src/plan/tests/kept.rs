@@ -1,7 +1,7 @@
 //! Replicas that keep their container.
 
 use proptest::prelude::*;
-use smr_model::{Bytes, RunRequest, RunStatus, StopOptions};
+use smr_model::{Bytes, ReasonCode, RunRequest, RunStatus, StopOptions};
 
 use super::*;
 
@@ -26,7 +26,7 @@ fn started(restart: RestartPolicy) -> Story {
 fn refusal(kind: ActionErrorKind) -> Outcome {
     Outcome::Failed(ActionError {
         kind,
-        code: "EngineRefused".into(),
+        code: ReasonCode::EngineRefused,
         message: "no such file".into(),
     })
 }
@@ -230,7 +230,8 @@ fn a_stopped_container_survives_while_its_definition_is_unknown() {
     let mut story = started(RestartPolicy::Always);
     story.request(&STOP);
     story.actions();
-    story.replica.wanted = Some(story.replica.unchanged(Reason::new("UnreadableObject", "")));
+    story.replica.wanted =
+        Some(story.replica.unchanged(Reason::new(ReasonCode::UnreadableObject, "")));
     assert_eq!(story.actions(), []);
     story.check(ReplicaState::Stopped);
 }
@@ -329,15 +330,15 @@ proptest! {
 
 #[test]
 fn a_container_that_a_drain_stopped_stays_visible_and_starts_again() {
-    for code in [smr_model::Assignment::STOPPED_BY_DRAIN, "Moved"] {
+    for code in [ReasonCode::StoppedByDrain, ReasonCode::Moved] {
         let mut story = started(RestartPolicy::Never);
         let wanted = story.replica.wanted.clone();
         let kept = Some(KeptReplica { moved_as: Some(String::new()), ..KeptReplica::default() });
         story.replica.wanted =
-            Some(DesiredReplica { kept, ..story.replica.unchanged(Reason::new(code, "")) });
+            Some(DesiredReplica { kept, ..story.replica.unchanged(Reason::new(code.clone(), "")) });
         story.run();
         assert!(story.replica.status.is_left_behind());
-        assert_eq!(story.replica.status.container_id.is_empty(), code == "Moved");
+        assert_eq!(story.replica.status.container_id.is_empty(), code == ReasonCode::Moved);
         story.replica.wanted = wanted;
         story.run();
         assert_eq!((story.replica.status.ready, story.made), (true, 1));

@@ -1,5 +1,7 @@
 //! Statuses of running but unhealthy containers, and of externally caused exits.
 
+use smr_model::ReasonCode;
+
 use super::*;
 
 fn exit(story: &mut Story) -> ObservedContainer {
@@ -19,7 +21,7 @@ fn an_unhealthy_container_is_reported_and_may_recover() {
         let outcome = story.good_outcome(&action);
         story.record_outcome(&action, outcome);
     };
-    let (code, message) = ("Unhealthy".to_owned(), "no table".to_owned());
+    let (code, message) = (ReasonCode::Unhealthy, "no table".to_owned());
     let problem = ActionError { kind: ActionErrorKind::Unhealthy, code, message };
     story.record_outcome(&check, Outcome::Failed(problem));
     let plan = story.plan();
@@ -98,7 +100,7 @@ fn an_interruption_stays_one_when_the_removal_of_its_container_fails() {
             assert!(story.replica.status.interrupted);
             let error = ActionError {
                 kind: ActionErrorKind::Unavailable,
-                code: "EngineUnavailable".into(),
+                code: ReasonCode::EngineUnavailable,
                 message: String::new(),
             };
             story.record_outcome(&removal, Outcome::Failed(error));
@@ -114,11 +116,11 @@ fn an_interruption_stays_one_when_the_removal_of_its_container_fails() {
 fn a_ready_container_that_turns_unhealthy_says_so_and_keeps_running() {
     let mut story = Story::new(rendered("a"));
     story.run();
-    for (health, code) in [("unhealthy", Some(Reason::UNHEALTHY)), ("healthy", None)] {
+    for (health, code) in [("unhealthy", Some(ReasonCode::Unhealthy)), ("healthy", None)] {
         story.replica.main.as_mut().unwrap().details.health = health;
         story.run();
         let status = &story.replica.status;
-        assert_eq!(status.reason.as_ref().map(|it| it.code.as_str()), code);
+        assert_eq!(status.reason.as_ref().map(|it| it.code.clone()), code);
         assert_eq!((status.is_unhealthy(), status.ready, story.made), (code.is_some(), true, 1));
     }
 }

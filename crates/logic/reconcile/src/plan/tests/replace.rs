@@ -1,6 +1,8 @@
 //! Start-first replacement: the previous container stays until the new one is ready, even across
 //! failures.
 
+use smr_model::ReasonCode;
+
 use super::*;
 
 /// Returns a desired state with start-first replacement.
@@ -65,7 +67,10 @@ fn the_new_container_is_ready_before_the_previous_one_is_removed() {
             assert!(!story.replica.status.ready || action.kind() == ActionKind::RemoveOld);
         }
         if !story.replica.status.ready {
-            assert_eq!(story.replica.status.reason.as_ref().unwrap().code, "PreviousServes");
+            assert_eq!(
+                story.replica.status.reason.as_ref().unwrap().code,
+                ReasonCode::PreviousServes
+            );
         }
         kinds.push(action.kind());
         let outcome = story.good_outcome(&action);
@@ -224,7 +229,7 @@ fn a_previous_container_that_fails_to_restart_is_removed() {
     story.replica.previous.as_mut().unwrap().state = EngineState::Exited;
     let revive = story.plan().action.unwrap();
     let kind = ActionErrorKind::Refused;
-    let problem = ActionError { kind, code: "EngineFailed".into(), message: "no".into() };
+    let problem = ActionError { kind, code: ReasonCode::EngineFailed, message: "no".into() };
     story.record_outcome(&revive, Outcome::Failed(problem));
     assert_eq!(story.plan().action.unwrap().kind(), ActionKind::RemoveOld);
     story.replica.busy = None;
@@ -240,7 +245,7 @@ fn a_refused_creation_leaves_the_previous_container_alone() {
         let create = story.plan().action.unwrap();
         assert_eq!(create.kind(), ActionKind::Create(Role::Main));
         let kind = ActionErrorKind::Refused;
-        let problem = ActionError { kind, code: "EngineRefused".into(), message: "no".into() };
+        let problem = ActionError { kind, code: ReasonCode::EngineRefused, message: "no".into() };
         story.record_outcome(&create, Outcome::Failed(problem));
         let plan = story.plan();
         story.check(ReplicaState::DaemonFailure);
@@ -349,7 +354,7 @@ fn an_image_that_is_missing_is_pulled_before_anything_is_moved() {
     let mut story = Story::changed();
     let aside = story.plan().action.unwrap();
     let kind = ActionErrorKind::ImageMissing;
-    let problem = ActionError { kind, code: "ImageMissing".into(), message: "no".into() };
+    let problem = ActionError { kind, code: ReasonCode::ImageMissing, message: "no".into() };
     story.record_outcome(&aside, Outcome::Failed(problem));
     let pull = story.plan().action.unwrap();
     assert_eq!(pull.kind(), ActionKind::Pull(Role::Main));
@@ -367,7 +372,7 @@ fn a_previous_container_that_cannot_be_removed_does_not_disturb_the_new_one() {
         let retire = story.plan().action.unwrap();
         assert_eq!(retire.kind(), ActionKind::RemoveOld);
         let kind = ActionErrorKind::Refused;
-        let problem = ActionError { kind, code: "EngineFailed".into(), message: "no".into() };
+        let problem = ActionError { kind, code: ReasonCode::EngineFailed, message: "no".into() };
         story.record_outcome(&retire, Outcome::Failed(problem));
         let plan = story.plan();
         assert!(plan.action.is_none() && plan.transitions.is_empty());
@@ -423,7 +428,7 @@ fn a_target_that_stops_first_does_not_start_beside_another() {
 #[test]
 fn a_replica_that_moves_here_waits_for_the_other_node_by_name() {
     let mut story = Story::new(rendered("a"));
-    let reason = Reason::new("Transfering", "waiting for node `two` to stop it");
+    let reason = Reason::new(ReasonCode::Transfering, "waiting for node `two` to stop it");
     story.replica.wanted.as_mut().unwrap().transfer = Some(reason.clone());
     story.run();
     assert!(story.replica.main.is_none());

@@ -1,5 +1,7 @@
 //! Routes as readiness checks.
 
+use smr_model::ReasonCode;
+
 use super::*;
 
 const EXPOSED: u16 = 8000;
@@ -91,6 +93,6 @@ fn the_previous_container_serves_while_a_failed_release_leaves_its_node() {
     story.listen_on(&[80]);
     story.release_first(site("b"));
     story.listen_on(&[]);
-    story.replica.wanted = Some(story.replica.unchanged(Reason::new("Transfering", "")));
+    story.replica.wanted = Some(story.replica.unchanged(Reason::new(ReasonCode::Transfering, "")));
     assert_eq!(story.listen_on(&[]), ("id1", 80));
 }

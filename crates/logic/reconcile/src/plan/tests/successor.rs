@@ -1,6 +1,6 @@
 //! Stop-first replacement: nothing stops before its successor can start.
 
-use smr_model::{Mount, MountKind};
+use smr_model::{Mount, MountKind, ReasonCode};
 
 use super::{volumes::kinds, *};
 
@@ -27,7 +27,8 @@ fn after_failed_migration() -> DesiredReplica {
 
 fn fail_next(story: &mut Story, kind: ActionErrorKind) -> ActionKind {
     let action = story.plan().action.unwrap();
-    let problem = ActionError { kind, code: "Failed".to_owned(), message: "no".to_owned() };
+    let problem =
+        ActionError { kind, code: smr_model::ReasonCode::EngineFailed, message: "no".to_owned() };
     story.record_outcome(&action, Outcome::Failed(problem));
     action.kind()
 }
@@ -104,7 +105,7 @@ fn an_init_container_runs_before_the_stop_unless_it_writes_to_a_volume() {
 #[test]
 fn a_moving_replica_asks_for_the_stop_only_when_it_has_its_image() {
     let mut story = Story::new(rendered("a"));
-    let transfer = Some(Reason::new("Transfering", "waiting"));
+    let transfer = Some(Reason::new(ReasonCode::Transfering, "waiting"));
     story.replica.wanted = Some(DesiredReplica { transfer, ..wanted(rendered("a")) });
     assert_eq!(fail_next(&mut story, ActionErrorKind::PullFailed), PULL);
     story.now = story.plan().wake_at.unwrap();
@@ -119,7 +120,7 @@ fn a_created_container_does_not_start_beside_another_writer() {
     let created = story.good_outcome(&create);
     story.record_outcome(&create, created);
     story.replica.data.of_replica =
-        vec![crate::Cause::OtherWriter(Reason::new(VOLUME_RELEASING, "waiting"))];
+        vec![crate::Cause::OtherWriter(Reason::new(ReasonCode::VolumeReleasing, "waiting"))];
     assert_eq!(kinds(&mut story), []);
     story.check(ReplicaState::Pending);
     story.replica.data.of_replica.clear();

@@ -1,7 +1,7 @@
 //! Volume handling that keeps a replica on the node with its data.
 
 use smr_model::{
-    LocatedVolume, Mount, MountKind, ReplicaVolumes, VolumeOrigin,
+    LocatedVolume, Mount, MountKind, ReasonCode, ReplicaVolumes, VolumeOrigin,
     spec::{ContainersSpec, Volume, VolumeType},
 };
 
@@ -69,7 +69,7 @@ fn a_container_does_not_start_until_its_data_location_is_recorded() {
     assert_eq!(claim.kind(), ActionKind::Claim);
     let problem = ActionError {
         kind: ActionErrorKind::Refused,
-        code: NOT_CLAIMED.to_owned(),
+        code: ReasonCode::VolumeNotClaimed,
         message: "no quorum".to_owned(),
     };
     story.record_outcome(&claim, Outcome::Failed(problem));
@@ -83,7 +83,7 @@ fn a_container_does_not_start_until_its_data_location_is_recorded() {
 #[test]
 fn a_replica_whose_data_is_elsewhere_waits_with_a_reason() {
     let mut story = Story::new(with_volume(MountKind::Volume, "data"));
-    let why = Reason::new(DATA_ELSEWHERE, "its data (`data`) is on node `b`");
+    let why = Reason::new(ReasonCode::DataElsewhere, "its data (`data`) is on node `b`");
     story.replica.locations.elsewhere = Some(why.clone());
     assert!(story.plan().action.is_none());
     story.check(ReplicaState::Pending);
@@ -99,7 +99,7 @@ fn the_location_of_a_running_container_is_recorded_without_a_restart() {
     assert_eq!(claim.kind(), ActionKind::Claim);
     let problem = ActionError {
         kind: ActionErrorKind::Refused,
-        code: NOT_CLAIMED.to_owned(),
+        code: ReasonCode::VolumeNotClaimed,
         message: "no quorum".to_owned(),
     };
     story.record_outcome(&claim, Outcome::Failed(problem));
