@@ -92,7 +92,8 @@ impl Lab {
         Ok(lab)
     }
 
-    pub(crate) fn is_in_memory(&self) -> bool {
+    /// Returns whether its engine is [in memory](crate::memory).
+    pub fn is_in_memory(&self) -> bool {
         self.memory.is_some()
     }
 
@@ -256,20 +257,12 @@ impl Lab {
     /// Enables ufw with only the cluster's ports open. Its files exist only in a mount namespace, so
     /// the machine is untouched.
     pub fn enable_ufw(&self) -> Result<()> {
-        let script = r#"set -e
-            etc=$0/ufw/etc; mkdir -p "$etc/default" "$0/ufw/work"
-            cp -a "$1/etc/ufw" "$etc"
-            cp "$1"/usr/share/ufw/iptables/*.rules "$1/usr/share/ufw/ufw.conf" "$etc/ufw"
-            sed 's/^IPV6=.*/IPV6=no/' "$1/etc/default/ufw" >"$etc/default/ufw"
-            mount -t overlay overlay -o "lowerdir=/etc,upperdir=$etc,workdir=$0/ufw/work" /etc
-            mount -t overlay overlay -o "lowerdir=/usr:$1/usr" /usr
-            ufw logging off; ufw allow 1443,9212/tcp; ufw allow 51820/udp; ufw --force enable; iptables -S INPUT"#;
-        let output = self
-            .command("unshare")
-            .args(["--mount", "sh", "-c", script])
-            .arg(self.dir())
-            .arg(DebianPackage::UFW.tree(&|line| eprintln!("{line}"))?)
-            .output()?;
+        let script = "cp /usr/share/ufw/iptables/*.rules /usr/share/ufw/ufw.conf /etc/ufw
+            sed -i 's/^IPV6=.*/IPV6=no/' /etc/default/ufw
+            ufw logging off; ufw allow 1443,9212/tcp; ufw allow 51820/udp; ufw --force enable; iptables -S INPUT";
+        let mut shell = DebianPackage::UFW.command("sh", &self.dir.join("ufw"))?;
+
+        let output = self.wrap(shell.args(["-ec", script])).output()?;
         if !String::from_utf8_lossy(&output.stdout).contains("-P INPUT DROP") {
             bail!("cannot enable ufw: {output:?}");
         }

@@ -107,13 +107,30 @@ pub struct DebianPackage {
 }
 
 impl DebianPackage {
-    const ALL: [Self; 4] = [Self::ACME_SH, Self::FIREWALLD, Self::KNOT, Self::UFW];
+    const ALL: [Self; 5] = [Self::ACME_SH, Self::FIREWALLD, Self::KNOT, Self::LINTIAN, Self::UFW];
     /// acme.sh.
     pub const ACME_SH: Self = Self { name: "acme.sh", suite: Some("trixie") };
     pub(crate) const FIREWALLD: Self = Self { name: "firewalld", suite: None };
     /// Knot DNS.
     pub const KNOT: Self = Self { name: "knot", suite: None };
+    /// lintian, which depends on man-db and its timer.
+    pub const LINTIAN: Self = Self { name: "lintian", suite: None };
     pub(crate) const UFW: Self = Self { name: "ufw", suite: None };
+
+    /// Builds a command in a mount namespace where the package looks installed. Changes to `/etc`
+    /// go to the directory `scratch`. Needs root.
+    pub fn command(self, program: &str, scratch: &Path) -> Result<Command> {
+        let script = r#"tree=$0 scratch=$1; shift
+            mkdir -p "$scratch/etc" "$scratch/work"
+            mount -t overlay overlay -o "lowerdir=$tree/etc:/etc,upperdir=$scratch/etc,workdir=$scratch/work" /etc
+            mount -t overlay overlay -o "lowerdir=/usr:$tree/usr" /usr
+            exec "$@""#;
+        let tree = self.tree(&|line| eprintln!("{line}"))?;
+
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-ec", script]).arg(tree).arg(scratch).arg(program);
+        Ok(command)
+    }
 
     /// Returns its files and those of its dependencies.
     pub fn tree(self, progress: &dyn Fn(&str)) -> Result<PathBuf> {

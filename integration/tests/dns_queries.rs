@@ -260,6 +260,7 @@ fn zone() -> ZoneBuilder {
 fn unbound_settings(port: u16) -> String {
     let mut text = format!(
         "server:\n interface: 127.0.0.1\n port: {port}\n do-daemonize: no\n username: \"\"\n \
+         directory: \"\"\n \
          chroot: \"\"\n use-syslog: no\n pidfile: \"\"\n access-control: 127.0.0.0/8 allow\n \
          local-zone: \"up.example.\" static\n \
          local-data: \"up.example. 300 IN SOA ns.up.example. m.up.example. 1 1 1 1 60\"\n \

@@ -285,7 +285,7 @@ fn one_survivor_of_three_continues_with_all_data() {
 
 #[test]
 fn a_backup_of_three_nodes_becomes_one_node() {
-    let Some(rig) = Rig::require_in_memory(3) else { return };
+    let Some(rig) = Rig::require(3) else { return };
     let mut cluster = form(&rig);
     let phrase = rig[1].dir().join("phrase");
     fs::write(&phrase, "correct horse battery").unwrap();

@@ -234,7 +234,10 @@ mod from_5864003 {
         wait_output(&cluster[1], &logs, "version 1", true)?;
         let audit = cluster[1].ok(&["audit", "shop", "-o", "json"])?;
         assert!(audit.contains("shop/web"), "{audit}");
-        let containers = cluster[1].containers("shop-")?;
+        let containers = wait("the previous containers to be removed", LIMIT, || {
+            let found = cluster[1].containers("shop-").map_err(|error| error.to_string())?;
+            if found.len() == 4 { Ok(found) } else { Err(format!("{found:?}")) }
+        })?;
 
         cluster.node(1).stop()?;
         cluster[1].install_private_binary(&smr_binary()?)?;

@@ -75,7 +75,6 @@ const TESTS: &[Tool] = &[
     ("mmdebstrap", "mmdebstrap"),
     ("dpkg-scanpackages", "dpkg-dev"),
     ("qemu-img", "qemu-utils"),
-    ("lintian", "lintian"),
     ("nix-instantiate", "nix-bin"),
     ("chromium", "chromium"),
     ("chromedriver", "chromium-driver"),

@@ -116,9 +116,11 @@ fn install_images(docker: &Docker, set: Option<&str>) -> Result<bool> {
 
 /// Builds the binary and links its names. Returns whether the binary changed.
 fn build() -> Result<bool> {
+    // With an example, dependencies have the same features as in the tests, and are built only once.
+    let targets = ["--bin", "smr", "--example", "smr-next"];
     timed(
         "building smr (dev profile: quickest to build; `cargo xtask image` makes the release)",
-        || run(cargo().args(["build", "--quiet", "--package", "smr"])),
+        || run(cargo().args(["build", "--quiet", "--workspace"]).args(targets)),
     )?;
     let binary = target()?.join("debug/smr");
     let bin = dev().join("bin");

@@ -1,7 +1,7 @@
 //! The applications that drills deploy. All run `app.sh`, which answers with the version of every
 //! part that it was given, and counts the rows that are written to it.
 
-pub(crate) use smr_integration::memory::{CONFIG_PATH, DATA_PATH, SECRET_PATH};
+pub(crate) use smr_integration::memory::{CONFIG_PATH, DATA_PATH};
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Application {

@@ -124,7 +124,7 @@ impl<'a> Hosts<'a> {
              [cluster]\nlisten = [\"0.0.0.0:9212\"]\n",
             host.address()
         );
-        if !self.engines.is_empty() {
+        if host.is_in_memory() {
             // Heartbeats are a third of the work of a node without containers.
             config += "heartbeat = \"500ms\"\nelection_timeout = \"1500ms\"\n";
         }
@@ -143,7 +143,7 @@ impl<'a> Hosts<'a> {
         if self.spared == Some(number) {
             config += &format!("[telemetry]\nlisten = [\"{TELEMETRY}\"]\n");
         }
-        let mut node = Node::prepare(host, binary, &config)?;
+        let node = Node::prepare(host, binary, &config)?;
         if RELEASES[FIRST_WITH_ALL_WAYS..].iter().any(|release| binary == release.binary_path()) {
             give_own_socket(&node)?;
         }

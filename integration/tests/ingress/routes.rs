@@ -73,7 +73,7 @@ mod main_flow {
         drop(foreign);
 
         let root = export_root(&cluster);
-        let client_address = rig.address_of(super::CLIENT);
+        let client_address = rig.address_of(crate::ingress::CLIENT);
         for host in 1..=3 {
             let get = |arguments: &[&str]| {
                 let summary = " %{http_version} %{http_code} %{redirect_url}";

@@ -51,7 +51,9 @@ objects=$release/objects.yaml
 # Three former definitions, one of them on its way for good: paused, with replicas that never get ready.
 for seconds in 3600 3601 3602; do
   sed "s/3603/$seconds/; s/command: \[\"false\"\]/command: [\"true\"]/" "$objects" >"$work/former.yaml"
-  smrctl apply "$work/former.yaml" --wait --timeout 2m
+  # Not `--wait`, which fails because the repository of the `gitops` object does not exist.
+  smrctl apply "$work/former.yaml"
+  for name in cache web held; do smrctl rollout status "containers/shop/$name" --wait --timeout 2m; done
 done
 sed 's/\[sleep, "3601"\]/[sleep, "3602"]/' "$objects" >"$work/held.yaml"
 smrctl apply "$work/held.yaml"

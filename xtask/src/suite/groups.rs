@@ -13,8 +13,40 @@ use crate::{paths::root, tidy::documents::guards};
 
 const ON_HOSTS: &str = "(package(smr-integration) & kind(test) | package(smr-drills))";
 
-/// The modules of `integration/tests` that CI runs whole.
-const CI_AREAS: &[&str] = &["access"];
+/// The modules of `integration/tests` that CI runs whole. All of `--long` does not fit into a cold
+/// run of 75 minutes, and these cover much for their CPU time.
+const CI_AREAS: &[&str] = &[
+    "access",
+    "adoption",
+    "alerts",
+    "backup",
+    "bad_input",
+    "certs",
+    "cluster",
+    "compose",
+    "dependencies",
+    "dns_queries",
+    "etcd",
+    "examples",
+    "failover",
+    "faults",
+    "gitops",
+    "image_copies",
+    "image_nodes",
+    "images",
+    "ingress",
+    "lab",
+    "network",
+    "nix",
+    "project_files",
+    "released",
+    "rig",
+    "rollbacks",
+    "rollouts",
+    "shop",
+    "upgrade_released",
+    "usage",
+];
 
 /// Returns the tests of `cargo xtask test`.
 pub(super) fn main() -> String {

@@ -58,7 +58,8 @@ fn lintian_finds_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let file = write(folder.path(), "1.2.3-rc.1");
     assert!(file.contains("/smr_1.2.3~rc.1_"), "{file}");
-    let mut lintian = Command::new("lintian");
+    let mut lintian =
+        smr_integration::DebianPackage::LINTIAN.command("lintian", folder.path()).unwrap();
     // A debug build is not relocatable, see `build.rs`.
     lintian.args(cfg!(debug_assertions).then_some("--suppress-tags=hardening-no-pie"));
     // This check is slow, and reports no errors or warnings.
