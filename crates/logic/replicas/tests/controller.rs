@@ -236,7 +236,7 @@ fn corrected_credentials_skip_the_backoff_of_the_wrong_ones() {
         node.failed(CREATE, ActionErrorKind::ImageMissing);
         node.check(&["start", "pull image `i:1`"]);
         node.failed(PULL, ActionErrorKind::PullFailed);
-        node.check(&["daemon_failure (Test)"]);
+        node.check(&["daemon_failure (EngineFailed)"]);
         let retry = node.controller.wake_at().expect("it is tried again");
         assert!(retry > node.now);
 
@@ -253,7 +253,7 @@ fn a_failed_action_is_retried_after_its_backoff_and_not_before() {
     let mut node = Node::ready(&definition("1"));
     node.says();
     node.failed(CREATE, ActionErrorKind::Refused);
-    node.check(&["daemon_failure (Test)"]);
+    node.check(&["daemon_failure (EngineFailed)"]);
     let retry = node.controller.wake_at().expect("it is tried again");
     node.now = retry - SignedDuration::from_millis(1);
     node.check(&[]);
