@@ -126,7 +126,7 @@ reason_codes! {
     /// It keeps running on a drained node, because no other node can run it.
     NodeDrained: Nobody,
     /// It keeps running despite `node drain --stop`. This is a separate code, so that an assignment
-    /// from before that command is not taken for the leader's response to it.
+    /// that predates that command is not taken for the leader's response to it.
     NodeStopped: Nobody,
     /// Its node stops its kept container until `node drain --stop` ends.
     StoppedByDrain: Nobody,
@@ -202,7 +202,7 @@ reason_codes! {
     NotFound: Node,
     /// The container was disconnected from a network.
     NetworkLost: Node,
-    /// The action was no longer needed.
+    /// The action was cancelled.
     Cancelled: Nobody,
     /// The action hit a bug in `smr`.
     Panicked: Cluster,

@@ -249,6 +249,6 @@ async fn a_paused_container_is_left_alone() {
     node.until("it says so", is(Some(ReasonCode::Paused))).await;
     node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     node.engine.pause("shop-web-1", false);
-    node.until("it goes on", is(None)).await;
+    node.until("it resumes", is(None)).await;
     assert_eq!(node.id("shop-web-1"), id);
 }
