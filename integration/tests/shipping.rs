@@ -121,6 +121,35 @@ fn a_step_runs_once_per_release_and_never_in_a_rollback() -> Result<()> {
     fails(developer, &format!("timeout 90 sh -c \"{remove}\" & {SHIP}"), "was removed during")
 }
 
+#[test]
+fn a_renamed_service_and_a_worker_wait_for_the_migration() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let (_cluster, developer) = &set_up(&rig, 1)?;
+    let worker = "  worker: {image: 'shop:latest', command: sleep 3600, stop_signal: SIGKILL}\n";
+    let versions = || {
+        let worker = developer.ok("smrctl exec shop/worker -- cat /www/index.html")?.stdout;
+        anyhow::Ok(format!("{} {}", page(&rig, 1)?, worker.trim()))
+    };
+    developer.write("compose.yaml", &format!("{COMPOSE}{worker}"))?;
+    ship(developer, 1)?;
+
+    developer
+        .ok("sed -i 's/^  web:/  site:/' compose.yaml; smrctl exec shop/db -- rm /unlocked")?;
+    let rename = format!("echo 2 >index.html; {SHIP} --remove-orphans");
+    fails(developer, &rename, "site-pre-1 | wget")?;
+    assert_eq!(versions()?, "1 1");
+
+    developer.ok(&format!("smrctl exec shop/db -- touch /unlocked; {rename}"))?;
+    assert_eq!(versions()?, "2 2");
+    developer.ok("! smrctl get containers/shop/web")?;
+    let history =
+        developer.ok("smrctl rollout history shop | grep -o 'ready\\| failed ' | xargs")?;
+    assert!(history.stdout.starts_with("ready failed"), "{}", history.stdout);
+
+    developer.ok("cd /; smrctl remove shop --wait; ! smrctl ps | grep shop-")?;
+    Ok(())
+}
+
 /// Three managers and a restricted worker, which has the database. The node that received all builds is lost
 /// after a failed migration.
 fn releases_outlive_their_node(engines: &[DockerVersion; 5]) -> Result<()> {
@@ -214,6 +243,41 @@ mod from_5864003 {
 
     use super::*;
     use crate::backups::wait_output;
+
+    #[test]
+    fn a_migration_outlasts_an_upgrade_and_each_client_works_with_each_node() -> Result<()> {
+        let Some(rig) = Rig::require(2) else { return Ok(()) };
+        let (released, current) = (released_binary("5864003")?, smr_binary()?);
+        let mut cluster = Cluster::prepare_binary(&rig, &released, "")?.without_last().start()?;
+        let developer = Developer::new(&rig[2], &current, &cluster[1])?;
+
+        let patient = "until wget -qO- db/unlocked; do sleep 1; done";
+        developer.write("compose.yaml", &COMPOSE.replace("wget -qO- db/unlocked", patient))?;
+        developer.write("Dockerfile", "FROM busybox\nCOPY index.html /www/\n")?;
+        ship(&developer, 1)?;
+
+        developer.ok(
+            "smrctl exec shop/db -- rm /unlocked; echo 2 >index.html; smrctl apply . --build",
+        )?;
+        developer.ok("timeout 90 sh -c \"until smrctl logs shop/web-pre-1 2>&1 | grep -q 404; do sleep 1; done\"")?;
+        let containers = cluster[1].containers("shop-")?;
+
+        cluster.node(1).stop()?;
+        cluster[1].install_private_binary(&current)?;
+        cluster.node(1).restart()?;
+        assert_eq!(cluster[1].containers("shop-")?, containers);
+
+        developer.ok("smrctl exec shop/db -- touch /unlocked; smrctl apply . --wait")?;
+        assert_eq!((page(&rig, 1)?, migrations(&developer)?), ("2".to_owned(), "1 2".to_owned()));
+
+        let older = format!(
+            "mkdir ~/old; ln -s {} ~/old/smrctl; echo 3 >index.html; ~/old/{SHIP}",
+            released.display()
+        );
+        developer.ok(&older)?;
+        assert_eq!((page(&rig, 1)?, migrations(&developer)?), ("3".to_owned(), "1 2 3".to_owned()));
+        Ok(())
+    }
 
     #[test]
     fn builds_saved_logs_and_the_audit_log_outlast_an_upgrade() -> Result<()> {

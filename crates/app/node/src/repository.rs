@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::Context as _;
 use smr_config::{Gitops, Packs};
-use smr_control::{Actor, ApplyOptions, Control};
+use smr_control::{Actor, ApplyRequest, Control};
 use smr_model::{
     DEFAULT_PREFIX, Definition, Meta, Severity, Spec,
     spec::{CertkeySpec, CredentialRef, GitopsSpec, HttpauthSpec},
@@ -28,7 +28,7 @@ pub(crate) async fn run(config: Gitops, control: Control, stop: CancellationToke
             let definitions = definitions(&config)?;
             let actor = Actor::node(control.node_name());
             let applied = control
-                .apply_parsed(definitions, Vec::new(), ApplyOptions::default(), false, &actor)
+                .apply_request(ApplyRequest::parsed(definitions, Vec::new()), &actor)
                 .await?;
             anyhow::Ok(applied)
         };

@@ -261,6 +261,28 @@ impl Client {
         self.call(&endpoints::CHANGE_ROLLOUT, [group, name, action.as_str()], &query, ()).await
     }
 
+    /// Returns the leader's verdicts on what a wait is about.
+    pub async fn verdicts(
+        &self,
+        request: &smr_wire::VerdictRequest,
+    ) -> Result<smr_wire::VerdictList, Error> {
+        self.call(&endpoints::GET_VERDICTS, [], &(), request).await
+    }
+
+    /// Returns a Compose project with its releases.
+    pub async fn project(&self, name: &str) -> Result<smr_wire::ProjectView, Error> {
+        self.call(&endpoints::GET_PROJECT, [name], &(), ()).await
+    }
+
+    /// Deletes the objects of a Compose project.
+    pub async fn delete_project(
+        &self,
+        name: &str,
+        query: &smr_wire::DeleteQuery,
+    ) -> Result<smr_wire::DeleteResponse, Error> {
+        self.call(&endpoints::DELETE_PROJECT, [name], query, ()).await
+    }
+
     /// Returns objects or projects to an earlier release.
     pub async fn roll_back(&self, request: &RollbackRequest) -> Result<RollbackResponse, Error> {
         self.call(&endpoints::ROLL_BACK, [], &(), request).await

@@ -35,6 +35,12 @@ impl ClusterAdmin<'_> {
                 }
             }
         }
+        // An older leader would start held services, and both writers of a volume.
+        if feature == Feature::ProjectReleases {
+            let releases = self.control.rows(&smr_keyspace::RELEASES)?;
+            let pending = releases.into_iter().find(|(_, release)| release.is_pending());
+            return Ok(pending.map(|(group, _)| format!("the unfinished release of {group}")));
+        }
         let services = match feature {
             Feature::ServiceAddresses => self.control.keys(&SERVICE_ADDRESSES)?,
             Feature::StoppedReplicas => self.control.keys(&STOPS)?,
@@ -71,6 +77,7 @@ impl ClusterAdmin<'_> {
             | Feature::DataIdentity
             | Feature::Recovery
             | Feature::History
+            | Feature::ProjectReleases
             | Feature::Releases => return Ok(None),
         };
         Ok(services.first().map(|(group, name)| format!("containers/{group}/{name}")))

@@ -1,24 +1,30 @@
 //! The apply and patch operations.
+//!
+//! An apply is one [`ApplyRequest`], one plan (`apply/plan.rs`) and one commit, whether it comes from
+//! `smrctl`, a Docker client, a repository or a manifests directory.
 
+mod plan;
+mod request;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::BoxFuture;
 use serde_json::Value;
-use smr_model::{Definition, DirectoryMount, Feature, ObjectKey, Owner};
-use smr_wire::{ApplyResponse, Warning};
+use smr_keyspace::PROJECT_NAMES;
+use smr_model::{Definition, Feature, ObjectKey};
+use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, ApplyResult};
 
+use self::plan::{ApplyPlan, Attempt};
+pub(crate) use self::request::split_list;
+pub use self::request::{ApplyRequest, ComposeInput, Home, OrphanPolicy, Precondition};
 use crate::{
-    Actor, Control, Error,
-    documents::Documents,
-    images::ResolvePolicy,
-    inventory::in_place_warnings,
-    origin::ApplyOptions,
-    propose::{HomePolicy, Proposed},
-    record::to_value,
+    Actor, Control, Error, digests::Resolved, documents::Documents, images::ResolvePolicy,
+    inventory::in_place_warnings, propose::MAX_ATTEMPTS, record::to_value, steps::Step,
 };
 
 impl Control {
-    /// Applies YAML or JSON documents. All are validated before any is written, and unchanged
-    /// objects are not written. Objects stay on the node they were applied at. Up to about 500
-    /// documents are written in one transaction. `source` names the body in messages. With
-    /// `dry_run` nothing is changed.
+    /// Applies YAML or JSON documents, as a user does without options. `source` names the body in
+    /// messages.
     pub async fn apply(
         &self,
         body: &str,
@@ -26,160 +32,150 @@ impl Control {
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        self.apply_with_options(body, source, ApplyOptions::default(), dry_run, actor).await
+        let query = ApplyQuery { dry_run, ..ApplyQuery::default() };
+        self.apply_request(ApplyRequest::decode(body, source, &query)?, actor).await
     }
 
-    /// Like [`apply`](Self::apply), with explicit options.
-    pub async fn apply_with_options(
+    /// Carries out an apply. All definitions are validated before any is written, and unchanged
+    /// objects are not written. Up to about 500 definitions are one transaction.
+    pub async fn apply_request(
         &self,
-        body: &str,
-        source: &str,
-        options: ApplyOptions<'_>,
-        dry_run: bool,
+        mut request: ApplyRequest,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        let Documents { definitions, warnings } = Documents::read(body, source)?;
-        let directories = &DirectoryMount::from_comments(body);
-        let options = ApplyOptions { directories, ..options };
-        self.apply_parsed(definitions, warnings, options, dry_run, actor).await
-    }
-
-    /// Like [`apply_with_options`](Self::apply_with_options), for the output of
-    /// [`read_definitions`](crate::read_definitions).
-    pub async fn apply_parsed(
-        &self,
-        mut definitions: Vec<Definition>,
-        mut warnings: Vec<Warning>,
-        options: ApplyOptions<'_>,
-        dry_run: bool,
-        actor: &Actor,
-    ) -> Result<ApplyResponse, Error> {
-        let home = HomePolicy::Applied(options);
-        let is_service = |key: &ObjectKey| home.is_compose_service(key);
-        let mut data = self
-            .fit_to_data(&mut definitions, options.directories, &is_service, options.here)
-            .await?;
-        warnings.append(&mut data.warnings);
-        self.claim_projects(options.projects, &definitions.iter().collect::<Vec<_>>(), dry_run)
-            .await?;
-        let (mut digests, image_warnings) =
-            self.resolve_digests(&definitions, None, ResolvePolicy::OnApply).await?;
-        self.resolve_builds(&definitions, options, &mut digests)?;
-        // Sources that nobody watches refuse such a change beforehand.
-        let is_watched = options.is_project && actor.role != smr_pki::Role::Node;
-        let is_built =
-            |it: &Definition| digests.get(&it.key()).is_some_and(|it| !it.built.is_empty());
-        let new_images =
-            self.images_of_new(definitions.iter().filter(|it| is_watched && !is_built(it)));
-        let done = self.propose(definitions, None, dry_run, home, actor, digests).await?;
-        if !dry_run {
-            self.record_directories(&data).await?;
-        }
-        warnings.extend(in_place_warnings(&done.results));
-        let mut response = done.response(warnings, image_warnings);
-        if options.is_project {
-            let applied: Vec<&ObjectKey> = response.results.iter().map(|it| &it.key).collect();
-            let left = self.record_project(&applied, dry_run).await?;
-            let (left, unused_steps) = self.separate_steps(left, &applied);
-            response.left = left;
-            if !dry_run && !unused_steps.is_empty() {
-                response.followers.retain(|it| !unused_steps.contains(&it.key));
-                self.delete_all(unused_steps, None, actor).await?;
-            }
-            if let Some(message) = self.missing_replacement(new_images, &response.left).await? {
-                response.left.clear();
-                response.warnings.push(Warning { message });
-            }
-            response.warnings.extend(self.left_data_warnings(&response.left, &response)?);
-        }
-        Ok(response)
-    }
-
-    /// Applies definitions on behalf of `owner`. No other owner can change them afterwards.
-    /// Existing objects keep their home node, because no user chose the node that handles this
-    /// call.
-    pub async fn apply_definitions(
-        &self,
-        definitions: Vec<Definition>,
-        owner: Option<&Owner>,
-        dry_run: bool,
-        actor: &Actor,
-    ) -> Result<ApplyResponse, Error> {
-        self.apply_owned(definitions, owner, HomePolicy::Kept, dry_run, actor).await
-    }
-
-    /// Applies a definition if the stored object has the given revision, or with 0 if there is none.
-    /// Fails with [`Error::Contended`] otherwise.
-    pub async fn apply_at_revision(
-        &self,
-        definition: Definition,
-        revision: u64,
-        actor: &Actor,
-    ) -> Result<ApplyResponse, Error> {
-        self.apply_owned(vec![definition], None, HomePolicy::KeptAt(revision), false, actor).await
-    }
-
-    /// Like [`apply_at_revision`](Self::apply_at_revision), for an object that must own its ports.
-    /// If they are new, it also fails unless [`smr_keyspace::ROUTE_CLAIM`] is still at `claim`.
-    pub async fn apply_claiming_ports(
-        &self,
-        definition: Definition,
-        revision: u64,
-        claim: u64,
-        actor: &Actor,
-    ) -> Result<ApplyResponse, Error> {
-        let home = HomePolicy::KeptAtClaiming(revision, claim);
-        self.apply_owned(vec![definition], None, home, false, actor).await
-    }
-
-    /// Like [`apply_at_revision`](Self::apply_at_revision), for a secret or config of a stack. Its
-    /// `services` keep their version until their next update, which the same deploy sends. Otherwise
-    /// their previous image would first start with the new content.
-    pub async fn apply_ahead_of(
-        &self,
-        definition: Definition,
-        revision: u64,
-        services: &[ObjectKey],
-        actor: &Actor,
-    ) -> Result<ApplyResponse, Error> {
+        let mut warnings = match request.parse_warnings.take() {
+            Some(warnings) => warnings,
+            None => Documents::check(&request.definitions)?,
+        };
         // An older node that handles the update would not pass the change on.
-        let services = if self.older_node(Feature::Releases)?.is_some() { &[] } else { services };
-        let home = HomePolicy::KeptAtDeferring(revision, services);
-        self.apply_owned(vec![definition], None, home, false, actor).await
+        if !request.deferred_users.is_empty() && self.older_node(Feature::Releases)?.is_some() {
+            request.deferred_users.clear();
+        }
+
+        // Registries can take seconds, so they are asked once, and not for each attempt.
+        let is_applied_here = request.home != Home::Kept;
+        let policy =
+            if is_applied_here { ResolvePolicy::OnApply } else { ResolvePolicy::IfChanged };
+        let (mut digests, image_warnings) =
+            self.resolve_digests(&request.definitions, request.owner.as_ref(), policy).await?;
+        if is_applied_here {
+            self.resolve_builds(&request.definitions, &request.compose, &mut digests)?;
+        }
+
+        let mut response = self.propose(request, digests, actor).await?;
+
+        if is_applied_here {
+            warnings.extend(in_place_warnings(&response.results));
+        }
+        warnings.append(&mut response.warnings);
+        warnings.extend(image_warnings);
+        warnings.extend(self.left_data_warnings(&response.left, &response)?);
+        Ok(ApplyResponse { warnings, ..response })
     }
 
-    /// Like [`apply_definitions`](Self::apply_definitions), for definitions converted from a
-    /// Compose file. New services get a virtual address, and may take the ports of the objects that are
-    /// `pruned` afterwards.
-    pub async fn apply_project(
+    /// Plans and commits a valid request, and starts over if something that it read has changed.
+    ///
+    /// The future is boxed, because an `async fn` is compiled again in each crate that awaits it.
+    pub(crate) fn propose<'a>(
+        &'a self,
+        mut request: ApplyRequest,
+        digests: BTreeMap<ObjectKey, Resolved>,
+        actor: &'a Actor,
+    ) -> BoxFuture<'a, Result<ApplyResponse, Error>> {
+        for definition in &mut request.definitions {
+            definition.meta.owner.clone_from(&request.owner);
+        }
+        Box::pin(async move { self.plan_and_commit(&request, &digests, actor).await })
+    }
+
+    async fn plan_and_commit(
         &self,
-        definitions: Vec<Definition>,
-        pruned: &[ObjectKey],
-        owner: &Owner,
+        request: &ApplyRequest,
+        digests: &BTreeMap<ObjectKey, Resolved>,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        self.apply_owned(definitions, Some(owner), HomePolicy::KeptForProject(pruned), false, actor)
-            .await
+        // A large apply takes several transactions, and each attempt resumes where the last stopped.
+        let mut stored = BTreeMap::new();
+        let mut revision = None;
+        let mut contended = None;
+
+        for _ in 0..MAX_ATTEMPTS {
+            if request.dry_run {
+                self.barrier().await?
+            } else {
+                self.strict_barrier().await?
+            }
+            let ApplyPlan { steps, results, requested, remove_last, mut response } =
+                self.plan_apply(Attempt { request, digests, actor, stored: &stored }).await?;
+
+            let steps = if request.dry_run { Vec::new() } else { steps };
+            let groups = steps.first().map(|step| step.claimed_groups.clone()).unwrap_or_default();
+            let indexes: Vec<Vec<usize>> = steps.iter().map(|step| step.indexes.clone()).collect();
+            let committed = self.commit(steps, None).await?;
+            revision = committed.revision.or(revision);
+
+            contended = committed.conflict;
+            if contended.is_some() {
+                // What was unchanged has to be compared again: the other write may have changed it.
+                let written: BTreeSet<_> = indexes[..committed.steps].iter().flatten().collect();
+                let results = results.into_iter().filter(|(index, _)| written.contains(index));
+                stored.extend(results.map(|(_, result)| (result.key.clone(), result)));
+                continue;
+            }
+
+            stored.extend(results.into_iter().map(|(_, result)| (result.key.clone(), result)));
+            response.revision = revision.unwrap_or_else(|| self.revision());
+            response.results = requested.iter().filter_map(|key| stored.remove(key)).collect();
+            response.followers = stored.into_values().filter(is_change).collect();
+
+            let removed = self.remove_last(request, remove_last, &groups, response.revision, actor);
+            response.removed.extend(removed.await?);
+            return Ok(response);
+        }
+        Err(Error::Contended { key: contended.unwrap_or_default() })
+    }
+
+    /// Removes the networks, secrets and other orphans that were left after the commit at `revision`,
+    /// unless another apply of these groups has come since.
+    async fn remove_last(
+        &self,
+        request: &ApplyRequest,
+        orphans: Vec<ObjectKey>,
+        groups: &[String],
+        revision: u64,
+        actor: &Actor,
+    ) -> Result<Vec<ObjectKey>, Error> {
+        if orphans.is_empty() || request.dry_run {
+            return Ok(orphans);
+        }
+
+        let owner = request.owner.as_ref();
+        self.update("orphans", async |tx| {
+            let mut unchanged = Vec::new();
+            for group in groups {
+                let path = PROJECT_NAMES.key(group);
+                let seen = self.revision_of(&path)?;
+                if seen > revision {
+                    return Ok(Vec::new());
+                }
+                unchanged.push(path.unchanged(seen));
+            }
+
+            let unused = self.without_needed(&orphans, owner)?;
+            let mut steps = self.plan_removal(&unused, owner, actor).await?.guarded_steps();
+            for step in &mut steps {
+                step.compares.extend(unchanged.iter().cloned());
+            }
+            let removed = steps.iter().filter_map(Step::object).collect();
+            tx.commit_steps(steps).await?;
+            Ok(removed)
+        })
+        .await
     }
 
     /// Returns how many of the first warnings of an apply concern the definitions alone, not the cluster.
     pub fn count_remarks(definitions: &[Definition]) -> usize {
         Documents::check(definitions).map_or(0, |it| it.len())
-    }
-
-    async fn apply_owned(
-        &self,
-        definitions: Vec<Definition>,
-        owner: Option<&Owner>,
-        home: HomePolicy<'_>,
-        dry_run: bool,
-        actor: &Actor,
-    ) -> Result<ApplyResponse, Error> {
-        let warnings = Documents::check(&definitions)?;
-        let (digests, image_warnings) =
-            self.resolve_digests(&definitions, owner, ResolvePolicy::IfChanged).await?;
-        let done = self.propose(definitions, owner, dry_run, home, actor, digests).await?;
-        Ok(done.response(warnings, image_warnings))
     }
 
     /// Applies a JSON merge patch (RFC 7396) to an object's definition. The result is validated
@@ -215,19 +211,16 @@ impl Control {
         }
         let mut definitions = vec![definition];
         warnings.extend(self.fit_added_replicas(&mut definitions, &stored.definition).await?);
-        let (digests, image_warnings) =
-            self.resolve_digests(&definitions, None, ResolvePolicy::IfChanged).await?;
-        let done =
-            self.propose(definitions, None, dry_run, HomePolicy::Kept, actor, digests).await?;
-        Ok(done.response(warnings, image_warnings))
+
+        let request = ApplyRequest {
+            parse_warnings: Some(warnings),
+            dry_run,
+            ..ApplyRequest::new(definitions)
+        };
+        self.apply_request(request, actor).await
     }
 }
 
-impl Proposed {
-    fn response(self, mut warnings: Vec<Warning>, image_warnings: Vec<Warning>) -> ApplyResponse {
-        let Self { revision, results, followers, warnings: owned, displaced } = self;
-        warnings.extend(owned);
-        warnings.extend(image_warnings);
-        ApplyResponse { revision, results, followers, warnings, left: Vec::new(), displaced }
-    }
+fn is_change(result: &ApplyResult) -> bool {
+    result.action != ApplyAction::Unchanged
 }

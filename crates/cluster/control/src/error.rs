@@ -51,6 +51,12 @@ pub enum Error {
         /// The object.
         key: ObjectKey,
     },
+    /// No such Compose project.
+    #[error("project `{name}` does not exist")]
+    NoProject {
+        /// Its name.
+        name: String,
+    },
     /// No such replica.
     #[error("replica `containers/{group}/{name}` does not exist")]
     NoReplica {
@@ -286,6 +292,7 @@ impl Error {
             Self::Invalid { .. } => Code::Invalid,
             Self::NoDocuments | Self::Parameter { .. } => Code::BadRequest,
             Self::NoObject { .. }
+            | Self::NoProject { .. }
             | Self::NoJob { .. }
             | Self::NoReplica { .. }
             | Self::NoRollout { .. }
@@ -343,6 +350,7 @@ impl Error {
             }
             Self::NoJob { key } if smr_model::DataJob::named(&key.job).is_some() => Some("give the object a `backup`, such as `backup: {to: GROUP/NAME}`".to_owned()),
 Self::NoJob { .. } => Some("`smrctl job ls` lists the jobs".to_owned()),
+            Self::NoProject { .. } => Some("`smrctl ps` lists the services as PROJECT/NAME".to_owned()),
             Self::NoObject { key } => {
                 Some(format!("`smrctl list {}` lists the existing objects", key.kind))
             }

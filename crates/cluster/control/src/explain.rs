@@ -25,9 +25,8 @@ use smr_wire::{
 };
 
 use crate::{
-    Actor, Assignments, Control, DecryptedObject, Error, GenerationInputs, control::now,
-    documents::Documents, origin::ApplyOptions, propose::HomePolicy, pushed_images::resolve_pushed,
-    replicas::natural_order,
+    Actor, ApplyRequest, Assignments, Control, DecryptedObject, Error, GenerationInputs,
+    control::now, documents::Documents, pushed_images::resolve_pushed, replicas::natural_order,
 };
 
 /// Finished replicas as (replica, node, generation).
@@ -278,17 +277,9 @@ impl Control {
         let mounts = smr_model::DirectoryMount::from_comments(body);
         let is_service = |key: &ObjectKey| mounts.iter().any(|it| it.group == key.group);
         self.fit_to_data(&mut definitions, &mounts, &is_service, false).await?;
-        let results = self
-            .propose(
-                definitions.clone(),
-                None,
-                true,
-                HomePolicy::Applied(ApplyOptions::default()),
-                actor,
-                BTreeMap::new(),
-            )
-            .await?
-            .results;
+        let request =
+            ApplyRequest { dry_run: true, ..ApplyRequest::parsed(definitions.clone(), Vec::new()) };
+        let results = self.propose(request, BTreeMap::new(), actor).await?.results;
         let mut view = self.cluster_view(now()).await?;
         for definition in definitions.iter().filter(|it| it.kind() == Kind::Volume) {
             view.volumes.set_object(definition.key(), Some(definition.clone()));

@@ -84,12 +84,8 @@ impl Control {
             let found = running.get(&name).copied().unwrap_or_default();
             (ready, replicas) = (ready + found.0, replicas + found.1);
             // The objects equal the commit even if its release has failed.
-            if let Ok(Some(rollout)) = self.row(&smr_keyspace::ROLLOUTS.key((&name.0, &name.1)))
-                && rollout.state == smr_model::RolloutState::Paused
-                && !rollout.failed.is_empty()
-            {
-                let message =
-                    format!("the release of {} has failed: {}", object.key, rollout.message);
+            if let Some(failure) = self.release_failure(&object.key) {
+                let message = format!("the release of {} has failed: {failure}", object.key);
                 status
                     .reason
                     .get_or_insert(smr_model::Reason::new(ReasonCode::ReleaseFailed, message));

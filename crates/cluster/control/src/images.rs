@@ -9,7 +9,7 @@
 //! The same answers name the image's platforms. In a cluster of several architectures, placement
 //! needs them for every image, so the registry is also asked about images that are not pinned.
 
-mod builds;
+pub(crate) mod builds;
 pub(crate) mod keepers;
 mod recorded;
 mod replacements;

@@ -61,6 +61,27 @@ impl Control {
         Ok(Some(OBJECTS.unchanged_since(found.revision)))
     }
 
+    /// Leaves out the orphans that services of the same owner still use, as in a rollout that has not
+    /// ended. A later apply removes them.
+    pub(crate) fn without_needed(
+        &self,
+        orphans: &[ObjectKey],
+        owner: Option<&smr_model::Owner>,
+    ) -> Result<Vec<ObjectKey>, Error> {
+        let has_same_owner = |user: &ObjectKey| {
+            let stored = self.stored_object(user).ok().flatten();
+            stored.is_some_and(|stored| stored.definition.meta.owner.as_ref() == owner)
+        };
+        let used = self.objects_in_use(orphans)?;
+        let needed: Vec<_> = used
+            .iter()
+            .filter(|(_, users)| users.iter().all(has_same_owner))
+            .map(|it| &it.0)
+            .collect();
+
+        Ok(orphans.iter().filter(|key| !needed.contains(key)).cloned().collect())
+    }
+
     /// Returns those of `keys` that cannot be deleted now, each with the objects that use it.
     pub fn objects_in_use(
         &self,

@@ -138,6 +138,15 @@ impl Control {
         &self,
         request: &[Replacement<'_>],
     ) -> Result<Admission, Error> {
+        self.admit_ingress_without(request, &BTreeSet::new()).await
+    }
+
+    /// The same for an apply that removes the objects that are `leaving`. Their routes are free.
+    pub(crate) async fn admit_ingress_without(
+        &self,
+        request: &[Replacement<'_>],
+        leaving: &BTreeSet<ObjectKey>,
+    ) -> Result<Admission, Error> {
         let is_relevant = |it: &Replacement<'_>| {
             it.claims() || it.changes_published_ports() || it.changes_certkey()
         };
@@ -146,7 +155,8 @@ impl Control {
         }
         let seen = self.revision_of(&ROUTE_CLAIM)?;
         let objects = self.objects().await?.objects;
-        let stored = objects.iter().map(|it| &it.definition);
+        let stored =
+            objects.iter().map(|it| &it.definition).filter(|it| !leaving.contains(&it.key()));
         let all = stored.chain(request.iter().map(|it| it.wanted));
         let all: Definitions<'_> = all.map(|it| (it.key(), it)).collect();
         let claimants = request.iter().filter(|it| it.claims());

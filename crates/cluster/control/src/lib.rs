@@ -1,9 +1,9 @@
 //! The object API over the keyspace: the one place that validates, encrypts, proposes, lists and
 //! streams objects for all API frontends.
 //!
-//! Start reading at [`Control`]. All user changes go through one proposer (`propose.rs`). It
-//! compares them with the stored objects, checks ownership, encrypts confidential values, and
-//! writes objects and their events in one transaction guarded by the revisions it read. Agents read
+//! Start reading at [`Control`]. Every apply is an [`ApplyRequest`] (`apply.rs`). Its plan
+//! compares it with the stored objects, checks ownership and encrypts confidential values. Objects,
+//! events and the rows of projects are one transaction, guarded by the revisions it read. Agents read
 //! [`DecryptedObject`]s and submit [`Report`]s.
 //!
 //! The crate also holds state shared between nodes: the generations of `containers` objects
@@ -91,11 +91,13 @@ mod stops;
 mod stream;
 mod templates;
 mod update;
+mod verdicts;
 mod volumes;
 mod watch;
 mod workers;
 
 pub use actor::Actor;
+pub use apply::{ApplyRequest, ComposeInput, Home, OrphanPolicy, Precondition};
 pub use control::now;
 pub use control::{Control, ObjectSnapshot, Options};
 pub use engine_relay::{
@@ -113,7 +115,6 @@ pub use network::{
     HostReservations, LeaseError, Listening, NetworkHandle, NetworkState, OverlayNetwork,
     OwnAnnouncement, PendingPeers, RangeChangePlan,
 };
-pub use origin::ApplyOptions;
 pub use placement::{Assignments, Written};
 pub use platforms::declared_platforms;
 pub use projects::ProjectData;

@@ -7,8 +7,8 @@ use smr_state::Revision;
 use smr_wire::{ApplyAction, RestartResponse};
 
 use crate::{
-    Actor, Control, DecryptedObject, Error, control::now, documents::Documents,
-    images::ResolvePolicy, ingress::Replacement, propose::HomePolicy, runs::is_kept,
+    Actor, ApplyRequest, Control, DecryptedObject, Error, control::now, documents::Documents,
+    images::ResolvePolicy, ingress::Replacement, runs::is_kept,
 };
 
 impl Control {
@@ -94,9 +94,8 @@ impl Control {
         let (digests, warnings) =
             self.resolve_digests(&definitions, owner.as_ref(), ResolvePolicy::Forced).await?;
         let replicas = self.replicas_of(&key, &definitions[0].spec)?;
-        let done = self
-            .propose(definitions, owner.as_ref(), false, HomePolicy::Kept, actor, digests)
-            .await?;
+        let request = ApplyRequest { owner, ..ApplyRequest::new(definitions) };
+        let done = self.propose(request, digests, actor).await?;
         let changed = done.results.first().filter(|it| it.action != ApplyAction::Unchanged);
         let generation = changed.map(|result| result.generation);
         let replicas = match generation {

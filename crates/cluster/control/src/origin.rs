@@ -6,45 +6,12 @@
 use std::collections::BTreeMap;
 
 use smr_model::{
-    Definition, DirectoryMount, ObjectKey, Spec,
+    Definition, ObjectKey, Spec,
     spec::{ContainersSpec, VolumeType},
 };
-use smr_wire::{ApplyQuery, Warning};
+use smr_wire::Warning;
 
 use crate::Error;
-
-/// Options of an apply.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ApplyOptions<'a> {
-    /// Whether to move objects that run where they were applied to this node.
-    pub here: bool,
-    /// Whether the definitions mount directories of this node's machine.
-    pub mounts_here: bool,
-    /// Whether the definitions are a complete Compose project, all in one group.
-    pub is_project: bool,
-    /// See [`ApplyQuery::compose_services`].
-    pub compose_services: &'a str,
-    /// See [`ApplyQuery::projects`].
-    pub projects: &'a str,
-    /// See [`ApplyQuery::builds`].
-    pub builds: &'a str,
-    /// The relative directories that the services of Compose projects mount.
-    pub directories: &'a [DirectoryMount],
-}
-
-impl<'a> From<&'a ApplyQuery> for ApplyOptions<'a> {
-    fn from(query: &'a ApplyQuery) -> Self {
-        Self {
-            here: query.here,
-            mounts_here: query.mounts_here,
-            is_project: query.project,
-            compose_services: &query.compose_services,
-            projects: &query.projects,
-            builds: &query.builds,
-            directories: &[],
-        }
-    }
-}
 
 /// The node that an object counts as applied at after a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +30,7 @@ impl Origin {
     pub(crate) fn decide(
         definition: &Definition,
         stored: u64,
-        options: ApplyOptions<'_>,
+        is_moving_here: bool,
         this_node: u64,
         nodes: &BTreeMap<u64, String>,
     ) -> Self {
@@ -73,7 +40,7 @@ impl Origin {
         let is_lost = !nodes.contains_key(&stored);
         if stored == this_node || is_lost || !smr_scheduler::runs_where_applied(spec) {
             Self::Here
-        } else if options.here {
+        } else if is_moving_here {
             Self::MovesHere
         } else {
             Self::StaysOn(stored)
@@ -85,13 +52,13 @@ impl Origin {
     pub(crate) fn check(
         self,
         definition: &Definition,
-        options: ApplyOptions<'_>,
+        mounts_here: bool,
         nodes: &BTreeMap<u64, String>,
     ) -> Result<(), Error> {
         let (Self::StaysOn(node), Spec::Containers(spec, _)) = (self, &definition.spec) else {
             return Ok(());
         };
-        let Some((index, path)) = first_bind_mount(spec).filter(|_| options.mounts_here) else {
+        let Some((index, path)) = first_bind_mount(spec).filter(|_| mounts_here) else {
             return Ok(());
         };
         let message = format!(
@@ -142,10 +109,8 @@ mod tests {
     #[test]
     fn a_change_through_another_node_moves_nothing_unless_requested() {
         let nodes = [1, 2].map(|id| (id, format!("n{id}"))).into();
-        let of = |more: &str, stored, here| {
-            let site = ApplyOptions { here, ..ApplyOptions::default() };
-            Origin::decide(&definition(more), stored, site, 2, &nodes)
-        };
+        let of =
+            |more: &str, stored, here| Origin::decide(&definition(more), stored, here, 2, &nodes);
         assert_eq!(of("", 1, false), Origin::StaysOn(1));
         assert_eq!(of("", 0, false), Origin::StaysOn(1), "the first member, in records of old");
         assert_eq!(of("", 1, true), Origin::MovesHere);
@@ -159,11 +124,10 @@ mod tests {
         let nodes = [(1, "n1".to_owned())].into();
         let bind =
             definition("  volumes: [{type: bind, hostPath: /srv/shop, mountPoint: /data}]\n");
-        let site = |mounts_here| ApplyOptions { mounts_here, ..ApplyOptions::default() };
-        let refused = Origin::StaysOn(1).check(&bind, site(true), &nodes).unwrap_err().to_string();
+        let refused = Origin::StaysOn(1).check(&bind, true, &nodes).unwrap_err().to_string();
         assert!(refused.contains("runs on node `n1`"), "{refused}");
-        Origin::StaysOn(1).check(&bind, site(false), &nodes).unwrap();
-        Origin::MovesHere.check(&bind, site(true), &nodes).unwrap();
-        Origin::StaysOn(1).check(&definition(""), site(true), &nodes).unwrap();
+        Origin::StaysOn(1).check(&bind, false, &nodes).unwrap();
+        Origin::MovesHere.check(&bind, true, &nodes).unwrap();
+        Origin::StaysOn(1).check(&definition(""), true, &nodes).unwrap();
     }
 }

@@ -59,10 +59,19 @@ impl Control {
         let mut repeated = BTreeSet::new();
         for key in request.iter().filter_map(service_of).collect::<BTreeSet<_>>() {
             let Some(service) = self.stored_object(&key)? else { continue };
+            let definition = wanted.get(&key).copied().unwrap_or(&service.definition);
             let (mut unfinished, mut has_ended) = (Vec::new(), false);
-            for step in
-                self.stored_steps(wanted.get(&key).copied().unwrap_or(&service.definition))?
-            {
+
+            // A migration that is written as a service is repeated only by an apply that has it.
+            for job in awaited_jobs(definition).iter().filter(|job| wanted.contains_key(job)) {
+                if let Some(stored) = self.stored_object(job)?
+                    && self.step_state(&stored)? == Some(ReplicaState::Failed)
+                {
+                    repeated.insert(job.clone());
+                }
+            }
+
+            for step in self.stored_steps(definition)? {
                 let state = self.step_state(&step)?;
                 let is_cancelled = step.inputs.skip == Some(Skip::Cancelled);
                 has_ended |= is_cancelled || state == Some(ReplicaState::Failed);
@@ -89,12 +98,12 @@ impl Control {
     pub(crate) fn separate_steps(
         &self,
         mut orphans: Vec<ObjectKey>,
-        applied: &[&ObjectKey],
+        applied: &BTreeSet<ObjectKey>,
     ) -> (Vec<ObjectKey>, Vec<ObjectKey>) {
         let mut dropped = Vec::new();
         orphans.retain(|key| {
             let Some(service) = self.service_of_step(key) else { return true };
-            dropped.extend(applied.contains(&&service).then(|| key.clone()));
+            dropped.extend(applied.contains(&service).then(|| key.clone()));
             false
         });
         (orphans, dropped)

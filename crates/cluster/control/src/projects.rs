@@ -5,15 +5,19 @@
 //! next one to compare against.
 
 mod data;
+mod membership;
 mod names;
+mod releases;
 
-use std::collections::BTreeSet;
-
-use smr_keyspace::{OBJECTS, PROJECT_NAMES, PROJECTS, ProjectName};
-use smr_model::{Kind, ObjectKey};
+use smr_keyspace::{
+    DIRECTORIES, OBJECTS, PAST_RELEASES, PROJECT_NAMES, PROJECTS, ProjectName, RELEASES,
+};
+use smr_model::Kind;
+use smr_wire::{DeleteResponse, ProjectView};
 
 pub use self::data::ProjectData;
-use crate::{Control, Error};
+pub(crate) use self::membership::StoredProjects;
+use crate::{Actor, Control, Error};
 
 impl Control {
     /// Returns the Compose project that has a group, however it was deployed; it has no objects if there is none.
@@ -33,32 +37,52 @@ impl Control {
         [PROJECT_NAMES.path(group), PROJECTS.path(group)]
     }
 
-    /// Records a project's objects, which must all be in one group. Returns the orphans: previous
-    /// objects that still exist, except volumes. They stay on the list until they are deleted.
-    pub(crate) async fn record_project(
+    /// Returns the project of this name with its existing objects and its releases.
+    pub async fn project_view(&self, name: &str) -> Result<ProjectView, Error> {
+        self.barrier().await?;
+        let group = names::group_of(name);
+        let project = self.project(&group)?;
+
+        // The group names a project too, but `my_shop` is not the project `my-shop`.
+        let is_named = project.name == name || group == name;
+        let mut objects = Vec::new();
+        for key in project.objects.into_iter().filter(|_| is_named) {
+            if self.has_row(&OBJECTS.key(&key))? {
+                objects.push(key);
+            }
+        }
+        if objects.is_empty() {
+            return Err(Error::NoProject { name: name.to_owned() });
+        }
+
+        let past = self.scan(PAST_RELEASES.under(&group).query())?.kvs;
+        let mut releases: Vec<_> = PAST_RELEASES.readable(&past).map(|(_, it, _)| it).collect();
+        releases.extend(self.row(&RELEASES.key(&group))?);
+        releases.reverse();
+
+        Ok(ProjectView { name: project.name, group, objects, releases })
+    }
+
+    /// Deletes all objects of a project, whichever version of its file created them. Volumes stay,
+    /// unless `with_volumes`.
+    pub async fn remove_project(
         &self,
-        applied: &[&ObjectKey],
-        dry_run: bool,
-    ) -> Result<Vec<ObjectKey>, Error> {
-        let Some(group) = applied.first().map(|key| &key.group) else { return Ok(Vec::new()) };
-        let path = PROJECTS.key(group);
-        self.update_optimistically(&path, async |tx| {
-            let known = tx.get(&path)?.unwrap_or_default();
-            let mut orphans = BTreeSet::new();
-            for key in known.iter().filter(|key| !applied.contains(key)) {
-                if self.has_row(&OBJECTS.key(key))? {
-                    orphans.insert(key.clone());
-                }
-            }
-            let all: BTreeSet<ObjectKey> =
-                applied.iter().map(|key| (*key).clone()).chain(orphans.iter().cloned()).collect();
-            if !dry_run && all != known {
-                tx.put(&path, &all);
-            }
-            // Do not suggest removing volumes, which would delete their data.
-            orphans.retain(|key| key.kind != Kind::Volume);
-            Ok(orphans.into_iter().collect())
-        })
-        .await
+        name: &str,
+        with_volumes: bool,
+        actor: &Actor,
+    ) -> Result<DeleteResponse, Error> {
+        let ProjectView { name: own_name, group, mut objects, .. } =
+            self.project_view(name).await?;
+        if own_name != name {
+            let allowed = format!("`{own_name}`, which is the name of the project in that group");
+            return Err(Error::Parameter { name: "project", value: name.to_owned(), allowed });
+        }
+        objects.retain(|key| with_volumes || key.kind != Kind::Volume);
+
+        let removed = self.delete_all(objects, None, actor).await?;
+        if with_volumes {
+            self.write(vec![DIRECTORIES.key(group).delete()]).await?;
+        }
+        Ok(removed)
     }
 }

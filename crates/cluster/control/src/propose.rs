@@ -1,5 +1,5 @@
-//! Turns definitions into transactions: compares them with the stored objects, checks ownership and
-//! writes.
+//! Plans the objects of an apply: compares them with the stored ones, checks ownership, and builds
+//! their writes.
 
 mod container_name;
 mod delete;
@@ -10,15 +10,14 @@ use std::{
     sync::OnceLock,
 };
 
-use futures_util::future::BoxFuture;
 use smr_keyspace::OBJECTS;
 use smr_model::{Definition, Event, Kind, ObjectKey, Owner, is_scale_only};
-use smr_state::{KeyValue, Revision};
+use smr_state::KeyValue;
 use smr_wire::{ApplyAction, ApplyResult, FieldChange, Warning};
 
 use self::engine_name::engine_name;
 use crate::{
-    Actor, Control, DecryptedObject, Error,
+    Actor, ApplyRequest, Control, DecryptedObject, Error, Home, Precondition,
     control::now,
     diff,
     digests::{self, Resolved},
@@ -28,7 +27,7 @@ use crate::{
     lookup_impact::{LookupChange, LookupImpact},
     lookups::{Referenced, is_looked_up},
     network::ConflictCheck,
-    origin::{self, ApplyOptions, Origin},
+    origin::{self, Origin},
     owners::{check_owner, revert_warning},
     record::{to_value, unmask},
     steps::{MAX_STEP_BYTES, Step, merge_linked},
@@ -36,44 +35,13 @@ use crate::{
 
 /// Maximum attempts for a request that conflicts with concurrent writes. Applies and deletes do not
 /// use [`Control::update`]: they span transactions, and each attempt resumes where the last stopped.
-const MAX_ATTEMPTS: usize = 16;
-
-/// How a request chooses the home node, where replicas without placement rules run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum HomePolicy<'a> {
-    /// By the options of an apply sent to this node.
-    Applied(ApplyOptions<'a>),
-    /// Existing objects keep their home; new ones get this node.
-    Kept,
-    /// Like `Kept`, for definitions converted from a Compose file. These objects are pruned afterwards.
-    KeptForProject(&'a [ObjectKey]),
-    /// Like `Kept`, if the stored object has this revision; 0 if there must be none.
-    KeptAt(Revision),
-    /// Like `KeptAt`. These users of the object get the change only with their next update.
-    KeptAtDeferring(Revision, &'a [ObjectKey]),
-    /// Like `KeptAt`, for a service that a Docker client has created or edited. Its ports were found
-    /// free at this revision of the route claim.
-    KeptAtClaiming(Revision, Revision),
-}
-
-impl HomePolicy<'_> {
-    pub(crate) fn is_compose_service(self, key: &ObjectKey) -> bool {
-        let is_match = |name: &str| name.split_once('/') == Some((&key.group, &key.name));
-        match self {
-            Self::Applied(it) => it.is_project || it.compose_services.split(',').any(is_match),
-            Self::Kept | Self::KeptAt(_) | Self::KeptAtDeferring(..) | Self::KeptAtClaiming(..) => {
-                false
-            }
-            Self::KeptForProject(_) => true,
-        }
-    }
-}
+pub(crate) const MAX_ATTEMPTS: usize = 16;
 
 /// The context of a request being planned.
 struct Request<'a> {
     /// Number of definitions in the request. Higher indexes are objects affected through lookups.
     asked: usize,
-    home: HomePolicy<'a>,
+    apply: &'a ApplyRequest,
     actor: &'a Actor,
     names: BTreeMap<(Kind, String), ObjectKey>,
     /// Resolved image digests and platforms.
@@ -109,192 +77,153 @@ impl Comparison {
 /// Planned results, by index in the request.
 type Planned = Vec<(usize, ApplyResult)>;
 
-/// The result of proposing definitions.
-pub(crate) struct Proposed {
-    /// Revision of the last transaction, or the read revision if nothing was written.
-    pub(crate) revision: Revision,
-    /// One for each definition, in order.
-    pub(crate) results: Vec<ApplyResult>,
-    /// Other objects that got a new generation because they look up a changed object.
-    pub(crate) followers: Vec<ApplyResult>,
+/// The planned objects of an apply.
+pub(crate) struct ObjectPlan {
+    pub(crate) steps: Vec<Step>,
+    /// One for each definition, and for each other object that looks up a changed one.
+    pub(crate) results: Planned,
     /// Warnings for the user, for example about changing owned objects.
     pub(crate) warnings: Vec<Warning>,
     /// Other objects that lose a published port on some nodes.
     pub(crate) displaced: Vec<ObjectKey>,
+    /// The objects that look up a changed one.
+    pub(crate) affected: BTreeSet<ObjectKey>,
 }
 
 impl Control {
-    /// Stores the definitions, which must be valid and for distinct objects. Objects that look up a
-    /// changed secret, configuration or resource get their next generation in the same transaction.
-    ///
-    /// The future is boxed, because an `async fn` is compiled again in each crate that awaits it.
-    pub(crate) fn propose<'a>(
-        &'a self,
-        definitions: Vec<Definition>,
-        owner: Option<&'a Owner>,
-        dry_run: bool,
-        home: HomePolicy<'a>,
-        actor: &'a Actor,
-        digests: BTreeMap<ObjectKey, Resolved>,
-    ) -> BoxFuture<'a, Result<Proposed, Error>> {
-        Box::pin(self.plan_and_commit(definitions, owner, dry_run, home, actor, digests))
+    /// Plans the definitions, except those that are `stored` already. Objects that look up a changed
+    /// secret, configuration or resource get their next generation too, unless they are `leaving`.
+    pub(crate) async fn plan_objects(
+        &self,
+        apply: &ApplyRequest,
+        definitions: &[Definition],
+        digests: &BTreeMap<ObjectKey, Resolved>,
+        stored: &BTreeMap<ObjectKey, ApplyResult>,
+        leaving: &BTreeSet<ObjectKey>,
+        actor: &Actor,
+    ) -> Result<ObjectPlan, Error> {
+        container_name::check_distinct(definitions)?;
+        self.check_new_fields(definitions)?;
+        let mut volume_warnings = self.admit_volumes(definitions).await?;
+        volume_warnings.extend(self.replaced_mount_warnings(definitions).await?);
+        let names = self.engine_names(definitions)?;
+        let conflicts = self.conflict_check(definitions)?;
+
+        let comparisons = self.compare_all(apply, definitions, stored)?;
+        let replacements: Vec<_> = comparisons.iter().map(|(_, it)| it.replacement()).collect();
+        crate::socket_roles::check_socket_roles(&replacements, actor)?;
+
+        let mut admission = self.admit_ingress_without(&replacements, leaving).await?;
+        let as_written: Vec<_> = comparisons
+            .iter()
+            .map(|(index, it)| (&definitions[*index], it.replacement()))
+            .collect();
+        self.refuse_taken_ports(&admission, &as_written, apply).await?;
+        if let Some(claim) = apply.route_claim() {
+            admission.claim_ports(&replacements, claim)?;
+        }
+
+        // An orphan serves until its successor is ready, and must not get the successor's files.
+        let changed = changed_lookups(&comparisons);
+        let mut affected = self.affected_by(&changed).await?;
+        for (key, impact) in &mut affected {
+            impact.is_deferred |= apply.deferred_users.contains(key);
+            if impact.is_deferred || leaving.contains(key) {
+                impact.keep_generation();
+            }
+        }
+
+        let mut request = Request {
+            asked: definitions.len(),
+            apply,
+            actor,
+            names,
+            digests,
+            referenced: OnceLock::new(),
+            changed,
+            affected,
+            repeated: self.repeated_releases(&replacements, apply.home != Home::Kept)?,
+            conflicts,
+            nodes: OnceLock::new(),
+        };
+        let (mut results, steps) = self.plan_all(&comparisons, &request)?;
+
+        let steps = if let Some(mut steps) = merge_linked(steps) {
+            admission.guard_and_order(&mut steps);
+            steps
+        } else {
+            request.pin_new_versions();
+            let mut steps;
+            (results, steps) = self.plan_all(&comparisons, &request)?;
+            admission.guard(&mut steps);
+            order_pins_first(steps)
+        };
+
+        let mut warnings = self.change_warnings(&comparisons, &results, &request)?;
+        warnings.extend(admission.warnings);
+        for (index, result) in results.iter().filter(|(index, _)| *index < definitions.len()) {
+            let is_service = apply.is_compose_service(&result.key);
+            warnings.extend(self.endpoint_warning(
+                &definitions[*index],
+                result.action,
+                is_service,
+            )?);
+        }
+        warnings.extend(volume_warnings);
+        warnings.extend(self.shared_volume_warnings(definitions).await?);
+
+        let affected = request.affected.into_keys().collect();
+        Ok(ObjectPlan { steps, results, warnings, displaced: admission.displaced, affected })
     }
 
-    async fn plan_and_commit(
+    /// Loads the stored object of each definition, and checks the preconditions.
+    fn compare_all(
         &self,
-        mut definitions: Vec<Definition>,
-        owner: Option<&Owner>,
-        dry_run: bool,
-        home: HomePolicy<'_>,
-        actor: &Actor,
-        digests: BTreeMap<ObjectKey, Resolved>,
-    ) -> Result<Proposed, Error> {
-        for definition in &mut definitions {
-            definition.meta.owner = owner.cloned();
+        apply: &ApplyRequest,
+        definitions: &[Definition],
+        stored: &BTreeMap<ObjectKey, ApplyResult>,
+    ) -> Result<Vec<(usize, Comparison)>, Error> {
+        let mut comparisons = Vec::new();
+
+        for (index, definition) in definitions.iter().enumerate() {
+            let key = definition.key();
+            if stored.contains_key(&key) {
+                continue;
+            }
+
+            let comparison = self.load_stored(definition, apply.owner.as_ref())?;
+            let revision = comparison.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+            let is_violated = |precondition: &Precondition| matches!(precondition, Precondition::Revision(it, expected) if *it == key && *expected != revision);
+            if apply.preconditions.iter().any(is_violated) {
+                return Err(Error::Contended { key: key.to_string() });
+            }
+            comparisons.push((index, comparison));
         }
-        container_name::check_distinct(&definitions)?;
-        let mut results: Vec<Option<ApplyResult>> = vec![None; definitions.len()];
-        let mut followers = Vec::new();
-        let mut written = None;
-        let mut contended = None;
-        let mut owned = BTreeMap::new();
-        let mut home_warnings = BTreeMap::new();
-        for _ in 0..MAX_ATTEMPTS {
-            if dry_run {
-                self.barrier().await?
-            } else {
-                self.strict_barrier().await?
+        Ok(comparisons)
+    }
+
+    /// Warns of changes that an owner will revert, and of objects that stay on another node.
+    fn change_warnings(
+        &self,
+        comparisons: &[(usize, Comparison)],
+        results: &Planned,
+        request: &Request<'_>,
+    ) -> Result<Vec<Warning>, Error> {
+        let mut warnings = Vec::new();
+
+        for ((_, comparison), (_, result)) in comparisons.iter().zip(results) {
+            if result.action == ApplyAction::Unchanged {
+                continue;
             }
-            self.check_new_fields(&definitions)?;
-            let mut volume_warnings = self.admit_volumes(&definitions, dry_run, actor).await?;
-            volume_warnings.extend(self.replaced_mount_warnings(&definitions).await?);
-            let names = self.engine_names(&definitions)?;
-            let conflicts = self.conflict_check(&definitions)?;
-            let mut comparisons = Vec::new();
-            for (index, definition) in definitions.iter().enumerate() {
-                if results[index].is_none() {
-                    let it = self.load_stored(definition, owner)?;
-                    let revision = it.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-                    if matches!(home, HomePolicy::KeptAt(expected) | HomePolicy::KeptAtDeferring(expected, _) | HomePolicy::KeptAtClaiming(expected, _) if expected != revision)
-                    {
-                        return Err(Error::Contended { key: definition.key().to_string() });
-                    }
-                    if let (None, Some(existing)) = (owner, &it.wanted.meta.owner) {
-                        owned.insert(definition.key(), existing.clone());
-                    }
-                    comparisons.push((index, it));
-                }
+            if let (None, Some(owner)) = (&request.apply.owner, &comparison.wanted.meta.owner) {
+                warnings.push(revert_warning(&result.key, owner));
             }
-            let replacements: Vec<_> = comparisons.iter().map(|(_, it)| it.replacement()).collect();
-            crate::socket_roles::check_socket_roles(&replacements, actor)?;
-            let mut admission = self.admit_ingress(&replacements).await?;
-            let as_written: Vec<_> = comparisons
-                .iter()
-                .map(|(index, it)| (&definitions[*index], it.replacement()))
-                .collect();
-            self.refuse_taken_ports(&admission, &as_written, home).await?;
-            if let HomePolicy::KeptAtClaiming(_, claim) = home {
-                admission.claim_ports(&replacements, claim)?;
-            }
-            let changed = changed_lookups(&comparisons);
-            let mut affected = self.affected_by(&changed).await?;
-            if let HomePolicy::KeptAtDeferring(_, users) = home {
-                for (_, impact) in affected.iter_mut().filter(|(key, _)| users.contains(key)) {
-                    impact.keep_generation();
-                    impact.is_deferred = true;
-                }
-            }
-            let nodes = OnceLock::new();
-            let count = definitions.len();
-            let digests = &digests;
-            let mut request = Request {
-                asked: count,
-                home,
-                actor,
-                names,
-                digests,
-                referenced: OnceLock::new(),
-                changed,
-                affected,
-                repeated: self
-                    .repeated_releases(&replacements, matches!(home, HomePolicy::Applied(_)))?,
-                conflicts,
-                nodes,
-            };
-            for (_, it) in &comparisons {
-                if let Some(Origin::StaysOn(node)) = self.origin(it, &request)? {
-                    let key = it.wanted.key();
-                    home_warnings.insert(
-                        key.clone(),
-                        origin::stays_warning(&key, node, self.names_of_nodes(&request)?),
-                    );
-                }
-            }
-            let (mut planned, steps) = self.plan_all(&comparisons, definitions.len(), &request)?;
-            let mut steps = match merge_linked(steps) {
-                Some(mut steps) => {
-                    admission.guard_and_order(&mut steps);
-                    steps
-                }
-                None => {
-                    request.pin_new_versions();
-                    let (replanned, mut steps) =
-                        self.plan_all(&comparisons, definitions.len(), &request)?;
-                    planned = replanned;
-                    admission.guard(&mut steps);
-                    order_pins_first(steps)
-                }
-            };
-            if dry_run {
-                steps.clear();
-            }
-            let order: Vec<Vec<usize>> = steps.iter().map(|step| step.indexes.clone()).collect();
-            let committed = self.commit(steps, None).await?;
-            written = committed.revision.or(written);
-            let uncommitted: BTreeSet<usize> =
-                order[committed.steps..].iter().flatten().copied().collect();
-            for (index, result) in planned {
-                if uncommitted.contains(&index) {
-                    continue;
-                }
-                match results.get_mut(index) {
-                    Some(slot) => *slot = Some(result),
-                    None => {
-                        followers.retain(|known: &ApplyResult| known.key != result.key);
-                        followers.push(result);
-                    }
-                }
-            }
-            contended = committed.conflict;
-            if contended.is_none() {
-                let results: Vec<ApplyResult> = results.into_iter().flatten().collect();
-                let revision = written.unwrap_or_else(|| self.revision());
-                let changed = results.iter().filter(|it| it.action != ApplyAction::Unchanged);
-                let warnings = changed.flat_map(|it| {
-                    let owner = owned.get(&it.key).map(|owner| revert_warning(&it.key, owner));
-                    owner.into_iter().chain(home_warnings.remove(&it.key))
-                });
-                let mut warnings: Vec<Warning> = warnings.chain(admission.warnings).collect();
-                for (definition, result) in definitions.iter().zip(&results) {
-                    let is_service = home.is_compose_service(&result.key);
-                    warnings.extend(self.endpoint_warning(
-                        definition,
-                        result.action,
-                        is_service,
-                    )?);
-                }
-                warnings.extend(volume_warnings);
-                warnings.extend(self.shared_volume_warnings(&definitions).await?);
-                return Ok(Proposed {
-                    revision,
-                    results,
-                    followers,
-                    warnings,
-                    displaced: admission.displaced,
-                });
+            if let Some(Origin::StaysOn(node)) = self.origin(comparison, request)? {
+                let nodes = self.names_of_nodes(request)?;
+                warnings.push(origin::stays_warning(&result.key, node, nodes));
             }
         }
-        Err(Error::Contended { key: contended.unwrap_or_default() })
+        Ok(warnings)
     }
 
     /// Returns the owner of an object, unless that owner no longer exists.
@@ -344,13 +273,13 @@ impl Control {
     }
 
     /// Plans all definitions and the objects they affect. Results are indexed by position in the
-    /// request; affected objects are numbered from `count`.
+    /// request; affected objects are numbered after them.
     fn plan_all(
         &self,
         comparisons: &[(usize, Comparison)],
-        count: usize,
         request: &Request<'_>,
     ) -> Result<(Planned, Vec<Step>), Error> {
+        let count = request.asked;
         let (mut planned, mut steps) = (Vec::new(), Vec::new());
         for (index, it) in comparisons {
             let (result, step) = self.plan_one(*index, it, request)?;
@@ -377,14 +306,14 @@ impl Control {
 
     /// The node that a stored object counts as applied at after this apply.
     fn origin(&self, it: &Comparison, request: &Request<'_>) -> Result<Option<Origin>, Error> {
-        let (Some(stored), HomePolicy::Applied(options)) = (&it.stored, request.home) else {
+        let (Some(stored), Home::Applied { here, .. }) = (&it.stored, request.apply.home) else {
             return Ok(None);
         };
         if stored.home == self.node_id() {
             return Ok(Some(Origin::Here));
         }
         let nodes = self.names_of_nodes(request)?;
-        Ok(Some(Origin::decide(&it.wanted, stored.home, options, self.node_id(), nodes)))
+        Ok(Some(Origin::decide(&it.wanted, stored.home, here, self.node_id(), nodes)))
     }
 
     fn names_of_nodes<'r>(
@@ -473,9 +402,9 @@ impl Control {
             new: None,
         }));
         result.changes.extend(new_images);
-        if let (Some(origin), HomePolicy::Applied(options)) = (origin, request.home) {
+        if let (Some(origin), Home::Applied { mounts_here, .. }) = (origin, request.apply.home) {
             let nodes = self.names_of_nodes(request)?;
-            origin.check(wanted, options, nodes)?;
+            origin.check(wanted, mounts_here, nodes)?;
             if origin == Origin::MovesHere {
                 let name = |node| nodes.get(&node).map(|name| name.as_str().into());
                 let (old, new) = (name(stored.home), name(self.node_id()));
@@ -496,9 +425,9 @@ impl Control {
             self.check_overlay_network(wanted)?;
             request.conflicts.check(wanted, Some(&stored.definition))?;
         }
-        let kept_pins = match request.home {
-            HomePolicy::KeptAtClaiming(..) => self.pins_after_edit(stored, wanted)?,
-            _ => Versions::new(),
+        let kept_pins = match request.apply.route_claim() {
+            Some(_) => self.pins_after_edit(stored, wanted)?,
+            None => Versions::new(),
         };
         let mut object = DecryptedObject {
             definition: wanted.clone(),
@@ -604,7 +533,7 @@ impl Control {
                 limit: MAX_STEP_BYTES,
             });
         }
-        let is_service = request.home.is_compose_service(&key);
+        let is_service = request.apply.is_compose_service(&key);
         self.decide_endpoint(&object.definition, before.is_none(), is_service, &mut step)?;
         let compare = self.reserve_engine_name(&key, &path, &mut step.ops)?;
         step.compares.extend(compare);

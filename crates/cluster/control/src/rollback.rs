@@ -16,9 +16,8 @@ use smr_wire::{RollbackRequest, RollbackResponse, RollbackResult, RolloutRespons
 
 use self::targets::{Selection, Target};
 use crate::{
-    Actor, Control, Error,
+    Actor, ApplyRequest, Control, Error,
     ingress::Replacement,
-    propose::HomePolicy,
     steps::{Step, merge_linked},
 };
 
@@ -127,16 +126,9 @@ impl Control {
             let (mut steps, mut results) = (Vec::new(), Vec::new());
             for (target, copy) in targets.iter().zip(copies) {
                 for network in copy.removed_networks {
-                    let (owner, home) = (network.meta.owner.clone(), HomePolicy::Kept);
-                    self.propose(
-                        vec![network],
-                        owner.as_ref(),
-                        dry_run,
-                        home,
-                        actor,
-                        Default::default(),
-                    )
-                    .await?;
+                    let owner = network.meta.owner.clone();
+                    let request = ApplyRequest { owner, dry_run, ..ApplyRequest::new(vec![network]) };
+                    self.propose(request, Default::default(), actor).await?;
                 }
                 self.check_overlay_network(&copy.object.definition)?;
                 steps.push(self.restore_step(target, &copy.object, actor)?);

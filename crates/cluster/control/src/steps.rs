@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use smr_keyspace::{ROUTE_CLAIM, Raw, RowKey};
+use smr_keyspace::{PROJECT_NAMES, ROUTE_CLAIM, Raw, RowKey};
 use smr_model::{Event, ObjectKey};
 use smr_state::{Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
@@ -27,6 +27,9 @@ pub(crate) struct Step {
     pub(crate) links: BTreeSet<ObjectKey>,
     /// If the step claims a route: the revision of [`smr_keyspace::ROUTE_CLAIM`] that it was checked at.
     pub(crate) route_claim: Option<Revision>,
+    /// The groups whose row in [`PROJECT_NAMES`] it writes. Later transactions of the request fail
+    /// once another apply has written such a row.
+    pub(crate) claimed_groups: Vec<String>,
 }
 
 /// The progress made by [`Control::commit`].
@@ -69,6 +72,11 @@ impl Step {
             self.bytes += op_bytes(&op);
             self.ops.push(op);
         }
+    }
+
+    /// Returns the object of its first event.
+    pub(crate) fn object(&self) -> Option<ObjectKey> {
+        self.events.first().map(|event| event.object.clone())
     }
 
     /// Returns whether the step changes this object.
@@ -131,13 +139,17 @@ impl Control {
         let mut steps = steps.into_iter().peekable();
         // The revision of the last claim that this call wrote itself.
         let mut own_claim = None;
+        let mut own_groups = Vec::new();
         while steps.peek().is_some() {
             let mut route_claim = None;
+            let mut groups = Vec::new();
             let (mut txn, mut events) = (Txn::new(), Vec::new());
             let (mut ops, mut bytes, mut count) = (0, 0, 0);
             while let Some(step) = steps.next_if(|step| {
                 ops == 0
-                    || (ops + step.ops.len() <= OPS_PER_TXN && bytes + step.bytes <= MAX_STEP_BYTES)
+                    || (ops + step.ops.len() <= OPS_PER_TXN
+                        && txn.compares.len() + step.compares.len() <= OPS_PER_TXN
+                        && bytes + step.bytes <= MAX_STEP_BYTES)
             }) {
                 ops += step.ops.len();
                 bytes += step.bytes;
@@ -146,9 +158,10 @@ impl Control {
                 txn.compares.extend(step.compares);
                 txn.then.extend(step.ops);
                 events.extend(step.events);
+                groups.extend(step.claimed_groups);
             }
             let first = events.first().map(|event: &Event| event.object.to_string());
-            txn.compares.extend(condition.cloned());
+            txn.compares.extend(condition.into_iter().chain(&own_groups).cloned());
             if let Some(seen) = route_claim {
                 let seen = own_claim.unwrap_or(seen);
                 txn.compares.push(ROUTE_CLAIM.unchanged(seen));
@@ -163,6 +176,8 @@ impl Control {
                 break;
             }
             own_claim = route_claim.map(|_| outcome.revision).or(own_claim);
+            own_groups
+                .extend(groups.iter().map(|it| PROJECT_NAMES.key(it).unchanged(outcome.revision)));
             committed.steps += count;
             committed.revision = Some(outcome.revision);
         }

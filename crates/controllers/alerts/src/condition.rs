@@ -1,5 +1,6 @@
 //! Derives alert conditions from the cluster state. Pure.
 
+mod releases;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,8 @@ pub(crate) struct ClusterView {
     pub(crate) replicas: Vec<ReplicaStatus>,
     pub(crate) nodes: Vec<NodeView>,
     pub(crate) rollouts: Rollouts,
+    /// The current release of each project, by group.
+    pub(crate) releases: BTreeMap<String, smr_model::Release>,
     pub(crate) gitops: Vec<GitopsView>,
     pub(crate) jobs: Vec<smr_wire::JobView>,
     pub(crate) data: Vec<DataProblem>,
@@ -83,10 +86,9 @@ impl Evaluation {
 impl ClusterView {
     /// Evaluates all conditions. `active` holds the objects that have an alert.
     pub(crate) fn evaluate(&self, active: &BTreeSet<String>, now: Timestamp) -> Evaluation {
-        let (of_data, others) = active
-            .iter()
-            .cloned()
-            .partition(|it| it.starts_with("data/") || it.starts_with("guard/"));
+        let (of_data, others) = active.iter().cloned().partition(|it| {
+            ["data/", "guard/", "release/"].iter().any(|kind| it.starts_with(kind))
+        });
         let mut evaluation = Evaluation {
             removed: self.removed(&others),
             resolved_at_once: of_data,
@@ -97,6 +99,9 @@ impl ClusterView {
             .conditions
             .extend(self.nodes.iter().filter_map(|node| disk_condition(node, now)));
         evaluation.conditions.extend(self.rollouts());
+        for (group, release) in &self.releases {
+            evaluation.conditions.extend(releases::condition(group, release, &self.replicas, now));
+        }
         evaluation.conditions.extend(self.jobs.iter().filter_map(|job| job_condition(job, now)));
         evaluation.conditions.extend(self.certificates(now));
         evaluation.conditions.extend(self.data.iter().map(data_condition));
@@ -123,6 +128,11 @@ impl ClusterView {
             }
         }
         evaluation
+    }
+
+    /// Returns when a condition begins although nothing changes.
+    pub(crate) fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
+        releases::next_hang(self.releases.iter(), &self.replicas, now)
     }
 
     /// Returns the replicas that keep crashing. Between two crashes, a single look finds them running.

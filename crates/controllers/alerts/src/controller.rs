@@ -7,8 +7,8 @@ use smr_cluster_admin::ControlExt as _;
 use smr_config::{Alerts, Receiver};
 use smr_control::{Control, Error, Reflector};
 use smr_keyspace::{
-    ALERT_RECEIVERS, ALERTS, ASSIGNMENTS, GITOPS, HEALTH, NODE_SETTINGS, NODES, OBJECTS, ROLLOUTS,
-    SITES, STATUSES,
+    ALERT_RECEIVERS, ALERTS, ASSIGNMENTS, GITOPS, HEALTH, NODE_SETTINGS, NODES, OBJECTS, RELEASES,
+    ROLLOUTS, SITES, STATUSES,
 };
 use smr_state::{Op, Txn};
 use smr_wire::{Alert, AlertAnswer, AlertReceiver, AlertTest, ReplicaQuery};
@@ -64,6 +64,7 @@ impl Alerting {
             NODES.range(),
             NODE_SETTINGS.range(),
             ROLLOUTS.range(),
+            RELEASES.range(),
             GITOPS.range(),
             SITES.range(),
             smr_keyspace::SCHEDULES.range(),
@@ -168,6 +169,10 @@ impl ClusterView {
         self.replicas = control.replicas(&ReplicaQuery::default()).await?.items;
         self.nodes = control.nodes().await?.items;
         self.rollouts = control.rollouts().await?.1;
+        let releases = control.scan(RELEASES.query())?.kvs;
+        self.releases = RELEASES.readable(&releases).map(|(group, it, _)| (group, it)).collect();
+        // The release of a removed project is kept for a while.
+        self.releases.retain(|group, _| self.replicas.iter().any(|it| it.key.group == *group));
         self.gitops = control.gitops(None).await?.items;
         self.jobs = control.jobs().await?.items;
         match control.data_plan().data_problems() {
@@ -283,6 +288,7 @@ impl Driver {
         let receivers: Vec<String> = self.receivers.keys().cloned().collect();
         let survey = self.view.evaluate(&self.alerts.active(), now);
         let wake = self.alerts.evaluate(&survey, &receivers, &timing, now);
+        let wake = wake.into_iter().chain(self.view.next_deadline(now)).min();
         self.last_evaluation = now;
         self.next_evaluation = wake.unwrap_or(Timestamp::MAX).min(self.next_cert_check);
         Ok(())

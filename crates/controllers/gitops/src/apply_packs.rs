@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use smr_control::{Actor, ApplyOptions, read_definitions};
+use smr_control::{Actor, ApplyRequest, read_definitions};
 use smr_git::Tree;
 use smr_model::{Definition, DirectoryMount};
 use smr_registry::Bundle;
@@ -68,22 +68,19 @@ impl Gitops {
         if wanted.is_empty() {
             return Err(ApiError::new(Code::BadRequest, "there are no definitions in the pack"));
         }
-        let keys = wanted.iter().filter(|it| it.is_from_compose).map(|it| it.definition.key());
-        let services = keys.filter(|key| key.kind == smr_model::Kind::Containers);
-        let services = services.map(|key| format!("{}/{}", key.group, key.name));
-        let services =
-            services.chain([query.compose_services.clone()]).collect::<Vec<_>>().join(",");
-        let mut projects: Vec<&str> = wanted.iter().map(|it| &*it.project).collect();
-        projects.dedup();
-        let projects = format!("{},{}", projects.join(","), query.projects);
-        let definitions = wanted.into_iter().map(|it| Arc::unwrap_or_clone(it.definition));
-        let definitions = definitions.collect();
-        let options = ApplyOptions {
-            compose_services: &services,
-            projects: &projects,
-            directories: &directories,
-            ..query.into()
-        };
-        Ok(control.apply_parsed(definitions, warnings, options, query.dry_run, actor).await?)
+
+        let mut request = ApplyRequest::parsed(Vec::new(), warnings).with_query(query)?;
+        request.compose.directories = directories;
+        for sourced in wanted {
+            let compose = &mut request.compose;
+            if sourced.is_from_compose {
+                compose.services.insert(sourced.definition.key());
+            }
+            if !sourced.project.is_empty() && !compose.projects.contains(&sourced.project) {
+                compose.projects.push(sourced.project);
+            }
+            request.definitions.push(Arc::unwrap_or_clone(sourced.definition));
+        }
+        Ok(control.apply_request(request, actor).await?)
     }
 }

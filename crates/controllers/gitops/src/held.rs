@@ -36,6 +36,16 @@ impl Held {
         for object in objects.iter_mut().filter(|it| held.needed.contains(&it.key)) {
             "an earlier release still uses it".clone_into(&mut object.message);
         }
+
+        // The leader removes these, so a slow release is no drift.
+        let pending = control.pending_orphans()?;
+        for object in
+            objects.iter_mut().filter(|it| it.state == State::Extra && pending.contains(&it.key))
+        {
+            "it is removed once the release is ready".clone_into(&mut object.message);
+            object.state = State::Kept;
+        }
+
         for (wanted, object) in wanted.iter().zip(objects) {
             let stored = inventory.0.get(&object.key);
             if stored.is_some_and(|it| it.is_rolled_back && it.owner.as_ref() == Some(me))
@@ -60,7 +70,7 @@ impl Held {
 
 /// Returns the objects that are no longer in the commit, but that the repository's own services
 /// use: the replicas of a rollout that has not ended, or a release that was restored.
-pub(crate) fn still_needed(
+fn still_needed(
     control: &Control,
     me: &Owner,
     objects: &[GitopsObject],

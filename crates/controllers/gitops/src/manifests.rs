@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use smr_control::{Actor, ApplyOptions, Change, Control, Reflector, read_definitions};
+use smr_control::{Actor, ApplyRequest, Change, Control, Reflector, read_definitions};
 use smr_keyspace::OBJECTS;
 use smr_model::{Definition, ObjectKey};
 use smr_store::WatchBatch;
@@ -128,7 +128,7 @@ impl Manifests {
         }
         let changed = self.changes(&file, definitions, inventory, earlier).await?;
         if !changed.is_empty() {
-            self.store(path, changed, ApplyOptions::default()).await?;
+            self.store(path, ApplyRequest::parsed(changed, Vec::new())).await?;
         }
         Ok(())
     }
@@ -185,14 +185,8 @@ impl Manifests {
     }
 
     /// Applies as if through this node, so that replicas without placement rules run here.
-    async fn store(
-        &mut self,
-        path: &Path,
-        definitions: Vec<Definition>,
-        options: ApplyOptions<'_>,
-    ) -> Result<(), Failure> {
-        let done =
-            self.control.apply_parsed(definitions, Vec::new(), options, false, &self.actor).await?;
+    async fn store(&mut self, path: &Path, request: ApplyRequest) -> Result<(), Failure> {
+        let done = self.control.apply_request(request, &self.actor).await?;
         tracing::info!(file = %path.display(), objects = done.results.len(), "manifest applied");
         for warning in done.warnings {
             self.log.warning(path, &warning.message);

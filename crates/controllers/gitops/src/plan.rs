@@ -1,7 +1,7 @@
 //! Planning of the changes for a set of definitions, shared by repositories and manifests
 //! directories.
 
-use smr_control::{Actor, Control};
+use smr_control::{Actor, ApplyRequest, Control};
 use smr_model::{Definition, Owner, ReasonCode};
 use smr_wire::{GitopsObject, GitopsObjectState};
 
@@ -40,8 +40,9 @@ impl PlanContext<'_> {
         let planned = if free.is_empty() {
             Vec::new()
         } else {
-            let planned = self.control.apply_definitions(free, self.owner, true, self.actor);
-            planned.await?.results
+            let owner = self.owner.cloned();
+            let request = ApplyRequest { owner, dry_run: true, ..ApplyRequest::new(free) };
+            self.control.apply_request(request, self.actor).await?.results
         };
         let planned = planned.into_iter().map(|result| (result.key.clone(), result)).collect();
         Ok(compare(self.owner, wanted, stored, &planned))

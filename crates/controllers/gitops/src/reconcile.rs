@@ -3,7 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use jiff::Timestamp;
-use smr_control::{Actor, Control, PendingRequest, ProjectData};
+use smr_control::{
+    Actor, ApplyRequest, ComposeInput, Control, OrphanPolicy, PendingRequest, ProjectData,
+};
 use smr_model::{Event, Kind, ObjectKey, Owner, ReasonCode, Spec, spec::GitopsSpec};
 use smr_wire::{
     ApplyAction, GitCommit, GitopsAction, GitopsObjectState, GitopsState, GitopsStatus, GitopsSync,
@@ -16,7 +18,7 @@ use crate::{
     definitions::{LoadedDefinitions, SourcedDefinition},
     failure::Failure,
     fetch::redacted_url,
-    held::{Held, still_needed},
+    held::Held,
     inventory::{Inventory, ObjectMetadata},
     plan::{PlanContext, check_owners},
     schedule::{is_due, next_poll, next_retry},
@@ -304,8 +306,7 @@ impl Round<'_> {
             in_sync: &in_sync,
         };
         let all: Vec<_> = wanted.iter().map(|it| &*it.definition).collect();
-        let project = wanted.first().map_or("", |it| &it.project);
-        context.control.claim_projects(project, &all, true).await?;
+        context.control.check_projects(&project_names(wanted), &all).await?;
         let mut inventory = Inventory::read(context.control).await?;
         let mut objects = context.plan(wanted, &inventory).await?;
         self.held = Held::mark(context.control, &self.me, wanted, &mut objects, &inventory).await?;
@@ -369,8 +370,6 @@ impl Round<'_> {
         requester: String,
     ) -> Result<(), Failure> {
         let control = self.control().clone();
-        let all: Vec<_> = wanted.iter().map(|it| &*it.definition).collect();
-        control.claim_projects(wanted.first().map_or("", |it| &it.project), &all, false).await?;
         let extra = self.status.objects.iter().filter(|it| it.state == GitopsObjectState::Extra);
         let extra: Vec<_> = extra.map(|it| it.key.clone()).collect();
         let new_images = control
@@ -388,29 +387,32 @@ impl Round<'_> {
             let events = vec![event(&control, &key, "syncing", text)];
             control.report_gitops(self.term, &key, Some(&status), events).await?;
         }
-        control.hold_new_writers(wanted.iter().map(|it| &*it.definition).collect(), false).await?;
+
         // Apply the definitions that differ or that the repository does not own yet.
         let in_sync = self.gitops.comparisons.in_sync_definitions(&key);
-        let out_of_sync =
-            wanted.iter().filter(|it| !in_sync.has(it) && !self.held.has(&it.definition.key()));
-        let definitions: Vec<_> = out_of_sync.map(|it| (*it.definition).clone()).collect();
-        let mut warnings = control.replaced_mount_warnings(&definitions).await?;
+        let (unchanged, out_of_sync): (Vec<_>, Vec<_>) =
+            wanted.iter().partition(|it| in_sync.has(it) || self.held.has(&it.definition.key()));
+        let definitions: Vec<_> = out_of_sync.iter().map(|it| (*it.definition).clone()).collect();
+
         // The notes have these first warnings already, with their positions and without decrypted values.
         let remarks_on_files = Control::count_remarks(&definitions);
-        let applied = if wanted.iter().any(|it| it.is_from_compose) {
-            control.apply_project(definitions, &extra, &me, &actor(&me)).await?
-        } else {
-            control.apply_definitions(definitions, Some(&me), false, &actor(&me)).await?
+        let request = ApplyRequest {
+            unchanged: unchanged.iter().map(|it| Arc::clone(&it.definition)).collect(),
+            compose: ComposeInput {
+                projects: project_names(wanted),
+                is_whole_project: wanted.iter().any(|it| it.is_from_compose),
+                fitted: Some(data.clone()),
+                ..ComposeInput::default()
+            },
+            orphans: OrphanPolicy::RemoveThese(extra.clone()),
+            owner: Some(me.clone()),
+            commit: commit.id.clone(),
+            is_requested: !requester.is_empty(),
+            ..ApplyRequest::new(definitions)
         };
-        control.record_directories(data).await?;
-        let needed =
-            still_needed(&control, &me, &self.status.objects, &Inventory::read(&control).await?)?;
-        let is_extra = |it: &&smr_wire::GitopsObject| {
-            it.state == GitopsObjectState::Extra && !needed.contains(&it.key)
-        };
-        let extra: Vec<ObjectKey> =
-            self.status.objects.iter().filter(is_extra).map(|it| it.key.clone()).collect();
-        warnings.extend(control.left_data_warnings(&extra, &applied)?);
+        let applied = control.apply_request(request, &actor(&me)).await?;
+
+        let mut warnings = control.left_data_warnings(&extra, &applied)?;
         warnings.extend(applied.warnings.iter().skip(remarks_on_files).cloned());
         if !warnings.is_empty() {
             let noted =
@@ -422,11 +424,8 @@ impl Round<'_> {
             let status = control.gitops_status(&key.group, &key.name)?.unwrap_or_default();
             control.report_gitops(self.term, &key, Some(&status), events.collect()).await?;
         }
-        let removed = if extra.is_empty() {
-            0
-        } else {
-            control.delete_all(extra, Some(&me), &actor(&me)).await?.deleted.len()
-        };
+        let pending = applied.releases.iter().map(|release| release.orphans.len());
+        let removed = applied.removed.len() + pending.sum::<usize>();
         let count = |action: ApplyAction| {
             let changed = applied.results.iter().filter(|result| result.action == action);
             u32::try_from(changed.count()).unwrap_or(u32::MAX)
@@ -508,6 +507,12 @@ impl Round<'_> {
 
 /// The message for a manually applied object that differs from its definition.
 const BY_HAND: &str = "was applied manually and differs";
+
+/// Returns the name of the Compose project, if the definitions are one.
+fn project_names(wanted: &[SourcedDefinition]) -> Vec<String> {
+    let name = wanted.first().map(|first| first.project.clone());
+    name.into_iter().filter(|name| !name.is_empty()).collect()
+}
 
 /// Returns the actor that the repository's changes are attributed to.
 fn actor(me: &Owner) -> Actor {

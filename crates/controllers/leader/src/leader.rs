@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     drained, encryption, error::ControllerError, finished, garbage_collection, health, members,
-    options::Options, placement, rollbacks, service_addresses, term::Term,
+    options::Options, orphans, placement, rollbacks, service_addresses, term::Term,
 };
 
 /// Delay before restarting stopped controllers.
@@ -95,6 +95,7 @@ async fn run_controllers(term: Term) {
     let mut controllers = JoinSet::new();
     controllers.spawn(named("placement", placement::run(term.clone())));
     controllers.spawn(named("rollbacks", rollbacks::run(term.clone())));
+    controllers.spawn(named("orphans", orphans::run(term.clone())));
     controllers.spawn_on(named("health", health::run(term.clone())), &term.options.pings.runtime());
     controllers.spawn(named("members", members::run(term.clone())));
     controllers.spawn(named("cleaning", garbage_collection::run(term.clone())));

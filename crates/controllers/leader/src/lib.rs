@@ -22,6 +22,7 @@ mod jobs;
 mod leader;
 mod members;
 mod options;
+mod orphans;
 mod placement;
 mod probe;
 mod rollbacks;

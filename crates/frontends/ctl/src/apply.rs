@@ -1,6 +1,8 @@
 //! `apply` and `diff`.
 
-use std::{collections::BTreeSet, io::IsTerminal as _, time::Instant};
+mod wait;
+
+use std::{collections::BTreeSet, io::IsTerminal as _, path::Path};
 
 use serde_json::Value;
 use smr_cli_runtime::{
@@ -12,11 +14,8 @@ use smr_client::Client;
 use smr_model::{Kind, MASK, ObjectKey, PortMapping};
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, FieldChange, PackApply, ReplicaQuery};
 
-use super::{DONE, Outcome, image, inventory, pack, routes, waiting};
-use crate::{
-    source::{self, Body, ReadOptions, Source},
-    wait_state::ReadinessWait,
-};
+use super::{DONE, Outcome, compat, image, pack};
+use crate::source::{self, Body, ReadOptions, Source};
 
 /// Runs `apply`.
 pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
@@ -26,8 +25,13 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         dry_run: args.dry_run,
         settle: args.waiting.wait,
         here: args.here,
+        remove_orphans: args.remove_orphans,
         ..ApplyQuery::default()
     };
+    if let Some(inactive) = &input.body.project {
+        query.inactive = inactive.join(",");
+        query.commit = args.source.sources.first().map(|it| git_commit(it)).unwrap_or_default();
+    }
     let builds = input.body.builds();
     crate::older_nodes::check_routes(&client, &input.body.text).await?;
     let can_ask = std::io::stdin().is_terminal() && smr_cli_runtime::settings::stderr_is_terminal();
@@ -54,7 +58,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             serde_json::json!(image::build::ship(settings, &client, builds).await?).to_string();
     }
     let mut response = send(settings, &client, &input, query).await?;
-    remove_orphans(settings, &client, &input, &mut response, &args).await?;
+    report_orphans(settings, &client, &input, &mut response, &args).await?;
     let printer = settings.printer;
     match args.output.output {
         Output::Json => printer.json(&response)?,
@@ -94,94 +98,66 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         }
     }
     if args.waiting.wait && !args.dry_run {
-        let all = || response.results.iter().chain(&response.followers);
-        let wanted = all().map(|r| (r.key.clone(), r.generation));
-        // Newly created objects have no rollout.
-        let changed = all().filter(|r| r.action != ApplyAction::Created);
-        let changed = changed.map(|r| (r.key.clone(), r.generation)).collect::<Vec<_>>();
-        let started = Instant::now();
-        let applied = response.results.iter().map(|result| &result.key);
-        inventory::wait_until_created(settings, &client, applied, args.waiting.timeout.0).await?;
-        let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
-        let written = all().filter(|r| r.action != ApplyAction::Unchanged).map(|r| &r.key);
-        let wanted =
-            ReadinessWait::new(wanted).monitoring(written, args.waiting.monitor.map(|it| it.0));
-        let ready = waiting::ready(settings, &client, wanted, &changed, timeout).await;
-        ready.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
-        // A wait passes over what is removed, as some jobs remove themselves. Compose services never do.
-        let services = response.results.iter().filter(|it| it.key.kind == Kind::Containers);
-        for key in services.map(|it| &it.key).filter(|_| input.body.project.is_some()) {
-            if client
-                .rollout(&key.group, &key.name)
-                .await
-                .map_err(Error::from)
-                .is_err_and(|it| it.is_not_found())
-            {
-                let message = format!("`{key}` was removed during this apply");
-                return Err(smr_wire::ApiError::new(smr_wire::Code::Conflict, message)
-                    .hint("apply again if it should run")
-                    .into());
-            }
-        }
-        for key in response.results.iter().map(|it| &it.key).filter(|it| it.kind == Kind::Gitops) {
-            let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
-            let monitor = args.waiting.monitor.map(|it| it.0);
-            let deployed =
-                crate::gitops::wait_until_deployed(settings, &client, key, monitor, timeout).await;
-            deployed.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
-        }
-        let written = all().filter(|it| it.action != ApplyAction::Unchanged);
-        print_replica_warnings(settings, &client, written.map(|it| &it.key).collect()).await?;
-        let applied = response.results.iter().map(|result| &result.key).collect::<Vec<_>>();
-        for line in published_addresses(&client, &applied, input.body.is_project).await? {
-            printer.note(line);
-        }
-        let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
-        let served = routes::wait_and_print(settings, &client, &applied, timeout).await;
-        served.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
-        let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
-        image::wait_for_keepers(
-            settings,
-            &client,
-            &|group| applied.iter().any(|it| it.group == group),
-            timeout,
-        )
-        .await;
+        wait::run(settings, &client, &input.body, &response, &args.waiting).await?;
     }
     Ok(DONE)
 }
 
-/// Reports or removes objects that were deleted from a Compose project since its last apply.
-/// Services of inactive profiles are still in the file, so they are not orphans.
-async fn remove_orphans(
+/// Says what happens to the objects that were deleted from a Compose project since its last apply.
+async fn report_orphans(
     settings: &Settings,
     client: &Client,
     input: &ApplyInput,
     response: &mut ApplyResponse,
     args: &ApplyArgs,
 ) -> Result<(), Error> {
-    let inactive = input.body.project.as_deref().unwrap_or_default();
-    let is_active =
-        |key: &&ObjectKey| key.kind != Kind::Containers || !inactive.contains(&key.name);
-    let mut orphans: Vec<&ObjectKey> = response.left.iter().filter(is_active).collect();
-    // Containers first: objects they use cannot be removed before them.
-    orphans.sort_by_key(|key| key.kind != Kind::Containers);
     let printer = settings.printer;
-    if args.remove_orphans && !args.dry_run {
-        for key in orphans {
-            client.delete(key).await?;
-            // `--wait` would wait for a rollout that has ended with the object.
-            response.followers.retain(|follower| follower.key != *key);
-            printer.note(format_args!("{key}: removed because it is no longer in the project"));
-        }
-        return Ok(());
+    let pending: Vec<&ObjectKey> = response.releases.iter().flat_map(|it| &it.orphans).collect();
+
+    for key in &response.removed {
+        let verb = if args.dry_run { "would be removed" } else { "removed" };
+        printer.note(format_args!("{key}: {verb} because it is no longer in the project"));
     }
-    for key in orphans.into_iter().filter(|key| key.kind == Kind::Containers) {
+    for key in &pending {
+        let verb = if args.dry_run { "would be" } else { "is" };
+        printer.note(format_args!(
+            "{key}: no longer in the project, and {verb} removed once the release is ready"
+        ));
+    }
+
+    // Services of inactive profiles are still in the file, so they are not orphans.
+    let inactive = input.body.project.as_deref().unwrap_or_default();
+    let is_left = |key: &&ObjectKey| {
+        let is_inactive = key.kind == Kind::Containers && inactive.contains(&key.name);
+        !is_inactive && !pending.contains(key) && !response.removed.contains(key)
+    };
+    let left: Vec<ObjectKey> = response.left.iter().filter(is_left).cloned().collect();
+
+    // A node that has removed or planned anything has left the others on purpose.
+    let is_older_node = response.releases.is_empty() && response.removed.is_empty();
+    if args.remove_orphans && !args.dry_run && is_older_node {
+        return compat::remove_orphans(settings, client, left, response).await;
+    }
+
+    for key in left.iter().filter(|key| key.kind == Kind::Containers) {
         printer.note(format_args!(
             "warning: `{key}` is no longer in the project but is still running; use `--remove-orphans` to remove it"
         ));
     }
     Ok(())
+}
+
+/// Returns the Git commit that a project's directory has checked out, or nothing.
+fn git_commit(source: &str) -> String {
+    let path = Path::new(source);
+    let directory = if path.is_file() { path.parent().unwrap_or(path) } else { path };
+
+    let mut git = std::process::Command::new("git");
+    git.arg("-C").arg(directory).args(["rev-parse", "--verify", "--quiet", "HEAD"]);
+    let output = git.stdin(std::process::Stdio::null()).output().ok();
+
+    let commit = output.filter(|output| output.status.success()).map(|output| output.stdout);
+    String::from_utf8_lossy(&commit.unwrap_or_default()).trim().to_owned()
 }
 
 /// Prints what the nodes noticed when they started the changed objects, such as a volume of the

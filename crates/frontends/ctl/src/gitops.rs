@@ -241,9 +241,14 @@ async fn wait_for_sync(
         settings.printer.note(format_args!("note: {note}"));
     }
     if let Some(before) = before {
-        let after = workloads(client, key).await?;
+        let mut after = workloads(client, key).await?;
+        let releases = current_releases(settings, after.keys()).await?;
+        after.retain(|key, _| releases.iter().all(|release| !release.orphans.contains(key)));
+
         let written = after.iter().filter(|(key, now)| before.get(*key) != Some(*now));
-        let wanted = ReadinessWait::new(after.clone()).monitoring(written.map(|it| it.0), monitor);
+        let wanted = ReadinessWait::new(after.clone())
+            .monitoring(written.map(|it| it.0), monitor)
+            .of_releases(releases);
         // The generation that the sync stored. A rollback may already have stored the one after it.
         let synced = before
             .iter()
@@ -262,6 +267,22 @@ async fn wait_for_sync(
         crate::routes::require_auth_servers(&routes)?;
     }
     Ok(())
+}
+
+/// Returns the releases of the Compose projects that these services belong to.
+async fn current_releases(
+    settings: &Settings,
+    services: impl Iterator<Item = &ObjectKey>,
+) -> Result<Vec<smr_wire::AppliedRelease>, Error> {
+    let groups: std::collections::BTreeSet<_> = services.map(|key| &key.group).collect();
+    let mut releases = Vec::new();
+
+    for group in groups {
+        let Some(project) = crate::releases::find_project(settings, group).await? else { continue };
+        releases
+            .extend(project.releases.first().map(|it| smr_wire::AppliedRelease::new(group, it)));
+    }
+    Ok(releases)
 }
 
 /// Returns the objects that a repository owns, of one kind or of all.

@@ -13,10 +13,7 @@ use smr_model::{Feature, Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatu
 use smr_wire::{ReplicaQuery, RestartQuery, StopQuery};
 
 use super::{DONE, Outcome, replica::with_replica, rollout, waiting};
-use crate::{
-    wait_state::{ReadinessWait, has_failed_permanently, is_ready},
-    waiting::Check,
-};
+use crate::{wait_state::ReadinessWait, waiting::Check};
 
 /// Stops replicas, and waits until their containers have exited.
 pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
@@ -72,7 +69,8 @@ pub async fn start(settings: &Settings, args: &ReplicaStartArgs) -> Outcome {
     if !args.waiting.wait {
         return Ok(DONE);
     }
-    wait_until_ready(settings, &settings.client()?, &response.replicas, |_| true, &args.waiting)
+    let has_started = |status: &ReplicaStatus| status.state != ReplicaState::Stopped;
+    wait_until_ready(settings, &settings.client()?, &response.replicas, has_started, &args.waiting)
         .await
 }
 
@@ -131,7 +129,10 @@ pub(crate) async fn restart(settings: &Settings, args: &RestartArgs) -> Outcome 
         before.into_iter().filter(|it| response.replicas.contains(&it.key.generated_name()));
     let tokens: BTreeMap<_, _> = restarted.map(|it| (it.key, it.restart_token)).collect();
     let replicas: Vec<ReplicaKey> = tokens.keys().cloned().collect();
-    let is_new = |status: &ReplicaStatus| tokens.get(&status.key) != Some(&status.restart_token);
+    let is_new = |status: &ReplicaStatus| {
+        status.state != ReplicaState::Stopped
+            && tokens.get(&status.key) != Some(&status.restart_token)
+    };
     wait_until_ready(settings, &client, &replicas, is_new, &args.waiting).await
 }
 
@@ -160,7 +161,7 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
 
 /// Waits until the replicas are ready and have stayed up for the monitor time. Ignores statuses
 /// until `is_new` accepts them.
-async fn wait_until_ready(
+pub(crate) async fn wait_until_ready(
     settings: &Settings,
     client: &Client,
     replicas: &[ReplicaKey],
@@ -168,9 +169,9 @@ async fn wait_until_ready(
     args: &WaitArgs,
 ) -> Outcome {
     let check = |status: &ReplicaStatus| match status {
-        _ if !is_new(status) || status.state == ReplicaState::Stopped => Check::Waiting,
-        _ if has_failed_permanently(status) => Check::Failed,
-        _ if is_ready(status) => Check::Done,
+        _ if !is_new(status) => Check::Waiting,
+        _ if status.has_failed() => Check::Failed,
+        _ if status.is_up() => Check::Done,
         _ => Check::Waiting,
     };
     let started = std::time::Instant::now();

@@ -23,6 +23,7 @@ use crate::{
 pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let mut pieces = Vec::new();
     let mut keys = Vec::new();
+    let mut projects = Vec::new();
     let mut options = ReadOptions::new(settings, &args.variables)?;
     options.compose.is_removal = true;
     if args.volumes {
@@ -33,6 +34,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         let name = group[0];
         match source::read(&group, &options).await? {
             Source::Loaded(more) => pieces.extend(more.sources),
+            Source::NotAPath if is_project(settings, name).await => projects.push(name),
             Source::NotAPath => keys.push(named_object(settings, name).await?),
         }
     }
@@ -50,7 +52,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let applications: Vec<ObjectKey> =
         keys.iter().chain(&defined_keys).filter(|key| key.kind == Kind::Gitops).cloned().collect();
     if args.keep {
-        if applications.len() != keys.len() + defined_keys.len() {
+        if applications.len() != keys.len() + defined_keys.len() + projects.len() {
             return Err(Error::usage(
                 "`--keep` only applies to `gitops` objects, but other objects were also specified",
                 "remove the other objects with a separate command",
@@ -94,6 +96,15 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         warn(settings, &response);
         responses.push(response);
     }
+    for name in projects {
+        let response = client.delete_project(name, &options).await?;
+        printer.lines(response.deleted.iter().map(|key| format!("{key}: removed")))?;
+        if !args.volumes {
+            printer.note("note: volumes are kept; use `--volumes` to remove them and their data");
+        }
+        warn(settings, &response);
+        responses.push(response);
+    }
     for key in keys {
         let response = client.delete_with(&key, options.clone()).await.map_err(Error::from);
         let response = response.map_err(|err| match err.is_not_found() {
@@ -117,6 +128,18 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         removed.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;
     }
     Ok(DONE)
+}
+
+/// Returns whether a source that is not a path names a Compose project. The name of a Docker
+/// container or service keeps its meaning.
+async fn is_project(settings: &Settings, name: &str) -> bool {
+    let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
+
+    is_word
+        && named_object(settings, name).await.is_err()
+        && crate::releases::find_project(settings, name)
+            .await
+            .is_ok_and(|project| project.is_some())
 }
 
 /// Returns the object that a source names, if it is not a path.

@@ -14,7 +14,7 @@ use smr_model::{Kind, ObjectKey, ObjectRef, ReplicaState, RolloutState};
 use smr_wire::{RolloutAction, RolloutView};
 use tokio::time::Instant;
 
-use super::{DONE, Outcome, object_key, waiting, with_progress_note};
+use super::{DONE, Outcome, object_key, releases, waiting, with_progress_note};
 
 /// Poll interval for rollouts, which watches do not report.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -61,6 +61,10 @@ pub(crate) async fn containers_key(
 }
 
 async fn status(settings: &Settings, args: &RolloutStatusArgs) -> Outcome {
+    if let Some(project) = releases::named_project(settings, &args.resource.resource).await? {
+        return releases::status(settings, project, args).await;
+    }
+
     let key = containers_key(settings, &args.resource.resource).await?;
     let client = settings.client()?;
     let view = match args.wait {
@@ -199,34 +203,11 @@ pub(super) fn stop_error(view: &RolloutView, generation: u64) -> Option<Error> {
     }
 }
 
-/// Returns an error if another release has replaced that of `generation` before it was ready.
-pub(super) fn overtaken_error(view: &RolloutView, generation: u64) -> Option<Error> {
-    let mut releases = view.history.split_inclusive(|entry| !entry.continues);
-    let latest = releases.next()?.last()?;
-    let own =
-        releases.find(|release| release.iter().any(|entry| entry.generation == generation))?;
-    let own = own.iter().filter(|entry| entry.generation >= generation);
-    let has_failed = own
-        .map(|entry| entry.outcome)
-        .all(|it| it.is_some_and(|it| it != smr_wire::ReleaseOutcome::Completed));
-    has_failed.then(|| Error::RolloutStopped {
-        key: view.key.to_string(),
-        state: "superseded".to_owned(),
-        message: format!(
-            "generation {} has replaced generation {generation} before that was ready",
-            latest.generation
-        ),
-        is_paused: false,
-    })
-}
-
-/// Returns whether the canary replicas await promotion.
-pub(super) fn is_canary(view: &RolloutView, generation: u64) -> bool {
-    let rollout = view.rollout.as_ref().filter(|rollout| rollout.to >= generation);
-    rollout.is_some_and(|rollout| rollout.state == RolloutState::Canary)
-}
-
 async fn history(settings: &Settings, args: &RolloutViewArgs) -> Outcome {
+    if let Some(project) = releases::named_project(settings, &args.resource.resource).await? {
+        return releases::history(settings, &project, args.output.output);
+    }
+
     let key = containers_key(settings, &args.resource.resource).await?;
     let client = settings.client()?;
     let view = client.rollout(&key.group, &key.name).await?;
@@ -276,6 +257,7 @@ async fn change(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compat::{is_canary, overtaken_error};
 
     fn view(state: Option<&str>, to: u64, ready: &[bool]) -> RolloutView {
         let time = "2026-01-31T10:00:00Z";

@@ -1,4 +1,4 @@
-//! State tracking for waits until replicas are ready or removed. The I/O is in `waiting`.
+//! What a wait has seen of its replicas, for its progress lines. The I/O is in `waiting`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,27 +7,29 @@ use std::{
 
 use serde_json::Value;
 use smr_model::{
-    Blame, Kind, ObjectKey, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus,
+    Kind, ObjectKey, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus,
     spec::{Condition, Dependency, UpdatePolicy},
 };
-use smr_wire::{WatchEvent, WatchKind};
+use smr_wire::{AppliedRelease, AwaitedService, VerdictRequest, WatchEvent, WatchKind};
 
 /// The state of a wait for readiness: its targets and the statuses seen so far.
 #[derive(Debug, Default)]
 pub(crate) struct ReadinessWait {
-    wanted: BTreeMap<ObjectKey, ObjectTarget>,
-    seen: BTreeMap<(String, String), ReplicaStatus>,
+    pub(crate) wanted: BTreeMap<ObjectKey, ObjectTarget>,
+    pub(crate) seen: BTreeMap<(String, String), ReplicaStatus>,
     reported: BTreeMap<(String, String), ReportedStates>,
     /// Local time at which each replica was first seen ready with its current container.
-    ready_since: BTreeMap<(String, String), Instant>,
+    pub(crate) ready_since: BTreeMap<(String, String), Instant>,
     /// If set, all other replicas are ignored.
     only: Option<Vec<ReplicaKey>>,
     /// Overrides the monitor time of definitions.
-    monitor: Option<Duration>,
+    pub(crate) monitor: Option<Duration>,
     /// The dependencies of these objects with the condition `completed`.
     awaited_jobs: Vec<Dependency>,
-    started: jiff::Timestamp,
-    synced: bool,
+    /// The releases that the objects belong to.
+    releases: Vec<AppliedRelease>,
+    pub(crate) started: jiff::Timestamp,
+    pub(crate) synced: bool,
 }
 
 /// The progress already reported for a replica.
@@ -39,28 +41,18 @@ struct ReportedStates {
 }
 
 #[derive(Debug, Default)]
-struct ObjectTarget {
+pub(crate) struct ObjectTarget {
     /// The generation that the command has stored; 0 if it has stored none.
-    first_generation: u64,
-    generation: u64,
-    replicas: Option<u32>,
+    pub(crate) first_generation: u64,
+    pub(crate) generation: u64,
+    pub(crate) replicas: Option<u32>,
     /// Whether placement is global. The expected count is then the number of replicas seen.
-    is_global: bool,
+    pub(crate) is_global: bool,
     /// Whether the containers are new, and so not yet known to stay up.
-    is_changed: bool,
+    pub(crate) is_changed: bool,
+    is_step: bool,
     /// How long a replica must stay ready. Zero if it has a readiness check.
-    monitor: Duration,
-}
-
-/// The progress of a wait.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
-    /// Some replicas are not ready yet.
-    Waiting,
-    /// All replicas are ready. Holds their number.
-    Done(usize),
-    /// These replicas failed, so further waiting would not help.
-    Failed(Vec<String>),
+    pub(crate) monitor: Duration,
 }
 
 impl ReadinessWait {
@@ -96,35 +88,40 @@ impl ReadinessWait {
         Self { monitor, ..self }
     }
 
-    /// Returns whether the user has chosen another monitor time than the leader applies.
-    pub(crate) fn overrides_monitor(&self) -> bool {
-        self.monitor.is_some()
+    /// Also waits until these releases have removed their orphans.
+    pub(crate) fn of_releases(self, releases: Vec<AppliedRelease>) -> Self {
+        Self { releases, ..self }
+    }
+
+    /// Returns what to ask the server. `changed` may name earlier generations than the wait began with.
+    pub(crate) fn verdict_request(&self, changed: &[(ObjectKey, u64)]) -> VerdictRequest {
+        if let Some(replicas) = &self.only {
+            return VerdictRequest { replicas: replicas.clone(), ..VerdictRequest::default() };
+        }
+
+        let changed: BTreeMap<_, _> = changed.iter().cloned().collect();
+        let service = |(key, target): (&ObjectKey, &ObjectTarget)| AwaitedService {
+            key: key.clone(),
+            generation: changed.get(key).copied().unwrap_or(target.first_generation),
+        };
+        let services = self.wanted.iter().map(service).collect();
+        VerdictRequest { services, releases: self.releases.clone(), ..VerdictRequest::default() }
+    }
+
+    /// Returns whether a replica is the run of a step that the command has started.
+    pub(crate) fn is_new_step(&self, replica: &ReplicaStatus) -> bool {
+        self.wanted(replica)
+            .is_some_and(|it| it.is_step && it.is_changed && replica.generation == it.generation)
+    }
+
+    /// Returns a line for each replica that a user has to act on.
+    pub(crate) fn failed(&self) -> Vec<String> {
+        self.current().filter(|replica| replica.has_failed()).map(line).collect()
     }
 
     /// Restricts the wait to these replicas of one object.
     pub(crate) fn only(self, replicas: &[ReplicaKey]) -> Self {
         Self { only: Some(replicas.to_vec()), ..self }
-    }
-
-    /// Returns the time at which the last running replica will have stayed up long enough.
-    pub(crate) fn monitored_until(&self) -> Option<Instant> {
-        let until = |(id, since): (&(String, String), &Instant)| {
-            let replica = self.seen.get(id)?;
-            let wanted = self.wanted(replica)?;
-            // A webhook or another command may have stored the release a moment before this wait.
-            let age = self.started.duration_since(replica.since);
-            let is_young = Duration::try_from(age).unwrap_or_default() < wanted.monitor;
-            let needs_monitoring = wanted.is_changed || is_young || replica.is_crash_looping();
-            since.checked_add(wanted.monitor).filter(|_| needs_monitoring)
-        };
-        self.ready_since.iter().filter_map(until).max()
-    }
-
-    /// Returns the objects that have changed again during the wait, with the generation that it began with.
-    pub(crate) fn replaced_generations(&self) -> impl Iterator<Item = (&ObjectKey, u64)> {
-        let replaced =
-            self.wanted.iter().filter(|(_, it)| (1..it.generation).contains(&it.first_generation));
-        replaced.map(|(key, it)| (key, it.first_generation))
     }
 
     /// Returns a replica whose container has run, and has not become ready.
@@ -138,13 +135,12 @@ impl ReadinessWait {
     }
 
     /// Returns whether a replica is ready. A job that another service needs completed, like a migration, must have ended.
-    fn is_done(&self, replica: &ReplicaStatus) -> bool {
+    pub(crate) fn is_done(&self, replica: &ReplicaStatus) -> bool {
         let key = &replica.key;
         let names_it = |it: &Dependency| {
             it.group == key.group && (it.name == key.name || it.name == key.generated_name())
         };
-        is_ready(replica)
-            && (replica.state.is_inactive() || !self.awaited_jobs.iter().any(names_it))
+        replica.is_up() && (replica.state.is_inactive() || !self.awaited_jobs.iter().any(names_it))
     }
 
     /// Returns the objects with replicas that a user has stopped, which a wait passes over.
@@ -188,6 +184,9 @@ impl ReadinessWait {
             if only.is_none() {
                 wanted.generation = wanted.generation.max(object.generation);
             }
+            wanted.is_step = object.definition["meta"]["annotations"]
+                [smr_model::annotations::STEP_OF]
+                .is_string();
             wanted.monitor = monitor_time(&object.definition, self.monitor);
             let dependencies =
                 object.definition.pointer("/spec/dependencies").cloned().unwrap_or_default();
@@ -230,50 +229,21 @@ impl ReadinessWait {
         }
     }
 
-    fn wanted(&self, replica: &ReplicaStatus) -> Option<&ObjectTarget> {
+    pub(crate) fn wanted(&self, replica: &ReplicaStatus) -> Option<&ObjectTarget> {
         let mut wanted = self.wanted.iter();
         wanted
             .find(|(key, _)| key.group == replica.key.group && key.name == replica.key.name)
             .map(|(_, wanted)| wanted)
     }
 
-    /// Returns the progress of the wait.
-    pub(crate) fn progress(&self) -> Progress {
-        let failed: Vec<String> =
-            self.current().filter(|replica| has_failed_permanently(replica)).map(line).collect();
-        if !failed.is_empty() {
-            return Progress::Failed(failed);
-        }
-        if !self.synced {
-            return Progress::Waiting;
-        }
-        let mut total = 0;
-        for (key, wanted) in &self.wanted {
-            let Some(mut replicas) = wanted.replicas else { return Progress::Waiting };
-            if wanted.is_global {
-                replicas = self.replica_count(key).max(1);
-            }
-            let done = self.current().filter(|replica| {
-                replica.key.group == key.group
-                    && replica.key.name == key.name
-                    && self.is_done(replica)
-            });
-            if done.count() < replicas as usize {
-                return Progress::Waiting;
-            }
-            total += replicas as usize;
-        }
-        Progress::Done(total)
-    }
-
     /// Counts the observed replicas of an object.
-    fn replica_count(&self, key: &ObjectKey) -> u32 {
+    pub(crate) fn replica_count(&self, key: &ObjectKey) -> u32 {
         let belongs = |r: &&ReplicaStatus| r.key.group == key.group && r.key.name == key.name;
         self.seen.values().filter(belongs).count() as u32
     }
 
     /// Returns the replicas at the wanted generation or later.
-    fn current(&self) -> impl Iterator<Item = &ReplicaStatus> {
+    pub(crate) fn current(&self) -> impl Iterator<Item = &ReplicaStatus> {
         self.seen.values().filter(|replica| {
             self.wanted(replica).is_some_and(|wanted| replica.generation >= wanted.generation)
         })
@@ -379,27 +349,6 @@ fn monitor_time(definition: &Value, explicit: Option<Duration>) -> Duration {
     let policy = definition.pointer("/spec/update").cloned();
     let policy: Option<UpdatePolicy> = policy.and_then(|it| serde_json::from_value(it).ok());
     explicit.unwrap_or_else(|| policy.unwrap_or_default().monitor_time())
-}
-
-/// Returns whether the replica is serving, has completed or is stopped. The state alone is not
-/// enough: a replica on a down node keeps its last known state.
-pub(crate) fn is_ready(replica: &ReplicaStatus) -> bool {
-    replica.state.is_done() && (replica.ready || replica.state.is_inactive())
-}
-
-/// Returns whether further waiting is pointless: the replica failed permanently or is in a crash
-/// loop, or the engine rejects its definition. The node may keep retrying, but the user needs to
-/// intervene.
-pub(crate) fn has_failed_permanently(replica: &ReplicaStatus) -> bool {
-    match replica.state {
-        ReplicaState::Failed | ReplicaState::Backoff => true,
-        ReplicaState::DaemonFailure => replica.reason.as_ref().is_some_and(|reason| {
-            // Other faults of a node may pass, but this one needs a change of its setup.
-            reason.code.blame() == Blame::Definition
-                || reason.code == ReasonCode::SecretsUnavailable
-        }),
-        _ => false,
-    }
 }
 
 /// Formats a replica with its state and reason.

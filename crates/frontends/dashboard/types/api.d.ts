@@ -58,11 +58,18 @@ declare namespace Api {
     message: string;
     parameter?: Parameter | null;
   }
+  interface AppliedRelease {
+    group?: string;
+    number?: number;
+    orphans?: Array<ObjectKey>;
+  }
   type ApplyAction = "created" | "updated" | "unchanged";
   interface ApplyResponse {
     displaced?: Array<ObjectKey>;
     followers?: Array<ApplyResult>;
     left?: Array<ObjectKey>;
+    releases?: Array<AppliedRelease>;
+    removed?: Array<ObjectKey>;
     results: Array<ApplyResult>;
     revision: number;
     warnings?: Array<Warning>;
@@ -102,6 +109,10 @@ declare namespace Api {
     signs: boolean;
   }
   type Availability = "active" | "pause" | "drain";
+  interface AwaitedService {
+    generation: number;
+    key: ObjectKey;
+  }
   type BackupMode = "pause" | "stop" | "dump" | "live";
   interface BackupState {
     checked?: string | null;
@@ -303,6 +314,12 @@ declare namespace Api {
   interface ForwardAuth {
     headers?: Array<string>;
     url?: string;
+  }
+  interface Gate {
+    after?: Array<string>;
+    awaitsPreviousRun?: boolean;
+    awaitsSteps?: boolean;
+    failure?: string | null;
   }
   interface GitCommit {
     author?: string;
@@ -873,6 +890,18 @@ declare namespace Api {
     task?: DataTask | null;
     timeout?: Duration | null;
   }
+  interface Orphan {
+    isDisplaced?: boolean;
+    key: ObjectKey;
+    owner?: Owner | null;
+    successors?: Array<string>;
+    uid: string;
+  }
+  interface Owner {
+    group: string;
+    kind: Kind;
+    name: string;
+  }
   interface PackApply {
     documents?: string;
     packs?: Array<any>;
@@ -954,6 +983,12 @@ declare namespace Api {
     undone?: string | null;
     version?: string;
   }
+  interface ProjectView {
+    group?: string;
+    name?: string;
+    objects?: Array<ObjectKey>;
+    releases?: Array<Release>;
+  }
   type ProxyProtocol = "v1" | "v2";
   interface PublishedPort {
     address?: string;
@@ -987,7 +1022,26 @@ declare namespace Api {
     message: string;
   }
   type Rebalance = "off" | "on-join" | "continuous";
+  interface Release {
+    by?: string;
+    changed?: Array<string>;
+    commit?: string;
+    created?: Array<string>;
+    gates?: Record<string, Gate>;
+    isStarted?: boolean;
+    number?: number;
+    orphans?: Array<Orphan>;
+    services?: Record<string, number>;
+    status?: ReleaseStatus;
+    steps?: Array<string>;
+    time?: string;
+  }
   type ReleaseOutcome = "completed" | "failed" | "superseded" | "rolled_back";
+  type ReleaseState = "progressing" | "monitoring" | "ready" | "canary" | "paused" | "failed" | "rolled_back" | "superseded" | "removed";
+  interface ReleaseStatus {
+    message?: string;
+    state?: ReleaseState;
+  }
   interface ReplicaDetail {
     definition: any;
     events: Array<Event>;
@@ -1197,6 +1251,13 @@ declare namespace Api {
     updateError?: string;
   }
   type Secret = string;
+  interface ServiceVerdict {
+    key: ObjectKey;
+    monitorMillis?: number | null;
+    restarts?: number;
+    rollout?: RolloutState | null;
+    status: ReleaseStatus;
+  }
   type Severity = "error" | "warning";
   interface SilentNode {
     message: string;
@@ -1329,6 +1390,18 @@ declare namespace Api {
     revoked?: string | null;
     role: string;
     serial: string;
+  }
+  interface VerdictList {
+    isJudged?: boolean;
+    items?: Array<ServiceVerdict>;
+    orphans?: Array<ObjectKey>;
+    revision?: number;
+  }
+  interface VerdictRequest {
+    after?: number | null;
+    releases?: Array<AppliedRelease>;
+    replicas?: Array<ReplicaKey>;
+    services?: Array<AwaitedService>;
   }
   interface Version {
     commit?: string | null;

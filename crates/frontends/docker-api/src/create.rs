@@ -9,6 +9,7 @@ mod outcome;
 
 use http::StatusCode;
 use serde_json::{Value, json};
+use smr_control::ApplyRequest;
 use smr_control::{Error, RelayBody};
 use smr_docker_spec::{
     create::{ContainerRequest, check_name, generated_name},
@@ -106,7 +107,10 @@ impl Call {
             let definition = request.to_definition(id, &name, client_node)?;
             let warnings = self.api.deploy_warnings(&definition, image_volumes).await?;
             attempt += 1;
-            match self.control().apply_definitions(vec![definition], None, false, &self.actor).await
+            match self
+                .control()
+                .apply_request(ApplyRequest::new(vec![definition]), &self.actor)
+                .await
             {
                 Ok(_) => return Ok(warnings),
                 Err(Error::NameTaken { .. })

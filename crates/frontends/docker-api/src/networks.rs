@@ -9,6 +9,7 @@ use http::StatusCode;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use smr_cluster_admin::ControlExt as _;
+use smr_control::ApplyRequest;
 use smr_control::{DecryptedObject, Error, NetworkState, RelayBody};
 use smr_docker_spec::{
     identity::docker_id,
@@ -266,7 +267,7 @@ async fn create(call: Call, body: RelayBody) -> Reply {
     warnings.extend(unread);
     check_capacity(&overlay, &networks)?;
     let key = definition.key();
-    match call.control().apply_definitions(vec![definition], None, false, &call.actor).await {
+    match call.control().apply_request(ApplyRequest::new(vec![definition]), &call.actor).await {
         Ok(_) => {
             call.report_ignored(&key, &warnings).await;
             Ok(json(StatusCode::CREATED, &json!({ "Id": id, "Warning": warnings.join("; ") })))

@@ -2,6 +2,7 @@
 
 use http::StatusCode;
 use serde_json::{Value, json};
+use smr_control::ApplyRequest;
 use smr_control::{Error, RelayBody};
 use smr_model::{Definition, Kind};
 use smr_swarm_spec::{
@@ -99,7 +100,8 @@ async fn create(kind: Kind, call: Call, body: RelayBody) -> Reply {
         return Err(exists());
     }
     let key = definition.key();
-    match call.control().apply_at_revision(definition, 0, &call.actor).await {
+    match call.control().apply_request(ApplyRequest::at_revision(definition, 0), &call.actor).await
+    {
         Ok(_) => {
             call.report_ignored(&key, &warnings).await;
             Ok(json(StatusCode::CREATED, &json!({ "ID": id })))
@@ -131,7 +133,9 @@ async fn update(kind: Kind, call: Call, body: RelayBody) -> Reply {
     } else if definition == object.definition {
         return Ok(empty(StatusCode::OK));
     }
-    match call.control().apply_ahead_of(definition, version, &services, &call.actor).await {
+    let request =
+        ApplyRequest { deferred_users: services, ..ApplyRequest::at_revision(definition, version) };
+    match call.control().apply_request(request, &call.actor).await {
         Ok(_) => Ok(empty(StatusCode::OK)),
         Err(Error::Contended { .. }) => Err(Failure::out_of_sequence()),
         Err(error) => Err(error.into()),

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
+use smr_control::ApplyRequest;
 use smr_control::{Error, RelayBody};
 use smr_docker_spec::{
     identity::is_full_id,
@@ -76,7 +77,7 @@ impl Call {
         if existing.object.is_some() || existing.defined_by.is_some() {
             return Ok(name);
         }
-        match self.control().apply_definitions(vec![definition], None, false, &self.actor).await {
+        match self.control().apply_request(ApplyRequest::new(vec![definition]), &self.actor).await {
             // The name is taken if another client has just created the volume.
             Ok(_) | Err(Error::NameTaken { .. }) => Ok(name),
             Err(error) => Err(error.into()),

@@ -22,6 +22,7 @@ mod plan;
 mod planner;
 mod releases;
 mod replica;
+mod route_owners;
 mod slots;
 
 pub use claims::{Conflict, find_conflict, missing_auth_routes};

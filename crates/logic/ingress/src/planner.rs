@@ -17,6 +17,7 @@ use crate::{
     plan::{Backend, Plan, PortPlan, RoutePlan},
     releases::{Releases, Reported},
     replica::{Addresses, ContainerPorts, ReadyReplica},
+    route_owners::RouteOwners,
     slots,
 };
 
@@ -63,10 +64,7 @@ impl Planner {
         self.update_draining(&ready, local);
         let objects = Releases::collect(exposures, &ready);
         let owners = PortOwners::new(exposures, &objects);
-        let route_owners: BTreeMap<_, _> = objects
-            .iter()
-            .flat_map(|it| it.defined_routes().map(|route| ((&route.host, &route.path), it.name)))
-            .collect();
+        let route_owners = RouteOwners::new(&objects);
         let mut plan = Plan::default();
         let (mut routes, mut shared) = (Vec::new(), BTreeMap::new());
         for object in &objects {
@@ -80,12 +78,13 @@ impl Planner {
                     plan.ports.insert(host, self.plan_port(name, host, port, serving, local));
                 }
             }
-            for (route, serving) in object.routes() {
+            for (mut route, serving) in object.routes() {
                 // A route that was moved to another object leaves the earlier release at once.
-                let owner = route_owners.get(&(&route.host, &route.path));
-                if is_docker_container(name) && owner.is_some_and(|it| is_docker_container(it)) {
+                let owner = route_owners.owner(&route);
+                if is_docker_container(name) && owner.is_some_and(is_docker_container) {
                     join_route(shared.entry(route.key()).or_default(), (name, route, serving));
-                } else if owner.is_none_or(|it| *it == name) {
+                } else if owner.is_none_or(|it| it == name) {
+                    route_owners.apply_successor_guards(name, &mut route);
                     routes.push((name, route, serving));
                 }
             }
@@ -274,9 +273,18 @@ struct PortOwners<'a> {
 
 impl<'a> PortOwners<'a> {
     fn new(exposures: &'a Exposures, objects: &[Releases<'a>]) -> Self {
+        // A renamed service must not take its predecessor's clients before it can serve them.
+        let serving = objects.iter().filter(|object| object.has_ready_replicas());
+        let served: BTreeSet<_> = serving
+            .flat_map(|object| object.host_ports().into_iter().map(|host| (&object.name.0, host)))
+            .collect();
+
         let mut claims = BTreeSet::new();
         for object in objects {
             for host in object.host_ports() {
+                if !object.has_ready_replicas() && served.contains(&(&object.name.0, host)) {
+                    continue;
+                }
                 let is_dropped = object.defined_port(host).is_none();
                 claims.insert((host, is_dropped, object.created, object.name));
             }

@@ -70,6 +70,10 @@ impl<'a> Releases<'a> {
         self.serving.push(Release { exposure, ports, replicas: vec![replica] });
     }
 
+    pub(crate) fn has_ready_replicas(&self) -> bool {
+        !self.serving.is_empty()
+    }
+
     /// Returns the routes of the stored definition.
     pub(crate) fn defined_routes(&self) -> impl Iterator<Item = &'a Route> + use<'a> {
         self.defined.into_iter().flat_map(|it| &it.routes).map(|(route, _)| route)

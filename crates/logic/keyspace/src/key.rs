@@ -37,6 +37,10 @@ pub enum Service {}
 #[derive(Debug)]
 pub enum Text {}
 
+/// A group, as one element of a key.
+#[derive(Debug)]
+pub enum Group {}
+
 /// A number of at least `DIGITS` digits, so that keys sort by it.
 #[derive(Debug)]
 pub enum Padded<const DIGITS: usize> {}
@@ -124,6 +128,26 @@ impl AsKey<Text> for str {
 }
 
 impl AsKey<Text> for String {
+    fn write(&self, text: &mut String) {
+        text.push_str(self);
+    }
+}
+
+impl Key for Group {
+    type Parsed = String;
+
+    fn take(text: &mut &str) -> Option<String> {
+        element(text).map(str::to_owned)
+    }
+}
+
+impl AsKey<Group> for str {
+    fn write(&self, text: &mut String) {
+        text.push_str(self);
+    }
+}
+
+impl AsKey<Group> for String {
     fn write(&self, text: &mut String) {
         text.push_str(self);
     }

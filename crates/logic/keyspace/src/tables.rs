@@ -12,8 +12,8 @@ use smr_state::{KeyRange, Op};
 use smr_wire::{Alert, AlertReceiver, ClusterSettings, GitopsRequest};
 
 use crate::{
-    ImageName, KeysApplied, Layout, Padded, ProjectName, Raw, RemovedMember, RotationRequest,
-    RowKey, Rules, Service, Table, Text,
+    Group, ImageName, KeysApplied, Layout, Padded, ProjectName, Raw, RemovedMember,
+    RotationRequest, RowKey, Rules, Service, Table, Text,
     WorkerView::{Nothing, Own, Projected, Whole},
     Writer::{Admin, AnyNode, Leader, NodeInKey, User},
 };
@@ -127,6 +127,21 @@ tables! {
     PROJECT_NAMES[Text]: ProjectName = "/smr/project-name/" {
         writers: &[User], worker: Own, encrypted: &[],
         removed_with: None, since: Feature::Base,
+    }
+    /// By group, the current release of a Compose project.
+    RELEASES[Text]: smr_model::Release = "/smr/project-release/" {
+        writers: &[User, Leader], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::ProjectReleases,
+    }
+    /// By group and number, the last releases before it.
+    PAST_RELEASES[(Group, Padded<10>)]: smr_model::Release = "/smr/project-release-past/" {
+        writers: &[User, Leader], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::ProjectReleases,
+    }
+    /// The leader's verdict on the current generation of each service.
+    VERDICTS[Service]: smr_model::GenerationStatus = "/smr/generation-status/" {
+        writers: &[Leader], worker: Nothing, encrypted: &[],
+        removed_with: None, since: Feature::ProjectReleases,
     }
     /// The images behind tags that were pushed to the cluster.
     IMAGES[ImageName]: Raw = "/smr/image/" {

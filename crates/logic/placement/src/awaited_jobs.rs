@@ -9,7 +9,19 @@ use smr_model::{
 };
 use smr_reconcile::is_job;
 
-use crate::{Controller, GroupName, controller::Scope, object::Object, rollout::AwaitedJobs};
+use crate::{
+    Controller, GroupName, controller::Scope, object::Object, project::Hold, rollout::AwaitedJobs,
+};
+
+impl From<Option<&Hold>> for AwaitedJobs {
+    fn from(hold: Option<&Hold>) -> Self {
+        match hold {
+            Some(Hold::Waiting(message)) => Self::Waiting(None, message.clone()),
+            Some(Hold::Failed(message)) => Self::Failed(message.clone()),
+            Some(Hold::Withdrawn(_) | Hold::Displaced) | None => Self::Done,
+        }
+    }
+}
 
 impl Controller {
     /// Returns the state of the jobs before an object's release. Unless they are done, their next change wakes it.

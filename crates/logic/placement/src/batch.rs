@@ -3,8 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use smr_keyspace::{ASSIGNMENTS, LOCATIONS, OBJECTS, RESTARTS, ROLLOUTS, RowKey, STATUSES};
-use smr_model::{Assignment, Event, ObjectKey, ReplicaKey, ReplicaVolumes, Rollout};
+use smr_keyspace::{
+    ASSIGNMENTS, LOCATIONS, OBJECTS, RELEASES, RESTARTS, ROLLOUTS, RowKey, STATUSES, VERDICTS,
+};
+use smr_model::{
+    Assignment, Event, GenerationStatus, ObjectKey, Release, ReplicaKey, ReplicaVolumes, Rollout,
+};
 use smr_state::{Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
 /// Maximum operations, and compares, per transaction.
@@ -114,6 +118,27 @@ impl AssignmentBatch {
     /// Removes the rollout that was last changed at revision `revision`.
     pub fn delete_rollout(&mut self, group: &str, name: &str, revision: Revision) {
         self.writes_for(group, name).delete(&ROLLOUTS.key((group, name)), Some(revision));
+    }
+
+    /// Writes a project's release. It has a name that sorts last, so it is committed after the
+    /// verdicts that it rests on.
+    pub(crate) fn put_release(&mut self, group: &str, release: &Release, revision: Revision) {
+        self.writes_for(group, "~").put(&RELEASES.key(group), release, revision);
+    }
+
+    /// Writes the verdict on a service. Only the leader writes these, so they need no compare.
+    pub(crate) fn put_verdict(&mut self, group: &str, name: &str, verdict: &GenerationStatus) {
+        let key = VERDICTS.key((group, name));
+        let bytes = key.len() + verdict.status.message.len() + size_of::<GenerationStatus>();
+        self.writes_for(group, name).writes.push(Write {
+            compare: None,
+            op: key.put(verdict),
+            bytes,
+        });
+    }
+
+    pub(crate) fn delete_verdict(&mut self, group: &str, name: &str) {
+        self.writes_for(group, name).delete(&VERDICTS.key((group, name)), None);
     }
 
     /// Removes the restart token of a replica that is no longer wanted.

@@ -8,10 +8,13 @@ use std::{
 
 use jiff::Timestamp;
 use smr_keyspace::{
-    ASSIGNMENTS, COPIES, Change, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, REMOVED, RESTARTS,
-    ROLLOUTS, Row, STATUSES, VOLUMES, service_of,
+    ASSIGNMENTS, COPIES, Change, HEALTH, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, RELEASES,
+    REMOVED, RESTARTS, ROLLOUTS, Row, STATUSES, STOPS, VERDICTS, VOLUMES, service_of,
 };
-use smr_model::{Assignment, Kind, ObjectKey, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout};
+use smr_model::{
+    Assignment, Feature, Kind, ObjectKey, Release, ReplicaKey, ReplicaStatus, ReplicaVolumes,
+    Rollout,
+};
 use smr_scheduler::{KeptContainer, Node, Scheduler};
 use smr_state::{KeyValue, Revision};
 
@@ -20,6 +23,7 @@ use crate::{
     nodes::Changed,
     object::{CurrentGeneration, DesiredState, Object, ObservedStatus, PreviousGeneration},
     port_conflicts::PortConflicts,
+    project::Hold,
     start_failures::StartFailures,
 };
 
@@ -59,6 +63,18 @@ pub struct Controller {
     pub(crate) rollout_wakeups: BTreeMap<GroupName, Timestamp>,
     /// The objects whose rollouts wait for each job.
     pub(crate) awaiting: BTreeMap<GroupName, BTreeSet<GroupName>>,
+    /// The services that depend on the completion of each job or replica.
+    pub(crate) job_awaiters: BTreeMap<GroupName, BTreeSet<GroupName>>,
+    /// Services whose verdict may have changed.
+    pub(crate) unjudged: BTreeSet<GroupName>,
+    /// The end of each service's monitor time.
+    pub(crate) monitored: BTreeMap<GroupName, Timestamp>,
+    /// The current release of each project, by group.
+    pub(crate) releases: BTreeMap<String, (Release, Revision)>,
+    /// The groups whose release may advance.
+    pub(crate) dirty_releases: BTreeSet<String>,
+    /// The services that a release holds back, each with the group of that release.
+    pub(crate) holds: BTreeMap<GroupName, (String, Hold)>,
     /// Host port conflicts with other programs.
     pub(crate) port_conflicts: PortConflicts,
     pub(crate) start_failures: StartFailures,
@@ -100,6 +116,12 @@ impl Controller {
             nodes_changed: true,
             rollout_wakeups: BTreeMap::new(),
             awaiting: BTreeMap::new(),
+            job_awaiters: BTreeMap::new(),
+            unjudged: BTreeSet::new(),
+            monitored: BTreeMap::new(),
+            releases: BTreeMap::new(),
+            dirty_releases: BTreeSet::new(),
+            holds: BTreeMap::new(),
             port_conflicts: PortConflicts::default(),
             start_failures: StartFailures::default(),
             volumes: VolumeDirectory::default(),
@@ -125,6 +147,9 @@ impl Controller {
             RESTARTS.prefix(),
             VOLUMES.prefix(),
             COPIES.prefix(),
+            RELEASES.prefix(),
+            VERDICTS.prefix(),
+            STOPS.prefix(),
         ];
         let all = NODE_PREFIXES.into_iter().chain(others).map(str::to_owned);
         all.chain(objects).collect()
@@ -156,17 +181,24 @@ impl Controller {
         let revision = kv.map_or(0, |kv| kv.mod_revision);
         self.advance_to(revision);
         if let Some((id, row)) = STATUSES.row(key, kv) {
-            self.wake_dependents(&id.0.group, &id.0.name);
+            self.note_change(&id.0.group, &id.0.name);
             self.apply_status(id, row, now);
         } else if let Some((replica, row)) = ASSIGNMENTS.row(key, kv) {
-            self.wake_dependents(&replica.group, &replica.name);
+            self.note_change(&replica.group, &replica.name);
             self.apply_assignment(replica, row, revision);
         } else if let Some((name, row)) = ROLLOUTS.row(key, kv) {
+            self.unjudged.insert(name.clone());
             self.apply_rollout(name, row, revision);
+        } else if let Some((group, row)) = RELEASES.row(key, kv) {
+            self.apply_release(group, row, revision);
+        } else if let Some((name, row)) = VERDICTS.row(key, kv) {
+            self.update_object(name, |object| object.stored_verdict = row.readable());
+        } else if let Some((name, row)) = STOPS.row(key, kv) {
+            self.update_object(name, |object| object.stops = row.readable().unwrap_or_default());
         } else if let Some((replica, row)) = LOCATIONS.row(key, kv) {
             self.apply_location(&replica, row, revision);
         } else if let Some(object) = OBJECTS.parse(key) {
-            self.wake_dependents(&object.group, &object.name);
+            self.note_change(&object.group, &object.name);
             self.apply_object(object, kv);
         } else if let Some((node, row)) = VOLUMES.row(key, kv) {
             match row {
@@ -182,10 +214,31 @@ impl Controller {
                 Some(_) => drop(self.restarts.insert(replica)),
                 None => drop(self.restarts.remove(&replica)),
             }
-        } else {
+        } else if NODE_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
             return self.apply_node(key, kv);
         }
         false
+    }
+
+    /// Notes a change of a service or of one of its replicas, for all that waits for it.
+    fn note_change(&mut self, group: &str, name: &str) {
+        self.wake_dependents(group, name);
+
+        let service = (group.to_owned(), name.to_owned());
+        self.mark_release_of(&service);
+        self.unjudged.insert(service);
+    }
+
+    /// Changes what only the verdict on a service depends on.
+    fn update_object(&mut self, name: GroupName, change: impl FnOnce(&mut Object)) {
+        let object = self.objects.entry(name.clone()).or_default();
+        change(object);
+
+        // During the initial load, the rest of the object is still to come.
+        if object.is_gone() && !self.is_loading {
+            self.objects.remove(&name);
+        }
+        self.unjudged.insert(name);
     }
 
     /// Marks the cache as current up to `revision`.
@@ -240,12 +293,16 @@ impl Controller {
 
     /// Marks an object as needing a new decision.
     pub fn mark_dirty(&mut self, object: GroupName) {
+        self.mark_release_of(&object);
         self.mark(object, Scope::Placement);
     }
 
     /// Returns whether any decision is pending.
     pub fn is_dirty(&self) -> bool {
-        self.nodes_changed || !self.dirty.is_empty()
+        self.nodes_changed
+            || !self.dirty.is_empty()
+            || !self.unjudged.is_empty()
+            || !self.dirty_releases.is_empty()
     }
 
     /// Returns the next timer deadline.
@@ -253,6 +310,7 @@ impl Controller {
         let others = self.scheduler.recheck().into_iter().chain(self.port_conflicts.wake_at());
         let others = others.chain(self.start_failures.wake_at());
         let others = others.chain(self.searching.values().copied().flatten());
+        let others = others.chain(self.monitored.values().copied());
         self.rollout_wakeups.values().copied().chain(others).min()
     }
 
@@ -274,7 +332,14 @@ impl Controller {
     }
 
     fn apply_node(&mut self, key: &str, kv: Option<&KeyValue>) -> bool {
+        let was_judging = self.nodes.all_have(Feature::ProjectReleases);
         let changed = Arc::make_mut(&mut self.nodes).apply(key, kv);
+
+        let is_judging = self.nodes.all_have(Feature::ProjectReleases);
+        if HEALTH.contains(key) || REMOVED.contains(key) || (is_judging && !was_judging) {
+            self.unjudged.extend(self.objects.keys().cloned());
+        }
+
         match changed {
             None => return false,
             Some(Changed::Settings) => {}
@@ -331,6 +396,7 @@ impl Controller {
             return;
         }
         let name = (key.group, key.name);
+        self.index_awaited_jobs(&name, false);
         let object = self.objects.entry(name.clone()).or_default();
         object.previous.clear();
         if kv.is_none() {
@@ -342,6 +408,7 @@ impl Controller {
             // Its replicas are left alone.
             Some(None) => DesiredState::Unreadable,
         };
+        self.index_awaited_jobs(&name, true);
         self.needs_history.insert(name.clone());
         self.has_garbage |= kv.is_none();
         self.mark(name, Scope::Placement);

@@ -17,7 +17,7 @@ use crate::{
     AssignmentBatch, Controller, GroupName, Nodes, UnlocatedReplica, VolumePlacement,
     controller::Scope,
     object::{DesiredState, PreviousGeneration},
-    rollout::{AwaitedJobs, RolloutInput, RolloutReplica, RolloutStep, generation_of_new, rollout},
+    rollout::{AwaitedJobs, RolloutInput, RolloutReplica, RolloutStep, rollout},
 };
 
 /// The generations to assign to an object's replicas, and the default for new replicas.
@@ -74,19 +74,43 @@ impl Controller {
             self.dirty.insert(object, Scope::Placement);
         }
         self.nodes_changed = false;
+
+        // Gates depend on verdicts, and rollouts on gates.
+        let mut unjudged = std::mem::take(&mut self.unjudged);
+        let monitored = self.monitored.iter().filter(|(_, until)| **until <= now);
+        unjudged.extend(monitored.map(|(name, _)| name.clone()));
+        self.judge_services(&unjudged, now);
+        self.update_holds();
+
+        let stepped: BTreeSet<GroupName> = self.dirty.keys().cloned().collect();
+        self.decide_assignments(now, &mut batch);
+        self.judge_services(&stepped, now);
+
+        unjudged.extend(stepped);
+        self.store_verdicts(&unjudged, &mut batch);
+        self.advance_releases(&mut batch);
+        batch
+    }
+
+    /// Advances the rollouts of all dirty objects, and places their replicas.
+    fn decide_assignments(&mut self, now: Timestamp, batch: &mut AssignmentBatch) {
         let mut generations: BTreeMap<GroupName, Generations> = BTreeMap::new();
         let mut changed = BTreeSet::new();
         for (name, scope) in std::mem::take(&mut self.dirty) {
             self.rollout_wakeups.remove(&name);
+            let is_withheld = self.is_withheld(&name);
+            let is_held = self.hold_of(&name).is_some();
             let Some(object) = self.objects.get_mut(&name) else {
                 self.scheduler.remove_workload(&name.0, &name.1);
                 continue;
             };
+            object.is_held = is_held;
             match &object.desired {
                 DesiredState::Unreadable => {}
-                DesiredState::Absent => self.remove(&name, &mut batch),
+                DesiredState::Absent => self.remove(&name, batch),
+                DesiredState::Present(_) if is_withheld => self.withhold(&name, batch),
                 DesiredState::Present(_) => {
-                    let found = self.step(&name, scope, now, &mut batch);
+                    let found = self.step(&name, scope, now, batch);
                     let searches = self.searching.contains_key(&name);
                     if scope == Scope::Placement || !found.assign.is_empty() || searches {
                         changed.insert(name.clone());
@@ -98,14 +122,14 @@ impl Controller {
         for change in self.scheduler.settle(now) {
             changed.insert((change.key.group, change.key.name));
         }
+        changed.retain(|name| !self.is_withheld(name));
         for name in changed {
             let found = match generations.remove(&name) {
                 Some(found) => found,
                 None => self.generations(&name),
             };
-            self.assign(&name, &found, "", now, &mut batch);
+            self.assign(&name, &found, "", now, batch);
         }
-        batch
     }
 
     /// Returns the writes for one rebalancing move.
@@ -163,7 +187,7 @@ impl Controller {
         now: Timestamp,
         batch: &mut AssignmentBatch,
     ) -> Generations {
-        let jobs = self.watch_jobs(name);
+        let jobs = self.watch_jobs(name).max(self.hold_of(name).into());
         let (mut step, new) = self.plan_rollout(name, &jobs, now);
         let volumes = self.locate_gained_volumes(name, &mut step.assign, now);
         let Some(object) = self.objects.get_mut(name) else { return Generations::default() };
@@ -442,7 +466,7 @@ impl Controller {
     /// Returns the generations for an object that was changed only by the scheduler.
     fn generations(&self, name: &GroupName) -> Generations {
         let Some(object) = self.objects.get(name) else { return Generations::default() };
-        Generations { assign: BTreeMap::new(), new: object.generation_of_new() }
+        Generations { assign: BTreeMap::new(), new: object.generation_of_new(None) }
     }
 
     /// Runs the rollout planner. Also returns the generation for new replicas.
@@ -493,9 +517,7 @@ impl Controller {
                 jobs,
             },
         );
-        let record = step.record.as_ref().or(object.rollout.as_ref().map(|(it, _)| it));
-        let new =
-            generation_of_new(&current.uid, current.generation, &current.policy, &retained, record);
+        let new = object.generation_of_new(step.record.as_ref());
         (step, new)
     }
 

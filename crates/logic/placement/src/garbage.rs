@@ -7,8 +7,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use smr_keyspace::{
     ASSIGNMENTS, EVENT_SLOTS, EVENTS, HEALTH, HISTORY, HOLDS, INSTANCES, LOCATIONS, NODE_SETTINGS,
-    NODES, OBJECTS, REMOVED, RESTARTS, RowKey, STATUSES, TOKENS, VOLUME_DATA, VOLUMES,
-    service_object,
+    NODES, OBJECTS, PAST_RELEASES, RELEASES, REMOVED, RESTARTS, RowKey, STATUSES, TOKENS,
+    VOLUME_DATA, VOLUMES, service_object,
 };
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeOrigin, docker_names};
 use smr_state::{Compare, Op, RangeOutcome, RangeQuery, Revision, Txn};
@@ -140,9 +140,36 @@ pub fn garbage<E>(
     }
     removals.extend(redundant_locations(of_deleted));
     removals.extend(unlocated_data(&read)?);
+    removals.extend(releases_of_removed_projects(&read, now)?);
     for (id, token, revision) in TOKENS.view::<Token>().readable(&read(&TOKENS.query())?.kvs) {
         if now.duration_since(token.expires) > EXPIRED_TOKEN_RETENTION {
             removals.push(Removal::unchanged(&TOKENS.key(id), revision));
+        }
+    }
+    Ok(removals)
+}
+
+/// Selects the releases of projects that have no services left.
+fn releases_of_removed_projects<E>(
+    read: impl Fn(&RangeQuery) -> Result<RangeOutcome, E>,
+    now: Timestamp,
+) -> Result<Vec<Removal>, E> {
+    /// A large apply stores its release before its services.
+    const MIN_AGE: SignedDuration = SignedDuration::from_mins(10);
+
+    let mut removals = Vec::new();
+    for (group, release, revision) in RELEASES.readable(&read(&RELEASES.query())?.kvs) {
+        let services = OBJECTS.selecting(
+            Some(smr_model::DEFAULT_PREFIX),
+            Some(Kind::Containers),
+            Some(&group),
+        );
+        let is_empty = read(&services.query().keys_only())?.kvs.is_empty();
+
+        if is_empty && now.duration_since(release.time) > MIN_AGE {
+            let current = Removal::unchanged(&RELEASES.key(&group), revision);
+            let op = PAST_RELEASES.under(&group).delete();
+            removals.extend([Removal { op, ..current.clone() }, current]);
         }
     }
     Ok(removals)

@@ -8,7 +8,8 @@
 //! Rollouts move assignments from one generation to the next in batches, gated by
 //! readiness. Their only state is a record in the keyspace, so a new leader can continue them.
 //! Changing only the replica count does not start a rollout. [`release`] decides which generation a
-//! rollback returns to.
+//! rollback returns to. [`project`] orders the services of a Compose project, and `verdict.rs` judges
+//! each generation.
 //!
 //! Not here: reading and writing (`smr-leader`, `smr-control`), node selection (`smr-scheduler`).
 //!
@@ -29,9 +30,11 @@ mod membership;
 mod nodes;
 mod object;
 mod port_conflicts;
+pub mod project;
 pub mod release;
 mod rollout;
 mod start_failures;
+mod verdict;
 mod volumes;
 
 pub use batch::{AssignmentBatch, ObjectTxn};

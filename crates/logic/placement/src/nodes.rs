@@ -167,7 +167,11 @@ impl Nodes {
 
     /// Returns whether all members run versions that list their volumes and record each before use.
     pub(crate) fn all_list_volumes(&self) -> bool {
-        self.members.keys().all(|id| self.support.has(*id, Feature::VolumeLists))
+        self.all_have(Feature::VolumeLists)
+    }
+
+    pub(crate) fn all_have(&self, feature: Feature) -> bool {
+        self.members.keys().all(|id| self.support.has(*id, feature))
     }
 
     /// Returns a node's name for messages, or its id if it is not a member.

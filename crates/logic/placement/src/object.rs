@@ -7,8 +7,9 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{
-    Assignment, Definition, GoDuration, Reason, ReasonCode, ReplicaState, ReplicaStatus,
-    ReplicaVolumes, Rollout, Spec, VolumeOrigin, VolumeSearch, is_in_place_change,
+    Assignment, Definition, GenerationStatus, GoDuration, Reason, ReasonCode, ReleaseStatus,
+    ReplicaState, ReplicaStatus, ReplicaVolumes, Rollout, Spec, StoppedReplicas, VolumeOrigin,
+    VolumeSearch, is_in_place_change,
     spec::{ContainersSpec, FailureAction, Probe, UpdatePolicy},
 };
 use smr_reconcile::{data_on, has_named_volumes, shares_volumes, without_abandoned_volumes};
@@ -93,6 +94,12 @@ pub(crate) struct Object {
     pub(crate) is_rolling: bool,
     /// Whether a replica is assigned to a drained node, so that status changes may let it move.
     pub(crate) is_draining: bool,
+    /// Whether the release of its project holds the current generation back.
+    pub(crate) is_held: bool,
+    pub(crate) stops: StoppedReplicas,
+    /// The latest verdict on the current generation, and the one that is stored.
+    pub(crate) verdict: ReleaseStatus,
+    pub(crate) stored_verdict: Option<GenerationStatus>,
 }
 
 /// The desired state of an object.
@@ -165,6 +172,9 @@ pub(crate) struct ObservedStatus {
     pub(crate) has_started: bool,
     /// The container, if it is a kept one.
     pub(crate) kept: Option<KeptContainer>,
+    /// What a user has to act on, if anything.
+    pub(crate) failure: Option<String>,
+    pub(crate) has_unconfirmed_route: bool,
     is_at_rest: bool,
     is_kept: bool,
     /// The error, if the engine has refused the container or its image, or a dependency has failed.
@@ -184,6 +194,13 @@ impl Object {
             && self.rollout.is_none()
             && self.statuses.is_empty()
             && self.locations.is_empty()
+            && self.stored_verdict.is_none()
+    }
+
+    /// Returns its assignments, without those of a deleted object with its name.
+    pub(crate) fn own_assignments(&self) -> impl Iterator<Item = (&u32, &(Assignment, Revision))> {
+        let uid = self.current().map(|current| &current.uid);
+        self.assignments.iter().filter(move |(_, (assignment, _))| Some(&assignment.uid) == uid)
     }
 
     /// Returns a replica's status on the node that it is assigned to.
@@ -364,10 +381,17 @@ impl Object {
         self.previous.get(&generation)?.as_ref().map(|previous| previous.request.clone())
     }
 
-    pub(crate) fn generation_of_new(&self) -> u64 {
+    /// Returns the generation for a replica without an assignment. `record` replaces the stored rollout.
+    pub(crate) fn generation_of_new(&self, record: Option<&Rollout>) -> u64 {
         let Some(current) = self.current() else { return 0 };
         let (_, retained) = self.retained_generations();
-        let record = self.rollout.as_ref().map(|(record, _)| record);
+        let record = record.or(self.rollout.as_ref().map(|(record, _)| record));
+
+        // While the new generation is held, added replicas must not run it either.
+        let held = record.filter(|record| self.is_held && !record.state.is_terminal());
+        if let Some(held) = held.filter(|record| retained.contains(&record.from)) {
+            return held.from;
+        }
         generation_of_new(&current.uid, current.generation, &current.policy, &retained, record)
     }
 }
@@ -517,6 +541,8 @@ impl ObservedStatus {
                 Some(_) if has_container => Some(KeptContainer::Created),
                 _ => None,
             },
+            failure: status.has_failed().then(|| describe_failure(status)),
+            has_unconfirmed_route: status.has_unconfirmed_route(),
             is_at_rest: status.is_at_rest(),
             is_kept: status.run.is_some(),
             refusal: refusal.map(|reason| reason.message.clone()),
@@ -540,6 +566,11 @@ impl ObservedStatus {
     pub(crate) fn is_done(&self) -> bool {
         self.is_at_rest
     }
+}
+
+fn describe_failure(status: &ReplicaStatus) -> String {
+    let reason = status.reason.as_ref().map(|reason| format!(": {}", reason.message));
+    format!("is in state `{}`{}", status.state, reason.unwrap_or_default())
 }
 
 /// Returns the policy of a rollback. If a rollback fails, it pauses: rolling it back would return

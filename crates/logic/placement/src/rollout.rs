@@ -241,7 +241,7 @@ fn canary(policy: &UpdatePolicy) -> Option<usize> {
 }
 
 /// Returns `moment + wait`, saturating at the maximum timestamp.
-fn after(moment: Timestamp, wait: Duration) -> Timestamp {
+pub(crate) fn after(moment: Timestamp, wait: Duration) -> Timestamp {
     SignedDuration::try_from(wait)
         .ok()
         .and_then(|wait| moment.checked_add(wait).ok())

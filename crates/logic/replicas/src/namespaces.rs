@@ -87,7 +87,12 @@ impl<R: Records> NodeState<R> {
             .main
             .as_ref()
             .filter(|it| it.is_running() && !entry.stopping.contains(&it.id))?;
+
+        // The port of its route may be that of a follower, which opens only once that has joined.
+        let awaits_port =
+            replica.status.reason.as_ref().is_some_and(|it| it.code == ReasonCode::NotListening);
         let is_serving = replica.status.ready
+            || awaits_port
             || !replica.previous.as_ref().is_some_and(ObservedContainer::is_running);
         Some((OwnerRun { id: main.id.clone(), started_at: main.started_at }, is_serving))
     }

@@ -22,6 +22,10 @@ impl<R: Records> Controller<R> {
         let is_running = entry.replica.main.as_ref().is_some_and(|main| {
             main.state == EngineState::Running && main.spec_hash == target.main_hash
         });
+        // A step that a rollback skips has already copied the files of the failed release into volumes
+        // that it shares with its service. Only its own record says which files those are.
+        let is_running = is_running || target.rendered.is_skipped;
+
         let sync = &mut entry.seed_sync;
         let is_done = sync.last.as_ref().is_some_and(|seeded| Arc::ptr_eq(seeded, target));
         if target.rendered.main.seeds.is_empty()

@@ -53,6 +53,7 @@ features! {
     Shipping: Level(18), "builds, and steps before a release";
     RouteGuards: Level(19), "the guards, headers, compression and maintenance pages of routes";
     History: Level(20), "the history of logs, usage and changes";
+    ProjectReleases: Level(21), "releases of whole projects";
 }
 
 /// The feature level of this binary.

@@ -35,6 +35,7 @@ mod ports;
 mod project_directories;
 mod reason;
 mod redact;
+mod release;
 mod route_guards;
 mod route_label;
 mod routes;
@@ -100,6 +101,7 @@ pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectorie
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use reason::{Blame, Reason, ReasonCode};
 pub use redact::{MASK, confidential, hide_login, redact};
+pub use release::{Gate, GenerationStatus, Orphan, Release, ReleaseState, ReleaseStatus};
 pub use route_guards::keep_guards;
 pub use route_label::{ROUTES_LABEL, misplaced_guard, routes_in_label, show_routes_in_label};
 pub use routes::{

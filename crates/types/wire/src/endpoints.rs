@@ -389,6 +389,21 @@ endpoints! {
         access: Operator, since: VolumeCopies, stale: false, timeout: true,
         query: (), body: Json<CopyRequest>, response: Json<CopyView>;
 
+    /// Get the leader's verdicts on the services, replicas and releases that a client waits for.
+    GET_VERDICTS: Post "/api/v1/verdicts",
+        access: Viewer, since: ProjectReleases, stale: false, timeout: true,
+        query: (), body: Json<VerdictRequest>, response: Json<VerdictList>;
+
+    /// Get the objects and the last releases of a Compose project.
+    GET_PROJECT: Get "/api/v1/projects/{name}",
+        access: Viewer, since: ProjectReleases, stale: true, timeout: true,
+        query: (), body: (), response: Json<ProjectView>;
+
+    /// Delete the objects of a Compose project; its volumes only with `volumes`.
+    DELETE_PROJECT: Delete "/api/v1/projects/{name}",
+        access: Operator, since: ProjectReleases, stale: false, timeout: true,
+        query: DeleteQuery, body: (), response: Json<DeleteResponse>;
+
     /// Return objects or projects to their last good release.
     ROLL_BACK: Post "/api/v1/rollback",
         access: Operator, since: Releases, stale: false, timeout: true,

@@ -23,6 +23,7 @@ mod node;
 mod objects;
 mod placement;
 mod reach;
+mod releases;
 mod replicas;
 mod rollout;
 pub mod routes;
@@ -89,6 +90,9 @@ pub use placement::{
     PlannedReplica,
 };
 pub use reach::{ReachOutcome, ReachRequest, ReachResponse, ReachResult};
+pub use releases::{
+    AppliedRelease, AwaitedService, ProjectView, ServiceVerdict, VerdictList, VerdictRequest,
+};
 pub use replicas::{
     FilesQuery, Image, ImageList, LogQuery, PortQuery, ReplicaDetail, ReplicaList, ReplicaQuery,
     RestartQuery, RestartResponse, StopQuery, StopResponse,

@@ -114,6 +114,15 @@ pub struct ApplyQuery {
     /// The pushed builds to release: a JSON list of objects with `group`, `image`, `digest` and `arch`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub builds: String,
+    /// With `project`: remove the objects that are no longer part of it, once the release is ready.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub remove_orphans: bool,
+    /// With `project`: its services whose profiles are inactive, separated by commas. They are not removed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub inactive: String,
+    /// The Git commit of the files, which the release records.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub commit: String,
 }
 
 /// The action taken for one object.
@@ -179,12 +188,18 @@ pub struct ApplyResponse {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
     /// Objects from a previous apply of the Compose project that are no longer part of it. They
-    /// were left unchanged. Volumes are not listed.
+    /// stay, unless they are in `removed` or among the orphans of a release. Volumes are not listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<ObjectKey>,
     /// Other objects that lose a published port on the nodes that run the applied ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub displaced: Vec<ObjectKey>,
+    /// The orphans that the apply itself removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<ObjectKey>,
+    /// The current release of each Compose project among the documents.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<crate::AppliedRelease>,
 }
 
 /// Packs to apply. The node verifies and renders them.

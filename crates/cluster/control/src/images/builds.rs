@@ -13,7 +13,7 @@ use smr_model::{
 use smr_wire::BuiltImage;
 
 use crate::{
-    ApplyOptions, Control, DecryptedObject, Error, GenerationInputs,
+    ComposeInput, Control, DecryptedObject, Error, GenerationInputs,
     control::now,
     digests::{Resolved, images},
     record::StoredRecord,
@@ -37,7 +37,8 @@ impl GenerationInputs {
     }
 }
 
-fn parse(text: &str) -> Result<Vec<BuiltImage>, Error> {
+/// Parses the `builds` parameter of an apply.
+pub(crate) fn parse(text: &str) -> Result<Vec<BuiltImage>, Error> {
     let has_digest = |it: &BuiltImage| {
         copy_name(&format!("{}@{}", it.image, it.digest))
             .is_some_and(|it| copied_digest(&it).is_some())
@@ -59,11 +60,11 @@ impl Control {
     pub(crate) fn resolve_builds(
         &self,
         definitions: &[Definition],
-        options: ApplyOptions<'_>,
+        compose: &ComposeInput,
         found: &mut BTreeMap<ObjectKey, Resolved>,
     ) -> Result<(), Error> {
-        let builds = parse(options.builds)?;
-        if builds.is_empty() && options.projects.is_empty() {
+        let builds = &compose.builds;
+        if builds.is_empty() && compose.projects.is_empty() {
             return Ok(());
         }
         let builds: BTreeMap<_, _> =

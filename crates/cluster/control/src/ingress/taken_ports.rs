@@ -13,7 +13,7 @@ use super::{
     Admission, Replacement, containers,
     default_mode::{bindings, is_auto},
 };
-use crate::{Control, Error, propose::HomePolicy};
+use crate::{ApplyRequest, Control, Error};
 
 type HostPort = (u16, Protocol);
 
@@ -43,10 +43,11 @@ fn find_taken(
     })
 }
 
-/// A renamed service or project is applied before its predecessor is pruned.
-fn may_replace(wanted: &Definition, other: &Definition, home: HomePolicy<'_>) -> bool {
-    if let HomePolicy::KeptForProject(pruned) = home {
-        return pruned.contains(&other.key());
+/// A renamed service may be applied before its predecessor is removed. A repository's Compose
+/// project removes its predecessors in the same apply, so it needs no such allowance.
+fn may_replace(wanted: &Definition, other: &Definition, apply: &ApplyRequest) -> bool {
+    if apply.owner.is_some() && apply.compose.is_whole_project {
+        return false;
     }
     other.meta.group == wanted.meta.group
         || (other.meta.owner.is_some() && other.meta.owner == wanted.meta.owner)
@@ -58,7 +59,7 @@ impl Control {
         &self,
         admission: &Admission,
         request: &[(&Definition, Replacement<'_>)],
-        home: HomePolicy<'_>,
+        apply: &ApplyRequest,
     ) -> Result<(), Error> {
         for key in &admission.port_owners {
             let Some(owner) = self.object(key).await?.map(|it| it.definition) else { continue };
@@ -73,7 +74,7 @@ impl Control {
             let served = &served_ports(&owner) & &served_ports(after);
             for (written, change) in request {
                 if let Some((index, (number, protocol))) = find_taken(written, *change, &served)
-                    && (next.is_some() || !may_replace(change.wanted, &owner, home))
+                    && (next.is_some() || !may_replace(change.wanted, &owner, apply))
                 {
                     return Err(Error::invalid(
                         &written.key(),

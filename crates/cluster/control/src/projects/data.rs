@@ -14,10 +14,10 @@ use smr_wire::{DeleteResponse, ErrorDetail, Warning};
 use crate::{Actor, Control, Error, ObjectSnapshot, documents::Documents};
 
 /// The result of [`Control::fit_to_data`].
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct ProjectData {
     /// The mounted directories by group.
-    directories: BTreeMap<String, ProjectDirectories>,
+    pub(super) directories: BTreeMap<String, ProjectDirectories>,
     /// Where a service does not get what its file suggests.
     pub warnings: Vec<Warning>,
 }
@@ -36,7 +36,7 @@ fn remote_volumes(project: &DeployedProject<'_>, definitions: &[Definition]) -> 
 
 impl Control {
     /// Changes the Compose services among `definitions` so that they mount the data that their
-    /// projects have, and share a node where they must. `is_moving_here` is [`ApplyOptions::here`](crate::ApplyOptions::here).
+    /// projects have, and share a node where they must. `is_moving_here` is `--here`.
     pub async fn fit_to_data(
         &self,
         definitions: &mut Vec<Definition>,
@@ -144,27 +144,6 @@ impl Control {
         }
         let objects = self.project(&stored.meta.group)?.objects;
         Ok(self.fit_mounts(patched, &[], &|key| objects.contains(key), false).await?.warnings)
-    }
-
-    /// Records the directories of definitions that have been stored. If the node fails before that,
-    /// the next apply recognizes them by their mounts, like those of earlier releases.
-    pub async fn record_directories(&self, data: &ProjectData) -> Result<(), Error> {
-        for (group, mounted) in &data.directories {
-            let key = DIRECTORIES.key(group);
-            self.update_optimistically(&key, async |tx| {
-                let before = tx.get(&key)?.unwrap_or_default();
-                let mut all = before.clone();
-                // The name of a deleted volume may have gone to another directory.
-                all.retain(|_, source| mounted.values().all(|it| it != source));
-                all.extend(mounted.clone());
-                if all != before {
-                    tx.put(&key, &all);
-                }
-                Ok::<_, Error>(())
-            })
-            .await?;
-        }
-        Ok(())
     }
 
     /// Like [`remove`](Self::remove), but also deletes the volumes that the directories of Compose

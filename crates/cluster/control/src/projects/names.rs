@@ -15,7 +15,7 @@ use smr_model::{
 
 use crate::{Control, Error, documents::Documents};
 
-fn group_of(project: &str) -> String {
+pub(super) fn group_of(project: &str) -> String {
     project.replace('_', "-").trim_matches('-').to_owned()
 }
 
@@ -41,20 +41,29 @@ fn named_after(definition: &Definition) -> Option<&str> {
 }
 
 impl Control {
-    /// Rejects Compose projects whose group belongs to another project or to a stack, and unless
-    /// `dry_run` records that it is theirs. `names` is separated by commas.
-    pub async fn claim_projects(
+    /// Rejects Compose projects whose group belongs to another project or to a stack.
+    pub async fn check_projects(
         &self,
-        names: &str,
+        names: &[String],
         definitions: &[&Definition],
-        dry_run: bool,
     ) -> Result<(), Error> {
+        if !names.is_empty() {
+            self.barrier().await?;
+        }
+        self.claim_groups(names, definitions).await.map(drop)
+    }
+
+    /// The same from the local copy. Returns the row that gives each project its group.
+    pub(super) async fn claim_groups(
+        &self,
+        names: &[String],
+        definitions: &[&Definition],
+    ) -> Result<Vec<(String, ProjectName)>, Error> {
         let mut claims: Vec<(String, ProjectName)> = Vec::new();
-        for name in names.split(',').filter(|it| !it.is_empty()) {
+        for name in names.iter().map(String::as_str) {
             let group = group_of(name);
             let own: Vec<_> = definitions.iter().filter(|it| it.meta.group == group).collect();
             let Some(first) = own.last().map(|it| it.key()) else { continue };
-            self.barrier().await?;
             let all = self.objects().await?.objects;
             let all = all.iter().map(|it| &it.definition);
             let stored: Vec<_> = all.clone().filter(|it| it.meta.group == group).collect();
@@ -103,15 +112,10 @@ impl Control {
                 return Err(Error::invalid(&first, "meta.group", other.to_string(), hint));
             }
             objects.extend(own.iter().map(|it| it.key()));
+            claims.retain(|(claimed, _)| *claimed != group);
             claims.push((group, ProjectName { name: name.to_owned(), objects }));
         }
-        for (group, holder) in claims.into_iter().filter(|_| !dry_run) {
-            let key = PROJECT_NAMES.key(group);
-            if self.row(&key)?.as_ref() != Some(&holder) {
-                self.write(vec![key.put(&holder)]).await?;
-            }
-        }
-        Ok(())
+        Ok(claims)
     }
 
     /// Rejects the removal of the documents of Compose projects that do not have their group.
@@ -125,7 +129,8 @@ impl Control {
             return Ok(());
         }
         let definitions = Documents::read_encrypted(body, source)?.definitions;
-        self.claim_projects(names, &definitions.iter().collect::<Vec<_>>(), true).await
+        let names: Vec<String> = crate::apply::split_list(names).collect();
+        self.check_projects(&names, &definitions.iter().collect::<Vec<_>>()).await
     }
 
     /// Returns how the project or stack with this name was deployed, from the local copy.

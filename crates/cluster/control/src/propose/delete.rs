@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::{NAMES, OBJECTS, removals};
 use smr_model::{Kind, ObjectKey, Owner};
-use smr_state::Revision;
+use smr_state::{Compare, Revision};
 use smr_wire::{DeleteResponse, Warning};
 
 use super::{MAX_ATTEMPTS, engine_name};
@@ -23,6 +23,26 @@ pub(crate) struct Deleted {
     pub(crate) missing: Vec<ObjectKey>,
     /// Warnings about deleting owned objects.
     pub(crate) warnings: Vec<Warning>,
+}
+
+/// The planned deletion of objects.
+pub(crate) struct Removal {
+    pub(crate) steps: Vec<Step>,
+    /// The owners of those that have one.
+    owners: BTreeMap<ObjectKey, Owner>,
+    /// What fails if an object starts to use one of them.
+    unused: Option<Compare>,
+}
+
+impl Removal {
+    /// Returns the steps for a commit that has no condition of its own.
+    pub(crate) fn guarded_steps(mut self) -> Vec<Step> {
+        // Networks and volumes are last.
+        if let Some(last) = self.steps.last_mut() {
+            last.compares.extend(self.unused);
+        }
+        self.steps
+    }
 }
 
 impl Deleted {
@@ -50,39 +70,13 @@ impl Control {
         let mut contended = None;
         for _ in 0..MAX_ATTEMPTS {
             self.strict_barrier().await?;
-            let mut steps = Vec::new();
-            for key in &keys {
-                let Some(kv) = self.raw_row(&OBJECTS.key(key))? else { continue };
-                // An unreadable object can still be deleted.
-                if let Ok(stored) = self.decode(&kv) {
-                    let live_owner = self.existing_owner(&stored)?;
-                    check_owner(key, live_owner.as_ref(), owner)?;
-                    owned.extend(live_owner.map(|owner| (key.clone(), owner)));
-                }
-                steps.push(self.plan_delete(key, kv.mod_revision, actor)?);
-            }
-            let found: Vec<ObjectKey> =
-                steps.iter().flat_map(|step| &step.events).map(|it| it.object.clone()).collect();
-            let unused = self.check_unused(&found)?;
-            // Attach each history operation to its own object's step, so that no step grows with
-            // the request.
-            let Retained { mut pins, mut history } = self.retain_for_delete(&found).await?;
-            for (step, key) in steps.iter_mut().zip(&found) {
-                step.add(history.remove(key).unwrap_or_default());
-            }
-            steps.extend(history.into_values().flatten().map(Step::unconditional));
-            // A large request takes several transactions. Networks and volumes must outlast their
-            // users, and be in the last one, whose revision is reported.
-            let object = |step: &Step| step.events.first().map(|it| it.object.clone());
-            steps.sort_by_cached_key(|step| {
-                object(step).is_some_and(|key| matches!(key.kind, Kind::Network | Kind::Volume))
-            });
-            pins.extend(steps);
-            let objects: Vec<_> = pins.iter().map(object).collect();
-            let committed = self.commit(pins, unused.as_ref()).await?;
+            let Removal { steps, owners, unused } = self.plan_removal(&keys, owner, actor).await?;
+            owned.extend(owners);
+            let objects: Vec<_> = steps.iter().map(Step::object).collect();
+            let committed = self.commit(steps, unused.as_ref()).await?;
             result.revision = committed.revision.unwrap_or(result.revision);
             let gone: BTreeSet<_> = objects.iter().take(committed.steps).flatten().collect();
-            result.deleted.extend(found.into_iter().filter(|key| gone.contains(key)));
+            result.deleted.extend(keys.iter().filter(|key| gone.contains(key)).cloned());
             contended = committed.conflict;
             if contended.is_none() {
                 // An owner that is deleted too will not recreate anything.
@@ -102,6 +96,56 @@ impl Control {
             }
         }
         Err(Error::Contended { key: contended.unwrap_or_default() })
+    }
+
+    /// Plans the deletion of those objects that exist, with what has to remain of them.
+    pub(crate) async fn plan_removal(
+        &self,
+        keys: &[ObjectKey],
+        owner: Option<&Owner>,
+        actor: &Actor,
+    ) -> Result<Removal, Error> {
+        let Removal { mut steps, owners, .. } = self.plan_deletions(keys, owner, actor)?;
+        let found: Vec<ObjectKey> = steps.iter().filter_map(Step::object).collect();
+        let unused = self.check_unused(&found)?;
+
+        // Attach each history operation to its own object's step, so that no step grows with the request.
+        let Retained { mut pins, mut history } = self.retain_for_delete(&found).await?;
+        for (step, key) in steps.iter_mut().zip(&found) {
+            step.add(history.remove(key).unwrap_or_default());
+        }
+        steps.extend(history.into_values().flatten().map(Step::unconditional));
+
+        // A large request takes several transactions. Networks and volumes must outlast their
+        // users, and be in the last one, whose revision is reported.
+        steps.sort_by_cached_key(|step| {
+            step.object().is_some_and(|key| matches!(key.kind, Kind::Network | Kind::Volume))
+        });
+        pins.extend(steps);
+        Ok(Removal { steps: pins, owners, unused })
+    }
+
+    /// Plans only the deletion of the objects' own rows, and checks their owners.
+    pub(crate) fn plan_deletions(
+        &self,
+        keys: &[ObjectKey],
+        owner: Option<&Owner>,
+        actor: &Actor,
+    ) -> Result<Removal, Error> {
+        let mut removal = Removal { steps: Vec::new(), owners: BTreeMap::new(), unused: None };
+
+        for key in keys {
+            let Some(kv) = self.raw_row(&OBJECTS.key(key))? else { continue };
+
+            // An unreadable object can still be deleted.
+            if let Ok(stored) = self.decode(&kv) {
+                let live_owner = self.existing_owner(&stored)?;
+                check_owner(key, live_owner.as_ref(), owner)?;
+                removal.owners.extend(live_owner.map(|owner| (key.clone(), owner)));
+            }
+            removal.steps.push(self.plan_delete(key, kv.mod_revision, actor)?);
+        }
+        Ok(removal)
     }
 
     pub(crate) fn plan_delete(

@@ -1,31 +1,24 @@
 //! The checks that protect existing data from an apply.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::{DIRECTORIES, HOLDS, LOCATIONS, MEMBERS, OBJECTS, service_of};
 use smr_model::{Definition, DirectorySource, Kind, ObjectKey, ReplicaKey, Spec};
-use smr_pki::Role;
 use smr_reconcile::{DeployFacts, Hold, Writer, deploy_notes, hold_name, is_in_stack};
 use smr_wire::Warning;
 
-use crate::{Actor, Control, Error, steps::Step};
+use crate::{Control, Error, steps::Step};
 
 impl Control {
     /// Checks the volumes of an apply before it is stored, and returns its warnings.
     pub(crate) async fn admit_volumes(
         &self,
         definitions: &[Definition],
-        dry_run: bool,
-        actor: &Actor,
     ) -> Result<Vec<Warning>, Error> {
         let mut warnings = self.pin_warnings(definitions, &[]).await?;
         for definition in definitions {
             warnings.extend(self.check_engine_name(definition).await?);
             warnings.extend(self.backup_warning(definition, definitions)?);
-        }
-        // GitOps and manifests apply only what has changed, so they omit nothing by that.
-        if actor.role != Role::Node {
-            warnings.extend(self.hold_new_writers(definitions.iter().collect(), dry_run).await?);
         }
         Ok(warnings)
     }
@@ -136,15 +129,16 @@ impl Control {
     }
 
     /// Makes each definition wait that starts to write to the volume of a running object
-    /// which `definitions` omit, and ends the waits that no longer apply. Call it before they are
-    /// stored, so that no node sees an object without its hold.
-    pub async fn hold_new_writers(
+    /// which `definitions` omit, and ends the waits that no longer apply. The objects that are
+    /// `leaving` are removed without a user. Those that are `displaced` have stopped writing.
+    pub(crate) async fn plan_holds(
         &self,
-        definitions: Vec<&Definition>,
-        dry_run: bool,
-    ) -> Result<Vec<Warning>, Error> {
+        definitions: &[&Definition],
+        leaving: &BTreeSet<ObjectKey>,
+        displaced: &BTreeSet<&ObjectKey>,
+    ) -> Result<(Vec<Step>, Vec<Warning>), Error> {
         if !definitions.iter().any(|it| Writer::new(it, &BTreeMap::new()).is_some()) {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         }
         let stored = self.objects().await?.objects;
         let all = stored.iter().map(|it| &it.definition).chain(definitions.iter().copied());
@@ -154,7 +148,10 @@ impl Control {
             .iter()
             .filter_map(|it| Some((it.key(), (&it.uid, Writer::new(&it.definition, &volumes)?))))
             .collect();
-        let before: Vec<_> = definitions.iter().map(|it| omitted.remove(&it.key())).collect();
+        let before: Vec<_> = definitions
+            .iter()
+            .map(|it| omitted.remove(&it.key()).filter(|_| !displaced.contains(&it.key())))
+            .collect();
         let (mut warnings, mut steps) = (Vec::new(), Vec::new());
         for (definition, before) in definitions.iter().zip(before) {
             let Some(writer) = Writer::new(definition, &volumes) else { continue };
@@ -166,6 +163,10 @@ impl Control {
             for (key, (uid, other)) in omitted.iter().filter(|(key, _)| {
                 key.group == definition.meta.group || key.name == definition.meta.name
             }) {
+                // The steps of a release run before its orphans stop.
+                if definition.step_of().is_some() && leaving.contains(key) {
+                    continue;
+                }
                 let name = hold_name(&definition.meta.group, key);
                 let is_held = known.get(&name) == Some(uid);
                 let is_new = |source: &str| !before.iter().any(|(_, it)| it.writes_to(source));
@@ -192,15 +193,15 @@ impl Control {
                 });
                 if is_held || is_running {
                     hold.insert(name, (*uid).clone());
-                    warnings.push(Warning { message: writer.hold_warning(other, source) });
+                    let message = writer.hold_warning(other, source);
+                    warnings.extend((!leaving.contains(key)).then_some(Warning { message }));
                 }
             }
-            if hold != known && !dry_run {
+            if hold != known {
                 let op = if hold.is_empty() { path.delete() } else { path.put(&hold) };
                 steps.push(Step::unconditional(op));
             }
         }
-        self.commit(steps, None).await?;
-        Ok(warnings)
+        Ok((steps, warnings))
     }
 }

@@ -1,7 +1,7 @@
 //! Which build a service runs.
 
 use serde_json::json;
-use smr_control::{ApplyOptions, Control};
+use smr_control::{ApplyRequest, Control};
 use smr_model::{Kind, ObjectKey};
 
 use crate::support::{control, kim};
@@ -13,8 +13,14 @@ async fn apply(it: &Control, group: &str, name: &str, build: &str) -> Option<cha
     );
     let built = json!([{"group": group, "image": "app", "digest": format!("sha256:{}", build.repeat(64)), "arch": "arm64"}]);
     let builds = &if build.is_empty() { String::new() } else { built.to_string() };
-    let options = ApplyOptions { builds, projects: group, ..ApplyOptions::default() };
-    it.apply_with_options(&text, "app.yaml", options, false, &kim()).await.unwrap();
+    let options = smr_wire::ApplyQuery {
+        builds: builds.to_owned(),
+        projects: group.to_owned(),
+        ..smr_wire::ApplyQuery::default()
+    };
+    it.apply_request(ApplyRequest::decode(&text, "app.yaml", &options).unwrap(), &kim())
+        .await
+        .unwrap();
     let object = it.object(&ObjectKey::new(Kind::Containers, group, name)).await.unwrap()?;
     assert!(
         build.is_empty() || object.inputs.common_platforms(&object.definition) == ["linux/arm64"]

@@ -201,7 +201,8 @@ async fn a_moved_tag_is_a_change_on_apply_or_on_request() {
     // Reapplying unchanged manifests, as at every start, does not query the registry.
     let text = serde_json::to_value(it.get(&object(Kind::Containers, "web"), true).await.unwrap());
     let definition = serde_json::from_value(text.unwrap()["definition"].clone()).unwrap();
-    let same = it.apply_definitions(vec![definition], None, false, &kim()).await.unwrap();
+    let same =
+        it.apply_request(smr_control::ApplyRequest::new(vec![definition]), &kim()).await.unwrap();
     assert_eq!(same.results[0].action, ApplyAction::Unchanged);
     let done = apply(&it, &pulled("Always")).await;
     assert_eq!((done.results[0].action, done.results[0].generation), (ApplyAction::Updated, 2));

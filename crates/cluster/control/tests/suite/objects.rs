@@ -239,7 +239,7 @@ async fn users_can_change_owned_objects_and_other_owners_cannot() {
     }
     let parsed = smr_model::parse(&configuration("a", "x"), &"a.yaml".into());
     let definitions = vec![parsed.documents[0].definition.clone()];
-    it.apply_definitions(definitions.clone(), Some(&owner), false, &kim()).await.unwrap();
+    it.apply_request(owned_by(&owner, definitions.clone()), &kim()).await.unwrap();
 
     let changed = it.apply(&configuration("a", "y"), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!(changed.results[0].action, ApplyAction::Updated);
@@ -249,12 +249,11 @@ async fn users_can_change_owned_objects_and_other_owners_cannot() {
     // The repository still owns the object and reverts the change.
     let same = it.apply(&configuration("a", "y"), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!((same.results[0].action, same.warnings.len()), (ApplyAction::Unchanged, 0));
-    let back =
-        it.apply_definitions(definitions.clone(), Some(&owner), false, &kim()).await.unwrap();
+    let back = it.apply_request(owned_by(&owner, definitions.clone()), &kim()).await.unwrap();
     assert_eq!(back.results[0].action, ApplyAction::Updated);
 
     let other = Owner { name: "other".to_owned(), ..owner.clone() };
-    let refused = it.apply_definitions(definitions.clone(), Some(&other), false, &kim()).await;
+    let refused = it.apply_request(owned_by(&other, definitions.clone()), &kim()).await;
     assert_eq!(
         refused.unwrap_err().to_string(),
         "object has owner - direct modification not allowed \
@@ -269,7 +268,7 @@ async fn users_can_change_owned_objects_and_other_owners_cannot() {
     );
 
     // No warning if the owner is deleted too, since nothing will recreate the object.
-    it.apply_definitions(definitions, Some(&owner), false, &kim()).await.unwrap();
+    it.apply_request(owned_by(&owner, definitions), &kim()).await.unwrap();
     let both = vec![a, key(Kind::Gitops, "repo")];
     assert!(it.delete_all(both, None, &kim()).await.unwrap().warnings.is_empty());
 }
@@ -459,4 +458,14 @@ async fn only_containers_that_run_get_a_virtual_address() {
     let body = service(smr_model::DEFAULT_PREFIX, "own") + &service("other.io/v1", "foreign");
     it.apply(&body, "a.yaml", false, &kim()).await.unwrap();
     assert_eq!(it.keys(&SERVICE_ADDRESSES).unwrap(), [("g".to_owned(), "own".to_owned())]);
+}
+
+fn owned_by(
+    owner: &smr_model::Owner,
+    definitions: Vec<smr_model::Definition>,
+) -> smr_control::ApplyRequest {
+    smr_control::ApplyRequest {
+        owner: Some(owner.clone()),
+        ..smr_control::ApplyRequest::new(definitions)
+    }
 }

@@ -1,14 +1,18 @@
 //! Compose projects and stacks whose names need the same group.
 
-use smr_control::{ApplyOptions, Control, Error};
+use smr_control::{ApplyRequest, Control, Error};
 use smr_model::{Kind, ObjectKey};
 
 use crate::support::{containers, control, kim};
 
 /// Applies `text` as the projects `names`, and returns the message if that is refused.
 async fn apply(control: &Control, names: &str, text: &str) -> Option<String> {
-    let options = ApplyOptions { projects: names, ..ApplyOptions::default() };
-    match control.apply_with_options(text, "compose.yaml", options, false, &kim()).await {
+    let options =
+        smr_wire::ApplyQuery { projects: names.to_owned(), ..smr_wire::ApplyQuery::default() };
+    match control
+        .apply_request(ApplyRequest::decode(text, "compose.yaml", &options).unwrap(), &kim())
+        .await
+    {
         Ok(_) => None,
         Err(Error::Invalid { details }) => Some(details[0].message.clone()),
         Err(error) => panic!("{error}"),
@@ -82,4 +86,36 @@ async fn a_project_of_docker_compose_is_named_to_those_who_apply_or_remove_it() 
     // Projects that exist side by side can still be changed.
     assert_eq!(apply(&it, "", &container("False")).await, None);
     assert_eq!(apply(&it, "shop", &containers("shop", "db")).await, None);
+}
+
+#[tokio::test]
+async fn of_two_colliding_names_at_once_only_one_is_accepted() {
+    let it = control().await;
+    let (web, db) = (containers("my-shop", "web"), containers("my-shop", "db"));
+
+    let (one, other) = tokio::join!(apply(&it, "my_shop", &web), apply(&it, "my-shop", &db));
+
+    assert_ne!(one.is_some(), other.is_some(), "{one:?} {other:?}");
+    assert_eq!(it.objects().await.unwrap().objects.len(), 1);
+}
+
+#[tokio::test]
+async fn a_project_is_stored_in_one_commit_and_removed_by_its_name() {
+    let it = control().await;
+    let volume = "kind: volume\nmeta: {group: my-shop, name: data}\n".to_owned();
+    let text = [containers("my-shop", "web"), containers("my-shop", "db"), volume].join("---\n");
+
+    let before = it.revision();
+    assert_eq!(apply(&it, "my_shop", &text).await, None);
+    assert_eq!(apply(&it, "my_shop", &text).await, None);
+    assert_eq!(it.revision(), before + 1);
+
+    assert_eq!(apply(&it, "my_shop", &containers("my-shop", "web")).await, None);
+    let releases = it.project_view("my_shop").await.unwrap().releases;
+    let releases: Vec<_> = releases.iter().map(|it| (it.number, &*it.by)).collect();
+    assert_eq!(releases, [(2, "kim"), (1, "kim")]);
+
+    it.remove_project("my-shop", true, &kim()).await.unwrap_err();
+    assert_eq!(it.remove_project("my_shop", false, &kim()).await.unwrap().deleted.len(), 2);
+    assert_eq!(it.remove_project("my_shop", true, &kim()).await.unwrap().deleted.len(), 1);
 }

@@ -5,7 +5,7 @@
 //! without a change here. If no generated value is valid for it, the test says so.
 
 use serde_json::{Value, json};
-use smr_control::{ApplyOptions, Control, read_definitions};
+use smr_control::{ApplyRequest, Control, read_definitions};
 use smr_keyspace::HISTORY;
 use smr_model::{Definition, Kind, ObjectKey, Owner, RolloutState};
 use smr_wire::{RollbackRequest, RolloutAction};
@@ -187,18 +187,25 @@ async fn deploy(it: &Control, way: &str, mut objects: Vec<Definition>, service: 
     if way == "stack" {
         for object in objects {
             let seen = revision(object.key()).await;
-            it.apply_ahead_of(object, seen, std::slice::from_ref(&key), &actor).await.unwrap();
+            let request = ApplyRequest {
+                deferred_users: vec![key.clone()],
+                ..ApplyRequest::at_revision(object, seen)
+            };
+            it.apply_request(request, &actor).await.unwrap();
         }
-        it.apply_at_revision(service, revision(key).await, &actor).await.unwrap();
+        it.apply_request(ApplyRequest::at_revision(service, revision(key).await), &actor)
+            .await
+            .unwrap();
         return;
     }
     objects.push(service);
     let owner = Owner { kind: Kind::Gitops, group: "g".to_owned(), name: "app".to_owned() };
-    let options = ApplyOptions { is_project: way == "compose", ..ApplyOptions::default() };
-    match way {
-        "gitops" => it.apply_project(objects, &[], &owner, &actor).await.unwrap(),
-        _ => it.apply_parsed(objects, Vec::new(), options, false, &actor).await.unwrap(),
+    let mut request = match way {
+        "gitops" => ApplyRequest { owner: Some(owner), ..ApplyRequest::new(objects) },
+        _ => ApplyRequest::parsed(objects, Vec::new()),
     };
+    request.compose.is_whole_project = matches!(way, "gitops" | "compose");
+    it.apply_request(request, &actor).await.unwrap();
 }
 
 const ROLLBACKS: [&str; 5] = ["automatic", "undo", "object", "project", "swarm"];

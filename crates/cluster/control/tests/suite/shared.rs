@@ -2,7 +2,7 @@
 
 use crate::support::{Fixture, control, kim, open, status};
 use futures_util::StreamExt as _;
-use smr_control::{ApplyOptions, AssignmentBatch, Control, Error, KEPT_GENERATIONS, Report};
+use smr_control::{ApplyRequest, AssignmentBatch, Control, Error, KEPT_GENERATIONS, Report};
 use smr_keyspace::{HISTORY, MEMBERS, NAMES, NODES, OBJECTS, STATUSES};
 use smr_model::{
     Assignment, EngineState, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, ReplicaState,
@@ -186,12 +186,17 @@ async fn a_change_at_another_node_moves_an_object_only_on_request() {
     assert!(output, "{:?}", applied.warnings);
 
     // `here` moves the object even if nothing else changes.
-    let site = ApplyOptions { here: true, ..ApplyOptions::default() };
-    let applied =
-        second.apply_with_options(&web("2"), "t.yaml", site, false, &kim()).await.unwrap();
+    let site = smr_wire::ApplyQuery { here: true, ..smr_wire::ApplyQuery::default() };
+    let applied = second
+        .apply_request(ApplyRequest::decode(&web("2"), "t.yaml", &site).unwrap(), &kim())
+        .await
+        .unwrap();
     assert_eq!(home().await, 2);
     assert_eq!((applied.results[0].generation, applied.results[0].changes.len()), (4, 1));
-    let again = second.apply_with_options(&web("2"), "t.yaml", site, false, &kim()).await.unwrap();
+    let again = second
+        .apply_request(ApplyRequest::decode(&web("2"), "t.yaml", &site).unwrap(), &kim())
+        .await
+        .unwrap();
     assert_eq!(again.results[0].generation, 4, "it is there already");
 }
 
@@ -509,10 +514,18 @@ async fn history_can_be_decrypted_after_a_restart() {
 async fn objects_dropped_from_a_project_are_listed_until_removed() {
     let it = control().await;
     let service = |name: &str| crate::support::containers("shop", name);
-    let options = ApplyOptions { is_project: true, ..ApplyOptions::default() };
+    let options = smr_wire::ApplyQuery { project: true, ..smr_wire::ApplyQuery::default() };
     let apply = async |text: &str, dry_run: bool| {
-        let applied =
-            it.apply_with_options(text, "compose.yaml", options, dry_run, &kim()).await.unwrap();
+        let applied = it
+            .apply_request(
+                ApplyRequest {
+                    dry_run,
+                    ..ApplyRequest::decode(text, "compose.yaml", &options).unwrap()
+                },
+                &kim(),
+            )
+            .await
+            .unwrap();
         applied.left.into_iter().map(|key| key.name).collect::<Vec<_>>()
     };
     let data = "kind: volume\nmeta: {group: shop, name: data}\n";

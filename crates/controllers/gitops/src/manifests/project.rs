@@ -3,9 +3,9 @@
 //! It is converted as for GitOps, so `./data` becomes a volume: the directory may be read-only, in
 //! the node's container, or another one after each change.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-use smr_control::{ApplyOptions, read_definitions};
+use smr_control::{ApplyRequest, ComposeInput, OrphanPolicy, read_definitions};
 use smr_model::{Kind, ObjectKey, ReasonCode};
 use smr_pack::{ComposeOptions, LoadedSources};
 
@@ -33,40 +33,45 @@ impl Manifests {
         for source in &sources {
             definitions.extend(read_definitions(&source.text, &source.file)?.0);
         }
-        let directories: &Vec<_> = &sources.iter().flat_map(|it| it.directories.clone()).collect();
+        let directories: Vec<_> = sources.iter().flat_map(|it| it.directories.clone()).collect();
         let mut fitted = definitions.clone();
-        self.control.fit_to_data(&mut fitted, directories, &|_| true, false).await?;
+        self.control.fit_to_data(&mut fitted, &directories, &|_| true, false).await?;
         let changed = self.changes(&first.file, fitted, inventory, earlier).await?;
 
-        let options = ApplyOptions {
-            is_project: true,
-            projects: &first.project,
+        let compose = ComposeInput {
+            is_whole_project: true,
+            projects: vec![first.project.clone()],
             directories,
-            ..ApplyOptions::default()
+            ..ComposeInput::default()
         };
+        let mut request = ApplyRequest { compose, ..ApplyRequest::parsed(definitions, Vec::new()) };
+
+        // An earlier file may define what this project has dropped. The dry run only finds the orphans,
+        // so it must not be refused for a route that one of them has.
         let dry_run =
-            self.control.apply_parsed(definitions.clone(), Vec::new(), options, true, &self.actor);
+            ApplyRequest { dry_run: true, orphans: OrphanPolicy::Remove, ..request.clone() };
+        let left = self.control.apply_request(dry_run, &self.actor).await?.left;
+        let pending = self.control.pending_orphans()?;
         let is_orphan = |key: &ObjectKey| {
             key.kind == Kind::Containers
                 && !inactive.contains(&key.name)
                 && !earlier.contains_key(key)
+                && !pending.contains(key)
         };
-        let orphans: Vec<_> = dry_run.await?.left.into_iter().filter(is_orphan).collect();
-        crate::project_data::check_replacements(
-            &self.control,
-            self.control.images_of_new(&definitions),
-            &orphans,
-        )
-        .await?;
-        // They go first, because a renamed service would be a second writer of its volume.
-        for key in orphans {
-            self.control.delete(&key, None, &self.actor).await?;
-            tracing::info!(%key, "removed because it is no longer in the project");
+        let orphans: Vec<_> = left.into_iter().filter(is_orphan).collect();
+
+        let new_images = self.control.images_of_new(&request.definitions);
+        crate::project_data::check_replacements(&self.control, new_images, &orphans).await?;
+        if changed.is_empty() && orphans.is_empty() {
+            return Ok(());
         }
-        if !changed.is_empty() {
-            self.store(dir, definitions, options).await?;
+
+        // A release that was rolled back must not be applied again just to remove an orphan.
+        if changed.is_empty() {
+            request.unchanged = request.definitions.drain(..).map(Arc::new).collect();
         }
-        Ok(())
+        request.orphans = OrphanPolicy::RemoveThese(orphans);
+        self.store(dir, request).await
     }
 }
 

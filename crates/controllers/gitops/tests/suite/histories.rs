@@ -97,7 +97,9 @@ async fn an_applied_commit_is_not_reapplied_when_its_translation_changes() {
     let owner = smr_model::Owner { kind: Kind::Gitops, group: "g".into(), name: "app".into() };
     let itself = smr_control::Actor::node("gitops/g/app");
     let (old, _) = smr_control::read_definitions(&configuration("a", "old"), "a.yaml").unwrap();
-    it.control.apply_definitions(old, Some(&owner), false, &itself).await.unwrap();
+    let request =
+        smr_control::ApplyRequest { owner: Some(owner), ..smr_control::ApplyRequest::new(old) };
+    it.control.apply_request(request, &itself).await.unwrap();
 
     let status = it.refresh("app").await;
     assert_eq!(it.values().await, [("a".to_owned(), "old".to_owned())]);

@@ -96,6 +96,7 @@ async fn a_project_behind_a_link_keeps_its_volume_through_a_rename() {
             matches!(stored, smr_model::Spec::Containers(spec, _) if spec.volumes[0].name == "db-data")
         );
     }
-    assert!(it.control.object(&key("db")).await.unwrap().is_none());
+    // The leader removes it once the release is ready.
+    assert_eq!(it.control.pending_orphans().unwrap(), [key("db")].into());
     keeping.abort();
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Write as _, fs};
 
 use serde_json::json;
-use smr_control::ApplyOptions;
+use smr_control::ApplyRequest;
 use smr_integration::{GitRepository, Random};
 use smr_keyspace::{DIRECTORIES, LOCATIONS};
 use smr_model::{
@@ -85,9 +85,15 @@ impl<'f> Project<'f> {
             return self.sync(name).await.map(|()| String::new());
         }
         let (body, mounts_here) = (self.body(way, text)?, way == Way::Node);
-        let options =
-            ApplyOptions { is_project: true, projects: name, mounts_here, ..Default::default() };
-        let done = control.apply_with_options(&body, "compose.yaml", options, false, &kim()).await;
+        let options = smr_wire::ApplyQuery {
+            project: true,
+            projects: name.clone(),
+            mounts_here,
+            ..Default::default()
+        };
+        let done = control
+            .apply_request(ApplyRequest::decode(&body, "compose.yaml", &options).unwrap(), &kim())
+            .await;
         let mut done = done.map_err(|error| error.to_string())?;
         done.left.retain(|it| it.kind == Kind::Containers);
         control.delete_all(done.left, None, &kim()).await.unwrap();

@@ -7,6 +7,7 @@ mod encryption;
 mod leaving;
 mod nodes;
 mod placing;
+mod projects;
 mod rollouts;
 mod service_addresses;
 mod support;

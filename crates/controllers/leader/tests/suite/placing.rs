@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use smr_control::{Actor, ApplyOptions, Control, Options};
+use smr_control::{Actor, ApplyRequest, Control, Options};
 use smr_keyspace::{ASSIGNMENTS, CLUSTER_SETTINGS, HISTORY, RESTARTS};
 use smr_model::{Availability, NodeSettings, ReplicaKey, ReplicaState};
 use smr_pki::{DataKey, Role};
@@ -30,9 +30,12 @@ async fn an_apply_at_another_node_moves_replicas_only_if_it_asks_for_that() {
     let second = Control::new(it.control.store().clone(), DataKey::from_bytes(&[7; 32]), options);
     let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
     let apply = async |tag: &str, here: bool| {
-        let site = ApplyOptions { here, ..ApplyOptions::default() };
+        let site = smr_wire::ApplyQuery { here, ..smr_wire::ApplyQuery::default() };
         second
-            .apply_with_options(&containers("solo", tag, 2, ""), "t", site, false, &kim)
+            .apply_request(
+                ApplyRequest::decode(&containers("solo", tag, 2, ""), "t", &site).unwrap(),
+                &kim,
+            )
             .await
             .unwrap();
     };

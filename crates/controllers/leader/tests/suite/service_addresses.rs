@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use smr_control::{Actor, ApplyOptions, Control};
+use smr_control::{Actor, ApplyRequest, Control};
 use smr_keyspace::{NODES, SERVICE_ADDRESSES};
 use smr_mesh::NetworkConfig;
 use smr_model::{NodeStatus, ServiceAddresses};
@@ -100,9 +100,9 @@ async fn new_services_of_compose_files_get_an_address_and_existing_ones_a_hint()
     let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
     it.apply(&containers("old", "1", 1, "")).await;
     let data = "  volumes: [{type: volume, name: data, mountPoint: /data}]\n";
-    let options = ApplyOptions {
-        compose_services: "g/app,g/db,g/galera,g/host,g/dns,g/old",
-        ..ApplyOptions::default()
+    let options = smr_wire::ApplyQuery {
+        compose_services: "g/app,g/db,g/galera,g/host,g/dns,g/old".to_owned(),
+        ..smr_wire::ApplyQuery::default()
     };
     for (name, replicas, more, has_address) in [
         ("app", 2, "", true),
@@ -114,8 +114,11 @@ async fn new_services_of_compose_files_get_an_address_and_existing_ones_a_hint()
         ("old", 1, "", false),
     ] {
         let text = containers(name, "2", replicas, more);
-        let answer =
-            it.control.apply_with_options(&text, "t.yaml", options, false, &kim).await.unwrap();
+        let answer = it
+            .control
+            .apply_request(ApplyRequest::decode(&text, "t.yaml", &options).unwrap(), &kim)
+            .await
+            .unwrap();
         assert_eq!(addresses(&it.control, name).is_some(), has_address, "{name}");
         let has_hint = answer.warnings.iter().any(|it| it.message.contains("endpoint_mode: vip"));
         assert_eq!(has_hint, name == "old", "{name}");

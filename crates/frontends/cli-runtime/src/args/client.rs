@@ -218,8 +218,8 @@ pub struct ApplyArgs {
     /// were applied at
     #[arg(long)]
     pub here: bool,
-    /// Remove services that were deleted from the Compose file since the last apply; volumes are
-    /// kept
+    /// Remove services that were deleted from the Compose file since the last apply, once the
+    /// release is ready; volumes are kept
     #[arg(long)]
     pub remove_orphans: bool,
     #[command(flatten)]
@@ -246,8 +246,8 @@ pub struct WaitArgs {
 /// Arguments of `remove`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Resource, file, directory, Compose file, pack, pack archive (.tar.gz, .zip), http(s) or oci
-    /// URL, or `-`
+    /// Resource, project name, file, directory, Compose file, pack, pack archive (.tar.gz, .zip),
+    /// http(s) or oci URL, or `-`
     #[arg(value_name = "SOURCE", required = true, add = ArgValueCompleter::new(complete::sources))]
     pub sources: Vec<String>,
     #[command(flatten)]

@@ -8,13 +8,13 @@ use crate::settings::Seconds;
 /// Commands of `rollout`.
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
-    /// Show the progress of a rollout
+    /// Show the progress of a rollout, or of the release of a project
     #[command(
         after_help = "Examples:\n  smrctl rollout status containers/shop/web\n  smrctl rollout status \
         containers/shop/web --wait     # exits with 1 if it stops or rolls back"
     )]
     Status(RolloutStatusArgs),
-    /// List previous definitions
+    /// List previous definitions, or the releases of a project
     History(RolloutViewArgs),
     /// Pause a rollout; no further replicas are updated
     Pause(ResourceArg),

@@ -1,27 +1,22 @@
 //! `volume backup`, `check`, `snapshots` and `restore`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{Output, VolumeJobArgs, VolumeRestoreArgs, VolumeSnapshotsArgs},
+    args::{Output, VolumeJobArgs, VolumeRestoreArgs, VolumeSnapshotsArgs, WaitArgs},
     error::Error,
     output::{Table, age},
     prompt,
-    settings::Settings,
+    settings::{Seconds, Settings},
 };
 use smr_client::Client;
 use smr_model::{
-    DataJob, JobKey, ReplicaKey, ReplicaState, ReplicaStatus, RestoreMode, Snapshot,
-    spec::BackupMode,
+    DataJob, JobKey, ReplicaKey, ReplicaStatus, RestoreMode, Snapshot, spec::BackupMode,
 };
 use smr_wire::{Code, DataAction, DataRequest, JobAction};
 
-use crate::{
-    DONE, Outcome,
-    job::{POLL_INTERVAL, outlast_outage, refusal},
-    operation,
-};
+use crate::{DONE, Outcome, job::refusal, lifecycle, operation};
 
 /// How long a restored or moved replica may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_mins(5);
@@ -231,36 +226,33 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
     if args.wait {
         operation::wait(settings, &client, &started.key, started.run.number, true).await?;
         if args.into.is_none() && *exists {
-            wait_until_ready(&client, name, &node).await?;
+            let ready = wait_until_ready(settings, replica, &node).await;
+            if ready.is_err() && !args.no_save {
+                printer.note(format_args!(
+                    "note: `smrctl volume snapshots {name}` lists the replaced data as `before restore`; \
+                     `smrctl volume restore {name} --snapshot ID` brings it back"
+                ));
+            }
+            ready?;
         }
     }
     Ok(DONE)
 }
 
+/// Waits until a replica runs on the node that has its data now, and has stayed up there.
 pub(super) async fn wait_until_ready(
-    client: &Client,
-    replica: &str,
+    settings: &Settings,
+    replica: &ReplicaKey,
     node: &str,
 ) -> Result<(), Error> {
-    let since = Instant::now();
-    let query = smr_wire::ReplicaQuery::default();
-    loop {
-        let all = outlast_outage(|| client.replicas(&query)).await?.items;
-        let status = named(all, replica)?.swap_remove(0);
-        if (status.state.is_done() || status.is_at_rest()) && status.node == node {
-            return Ok(());
-        }
-        if since.elapsed() > READY_TIMEOUT
-            || (status.node == node
-                && matches!(status.state, ReplicaState::Failed | ReplicaState::Backoff))
-        {
-            let reason = status.reason.map(|it| format!(": {}", it.message)).unwrap_or_default();
-            let message = format!(
-                "its data is on {node}, but {replica} is `{}`{reason}",
-                status.state.as_str()
-            );
-            return Err(refusal(Code::Conflict, message, format!("see `smrctl logs {replica}`")));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+    let args = WaitArgs { wait: true, timeout: Seconds(READY_TIMEOUT), monitor: None };
+    let is_there = |status: &ReplicaStatus| status.node == node;
+    let replicas = std::slice::from_ref(replica);
+
+    let ready =
+        lifecycle::wait_until_ready(settings, &settings.client()?, replicas, is_there, &args).await;
+    if ready.is_err() {
+        settings.printer.note(format_args!("note: the data of {replica} is on {node}"));
     }
+    ready.map(drop)
 }

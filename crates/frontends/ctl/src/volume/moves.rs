@@ -54,7 +54,7 @@ pub(super) async fn start(settings: &Settings, args: &VolumeMoveArgs) -> Outcome
         operation::wait(settings, &client, &started.key, started.run.number, true).await?;
     }
     if args.wait && !args.dry_run && exists {
-        wait_until_ready(&client, &name, &target.name).await?;
+        wait_until_ready(settings, &replica, &target.name).await?;
     }
     Ok(DONE)
 }
@@ -69,7 +69,7 @@ fn moment(copy: &CopyView) -> String {
 pub(super) async fn fail_over(settings: &Settings, args: &VolumeFailoverArgs) -> Outcome {
     let (client, printer) = (settings.client()?, settings.printer);
     let (replica, name, exists) = data_owner(&client, &args.replica).await?;
-    let request = CopyRequest { action: CopyAction::Failover(replica), dry_run: true };
+    let request = CopyRequest { action: CopyAction::Failover(replica.clone()), dry_run: true };
     let copy = client.change_copy(&request).await?;
     printer.note(format_args!(
         "warning: if its node is only cut off, {name} may still run and accept writes there; those stay in the old copy"
@@ -91,7 +91,7 @@ pub(super) async fn fail_over(settings: &Settings, args: &VolumeFailoverArgs) ->
         moment(&copy)
     ))?;
     if args.wait && exists {
-        wait_until_ready(&client, &name, &copy.node).await?;
+        wait_until_ready(settings, &replica, &copy.node).await?;
     }
     Ok(DONE)
 }

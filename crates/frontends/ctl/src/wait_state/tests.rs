@@ -8,6 +8,7 @@ use smr_model::{Reason, ReasonCode, ReplicaKey};
 use smr_wire::Object;
 
 use super::*;
+use crate::compat::Progress;
 
 fn web() -> ObjectKey {
     ObjectKey::new(Kind::Containers, "shop", "web")

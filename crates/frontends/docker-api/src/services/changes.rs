@@ -3,6 +3,7 @@
 use http::StatusCode;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use smr_control::ApplyRequest;
 use smr_control::{Error, RelayBody, is_rollback_unstored};
 use smr_docker_spec::{InvalidRequest, create::generated_name, images::registry_auth, volume};
 use smr_keyspace::UNCHANGED_UPDATES;
@@ -233,7 +234,11 @@ impl Call {
                     it.name
                 )));
             }
-            match self.control().apply_at_revision(definition, 0, &self.actor).await {
+            match self
+                .control()
+                .apply_request(ApplyRequest::at_revision(definition, 0), &self.actor)
+                .await
+            {
                 Ok(_) | Err(Error::Contended { .. }) => {}
                 Err(error) => return Err(error.into()),
             }

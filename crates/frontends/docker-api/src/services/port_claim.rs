@@ -67,7 +67,9 @@ impl PortClaim {
         revision: u64,
     ) -> Result<Result<(), Error>, Failure> {
         let control = call.control();
-        match control.apply_claiming_ports(service, revision, self.0, &call.actor).await {
+        let mut request = smr_control::ApplyRequest::at_revision(service, revision);
+        request.preconditions.push(smr_control::Precondition::RouteClaim(self.0));
+        match control.apply_request(request, &call.actor).await {
             Err(Error::Contended { .. }) if control.revision_of(&ROUTE_CLAIM)? != self.0 => {
                 Err(Failure::new(LOST, "another service has published a port"))
             }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use axum::extract::State;
 use serde::Deserialize;
-use smr_control::ApplyOptions;
+use smr_control::ApplyRequest;
 use smr_model::{DEFAULT_PREFIX, ObjectKey};
 use smr_wire::{
     ApplyAction, ApplyQuery, ApplyResponse, Code, DeleteQuery, DeleteResponse, Object, ObjectList,
-    ObjectQuery, PackApply, PatchQuery,
+    ObjectQuery, PackApply, PatchQuery, ProjectView, VerdictList, VerdictRequest,
 };
 
 use crate::{
@@ -56,10 +56,8 @@ pub(super) async fn apply(
     Text(body): Text,
 ) -> Result<Json<ApplyResponse>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
-    let options = ApplyOptions::from(&query);
-    let actor = caller.actor();
-    let applied =
-        api.control.apply_with_options(&body, source, options, query.dry_run, &actor).await?;
+    let request = ApplyRequest::decode(&body, source, &query)?;
+    let applied = api.control.apply_request(request, &caller.actor()).await?;
     Ok(apply_response(&api, &query, applied).await)
 }
 
@@ -151,4 +149,28 @@ pub(super) async fn delete(
         return Err(smr_control::Error::NoObject { key }.into());
     }
     Ok(Json(done))
+}
+
+pub(super) async fn verdicts(
+    State(api): State<Api>,
+    LargeJson(request): LargeJson<VerdictRequest>,
+) -> Result<Json<VerdictList>, Failure> {
+    Ok(Json(api.control.verdicts(&request).await?))
+}
+
+pub(super) async fn project(
+    ReadControl(control): ReadControl,
+    Path(name): Path<String>,
+) -> Result<Json<ProjectView>, Failure> {
+    Ok(Json(control.project_view(&name).await?))
+}
+
+pub(super) async fn delete_project(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(name): Path<String>,
+    Query(query): Query<DeleteQuery>,
+) -> Result<Json<DeleteResponse>, Failure> {
+    let done = api.control.remove_project(&name, query.volumes, &caller.actor()).await?;
+    Ok(Json(api.control.settle_image_volumes(done, query.volumes).await?))
 }

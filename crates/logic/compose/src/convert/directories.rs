@@ -51,6 +51,7 @@ impl Converter<'_> {
     /// Notes which directory a mount stands for.
     pub(super) fn track_directory(&mut self, name: &str, mount: &Located<Mount>, path: &FilePath) {
         let (at, service) = (&mount.location, service_object_name(&self.group, name));
+        self.warn_of_source_over_build(name, mount, path);
         let ignored = self.ignore_rules(&path.path, at);
         self.directory_mounts.entry(service.clone()).or_default().push(DirectoryMount {
             group: self.group.clone(),
@@ -61,6 +62,27 @@ impl Converter<'_> {
             position: format!("{}:{}:{}", at.source.name, at.line, at.column),
             ignored,
         });
+    }
+
+    /// An override file for development often mounts the source over the build. Most other
+    /// directories of a built service hold data, so only that file gets the warning.
+    fn warn_of_source_over_build(&mut self, name: &str, mount: &Located<Mount>, path: &FilePath) {
+        let is_built =
+            self.project.services.get(name).is_some_and(|service| service.build.is_some());
+        let file = mount.location.source.name.to_string();
+        let is_override = Path::new(&file)
+            .file_stem()
+            .is_some_and(|stem| stem.to_string_lossy().ends_with(".override"));
+
+        if is_built && is_override {
+            let message = format!(
+                "`{}` is mounted over the build, so its files change before the release is ready",
+                path.written
+            );
+            let hint =
+                "if this file is for development, name the main one: `smrctl apply compose.yaml`";
+            self.warning(name, "volumes", &mount.location, &message, hint);
+        }
     }
 
     /// Returns the rules of the `.gitignore` files above a directory. Those in it are among its files.

@@ -138,8 +138,11 @@ impl Planner<'_> {
         let closed = replica.closed_route(rendered, was_open).filter(|_| is_checked);
         if is_serving || (is_checked && closed.is_none()) {
             if is_checked {
-                let open =
-                    |route: &String| Some((route.clone(), replica.open_port(rendered, route)?));
+                // A route whose `port` was edited keeps the one that worked, until the new one does.
+                let open = |route: &String| {
+                    let port = replica.open_port(rendered, route).or(before.get(route).copied())?;
+                    Some((route.clone(), port))
+                };
                 replica.status.open_routes = rendered.route_ports.keys().filter_map(open).collect();
             }
             return false;

@@ -175,3 +175,17 @@ fn a_guard_of_either_release_applies_to_all_replicas() {
     let dropped = steps(json!([guarded("", "old")]), json!([open("")]));
     assert_eq!(dropped[2..], ["a.test old [1, 2]; a.test old [3]", "a.test [1, 2, 3]"]);
 }
+
+#[test]
+fn a_route_passes_to_a_renamed_service_once_that_is_ready_and_its_guard_at_once() {
+    let mut cluster = Cluster::default();
+    let open = json!({"routes": [{"host": HOST}]});
+    cluster.store("web", &open);
+    cluster.run(1, &open);
+
+    cluster.store("app", &json!({"routes": [{"host": HOST, "allow": ["10.0.0.0/8"]}]}));
+    assert_eq!(cluster.served(), [format!("{HOST}10.0.0.0/8 [1]")]);
+
+    cluster.start("app", 2, 2, 80);
+    assert_eq!(cluster.served(), [format!("{HOST}10.0.0.0/8 [2]")]);
+}

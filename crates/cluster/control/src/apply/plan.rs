@@ -1,0 +1,200 @@
+//! Plans an apply from the local copy of the keyspace. Nothing here writes.
+
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use smr_model::{Definition, Kind, ObjectKey};
+use smr_pki::Role;
+use smr_wire::{AppliedRelease, ApplyResponse, ApplyResult, Warning};
+
+use super::{ApplyRequest, Home, OrphanPolicy};
+use crate::{
+    Actor, Control, Error, ProjectData, digests::Resolved, projects::StoredProjects,
+    propose::ObjectPlan, steps::Step,
+};
+
+/// The writes of an apply, and what to tell its user.
+pub(super) struct ApplyPlan {
+    /// In the order of their commit. They form one transaction, unless that would be too large.
+    pub(super) steps: Vec<Step>,
+    /// The objects of the request in order, and then the others that change with them.
+    pub(super) results: Vec<(usize, ApplyResult)>,
+    /// The keys of the requested objects. Results with a higher index are followers.
+    pub(super) requested: Vec<ObjectKey>,
+    /// Orphans whose removal depends on the new generations, and so has to be planned after them.
+    pub(super) remove_last: Vec<ObjectKey>,
+    /// The response, without results.
+    pub(super) response: ApplyResponse,
+}
+
+/// The inputs of one attempt.
+#[derive(Clone, Copy)]
+pub(super) struct Attempt<'a> {
+    pub(super) request: &'a ApplyRequest,
+    pub(super) digests: &'a BTreeMap<ObjectKey, Resolved>,
+    pub(super) actor: &'a Actor,
+    /// The objects that earlier transactions of this apply have stored.
+    pub(super) stored: &'a BTreeMap<ObjectKey, ApplyResult>,
+}
+
+impl Control {
+    pub(super) async fn plan_apply(&self, attempt: Attempt<'_>) -> Result<ApplyPlan, Error> {
+        let Attempt { request, digests, actor, stored } = attempt;
+        let mut response = ApplyResponse::default();
+
+        // Every apply of a project rewrites its rows. They are read before anything else, so the
+        // commit fails if another apply has come between any two reads.
+        let projects = self.stored_projects(request)?;
+
+        let (definitions, data) = self.fitted_definitions(request).await?;
+        response.warnings.extend(data.warnings.iter().cloned());
+        let unchanged = request.unchanged.iter().map(|definition| &**definition);
+        let all: Vec<&Definition> = definitions.iter().chain(unchanged).collect();
+
+        let mut membership = self.plan_membership(request, &projects, &all, &data).await?;
+        let leaving = self.select_orphans(attempt, &projects, &all, &mut response).await?;
+
+        let mut holds = Vec::new();
+        // Other sources apply only what has changed, so they omit nothing by that.
+        if actor.role != Role::Node || request.orphans != OrphanPolicy::Report {
+            let warnings;
+            (holds, warnings) = self.plan_holds(&all, &leaving, &projects.displaced()).await?;
+            response.warnings.extend(warnings);
+        }
+
+        let objects =
+            self.plan_objects(request, &definitions, digests, stored, &leaving, actor).await?;
+        let results = stored.values().chain(objects.results.iter().map(|(_, result)| result));
+        let releases = self.plan_releases(request, &projects, &all, results, &leaving, actor)?;
+
+        let (removals, remove_last) =
+            self.plan_orphan_removal(request, &releases.remove_now, &objects, actor).await?;
+        response.removed = removals.iter().filter_map(Step::object).collect();
+        response.releases =
+            releases.current.iter().map(|(group, it)| AppliedRelease::new(group, it)).collect();
+
+        // Gates and holds come first, so that no node and no leader sees an object without them.
+        // If anything is written, so are the project's rows.
+        let ObjectPlan { steps: writes, results, warnings, displaced, .. } = objects;
+        let mut steps: Vec<Step> =
+            [releases.steps, holds, writes, removals].into_iter().flatten().collect();
+        if !steps.is_empty() || membership.is_change {
+            projects.guard(&mut membership.step);
+            steps.insert(0, membership.step);
+        }
+
+        response.warnings.extend(warnings);
+        response.displaced = displaced;
+        let requested = definitions.iter().map(Definition::key).collect();
+        Ok(ApplyPlan { steps, results, requested, remove_last, response })
+    }
+
+    /// Returns the definitions as they have to be for Compose services to find their data.
+    async fn fitted_definitions<'r>(
+        &self,
+        request: &'r ApplyRequest,
+    ) -> Result<(Cow<'r, [Definition]>, ProjectData), Error> {
+        let compose = &request.compose;
+        let has_services = compose.is_whole_project
+            || !compose.services.is_empty()
+            || !compose.directories.is_empty();
+        if compose.fitted.is_some() || !has_services {
+            let data = compose.fitted.clone().unwrap_or_default();
+            return Ok((Cow::Borrowed(&request.definitions), data));
+        }
+
+        let mut definitions = request.definitions.clone();
+        let is_service = |key: &ObjectKey| request.is_compose_service(key);
+        let is_moving_here = request.home.is_moving_here();
+        let data = self
+            .fit_to_data(&mut definitions, &compose.directories, &is_service, is_moving_here)
+            .await?;
+        Ok((Cow::Owned(definitions), data))
+    }
+
+    /// Returns the objects that the apply or its release removes, and reports the others.
+    async fn select_orphans(
+        &self,
+        attempt: Attempt<'_>,
+        projects: &StoredProjects,
+        all: &[&Definition],
+        response: &mut ApplyResponse,
+    ) -> Result<BTreeSet<ObjectKey>, Error> {
+        let request = attempt.request;
+        let defined: BTreeSet<ObjectKey> = all.iter().map(|definition| definition.key()).collect();
+
+        let dropped = self.dropped_objects(projects, &defined)?;
+        let (left, unused_steps) = self.separate_steps(dropped, &defined);
+        response.left = left;
+        if let Some(message) = self.missing_successor_image(attempt, &response.left).await? {
+            response.left.clear();
+            response.warnings.push(Warning { message });
+        }
+
+        let is_active = |key: &&ObjectKey| {
+            key.kind != Kind::Containers || !request.compose.inactive.contains(&key.name)
+        };
+        let requested = match &request.orphans {
+            OrphanPolicy::Report => Vec::new(),
+            OrphanPolicy::Remove => response.left.iter().filter(is_active).cloned().collect(),
+            OrphanPolicy::RemoveThese(keys) => keys.clone(),
+        };
+        // An owner lists the steps of its services itself.
+        let requested =
+            if request.owner.is_none() { self.with_steps(requested)? } else { requested };
+
+        let unfinished = self.unremoved_orphans(projects)?;
+        let leaving = [requested, unused_steps, unfinished].into_iter().flatten();
+        Ok(leaving.filter(|key| !defined.contains(key)).collect())
+    }
+
+    /// Returns why a user's orphans stay. Sources that nobody watches refuse such a change beforehand.
+    async fn missing_successor_image(
+        &self,
+        Attempt { request, digests, actor, .. }: Attempt<'_>,
+        left: &[ObjectKey],
+    ) -> Result<Option<String>, Error> {
+        if left.is_empty() || actor.role == Role::Node || request.home == Home::Kept {
+            return Ok(None);
+        }
+
+        let is_pulled = |definition: &&Definition| {
+            digests.get(&definition.key()).is_none_or(|resolved| resolved.built.is_empty())
+        };
+        let images = self.images_of_new(request.definitions.iter().filter(is_pulled));
+        self.missing_replacement(images, left).await
+    }
+
+    /// Plans the removal of orphans that wait for no release. Also returns those to remove last.
+    async fn plan_orphan_removal(
+        &self,
+        request: &ApplyRequest,
+        orphans: &[ObjectKey],
+        objects: &ObjectPlan,
+        actor: &Actor,
+    ) -> Result<(Vec<Step>, Vec<ObjectKey>), Error> {
+        if orphans.is_empty() {
+            return Ok(Default::default());
+        }
+
+        let owner = request.owner.as_ref();
+        if objects.steps.is_empty() {
+            let unused = self.without_needed(orphans, owner)?;
+            return Ok((
+                self.plan_removal(&unused, owner, actor).await?.guarded_steps(),
+                Vec::new(),
+            ));
+        }
+
+        // Whether a network is in use, and which versions of a secret must be kept, follows from the
+        // generations that this apply writes. Nor can one transaction both pin a version in a
+        // service and delete that service.
+        let is_independent =
+            |key: &ObjectKey| key.kind == Kind::Containers && !objects.affected.contains(key);
+        let (services, others): (Vec<_>, Vec<_>) =
+            orphans.iter().cloned().partition(is_independent);
+        Ok((self.plan_deletions(&services, owner, actor)?.steps, others))
+    }
+}

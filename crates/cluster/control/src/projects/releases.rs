@@ -1,0 +1,231 @@
+//! Stores the release of each project in an apply, and removes its orphans once it is ready.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use smr_keyspace::{OBJECTS, PAST_RELEASES, RELEASES, service_of};
+use smr_model::{Definition, Feature, Kind, ObjectKey, Orphan, Release, ReleaseState};
+use smr_placement::project::{Author, Member, ProjectChange, StoredOrphan, plan_release};
+use smr_wire::{ApplyAction, ApplyResult};
+
+use super::StoredProjects;
+use crate::{Actor, ApplyRequest, Control, DecryptedObject, Error, control::now, steps::Step};
+
+/// The number of earlier releases that a project keeps.
+const KEPT_RELEASES: u64 = 10;
+
+/// The releases of an apply.
+#[derive(Default)]
+pub(crate) struct PlannedReleases {
+    pub(crate) steps: Vec<Step>,
+    /// The release of each project after the apply, by group.
+    pub(crate) current: BTreeMap<String, Release>,
+    /// The orphans that wait for no release.
+    pub(crate) remove_now: Vec<ObjectKey>,
+}
+
+impl Control {
+    /// Plans a release for each project. `results` are those of the objects that the apply plans.
+    pub(crate) fn plan_releases<'r>(
+        &self,
+        request: &ApplyRequest,
+        projects: &StoredProjects,
+        all: &[&Definition],
+        results: impl Iterator<Item = &'r ApplyResult>,
+        leaving: &BTreeSet<ObjectKey>,
+        actor: &Actor,
+    ) -> Result<PlannedReleases, Error> {
+        let mut planned = PlannedReleases::default();
+
+        // An older leader would neither hold services back nor remove orphans.
+        if projects.by_group.is_empty() || self.older_node(Feature::ProjectReleases)?.is_some() {
+            planned.remove_now = leaving.iter().cloned().collect();
+            return Ok(planned);
+        }
+
+        let results: BTreeMap<_, _> = results.map(|result| (&result.key, result)).collect();
+        let mut orphans = Vec::new();
+        for key in leaving {
+            match self.stored_object(key) {
+                Ok(stored) => orphans.extend(stored),
+                // An unreadable object serves nobody.
+                Err(_) => planned.remove_now.push(key.clone()),
+            }
+        }
+        let volumes = if orphans.is_empty() { BTreeMap::new() } else { self.volume_objects(all)? };
+        let author =
+            Author { name: &actor.name, commit: &request.commit, is_user: request.is_requested };
+
+        for (group, project) in &projects.by_group {
+            let services = self.stored_services(group, all)?;
+            let members: Vec<_> = (services.iter())
+                .filter_map(|(wanted, stored)| member(wanted, stored.as_ref(), &results))
+                .collect();
+
+            // The orphans of a renamed project are in its former group.
+            let is_own = |it: &&DecryptedObject| {
+                projects.by_group.len() == 1 || it.definition.meta.group == *group
+            };
+            let orphans: Vec<_> = (orphans.iter().filter(is_own))
+                .map(|orphan| StoredOrphan { definition: &orphan.definition, uid: &orphan.uid })
+                .collect();
+
+            let previous = self.without_removed_services(group, project.release.clone())?;
+            let change = ProjectChange {
+                author,
+                members: &members,
+                orphans: &orphans,
+                volumes: &volumes,
+                previous: previous.as_ref(),
+            };
+            let plan = plan_release(&change, now());
+
+            planned.remove_now.extend(plan.remove_now);
+            planned
+                .steps
+                .extend(plan.release.iter().map(|it| release_step(group, it, previous.as_ref())));
+            planned.current.extend(plan.release.or(previous).map(|it| (group.clone(), it)));
+        }
+        Ok(planned)
+    }
+
+    /// Returns the services of a group among the definitions, each with its stored object.
+    fn stored_services<'d>(
+        &self,
+        group: &str,
+        all: &[&'d Definition],
+    ) -> Result<Vec<(&'d Definition, Option<DecryptedObject>)>, Error> {
+        let is_member = |it: &&&Definition| service_of(&it.key()).is_some_and(|it| it.0 == group);
+        all.iter().filter(is_member).map(|it| Ok((*it, self.stored_object(&it.key())?))).collect()
+    }
+
+    /// Returns the `volume` objects as they are after the apply.
+    fn volume_objects(
+        &self,
+        all: &[&Definition],
+    ) -> Result<BTreeMap<ObjectKey, Definition>, Error> {
+        let stored = self.scan(OBJECTS.of_kind(Kind::Volume).query())?.kvs;
+        let stored = stored.iter().filter_map(|kv| Some(self.decode(kv).ok()?.definition));
+        let applied = all.iter().filter(|it| it.kind() == Kind::Volume).map(|it| (*it).clone());
+
+        Ok(stored.chain(applied).map(|volume| (volume.key(), volume)).collect())
+    }
+
+    /// Drops the gates of services that were removed. They must not hold a new one of that name.
+    fn without_removed_services(
+        &self,
+        group: &str,
+        release: Option<Release>,
+    ) -> Result<Option<Release>, Error> {
+        let Some(mut release) = release else { return Ok(None) };
+
+        for name in release.gates.keys().cloned().collect::<Vec<_>>() {
+            if !self.has_row(&OBJECTS.key(ObjectKey::new(Kind::Containers, group, &name)))? {
+                release.gates.remove(&name);
+            }
+        }
+        Ok(Some(release))
+    }
+
+    /// Returns the orphans that the current releases have yet to remove.
+    pub(crate) fn unremoved_orphans(
+        &self,
+        projects: &StoredProjects,
+    ) -> Result<Vec<ObjectKey>, Error> {
+        let releases = projects.by_group.values().filter_map(|project| project.release.as_ref());
+        self.existing_orphans(releases.flat_map(|release| &release.orphans))
+    }
+
+    /// Returns the objects that wait for their removal by any release.
+    pub fn pending_orphans(&self) -> Result<BTreeSet<ObjectKey>, Error> {
+        let releases = self.scan(RELEASES.query())?.kvs;
+        let orphans: Vec<Orphan> =
+            RELEASES.readable(&releases).flat_map(|(_, release, _)| release.orphans).collect();
+
+        Ok(self.existing_orphans(&orphans)?.into_iter().collect())
+    }
+
+    fn existing_orphans<'o>(
+        &self,
+        orphans: impl IntoIterator<Item = &'o Orphan>,
+    ) -> Result<Vec<ObjectKey>, Error> {
+        let mut existing = Vec::new();
+
+        for orphan in orphans {
+            let Some(kv) = self.raw_row(&OBJECTS.key(&orphan.key))? else { continue };
+            let is_same = |stored: DecryptedObject| {
+                stored.uid == orphan.uid && stored.definition.meta.owner == orphan.owner
+            };
+            if self.decode(&kv).is_ok_and(is_same) {
+                existing.push(orphan.key.clone());
+            }
+        }
+        Ok(existing)
+    }
+
+    /// Removes the orphans of a project's release, if that is ready. Those that another object still
+    /// uses stay, and the next apply finds them again.
+    pub async fn remove_orphans(&self, group: &str) -> Result<(), Error> {
+        let path = RELEASES.key(group);
+
+        self.update(&path, async |tx| {
+            let Some((mut release, seen)) = self.row_with_revision(&path)? else { return Ok(()) };
+            if release.status.state != ReleaseState::Ready || release.orphans.is_empty() {
+                return Ok(());
+            }
+
+            let mut keys = self.existing_orphans(&release.orphans)?;
+            let used = self.objects_in_use(&keys)?;
+            keys.retain(|key| used.iter().all(|(needed, _)| needed != key));
+
+            let actor = Actor::node(&release.by);
+            let mut steps = self.plan_removal(&keys, None, &actor).await?.guarded_steps();
+            release.orphans.clear();
+            release
+                .gates
+                .retain(|name, _| !keys.contains(&ObjectKey::new(Kind::Containers, group, name)));
+            steps.push(Step::unconditional(path.put(&release)));
+
+            // An apply in between may have taken an orphan back.
+            let committed = self.commit(steps, Some(&path.unchanged(seen))).await?;
+            if committed.conflict.is_some() { Err(tx.retry()) } else { Ok(()) }
+        })
+        .await
+    }
+}
+
+/// Describes a service after the apply. Returns `None` if it is neither applied nor stored.
+fn member<'a>(
+    wanted: &'a Definition,
+    stored: Option<&'a DecryptedObject>,
+    results: &BTreeMap<&ObjectKey, &ApplyResult>,
+) -> Option<Member<'a>> {
+    let result = results.get(&wanted.key());
+    let generation = result.map(|it| it.generation).or(stored.map(|it| it.generation))?;
+    let stored = stored.map(|stored| &stored.definition);
+    let is_changed = result.is_some_and(|result| result.action != ApplyAction::Unchanged);
+
+    let definition = if is_changed { wanted } else { stored.unwrap_or(wanted) };
+    Some(Member { definition, stored, generation, is_changed })
+}
+
+/// Stores a release, and moves the previous one to the history.
+fn release_step(group: &str, release: &Release, previous: Option<&Release>) -> Step {
+    let mut step = Step::unconditional(RELEASES.key(group).put(release));
+
+    if let Some(previous) = previous {
+        let mut past = previous.clone();
+        match past.status.state {
+            ReleaseState::Monitoring => past.status = ReleaseState::Ready.into(),
+            ReleaseState::Progressing | ReleaseState::Canary | ReleaseState::Paused => {
+                past.status = ReleaseState::Superseded.into();
+            }
+            _ => {}
+        }
+        step.add([PAST_RELEASES.key((group, past.number)).put(&past)]);
+    }
+    if release.number > KEPT_RELEASES + 1 {
+        let expired = release.number - KEPT_RELEASES - 1;
+        step.add([PAST_RELEASES.key((group, expired)).delete()]);
+    }
+    step
+}

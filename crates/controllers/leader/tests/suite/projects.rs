@@ -1,0 +1,328 @@
+//! Releases of whole projects: real applies and a real leader, with agents that only report.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+use smr_control::{Actor, ApplyRequest, Control};
+use smr_keyspace::{ASSIGNMENTS, OBJECTS, RELEASES, STATUSES};
+use smr_model::{Assignment, Release, ReleaseState, ReplicaKey, ReplicaState, Spec};
+use smr_pki::Role;
+use smr_wire::{ApplyQuery, ApplyResponse, AwaitedService, RollbackRequest, VerdictRequest};
+use tokio::task::JoinHandle;
+
+use crate::support::{Fixture, cluster, key, lead, report};
+
+const VOLUME: &str = "volumes: [{type: bind, hostPath: /srv/data, mountPoint: /data}],";
+
+/// A service of the image `app`. It crashes if its tag begins with `crash`.
+fn service(name: &str, tag: &str, more: &str) -> String {
+    format!(
+        "---\nkind: containers\nmeta: {{group: g, name: {name}}}\n\
+         spec: {{image: app, tag: '{tag}', {more} update: {{monitor: 0s}}}}\n"
+    )
+}
+
+/// A service with a step, which fails if the tag begins with `bad`, and hangs with `slow`.
+fn with_step(name: &str, tag: &str, more: &str) -> String {
+    let dependency =
+        format!("dependencies: [{{group: g, name: {name}-pre-1, condition: completed}}],");
+    let step = format!(
+        "---\nkind: containers\nmeta: {{group: g, name: {name}-pre-1, annotations: {{'{}': {name}}}}}\n\
+         spec: {{image: app, tag: '{tag}', restart: never}}\n",
+        smr_model::annotations::STEP_OF
+    );
+    service(name, tag, &format!("{more} {dependency}")) + &step
+}
+
+fn shop(tag: &str) -> String {
+    with_step("web", tag, "") + &service("worker", tag, "")
+}
+
+fn kim() -> Actor {
+    Actor { name: "kim".to_owned(), role: Role::Admin }
+}
+
+async fn apply(control: &Control, text: &str) -> ApplyResponse {
+    let query = ApplyQuery {
+        project: true,
+        projects: "g".to_owned(),
+        remove_orphans: true,
+        ..ApplyQuery::default()
+    };
+    let request = ApplyRequest::decode(text, "compose.yaml", &query).unwrap();
+    control.apply_request(request, &kim()).await.unwrap()
+}
+
+/// A cluster whose agents record each start and stop, as `+web:1` and `-web`.
+struct Project {
+    it: Fixture,
+    diary: Arc<Mutex<Vec<String>>>,
+    agents: JoinHandle<()>,
+}
+
+impl Drop for Project {
+    fn drop(&mut self) {
+        self.agents.abort();
+    }
+}
+
+impl Project {
+    async fn new() -> Self {
+        let it = cluster(1).await;
+        let diary = Arc::<Mutex<Vec<String>>>::default();
+        let agents = tokio::spawn(run_agents(it.control.clone(), Arc::clone(&diary)));
+        Self { it, diary, agents }
+    }
+
+    fn release(&self) -> Release {
+        self.it.control.row(&RELEASES.key("g")).unwrap().unwrap_or_default()
+    }
+
+    /// Applies a file, and waits until its release has this state.
+    async fn ship(&self, text: &str, state: ReleaseState) {
+        apply(&self.it.control, text).await;
+        self.wait_for(state).await;
+    }
+
+    async fn wait_for(&self, state: ReleaseState) {
+        let is_reached = |release: Release| {
+            let is_clean = state != ReleaseState::Ready || release.orphans.is_empty();
+            release.is_started && release.status.state == state && is_clean
+        };
+        self.it.until(state.as_str(), || is_reached(self.release())).await;
+    }
+
+    async fn wait_for_entry(&self, entry: &str, count: usize) {
+        self.it
+            .until(entry, || self.diary().iter().filter(|it| *it == entry).count() == count)
+            .await;
+    }
+
+    fn diary(&self) -> Vec<String> {
+        self.diary.lock().unwrap().clone()
+    }
+
+    fn exists(&self, name: &str) -> bool {
+        self.it.control.has_row(&OBJECTS.key(key(name))).unwrap()
+    }
+
+    async fn verdict(&self, name: &str, generation: u64) -> ReleaseState {
+        let services = vec![AwaitedService { key: key(name), generation }];
+        let request = VerdictRequest { services, ..VerdictRequest::default() };
+        self.it.control.verdicts(&request).await.unwrap().items[0].status.state
+    }
+}
+
+async fn run_agents(control: Control, diary: Arc<Mutex<Vec<String>>>) {
+    let mut watch = control.store().watch(ASSIGNMENTS.range(), Some(1)).unwrap();
+    let mut running: BTreeMap<ReplicaKey, (String, u64)> = BTreeMap::new();
+
+    while let Some(Ok(batch)) = watch.next().await {
+        for event in batch.events.iter() {
+            let replica = ASSIGNMENTS.parse(&event.kv.key).unwrap();
+            let assignment = serde_json::from_slice::<Assignment>(&event.kv.value).ok();
+            let at_assignment = control.at_revision(batch.revision);
+
+            // A real agent keeps the container of an existing object that merely lacks an assignment.
+            if assignment.is_none()
+                && at_assignment.has_row(&OBJECTS.key(replica.object())).unwrap()
+            {
+                continue;
+            }
+            let Some(assignment) = assignment.filter(|assignment| assignment.node.is_some()) else {
+                if running.remove(&replica).is_none() {
+                    continue;
+                }
+                diary.lock().unwrap().push(format!("-{}", replica.name));
+                control.store().delete(&STATUSES.path((&replica, 1))).await.unwrap();
+                continue;
+            };
+
+            let wanted = (assignment.uid.clone(), assignment.generation);
+            if running.insert(replica.clone(), wanted.clone()) == Some(wanted) {
+                continue;
+            }
+            let object = at_assignment.object_at(&replica.object(), assignment.generation).await;
+            let definition = object.unwrap().unwrap().into_runnable().definition;
+            let Spec::Containers(spec, _) = &definition.spec else { unreachable!() };
+
+            let is_skipped =
+                definition.meta.annotations.contains_key(smr_model::annotations::SKIPPED);
+            let state = match (definition.step_of().is_some(), &spec.tag) {
+                (true, tag) if tag.starts_with("bad") && !is_skipped => ReplicaState::Failed,
+                (true, tag) if tag.starts_with("slow") && !is_skipped => ReplicaState::Running,
+                (true, _) => ReplicaState::Completed,
+                (false, tag) if tag.starts_with("crash") => ReplicaState::Backoff,
+                (false, _) => ReplicaState::Running,
+            };
+            diary.lock().unwrap().push(format!("+{}:{}", replica.name, spec.tag));
+            report(&control, &replica, 1, assignment.generation, state).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_service_gets_new_code_before_the_steps_have_succeeded() {
+    let project = Project::new().await;
+    project.ship(&shop("1"), ReleaseState::Ready).await;
+
+    project.ship(&shop("bad"), ReleaseState::Failed).await;
+    project
+        .it
+        .until("the pause", || project.it.rollout("worker").is_some_and(|it| !it.failed.is_empty()))
+        .await;
+    assert_eq!(project.it.generations("worker"), [1]);
+    assert_eq!(project.verdict("worker", 2).await, ReleaseState::Failed);
+
+    // The same file repeats the step, and the worker is still held although it is unchanged.
+    project.ship(&shop("bad"), ReleaseState::Failed).await;
+    project.wait_for_entry("+web-pre-1:bad", 2).await;
+
+    project.ship(&shop("2"), ReleaseState::Ready).await;
+    assert_eq!(project.it.generations("worker"), [3]);
+    assert!(!project.diary().contains(&"+worker:bad".to_owned()), "{:?}", project.diary());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_that_a_rollback_skips_releases_nobody() {
+    let project = Project::new().await;
+    project.ship(&shop("1"), ReleaseState::Ready).await;
+    project.ship(&shop("bad"), ReleaseState::Failed).await;
+
+    let request = RollbackRequest { objects: vec![key("web")], ..RollbackRequest::default() };
+    project.it.control.roll_back(&request, &kim()).await.unwrap();
+    project.wait_for_entry("+web-pre-1:1", 2).await;
+    project.wait_for(ReleaseState::RolledBack).await;
+
+    let request = RollbackRequest { objects: vec![key("worker")], ..RollbackRequest::default() };
+    project.it.control.roll_back(&request, &kim()).await.unwrap();
+    project.it.until("the gates to go", || project.release().gates.is_empty()).await;
+    assert!(!project.diary().contains(&"+worker:bad".to_owned()), "{:?}", project.diary());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_keeps_its_generation_if_a_changed_dependency_fails() {
+    let project = Project::new().await;
+    let file = |db, web| {
+        service("db", db, "") + &service("web", web, "dependencies: [{group: g, name: db}],")
+    };
+    project.ship(&file("1", "1"), ReleaseState::Ready).await;
+
+    project.ship(&file("crash", "2"), ReleaseState::Failed).await;
+    project
+        .it
+        .until("the pause", || project.it.rollout("web").is_some_and(|it| !it.failed.is_empty()))
+        .await;
+    assert_eq!(project.it.generations("web"), [1]);
+
+    project.ship(&file("2", "2"), ReleaseState::Ready).await;
+    assert_eq!(project.it.generations("web"), [2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_apply_waits_for_a_running_step_until_a_restart_cancels_that() {
+    let project = Project::new().await;
+    apply(&project.it.control, &shop("slow")).await;
+    project
+        .it
+        .until("the step", || {
+            project.it.generations("web-pre-1") == [1] && project.it.is_ready("web-pre-1")
+        })
+        .await;
+
+    apply(&project.it.control, &shop("2")).await;
+    project
+        .it
+        .until("the hold", || {
+            project
+                .it
+                .rollout("web-pre-1")
+                .is_some_and(|it| it.message.contains("smrctl restart g/web-pre-1"))
+        })
+        .await;
+    assert_eq!(project.it.generations("web-pre-1"), [1]);
+    assert!(
+        project.it.assignments("worker").is_empty(),
+        "a new service with the step's image waits too"
+    );
+
+    project.it.control.restart("g", "web-pre-1", &kim()).await.unwrap();
+    project.wait_for(ReleaseState::Ready).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_orphan_serves_until_the_release_is_ready() {
+    let project = Project::new().await;
+    let route = "routes: [{host: shop.test, port: '80'}],";
+    project.ship(&with_step("web", "1", route), ReleaseState::Ready).await;
+
+    project.ship(&with_step("site", "bad", route), ReleaseState::Failed).await;
+    assert!(project.exists("web") && project.it.is_ready("web"));
+
+    project.ship(&with_step("site", "2", route), ReleaseState::Ready).await;
+    assert!(!project.exists("web") && !project.exists("web-pre-1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_orphan_makes_way_for_a_successor_with_its_volume_and_returns_if_that_fails() {
+    let project = Project::new().await;
+    project.ship(&service("db", "1", VOLUME), ReleaseState::Ready).await;
+
+    project.ship(&service("pg", "crash", VOLUME), ReleaseState::Failed).await;
+    project.wait_for_entry("+db:1", 2).await;
+    assert_eq!(project.verdict("pg", 1).await, ReleaseState::Failed);
+
+    project.ship(&service("pg", "2", VOLUME), ReleaseState::Ready).await;
+    assert_eq!(project.diary(), ["+db:1", "-db", "+pg:crash", "-pg", "+db:1", "-db", "+pg:2"]);
+    assert!(!project.exists("db"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_orphan_goes_with_the_apply_if_that_changes_nothing_else() {
+    let project = Project::new().await;
+    project.ship(&shop("1"), ReleaseState::Ready).await;
+
+    let applied = apply(&project.it.control, &with_step("web", "1", "")).await;
+    assert_eq!(applied.removed, [key("worker")]);
+    assert!(!project.exists("worker"));
+}
+
+/// Two users apply at once, some steps fail, and the leader is replaced at random moments.
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_applies_end_as_one_of_them_and_release_no_code_of_a_failed_step() {
+    let mut project = Project::new().await;
+    let random = &mut smr_integration::Random::new(smr_testkit::seed());
+    project.ship(&shop("0"), ReleaseState::Ready).await;
+
+    for round in 1..=smr_testkit::size(15, 300) {
+        let mut file = |user: &str| {
+            let tag = format!("{}{round}{user}", if random.chance(30) { "bad" } else { "v" });
+            let worker = *random.pick(&["worker", "queue", "mailer"]);
+            (with_step("web", &tag, "") + &service(worker, &tag, ""), tag, worker)
+        };
+        let (one, other) = (file("a"), file("b"));
+
+        let control = &project.it.control;
+        let applied = tokio::join!(apply(control, &one.0), apply(control, &other.0));
+        if random.chance(50) {
+            project.it.leader.shutdown().await;
+            project.it.leader = lead(&project.it.control, &project.it.net);
+        }
+
+        let (_, tag, worker) = if applied.0.revision > applied.1.revision { one } else { other };
+        if tag.starts_with("bad") {
+            project.wait_for(ReleaseState::Failed).await;
+            continue;
+        }
+        project.wait_for(ReleaseState::Ready).await;
+        let workers = ["worker", "queue", "mailer"].into_iter().filter(|name| project.exists(name));
+        assert_eq!(workers.collect::<Vec<_>>(), [worker], "round {round}");
+        assert!(project.diary().contains(&format!("+{worker}:{tag}")), "round {round}");
+    }
+
+    let diary = project.diary();
+    let mut started = diary.iter().filter(|entry| entry.contains(":bad"));
+    assert!(started.all(|entry| entry.starts_with("+web-pre-1:")), "{diary:?}");
+}

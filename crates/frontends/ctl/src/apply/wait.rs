@@ -1,0 +1,104 @@
+//! `apply --wait`: waits for everything that an apply has stored.
+
+use std::time::Instant;
+
+use smr_cli_runtime::{args::WaitArgs, error::Error, settings::Settings};
+use smr_client::Client;
+use smr_model::{Kind, ObjectKey};
+use smr_wire::{ApiError, ApplyAction, ApplyResponse, Code};
+
+use super::{print_replica_warnings, published_addresses};
+use crate::{gitops, image, inventory, routes, source::Body, wait_state::ReadinessWait, waiting};
+
+/// Waits, and says what happens next if the user or the timeout ends that.
+pub(super) async fn run(
+    settings: &Settings,
+    client: &Client,
+    body: &Body,
+    response: &ApplyResponse,
+    args: &WaitArgs,
+) -> Result<(), Error> {
+    let waiting = until_served(settings, client, body, response, args);
+    if response.releases.is_empty() {
+        return waiting.await.map_err(|error| waiting::with_total_timeout(error, args.timeout.0));
+    }
+
+    let error = tokio::select! {
+        outcome = waiting => match outcome {
+            Err(error @ Error::WaitTimeout { .. }) => waiting::with_total_timeout(error, args.timeout.0),
+            outcome => return outcome,
+        },
+        Ok(()) = tokio::signal::ctrl_c() => ApiError::new(Code::Conflict, "the wait was interrupted").into(),
+    };
+
+    // Only a project that this apply has created entirely may be removed to cancel it.
+    let mut services = response.results.iter().filter(|result| result.key.kind == Kind::Containers);
+    let is_new = response.left.is_empty() && services.all(|it| it.action == ApplyAction::Created);
+    let cancel = if is_new { "remove" } else { "rollback" };
+
+    for project in body.projects().split(',') {
+        settings.printer.note(format_args!(
+            "note: the release continues in the cluster; `smrctl rollout status {project} --wait` follows it, and \
+             `smrctl {cancel} {project}` cancels it"
+        ));
+    }
+    Err(error)
+}
+
+async fn until_served(
+    settings: &Settings,
+    client: &Client,
+    body: &Body,
+    response: &ApplyResponse,
+    args: &WaitArgs,
+) -> Result<(), Error> {
+    let started = Instant::now();
+    let remaining = || args.timeout.0.saturating_sub(started.elapsed());
+    let monitor = args.monitor.map(|monitor| monitor.0);
+
+    let all = || response.results.iter().chain(&response.followers);
+    let applied: Vec<&ObjectKey> = response.results.iter().map(|result| &result.key).collect();
+    let written = || all().filter(|it| it.action != ApplyAction::Unchanged).map(|it| &it.key);
+
+    inventory::wait_until_created(settings, client, applied.iter().copied(), remaining()).await?;
+
+    // New objects have no rollout.
+    let existing = all().filter(|result| result.action != ApplyAction::Created);
+    let existing: Vec<_> = existing.map(|result| (result.key.clone(), result.generation)).collect();
+    let wait = ReadinessWait::new(all().map(|result| (result.key.clone(), result.generation)))
+        .monitoring(written(), monitor)
+        .of_releases(response.releases.clone());
+    waiting::ready(settings, client, wait, &existing, remaining()).await?;
+
+    if body.project.is_some() {
+        require_services(client, &applied).await?;
+    }
+    for key in applied.iter().filter(|key| key.kind == Kind::Gitops) {
+        gitops::wait_until_deployed(settings, client, key, monitor, remaining()).await?;
+    }
+
+    print_replica_warnings(settings, client, written().collect()).await?;
+    for line in published_addresses(client, &applied, body.is_project).await? {
+        settings.printer.note(line);
+    }
+    routes::wait_and_print(settings, client, &applied, remaining()).await?;
+
+    let is_applied = |group: &str| applied.iter().any(|key| key.group == group);
+    image::wait_for_keepers(settings, client, &is_applied, remaining()).await;
+    Ok(())
+}
+
+/// A wait passes over what is removed, as some jobs remove themselves. Compose services never do.
+async fn require_services(client: &Client, applied: &[&ObjectKey]) -> Result<(), Error> {
+    for key in applied.iter().filter(|key| key.kind == Kind::Containers) {
+        let found = client.rollout(&key.group, &key.name).await.map_err(Error::from);
+
+        if found.is_err_and(|error| error.is_not_found()) {
+            let message = format!("`{key}` was removed during this apply");
+            return Err(ApiError::new(Code::Conflict, message)
+                .hint("apply again if it should run")
+                .into());
+        }
+    }
+    Ok(())
+}

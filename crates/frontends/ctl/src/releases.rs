@@ -1,0 +1,109 @@
+//! The releases of a Compose project, as `rollout history` and `rollout status` show them.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use smr_cli_runtime::{
+    args::{Output, RolloutStatusArgs},
+    error::Error,
+    output::{Table, age},
+    settings::Settings,
+};
+use smr_model::{Kind, ObjectKey, ObjectRef, Release};
+use smr_wire::{AppliedRelease, Code, ProjectView};
+
+use crate::{DONE, Outcome, wait_state::ReadinessWait, waiting};
+
+/// Returns the project with this name, if there is one. An older node knows none.
+pub(crate) async fn find_project(
+    settings: &Settings,
+    name: &str,
+) -> Result<Option<ProjectView>, Error> {
+    match settings.client()?.project(name).await {
+        Ok(project) => Ok(Some(project)),
+        Err(error) if error.code() == Some(Code::NotFound) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the project that an argument names, unless it names a service, as it did in earlier versions.
+pub(crate) async fn named_project(
+    settings: &Settings,
+    resource: &ObjectRef,
+) -> Result<Option<ProjectView>, Error> {
+    let is_single_word = resource.is_kind_implied && resource.group.is_none();
+    let Some(name) = resource.name.as_ref().filter(|_| is_single_word) else { return Ok(None) };
+    let Some(project) = find_project(settings, name).await? else { return Ok(None) };
+
+    if let Ok(key) = crate::rollout::containers_key(settings, resource).await
+        && settings.client()?.object(&key, false).await.is_ok()
+    {
+        return Ok(None);
+    }
+    Ok(Some(project))
+}
+
+/// Runs `rollout history PROJECT`.
+pub(crate) fn history(settings: &Settings, project: &ProjectView, output: Output) -> Outcome {
+    print(settings, &project.releases, output)
+}
+
+/// Runs `rollout status PROJECT`.
+pub(crate) async fn status(
+    settings: &Settings,
+    mut project: ProjectView,
+    args: &RolloutStatusArgs,
+) -> Outcome {
+    if args.wait {
+        wait(settings, &project, args.timeout.0).await?;
+        project = find_project(settings, &project.name).await?.unwrap_or(project);
+    }
+
+    project.releases.truncate(1);
+    print(settings, &project.releases, args.output.output)
+}
+
+async fn wait(settings: &Settings, project: &ProjectView, limit: Duration) -> Result<(), Error> {
+    let group = &project.group;
+    let Some(release) = project.releases.first() else { return Ok(()) };
+
+    let key = |name: &String| ObjectKey::new(Kind::Containers, group, name);
+    let services: Vec<_> = release.services.iter().map(|(name, it)| (key(name), *it)).collect();
+    let changed: Vec<_> = release.changed.iter().map(key).collect();
+    let applied = AppliedRelease::new(group, release);
+
+    let wait =
+        ReadinessWait::new(services.clone()).monitoring(&changed, None).of_releases(vec![applied]);
+    waiting::ready(settings, &settings.client()?, wait, &services, limit).await
+}
+
+fn print(settings: &Settings, releases: &[Release], output: Output) -> Outcome {
+    let printer = settings.printer;
+    match output {
+        Output::Json => printer.json(&releases)?,
+        Output::Yaml => printer.yaml(&releases)?,
+        Output::Name => printer.lines(releases.iter().map(|release| release.number))?,
+        Output::Table | Output::Wide => printer.table(&table(releases, Timestamp::now()))?,
+    }
+    Ok(DONE)
+}
+
+fn table(releases: &[Release], now: Timestamp) -> Table {
+    let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
+    let mut table = Table::new(["RELEASE", "AGE", "BY", "COMMIT", "CHANGED", "STATUS", "DETAILS"]);
+
+    for release in releases {
+        let changed: Vec<&str> =
+            release.changed.difference(&release.steps).map(String::as_str).collect();
+        table.plain_row([
+            release.number.to_string(),
+            age(release.time, now),
+            release.by.clone(),
+            or_dash(release.commit.chars().take(7).collect()),
+            or_dash(changed.join(",")),
+            release.status.state.as_str().to_owned(),
+            or_dash(release.status.message.clone()),
+        ]);
+    }
+    table
+}

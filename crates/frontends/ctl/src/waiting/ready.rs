@@ -1,0 +1,302 @@
+//! The wait until services are ready. The leader judges them; a watch of the replicas shows the progress.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures_util::StreamExt as _;
+use jiff::Timestamp;
+use smr_cli_runtime::{
+    error::{Error, count},
+    output::{Printer, age},
+    settings::Settings,
+};
+use smr_client::Client;
+use smr_model::{ObjectKey, ReleaseState, ReplicaState, ReplicaStatus};
+use smr_wire::{LogQuery, ReplicaQuery, ServiceVerdict};
+use tokio::time::{timeout, timeout_at};
+
+use super::{
+    Screen, Watch, WatchUpdate,
+    step_output::StepOutput,
+    verdicts::{Ending, Verdicts, stop_error},
+};
+use crate::{
+    compat,
+    wait_state::{ReadinessWait, line},
+};
+
+/// The limits for the log that is shown after a failure.
+const LOG_LINES: u64 = 20;
+const LOG_BYTES: usize = 1 << 20;
+const LOG_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The outcome of a successful wait.
+pub(crate) enum WaitOutcome {
+    Ready,
+    /// The replicas are ready, but their rollout has not ended.
+    Monitored,
+    /// The rollout of this object awaits promotion.
+    Canary(ObjectKey),
+}
+
+/// Shows the replicas and steps of a wait.
+struct Display<'a> {
+    client: &'a Client,
+    screen: Screen,
+    steps: StepOutput<'a>,
+    /// What the services wait for now, and all such lines that were printed.
+    blockers: Vec<String>,
+    noted_blockers: BTreeSet<String>,
+}
+
+/// Waits until all replicas are ready. `changed` are the generations that may have a rollout.
+pub(crate) async fn ready(
+    settings: &Settings,
+    client: &Client,
+    mut wait: ReadinessWait,
+    changed: &[(ObjectKey, u64)],
+    limit: Duration,
+) -> Result<(), Error> {
+    if wait.is_empty() {
+        return Ok(());
+    }
+    let printer = settings.printer;
+    let started = Timestamp::now();
+    let deadline = tokio::time::sleep(limit).deadline();
+
+    let mut display = Display::new(client, printer);
+    let ending = timeout_at(deadline, follow(&mut wait, changed, &mut display)).await;
+    display.finish().await;
+
+    let outcome = match ending {
+        Ok(Ok(Ending::NotJudged)) => {
+            compat::judge(printer, client, &mut wait, changed, deadline).await
+        }
+        Ok(Ok(ending)) => conclude(client, &mut wait, ending).await.map(Some),
+        Ok(Err(error)) => Err(error),
+        Err(_) => Ok(None),
+    };
+    let outcome = outcome.and_then(|outcome| {
+        outcome.ok_or_else(|| Error::WaitTimeout {
+            what: "ready".to_owned(),
+            seconds: limit.as_secs(),
+            missing: [wait.missing(), display.blockers.clone()].concat(),
+        })
+    });
+
+    if outcome.is_err() {
+        explain_failure(printer, client, &wait, &display.steps).await;
+    }
+    print_outcome(printer, &wait, outcome?, started);
+    Ok(())
+}
+
+/// Shows the progress until the verdicts end the wait.
+async fn follow(
+    wait: &mut ReadinessWait,
+    changed: &[(ObjectKey, u64)],
+    display: &mut Display<'_>,
+) -> Result<Ending, Error> {
+    let client = display.client;
+    let verdicts = Verdicts::new(client, wait.verdict_request(changed), wait.monitor);
+
+    // As streams, the two keep their requests in flight while the other one delivers.
+    let answers = futures_util::stream::unfold(verdicts, async |mut verdicts| {
+        let ending = verdicts.next().await;
+        Some(((ending, verdicts.blockers()), verdicts))
+    });
+    let updates = futures_util::stream::unfold(
+        Watch::new(client, display.screen.printer),
+        async |mut watch| Some((watch.next().await, watch)),
+    );
+    let mut answers = std::pin::pin!(answers);
+    let mut updates = std::pin::pin!(updates);
+
+    let mut ending = None;
+    loop {
+        // The closing lines count the replicas, so the watch must have listed them.
+        if let Some(ending) = ending.take_if(|it| wait.synced || matches!(it, Ending::NotJudged)) {
+            return Ok(ending);
+        }
+
+        tokio::select! {
+            Some((end, blockers)) = answers.next(), if ending.is_none() => {
+                ending = end;
+                display.set_blockers(blockers);
+            }
+            Some(update) = updates.next() => match update? {
+                WatchUpdate::Restarted => wait.restart(),
+                WatchUpdate::Change(event) => {
+                    if let Some(replica) = wait.observe(*event) {
+                        display.show_replica(&replica, wait);
+                    }
+                }
+                WatchUpdate::Nothing => {}
+            },
+            lines = display.steps.next() => display.print(&lines),
+        }
+        display.redraw(wait);
+    }
+}
+
+/// Turns the ending into the result of the wait.
+async fn conclude(
+    client: &Client,
+    wait: &mut ReadinessWait,
+    ending: Ending,
+) -> Result<WaitOutcome, Error> {
+    match ending {
+        Ending::Ready | Ending::NotJudged => Ok(WaitOutcome::Ready),
+        Ending::Monitored => Ok(WaitOutcome::Monitored),
+        Ending::Canary(key) => Ok(WaitOutcome::Canary(key)),
+        Ending::Stopped(verdict) => {
+            // A verdict can be ahead of the watch.
+            let statuses = client.replicas(&ReplicaQuery::default()).await;
+            wait.refresh(statuses.into_iter().flat_map(|list| list.items));
+            Err(failure(wait, verdict))
+        }
+    }
+}
+
+/// Prefers the replicas that have failed to the services that wait for them.
+fn failure(wait: &ReadinessWait, verdict: ServiceVerdict) -> Error {
+    let failed = wait.failed();
+
+    if verdict.status.state == ReleaseState::Failed && !failed.is_empty() {
+        Error::ReplicasFailed { failed }
+    } else {
+        stop_error(verdict)
+    }
+}
+
+async fn explain_failure(
+    printer: Printer,
+    client: &Client,
+    wait: &ReadinessWait,
+    steps: &StepOutput<'_>,
+) {
+    let Some(replica) = wait.first_failing() else { return };
+
+    if !steps.has_shown(&replica.key)
+        && timeout(LOG_TIMEOUT, print_last_lines(printer, client, replica)).await.is_err()
+    {
+        printer.note(format_args!(
+            "note: the log did not arrive in time; run `smrctl logs {}`",
+            replica.key
+        ));
+    }
+
+    if replica.state == ReplicaState::Failed && wait.is_new_step(replica) {
+        let step = replica.key.object().short();
+        printer.note(format_args!(
+            "note: the services keep their previous release; `smrctl run {step} -- COMMAND` has the new image, \
+             and the next apply repeats the step"
+        ));
+    }
+}
+
+fn print_outcome(printer: Printer, wait: &ReadinessWait, outcome: WaitOutcome, started: Timestamp) {
+    if matches!(outcome, WaitOutcome::Monitored) {
+        printer.note(
+            "note: the release is still being monitored; `smrctl rollout status` shows how it ends",
+        );
+    }
+    for key in wait.stopped() {
+        printer
+            .note(format_args!("warning: `{key}` stays stopped; `smrctl start {key}` starts it"));
+    }
+
+    let elapsed = age(started, Timestamp::now());
+    printer.note(match outcome {
+        WaitOutcome::Ready | WaitOutcome::Monitored => {
+            format!("{} ready after {elapsed}", count(wait.counts().1, "replica"))
+        }
+        WaitOutcome::Canary(key) => format!(
+            "{key}: canary replicas updated after {elapsed}; run `smrctl rollout promote {key}` to continue or `smrctl \
+             rollout undo {key}` to roll back"
+        ),
+    });
+}
+
+impl<'a> Display<'a> {
+    fn new(client: &'a Client, printer: Printer) -> Self {
+        Self {
+            client,
+            screen: Screen::new(printer),
+            steps: StepOutput::default(),
+            blockers: Vec::new(),
+            noted_blockers: BTreeSet::new(),
+        }
+    }
+
+    fn show_replica(&mut self, replica: &ReplicaStatus, wait: &ReadinessWait) {
+        if !self.screen.redraws {
+            self.screen.note(&line(replica));
+        }
+        if wait.is_new_step(replica) {
+            self.steps.follow(self.client, replica);
+        }
+    }
+
+    fn set_blockers(&mut self, blockers: Vec<String>) {
+        for blocker in blockers.iter().filter(|_| !self.screen.redraws) {
+            if self.noted_blockers.insert(blocker.clone()) {
+                self.screen.note(blocker);
+            }
+        }
+        self.blockers = blockers;
+    }
+
+    /// Prints lines that stay above the progress.
+    fn print(&mut self, lines: &[String]) {
+        self.screen.clear();
+        for line in lines {
+            self.screen.note(line);
+        }
+    }
+
+    fn redraw(&mut self, wait: &ReadinessWait) {
+        if self.screen.redraws {
+            let (done, wanted) = wait.counts();
+            let progress = format!("{done} of {} ready", count(wanted, "replica"));
+            self.screen.draw(&[wait.missing(), self.blockers.clone(), vec![progress]].concat());
+        }
+    }
+
+    async fn finish(&mut self) {
+        let last = self.steps.drain().await;
+        self.print(&last);
+    }
+}
+
+/// Prints the end of a replica's log. After a crash, that is in its previous container.
+async fn print_last_lines(printer: Printer, client: &Client, replica: &ReplicaStatus) {
+    let container = (replica.state == ReplicaState::InitFailed).then(|| "init".to_owned());
+    let has_crashed = replica.quick_deaths > 0;
+    for previous in [true, false].into_iter().filter(|previous| has_crashed || !previous) {
+        let query = LogQuery {
+            container: container.clone(),
+            previous,
+            tail: Some(LOG_LINES),
+            ..LogQuery::default()
+        };
+        let Ok(mut chunks) =
+            client.logs(&replica.key.group, &replica.key.generated_name(), &query).await
+        else {
+            continue;
+        };
+        let mut log = Vec::new();
+        while log.len() < LOG_BYTES
+            && let Some(Ok(chunk)) = chunks.next().await
+        {
+            log.extend_from_slice(&chunk.bytes);
+        }
+        if !log.is_empty() {
+            printer.note(format_args!("the log of {} ends with:", replica.key));
+            for line in String::from_utf8_lossy(&log).lines() {
+                // A terminal would obey escape sequences.
+                printer.note(format_args!("  | {:.500}", line.replace(char::is_control, " ")));
+            }
+            return;
+        }
+    }
+}

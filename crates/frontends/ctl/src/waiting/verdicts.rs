@@ -1,0 +1,190 @@
+//! Follows the leader's verdicts until a wait is over. The client decides only how long it listens.
+
+use std::time::Duration;
+
+use smr_cli_runtime::error::Error;
+use smr_client::Client;
+use smr_model::{ObjectKey, ReleaseState, RolloutState};
+use smr_wire::{ApiError, Code, ServiceVerdict, VerdictList, VerdictRequest};
+use tokio::time::Instant;
+
+use super::RECONNECT_DELAY;
+
+/// How long ready replicas wait for the end of their rollout, because `update.monitor` can be hours.
+const MAX_ROLLOUT_MONITOR: Duration = Duration::from_secs(10);
+/// Keeps a busy cluster from being asked for each change.
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How a wait ends, as far as verdicts decide that.
+pub(super) enum Ending {
+    Ready,
+    /// All replicas are ready, but the leader still monitors some.
+    Monitored,
+    Canary(ObjectKey),
+    Stopped(ServiceVerdict),
+    /// A node is too old to judge.
+    NotJudged,
+}
+
+/// The verdicts of one wait.
+pub(super) struct Verdicts<'a> {
+    client: &'a Client,
+    request: VerdictRequest,
+    /// `--monitor`.
+    monitor: Option<Duration>,
+    /// Since when each item has been up, with its restarts by then.
+    up_since: Vec<Option<(Instant, u32)>>,
+    latest: VerdictList,
+}
+
+impl<'a> Verdicts<'a> {
+    pub(super) fn new(
+        client: &'a Client,
+        request: VerdictRequest,
+        monitor: Option<Duration>,
+    ) -> Self {
+        let up_since = vec![None; request.services.len() + request.replicas.len()];
+        Self { client, request, monitor, up_since, latest: VerdictList::default() }
+    }
+
+    /// Waits for the next answer. Returns the ending, if that answer has one.
+    pub(super) async fn next(&mut self) -> Option<Ending> {
+        if self.request.after.is_some() {
+            tokio::time::sleep(MIN_INTERVAL).await;
+        }
+
+        match self.client.verdicts(&self.request).await {
+            Ok(list) if list.is_judged => self.latest = list,
+            // The watch of the replicas reports a connection that stays lost.
+            Err(error) if error.is_transient() => {
+                tokio::time::sleep(RECONNECT_DELAY).await;
+                return None;
+            }
+            Ok(_) | Err(_) => return Some(Ending::NotJudged),
+        }
+
+        self.request.after = Some(self.latest.revision);
+        self.ending(Instant::now())
+    }
+
+    fn ending(&mut self, now: Instant) -> Option<Ending> {
+        let items = &self.latest.items;
+        for (item, since) in items.iter().zip(&mut self.up_since) {
+            let unbroken = since.filter(|(_, restarts)| *restarts == item.restarts);
+            *since = item.status.state.is_up().then(|| unbroken.unwrap_or((now, item.restarts)));
+        }
+
+        if let Some(stopped) = items.iter().find(|item| has_stopped(item.status.state)) {
+            return Some(Ending::Stopped(stopped.clone()));
+        }
+        if let Some(canary) = items.iter().find(|item| item.status.state == ReleaseState::Canary) {
+            return Some(Ending::Canary(canary.key.clone()));
+        }
+
+        let mut is_monitored = false;
+        for (index, (item, since)) in items.iter().zip(&self.up_since).enumerate() {
+            // Some jobs remove themselves.
+            if item.status.state == ReleaseState::Removed {
+                continue;
+            }
+
+            let is_replica = index >= self.request.services.len();
+            if now.duration_since((*since)?.0) < self.required_time(item, is_replica) {
+                return None;
+            }
+            is_monitored |= item.status.state == ReleaseState::Monitoring && !is_replica;
+        }
+
+        if is_monitored && self.monitor.is_none() {
+            return Some(Ending::Monitored);
+        }
+        self.latest.orphans.is_empty().then_some(Ending::Ready)
+    }
+
+    /// Returns how long an item in its present state must have been up.
+    fn required_time(&self, item: &ServiceVerdict, is_replica: bool) -> Duration {
+        let is_ready = item.status.state == ReleaseState::Ready;
+        let own = item.monitor_millis.map(Duration::from_millis);
+
+        match (self.monitor, own) {
+            // The user wants a longer look than the leader has taken.
+            (Some(wanted), Some(own)) if !is_ready || wanted > own => wanted,
+            (Some(_), _) => Duration::ZERO,
+            (None, _) if is_ready => Duration::ZERO,
+            // The leader does not monitor the restart of a single replica.
+            (None, own) if is_replica => own.unwrap_or_default(),
+            (None, own) => own.unwrap_or_default().saturating_add(MAX_ROLLOUT_MONITOR),
+        }
+    }
+
+    /// Returns a line for each service that waits for another one.
+    pub(super) fn blockers(&self) -> Vec<String> {
+        let items = self.latest.items.iter();
+        let held = items.filter(|item| {
+            item.status.state == ReleaseState::Progressing && !item.status.message.is_empty()
+        });
+        held.map(|item| format!("{}: {}", item.key, item.status.message)).collect()
+    }
+}
+
+fn has_stopped(state: ReleaseState) -> bool {
+    match state {
+        ReleaseState::Failed
+        | ReleaseState::Paused
+        | ReleaseState::RolledBack
+        | ReleaseState::Superseded => true,
+        ReleaseState::Progressing
+        | ReleaseState::Monitoring
+        | ReleaseState::Ready
+        | ReleaseState::Canary
+        | ReleaseState::Removed => false,
+    }
+}
+
+/// Returns the error for a verdict that ends a wait.
+pub(super) fn stop_error(verdict: ServiceVerdict) -> Error {
+    let ServiceVerdict { key, status, rollout, .. } = verdict;
+    let is_paused =
+        rollout == Some(RolloutState::Paused) && status.state != ReleaseState::Superseded;
+
+    if status.state == ReleaseState::Failed && !is_paused {
+        let message = format!("the release of `{key}` has failed: {}", status.message);
+        let hint =
+            format!("`smrctl logs {} --since 10m` shows its output; apply a fix", key.short());
+        return ApiError::new(Code::Conflict, message).hint(hint).into();
+    }
+
+    let state = if is_paused { ReleaseState::Paused } else { status.state };
+    Error::RolloutStopped {
+        key: key.to_string(),
+        state: state.as_str().to_owned(),
+        message: status.message,
+        is_paused,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use smr_model::{Kind, ReleaseStatus};
+
+    use super::*;
+
+    #[test]
+    fn a_failure_names_the_rollout_only_if_that_has_stopped() {
+        let report = |state, rollout| {
+            let key = ObjectKey::new(Kind::Containers, "shop", "web");
+            let status = ReleaseStatus::new(state, "why");
+            stop_error(ServiceVerdict { key, status, rollout, monitor_millis: None, restarts: 0 })
+                .report()
+        };
+
+        let paused = report(ReleaseState::Failed, Some(RolloutState::Paused));
+        assert!(
+            paused.contains("is paused: why") && paused.contains("smrctl rollback"),
+            "{paused}"
+        );
+
+        let first = report(ReleaseState::Failed, None);
+        assert!(first.contains("has failed: why") && !first.contains("smrctl rollback"), "{first}");
+    }
+}

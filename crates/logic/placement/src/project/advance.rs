@@ -1,0 +1,294 @@
+//! Carries out a release: opens its gates, swaps orphans for their successors, and judges it.
+
+use std::collections::BTreeSet;
+
+use smr_model::{Gate, Kind, ObjectKey, Orphan, Release, ReleaseState, ReleaseStatus};
+
+/// Why the new generation of a service does not start.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Hold {
+    /// It starts once this is over.
+    Waiting(String),
+    /// What it waits for has failed. It keeps its previous generation.
+    Failed(String),
+    /// It has failed in an orphan's place, and must not run beside that orphan.
+    Withdrawn(String),
+    /// It is an orphan that has made way for its successor.
+    Displaced,
+}
+
+impl Hold {
+    pub(crate) fn message(&self) -> &str {
+        match self {
+            Self::Waiting(message) | Self::Failed(message) | Self::Withdrawn(message) => message,
+            Self::Displaced => "it has left the project, and made way for its successor",
+        }
+    }
+}
+
+/// What the leader knows about a service.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ServiceFacts {
+    pub(super) generation: u64,
+    pub(super) status: ReleaseStatus,
+    pub(super) is_rollback: bool,
+    pub(super) is_restart: bool,
+    /// Whether it is ready by a check. Otherwise only its monitor time shows that it works.
+    pub(super) is_checked: bool,
+    /// Whether all its replicas have completed.
+    pub(super) has_completed: bool,
+    /// Whether a container of an earlier generation runs.
+    pub(super) runs_previous: bool,
+    /// Whether it is a job that finds no node until the service that it follows has its new placement.
+    pub(super) awaits_placement: bool,
+    /// Whether any of its containers may exist.
+    pub(super) has_replicas: bool,
+    /// The same without nodes that are down, which cannot report that a container has stopped.
+    pub(super) has_reachable_replicas: bool,
+    /// Whether a replica has failed its readiness checks or its init container. Its node keeps trying.
+    pub(super) has_failed_start: bool,
+}
+
+/// A release with the state of its services.
+pub(super) struct Progress<'a> {
+    pub(super) group: &'a str,
+    pub(super) release: &'a Release,
+    /// Looks up a service by group and name.
+    pub(super) facts: &'a dyn Fn(&str, &str) -> Option<ServiceFacts>,
+}
+
+impl Progress<'_> {
+    fn service(&self, name: &str) -> Option<ServiceFacts> {
+        (self.facts)(self.group, name)
+    }
+
+    /// Returns whether a rollback has replaced the generation that this release gave a service.
+    fn is_rolled_back(&self, name: &str, facts: &ServiceFacts) -> bool {
+        facts.is_rollback && self.release.services.get(name).is_none_or(|it| facts.generation > *it)
+    }
+
+    fn displaced_by<'s>(&'s self, name: &'s str) -> impl Iterator<Item = &'s Orphan> {
+        self.release.orphans.iter().filter(move |orphan| orphan.successors.contains(name))
+    }
+
+    /// Returns the services that must not start their current generation, by group and name.
+    pub(super) fn holds(&self) -> Vec<((String, String), Hold)> {
+        let steps = self.steps_hold();
+        let mut holds = Vec::new();
+
+        for (name, gate) in &self.release.gates {
+            if self.service(name).is_some_and(|facts| self.is_rolled_back(name, &facts)) {
+                continue;
+            }
+            // A gate holds until its removal is stored, so that a new leader never closes it again.
+            let hold = self.gate_hold(name, gate, steps.as_ref());
+            let hold = hold.unwrap_or_else(|| self.successor_hold(name));
+            holds.push(((self.group.to_owned(), name.clone()), hold));
+        }
+
+        for Orphan { key, .. } in self.release.orphans.iter().filter(|it| it.is_displaced) {
+            holds.push(((key.group.clone(), key.name.clone()), Hold::Displaced));
+        }
+        holds
+    }
+
+    fn successor_hold(&self, name: &str) -> Hold {
+        let orphan = self.displaced_by(name).next();
+        let message = orphan.map(|orphan| format!("waiting for `{}` to stop", orphan.key.short()));
+        Hold::Waiting(message.unwrap_or_default())
+    }
+
+    /// Returns what keeps a gate closed, apart from orphans.
+    fn gate_hold(&self, name: &str, gate: &Gate, steps: Option<&Hold>) -> Option<Hold> {
+        if let Some(failure) = &gate.failure {
+            return Some(Hold::Withdrawn(failure.clone()));
+        }
+        if !self.release.services.contains_key(name) {
+            return Some(Hold::Waiting("it left the project before it was released".to_owned()));
+        }
+
+        let steps = steps.filter(|_| gate.awaits_steps).cloned();
+        let previous_run = gate.awaits_previous_run.then(|| self.previous_run_hold(name)).flatten();
+        let dependencies = gate.after.iter().filter_map(|dependency| self.wait_for(dependency));
+
+        dependencies.chain(steps).chain(previous_run).max()
+    }
+
+    fn steps_hold(&self) -> Option<Hold> {
+        self.release.steps.iter().filter_map(|step| self.wait_for(step)).max()
+    }
+
+    /// Returns the hold of whoever waits for a service to be ready, or for a step to succeed.
+    fn wait_for(&self, name: &str) -> Option<Hold> {
+        let label = format!("`{}/{name}`", self.group);
+        let is_step = self.release.steps.contains(name);
+        let goal = if is_step { " to complete" } else { "" };
+        let waiting = Some(Hold::Waiting(format!("waiting for {label}{goal}")));
+
+        // A large apply takes several transactions, and stores the release in the first.
+        let released = self.release.services.get(name).copied().unwrap_or_default();
+        let Some(facts) = self.service(name).filter(|facts| facts.generation >= released) else {
+            return waiting;
+        };
+        if self.is_rolled_back(name, &facts) {
+            return Some(Hold::Failed(format!("{label} was rolled back")));
+        }
+        // Until its own gate opens, its status may still be that of an earlier attempt.
+        if self.release.gates.contains_key(name) {
+            return waiting;
+        }
+
+        match facts.status.state {
+            ReleaseState::Failed | ReleaseState::RolledBack => {
+                Some(Hold::Failed(format!("{label} has failed")))
+            }
+            _ if facts.has_completed || facts.awaits_placement => None,
+            ReleaseState::Ready if !is_step => None,
+            ReleaseState::Monitoring if !is_step && facts.is_checked => None,
+            _ => waiting,
+        }
+    }
+
+    /// A migration that is cut off can leave half of a schema, so only a user may cancel one.
+    fn previous_run_hold(&self, name: &str) -> Option<Hold> {
+        let facts = self.service(name)?;
+        let is_cancelled =
+            facts.is_restart && Some(&facts.generation) > self.release.services.get(name);
+
+        (facts.runs_previous && !is_cancelled).then(|| {
+            let job = format!("{}/{name}", self.group);
+            Hold::Waiting(format!(
+                "waiting for the previous run of `{job}` to end; `smrctl restart {job}` cancels that run"
+            ))
+        })
+    }
+
+    /// Returns the release as it should be stored now.
+    pub(super) fn advance(&self) -> Release {
+        let mut next = Release { is_started: true, ..self.release.clone() };
+        let steps = self.steps_hold();
+
+        for (name, gate) in &self.release.gates {
+            let is_rolled_back =
+                self.service(name).is_some_and(|it| self.is_rolled_back(name, &it));
+            let may_start = self.gate_hold(name, gate, steps.as_ref()).is_none();
+
+            if is_rolled_back || (may_start && self.make_way_for(name, &mut next)) {
+                next.gates.remove(name);
+            }
+        }
+
+        if self.release.status.state != ReleaseState::Ready {
+            self.undo_failed_takeovers(&mut next);
+            next.status = self.judge();
+        }
+        next
+    }
+
+    /// Stops the orphans whose place a service takes. Returns whether all their containers are gone.
+    fn make_way_for(&self, name: &str, next: &mut Release) -> bool {
+        // Beside a successor that has failed, the orphan has to keep serving.
+        if self.displaced_by(name).any(|orphan| self.has_failed_successor(orphan)) {
+            return false;
+        }
+
+        for orphan in next.orphans.iter_mut().filter(|it| it.successors.contains(name)) {
+            orphan.is_displaced = true;
+        }
+        self.displaced_by(name).all(|orphan| orphan.is_displaced && !self.has_replicas(&orphan.key))
+    }
+
+    fn has_failed_successor(&self, orphan: &Orphan) -> bool {
+        let mut gates = orphan.successors.iter().filter_map(|name| self.release.gates.get(name));
+        gates.any(|gate| gate.failure.is_some())
+    }
+
+    fn has_replicas(&self, key: &ObjectKey) -> bool {
+        key.kind == Kind::Containers
+            && (self.facts)(&key.group, &key.name).is_some_and(|facts| facts.has_reachable_replicas)
+    }
+
+    /// Brings back each orphan whose successor has failed. Two servers on one volume would destroy
+    /// it, so the successors go first.
+    fn undo_failed_takeovers(&self, next: &mut Release) {
+        let mut returning = BTreeSet::new();
+
+        for orphan in self.release.orphans.iter().filter(|orphan| orphan.is_displaced) {
+            // A service that served before this release cannot simply be taken away.
+            if !orphan.successors.is_subset(&self.release.created) {
+                continue;
+            }
+
+            let failure = orphan.successors.iter().find_map(|name| self.failure_of(name));
+            let Some(failure) = failure else { continue };
+            for name in &orphan.successors {
+                next.gates.entry(name.clone()).or_default().failure.get_or_insert(failure.clone());
+            }
+
+            let is_gone = |name: &String| {
+                let is_withdrawn =
+                    self.release.gates.get(name).is_some_and(|it| it.failure.is_some());
+                is_withdrawn && self.service(name).is_none_or(|facts| !facts.has_replicas)
+            };
+            if orphan.successors.iter().all(is_gone) {
+                returning.insert(&orphan.uid);
+            }
+        }
+
+        for orphan in next.orphans.iter_mut().filter(|orphan| returning.contains(&orphan.uid)) {
+            orphan.is_displaced = false;
+        }
+    }
+
+    /// Returns why a successor has failed, if it has started and failed.
+    fn failure_of(&self, name: &str) -> Option<String> {
+        if let Some(gate) = self.release.gates.get(name) {
+            return gate.failure.clone();
+        }
+        let facts = self.service(name)?;
+        if facts.status.state == ReleaseState::Failed {
+            return Some(facts.status.message);
+        }
+        facts.has_failed_start.then(|| "it did not become ready".to_owned())
+    }
+
+    /// Returns the status of the changed service that is furthest from ready.
+    fn judge(&self) -> ReleaseStatus {
+        let rank = |state: ReleaseState| match state {
+            ReleaseState::Ready => 0,
+            ReleaseState::Monitoring => 1,
+            ReleaseState::Progressing | ReleaseState::Superseded => 2,
+            ReleaseState::Canary | ReleaseState::Paused => 3,
+            ReleaseState::Removed => 4,
+            ReleaseState::Failed => 5,
+            ReleaseState::RolledBack => 6,
+        };
+
+        let statuses = self.release.changed.iter().map(|name| (name, self.status_of(name)));
+        let worst = statuses.max_by_key(|(_, it)| (rank(it.state), !it.message.is_empty()));
+
+        match worst {
+            None => ReleaseState::Ready.into(),
+            Some((_, status)) if status.message.is_empty() => status,
+            Some((name, status)) => {
+                ReleaseStatus::new(status.state, format!("`{name}`: {}", status.message))
+            }
+        }
+    }
+
+    fn status_of(&self, name: &str) -> ReleaseStatus {
+        let Some(facts) = self.service(name) else {
+            return ReleaseStatus::new(ReleaseState::Removed, "it does not exist");
+        };
+        let is_stored = Some(&facts.generation) >= self.release.services.get(name);
+        let is_held = self.release.gates.contains_key(name) && facts.status.state.is_up();
+
+        if self.is_rolled_back(name, &facts) {
+            ReleaseState::RolledBack.into()
+        } else if !is_stored || is_held {
+            ReleaseState::Progressing.into()
+        } else {
+            facts.status
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Connects releases to the controller's cache of services.
+
+use std::collections::BTreeMap;
+
+use smr_keyspace::Row;
+use smr_model::{
+    Assignment, Reason, ReasonCode, Release, ReleaseState, ReplicaKey, ReplicaState, Spec,
+};
+use smr_state::Revision;
+
+use super::advance::{Hold, Progress, ServiceFacts};
+use crate::{
+    AssignmentBatch, Controller, GenerationCause, GroupName, controller::Scope, object::Object,
+};
+
+impl Controller {
+    pub(crate) fn apply_release(&mut self, group: String, row: Row<Release>, revision: Revision) {
+        match row {
+            Row::Present(release) => drop(self.releases.insert(group.clone(), (release, revision))),
+            Row::Deleted => drop(self.releases.remove(&group)),
+            // Keep the last known gates: without them, new code would start before its steps.
+            Row::Unreadable(_) => return,
+        }
+        self.dirty_releases.insert(group);
+    }
+
+    /// Notes that a change of a service may advance a release.
+    pub(crate) fn mark_release_of(&mut self, service: &GroupName) {
+        // An orphan is in another group than its release if the project was renamed.
+        let holder = self.holds.get(service).map(|(group, _)| group);
+
+        for group in holder.into_iter().chain([&service.0]) {
+            let is_active = self.releases.get(group).is_some_and(|(release, _)| {
+                release.is_pending() || release.status.state != ReleaseState::Ready
+            });
+            if is_active {
+                self.dirty_releases.insert(group.clone());
+            }
+        }
+    }
+
+    pub(crate) fn hold_of(&self, service: &GroupName) -> Option<&Hold> {
+        self.holds.get(service).map(|(_, hold)| hold)
+    }
+
+    /// Returns whether a service must have no replica on any node.
+    pub(crate) fn is_withheld(&self, service: &GroupName) -> bool {
+        match self.hold_of(service) {
+            None => false,
+            Some(Hold::Withdrawn(_) | Hold::Displaced) => true,
+            // It has no previous generation that could serve meanwhile.
+            Some(Hold::Waiting(_) | Hold::Failed(_)) => {
+                self.objects.get(service).is_some_and(|object| {
+                    object.own_assignments().all(|(_, (assignment, _))| is_withheld(assignment))
+                })
+            }
+        }
+    }
+
+    /// Takes the replicas of a withheld service off their nodes. Deleting the assignments would not
+    /// do: a node keeps a running container that the leader has not assigned yet.
+    pub(crate) fn withhold(&mut self, service: &GroupName, batch: &mut AssignmentBatch) {
+        self.scheduler.remove_workload(&service.0, &service.1);
+        self.searching.remove(service);
+        self.objects_creating_volumes.remove(service);
+
+        let (Some(hold), Some(object)) = (self.hold_of(service), self.objects.get(service)) else {
+            return;
+        };
+        let Some(current) = object.current() else { return };
+        batch.require(&current.definition.key(), current.revision);
+
+        // An orphan returns as it was. Any other service starts anew, with its current generation.
+        let is_orphan = *hold == Hold::Displaced;
+        if let Some((_, revision)) = object.rollout.as_ref().filter(|_| !is_orphan) {
+            batch.delete_rollout(&service.0, &service.1, *revision);
+        }
+
+        for (index, (before, revision)) in object.own_assignments() {
+            let after = Assignment {
+                node: None,
+                generation: if is_orphan { before.generation } else { current.generation },
+                reason: Some(Reason::new(ReasonCode::NoNode, hold.message())),
+                search: None,
+                ..before.clone()
+            };
+            if after != *before {
+                batch.put(&ReplicaKey::new(&service.0, &service.1, *index), &after, *revision);
+            }
+        }
+    }
+
+    /// Recomputes which services their releases hold back, and marks those for which that changes.
+    pub(crate) fn update_holds(&mut self) {
+        for group in self.dirty_releases.clone() {
+            let holds = self.with_progress(&group, |progress| progress.holds()).unwrap_or_default();
+            let mut before: BTreeMap<_, _> =
+                self.holds.extract_if(.., |_, (holder, _)| *holder == group).collect();
+
+            for (service, hold) in holds {
+                if before.remove(&service).is_none_or(|(_, known)| known != hold) {
+                    self.mark(service.clone(), Scope::Placement);
+                }
+                self.holds.insert(service, (group.clone(), hold));
+            }
+            for service in before.into_keys() {
+                self.mark(service, Scope::Placement);
+            }
+        }
+    }
+
+    /// Writes the next state of each release whose services have changed.
+    pub(crate) fn advance_releases(&mut self, batch: &mut AssignmentBatch) {
+        for group in std::mem::take(&mut self.dirty_releases) {
+            let next = self.with_progress(&group, |progress| progress.advance());
+
+            if let Some((next, (stored, revision))) = next.zip(self.releases.get(&group))
+                && next != *stored
+            {
+                batch.put_release(&group, &next, *revision);
+            }
+        }
+    }
+
+    fn with_progress<T>(&self, group: &str, read: impl FnOnce(&Progress<'_>) -> T) -> Option<T> {
+        let (release, _) = self.releases.get(group)?;
+        let facts = |group: &str, name: &str| {
+            self.facts(self.objects.get(&(group.to_owned(), name.to_owned()))?)
+        };
+        Some(read(&Progress { group, release, facts: &facts }))
+    }
+
+    fn facts(&self, object: &Object) -> Option<ServiceFacts> {
+        let current = object.current()?;
+        let Spec::Containers(spec, _) = &current.definition.spec else { return None };
+
+        let statuses = || {
+            object.own_assignments().map(|(index, (assignment, _))| {
+                (assignment, object.assigned_status(*index).map(|status| &status.rollout))
+            })
+        };
+        let has_completed = statuses().all(|(_, status)| {
+            status.is_some_and(|status| {
+                status.generation == current.generation && status.state == ReplicaState::Completed
+            })
+        });
+        let runs_previous = statuses().any(|(assignment, status)| {
+            let is_running = status.is_some_and(|status| {
+                matches!(status.state, ReplicaState::Start | ReplicaState::Running)
+                    || status.state.awaits_readiness()
+            });
+            let is_reachable = assignment.node.is_some_and(|node| self.nodes.is_reachable(node));
+            is_running && is_reachable && assignment.generation < current.generation
+        });
+
+        let is_placed =
+            object.assignments.values().any(|(assignment, _)| assignment.node.is_some());
+        let has_failed_start = statuses().filter_map(|(_, status)| status).any(|status| {
+            status.generation == current.generation
+                && matches!(status.state, ReplicaState::ReadinessFailed | ReplicaState::InitFailed)
+        });
+        let mut reporting_nodes = object.statuses.values().flat_map(BTreeMap::keys);
+        let is_reported = reporting_nodes.any(|node| self.nodes.is_reachable(*node));
+
+        let follows = spec.placement.as_ref().is_some_and(|it| !it.affinity.is_empty());
+        let lacks_node = statuses().any(|(assignment, _)| assignment.node.is_none());
+
+        Some(ServiceFacts {
+            generation: current.generation,
+            status: object.verdict.clone(),
+            is_rollback: current.cause == GenerationCause::Rollback,
+            is_restart: current.cause == GenerationCause::Restart,
+            is_checked: spec.has_readiness_signal(),
+            has_completed: has_completed && statuses().next().is_some(),
+            runs_previous,
+            has_failed_start,
+            has_reachable_replicas: is_placed || is_reported,
+            awaits_placement: follows && lacks_node && current.definition.step_of().is_some(),
+            has_replicas: is_placed || !object.statuses.is_empty(),
+        })
+    }
+}
+
+/// Returns whether [`Controller::withhold`] wrote an assignment. The scheduler has other reasons.
+fn is_withheld(assignment: &Assignment) -> bool {
+    assignment.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::NoNode)
+}

@@ -1,0 +1,199 @@
+//! The release of a Compose project, and the leader's verdict on it and on each generation.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Blame, ObjectKey, Owner, ReasonCode, ReplicaState, ReplicaStatus};
+
+/// How far a generation or a release has got.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum ReleaseState {
+    /// Some replicas are not ready yet.
+    #[default]
+    Progressing,
+    /// All replicas are ready, but not yet for their monitor time.
+    Monitoring,
+    /// All replicas are ready, have completed, or were stopped by a user.
+    Ready,
+    /// The canary replicas wait for `promote`.
+    Canary,
+    /// A user has paused the rollout.
+    Paused,
+    /// It will not become ready without a user.
+    Failed,
+    /// A user or the leader has returned to an earlier release.
+    RolledBack,
+    /// Another release replaced it before it was ready.
+    Superseded,
+    /// The service was removed.
+    Removed,
+}
+
+impl ReleaseState {
+    /// Returns the name used in messages and tables.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Progressing => "progressing",
+            Self::Monitoring => "monitoring",
+            Self::Ready => "ready",
+            Self::Canary => "canary",
+            Self::Paused => "paused",
+            Self::Failed => "failed",
+            Self::RolledBack => "rolled back",
+            Self::Superseded => "superseded",
+            Self::Removed => "removed",
+        }
+    }
+
+    /// Returns whether all replicas are ready, for however long.
+    pub fn is_up(self) -> bool {
+        matches!(self, Self::Monitoring | Self::Ready)
+    }
+}
+
+/// A state with its explanation.
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(default)]
+pub struct ReleaseStatus {
+    /// The state.
+    pub state: ReleaseState,
+    /// What it waits for, or why it has failed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+}
+
+impl ReleaseStatus {
+    /// Creates a status.
+    pub fn new(state: ReleaseState, message: impl Into<String>) -> Self {
+        Self { state, message: message.into() }
+    }
+}
+
+impl From<ReleaseState> for ReleaseStatus {
+    fn from(state: ReleaseState) -> Self {
+        Self { state, message: String::new() }
+    }
+}
+
+/// The leader's verdict on the current generation of a service. A generation without one is
+/// progressing.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct GenerationStatus {
+    /// Uid of the service.
+    pub uid: String,
+    /// The generation that was judged.
+    pub generation: u64,
+    /// The verdict. It follows the replicas, also after they have been ready.
+    pub status: ReleaseStatus,
+}
+
+/// What one apply has released. The apply stores it with its objects, and the leader carries it out.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Release {
+    /// Counts the releases of the project, from 1.
+    pub number: u64,
+    /// When it was applied.
+    #[schemars(with = "String")]
+    pub time: Timestamp,
+    /// Who applied it.
+    pub by: String,
+    /// The Git commit of its files, if that is known.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub commit: String,
+    /// The generation of each service and step, by name.
+    pub services: BTreeMap<String, u64>,
+    /// Those of `services` that are `pre_start` steps.
+    pub steps: BTreeSet<String>,
+    /// Those of `services` that must become ready: changed by this apply, or by unfinished earlier ones.
+    pub changed: BTreeSet<String>,
+    /// Those of `changed` that have no earlier release to return to.
+    pub created: BTreeSet<String>,
+    /// The services whose new generation must not start yet, by name.
+    pub gates: BTreeMap<String, Gate>,
+    /// The objects that have left the project, and are removed once the release is ready.
+    pub orphans: Vec<Orphan>,
+    /// Whether the leader has seen it.
+    pub is_started: bool,
+    /// The leader's verdict. Once it is ready, it stays so.
+    pub status: ReleaseStatus,
+}
+
+/// What the new generation of a service waits for. The leader deletes a gate to open it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Gate {
+    /// Whether all steps of the release must have succeeded.
+    pub awaits_steps: bool,
+    /// Whether it is a step or a migration, whose previous run must not be cut off.
+    pub awaits_previous_run: bool,
+    /// The services whose new generation must be ready.
+    pub after: BTreeSet<String>,
+    /// Why it has failed after taking an orphan's place. It then has no replicas until the next apply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+}
+
+/// An object that a release removes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Orphan {
+    /// The object.
+    pub key: ObjectKey,
+    /// Its uid. An object that is created again under this key is not removed.
+    pub uid: String,
+    /// Its owner. An object that another owner takes over is not removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
+    /// The services that need its volume or host port.
+    #[serde(default)]
+    pub successors: BTreeSet<String>,
+    /// Whether it has made way for them, and has no replicas.
+    #[serde(default)]
+    pub is_displaced: bool,
+}
+
+impl Release {
+    /// Returns whether the leader still has something to hold back or to remove.
+    pub fn is_pending(&self) -> bool {
+        !self.gates.is_empty() || !self.orphans.is_empty()
+    }
+}
+
+impl ReplicaStatus {
+    /// Returns whether the replica is serving, has completed or is stopped. The state alone is not
+    /// enough: a replica on a down node keeps its last known state.
+    pub fn is_up(&self) -> bool {
+        self.state.is_done() && (self.ready || self.state.is_inactive())
+    }
+
+    /// Returns whether a route that has worked now leads to a port that has yet to accept a connection.
+    pub fn has_unconfirmed_route(&self) -> bool {
+        let mut open = self.open_routes.iter();
+        open.any(|(route, port)| self.route_ports.get(route).is_some_and(|now| now != port))
+    }
+
+    /// Returns whether a user has to act: the replica has failed or is in a crash loop, or the engine
+    /// rejects its definition. The node may keep retrying.
+    pub fn has_failed(&self) -> bool {
+        match self.state {
+            ReplicaState::Failed | ReplicaState::Backoff => true,
+            ReplicaState::Running => self.is_not_listening() && self.has_unconfirmed_route(),
+            ReplicaState::DaemonFailure => self.reason.as_ref().is_some_and(|reason| {
+                // Other faults of a node may pass, but this one needs a change of its setup.
+                reason.code.blame() == Blame::Definition
+                    || reason.code == ReasonCode::SecretsUnavailable
+            }),
+            _ => false,
+        }
+    }
+}
