@@ -32,9 +32,13 @@ pub(super) fn problems(root: &Path) -> Vec<String> {
 
 fn file_problems(name: &str, source: &str) -> Vec<String> {
     let mut problems = Vec::new();
-    let lines = source.lines().count();
+
+    // Paragraphs and comments make a file easier to read, so they must cost nothing.
+    let is_code = |line: &&str| !line.is_empty() && !line.starts_with("//");
+    let lines = source.lines().map(str::trim).filter(is_code).count();
     if lines > LINES {
-        problems.push(format!("{name}: {lines} lines, at most {LINES}; split it by operation"));
+        problems
+            .push(format!("{name}: {lines} lines of code, at most {LINES}; split it by operation"));
     }
     if !source.trim_start().starts_with("//!") {
         problems.push(format!("{name}: does not begin with `//!` and what the file is for"));
@@ -79,7 +83,9 @@ mod tests {
 
     #[test]
     fn file_length_is_limited() {
-        check("crates/a/src/b.rs", &"//! x\n".repeat(701), 1);
+        let file = |lines| format!("//! Says.\n{}", "\n// Why.\ncode();\n".repeat(lines));
+        check("crates/a/src/b.rs", &file(LINES), 0);
+        check("crates/a/src/b.rs", &file(LINES + 1), 1);
     }
 
     #[test]
