@@ -74,7 +74,7 @@ impl Control {
     ) -> Result<DeleteResponse, Error> {
         let Documents { definitions, .. } = Documents::read_encrypted(body, source)?;
         let keys = definitions.iter().map(|definition| definition.key()).collect();
-        self.delete_all(keys, None, actor).await
+        self.delete_all(self.with_pending_orphans(keys)?, None, actor).await
     }
 
     /// Deletes objects; those that do not exist are listed as missing.

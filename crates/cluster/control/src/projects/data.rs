@@ -168,7 +168,7 @@ impl Control {
             forget.extend((!removed.is_empty()).then(|| DIRECTORIES.key(group).put(&kept)));
         }
         let keys = definitions.iter().map(Definition::key).collect();
-        let done = self.delete_all(keys, None, actor).await?;
+        let done = self.delete_all(self.with_pending_orphans(keys)?, None, actor).await?;
         if !forget.is_empty() {
             self.write(forget).await?;
         }

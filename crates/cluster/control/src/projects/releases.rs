@@ -135,6 +135,27 @@ impl Control {
         self.existing_orphans(releases.flat_map(|release| &release.orphans))
     }
 
+    /// Adds the orphans of each release whose services are all among `keys`. They are no longer in
+    /// the project's file, so the removal of that file would leave them behind for good.
+    pub(crate) fn with_pending_orphans(
+        &self,
+        mut keys: Vec<ObjectKey>,
+    ) -> Result<Vec<ObjectKey>, Error> {
+        let requested: BTreeSet<ObjectKey> = keys.iter().cloned().collect();
+
+        for group in requested.iter().map(|key| &key.group).collect::<BTreeSet<_>>() {
+            let Some(release) = self.row(&RELEASES.key(group))? else { continue };
+            let is_requested =
+                |name| requested.contains(&ObjectKey::new(Kind::Containers, group, name));
+
+            if release.services.keys().all(is_requested) {
+                let orphans = self.existing_orphans(&release.orphans)?;
+                keys.extend(orphans.into_iter().filter(|key| !requested.contains(key)));
+            }
+        }
+        Ok(keys)
+    }
+
     /// Returns the objects that wait for their removal by any release.
     pub fn pending_orphans(&self) -> Result<BTreeSet<ObjectKey>, Error> {
         let releases = self.scan(RELEASES.query())?.kvs;

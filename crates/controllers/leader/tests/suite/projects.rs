@@ -289,6 +289,17 @@ async fn an_orphan_goes_with_the_apply_if_that_changes_nothing_else() {
     assert!(!project.exists("worker"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn removing_the_file_of_a_failed_release_removes_its_orphans_too() {
+    let project = Project::new().await;
+    let renamed = with_step("site", "bad", "");
+    project.ship(&with_step("web", "1", ""), ReleaseState::Ready).await;
+    project.ship(&renamed, ReleaseState::Failed).await;
+
+    project.it.control.remove(&renamed, "compose.yaml", &kim()).await.unwrap();
+    assert!(!project.exists("web") && !project.exists("site"));
+}
+
 /// Two users apply at once, some steps fail, and the leader is replaced at random moments.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_applies_end_as_one_of_them_and_release_no_code_of_a_failed_step() {
