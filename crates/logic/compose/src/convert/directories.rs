@@ -69,8 +69,8 @@ impl Converter<'_> {
     fn warn_of_source_over_build(&mut self, name: &str, mount: &Located<Mount>, path: &FilePath) {
         let is_built =
             self.project.services.get(name).is_some_and(|service| service.build.is_some());
-        let file = mount.location.source.name.to_string();
-        let is_override = Path::new(&file)
+        let file = &mount.location.source.name;
+        let is_override = Path::new(file)
             .file_stem()
             .is_some_and(|stem| stem.to_string_lossy().ends_with(".override"));
 
