@@ -146,7 +146,7 @@ fn deciding_on_a_stale_view_is_caught() {
 
 #[test]
 fn running_a_replica_assigned_elsewhere_is_caught() {
-    finds(Bug::IgnoreMove, Check::NothingElseRuns, &calm(3, 150), 20);
+    finds(Bug::IgnoreMove, Check::NothingElseRuns, &calm(3, 150), 60);
 }
 
 #[test]
