@@ -64,7 +64,7 @@ impl<'a> StepOutput<'a> {
         }
     }
 
-    /// Returns the lines that are still on their way.
+    /// Returns the remaining lines of the log streams.
     pub(super) async fn drain(&mut self) -> Vec<String> {
         let mut all = Vec::new();
         let read = async {

@@ -118,7 +118,7 @@ impl Progress<'_> {
         self.release.steps.iter().filter_map(|step| self.wait_for(step)).max()
     }
 
-    /// Returns the hold of whoever waits for a service to be ready, or for a step to succeed.
+    /// Returns why dependents must wait: the service is not ready, or the step has not succeeded.
     fn wait_for(&self, name: &str) -> Option<Hold> {
         let label = format!("`{}/{name}`", self.group);
         let is_step = self.release.steps.contains(name);
