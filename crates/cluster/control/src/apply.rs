@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use serde_json::Value;
 use smr_keyspace::PROJECT_NAMES;
 use smr_model::{Definition, Feature, ObjectKey};
+use smr_pki::Role;
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, ApplyResult};
 
 use self::plan::{ApplyPlan, Attempt};
@@ -105,8 +106,13 @@ impl Control {
             } else {
                 self.strict_barrier().await?
             }
+
+            let missing_image = self.missing_successor_image(request, digests, actor).await?;
+            let missing_image = missing_image.as_deref();
+
+            let attempt = Attempt { request, digests, missing_image, actor, stored: &stored };
             let ApplyPlan { steps, results, requested, remove_last, mut response } =
-                self.plan_apply(Attempt { request, digests, actor, stored: &stored }).await?;
+                self.at_time(self.now()).plan_apply(attempt)?;
 
             let steps = if request.dry_run { Vec::new() } else { steps };
             let groups = steps.first().map(|step| step.claimed_groups.clone()).unwrap_or_default();
@@ -133,6 +139,31 @@ impl Control {
             return Ok(response);
         }
         Err(Error::Contended { key: contended.unwrap_or_default() })
+    }
+
+    /// Returns why a user's orphans stay. Sources that nobody watches refuse such a change beforehand.
+    async fn missing_successor_image(
+        &self,
+        request: &ApplyRequest,
+        digests: &BTreeMap<ObjectKey, Resolved>,
+        actor: &Actor,
+    ) -> Result<Option<String>, Error> {
+        if !request.compose.is_whole_project || actor.role == Role::Node || request.home == Home::Kept {
+            return Ok(None);
+        }
+
+        let defined = request.definitions.iter().map(Definition::key).collect();
+        let dropped = self.dropped_objects(&self.stored_projects(request)?, &defined)?;
+        let (left, _) = self.separate_steps(dropped, &defined);
+        if left.is_empty() {
+            return Ok(None);
+        }
+
+        let is_pulled = |definition: &&Definition| {
+            digests.get(&definition.key()).is_none_or(|resolved| resolved.built.is_empty())
+        };
+        let images = self.images_of_new(request.definitions.iter().filter(is_pulled));
+        self.missing_replacement(images, &left).await
     }
 
     /// Removes the networks, secrets and other orphans that were left after the commit at `revision`,
@@ -162,7 +193,7 @@ impl Control {
             }
 
             let unused = self.without_needed(&orphans, owner)?;
-            let mut steps = self.plan_removal(&unused, owner, actor).await?.guarded_steps();
+            let mut steps = self.plan_removal(&unused, owner, actor)?.guarded_steps();
             for step in &mut steps {
                 step.compares.extend(unchanged.iter().cloned());
             }
@@ -210,7 +241,7 @@ impl Control {
             return Err(Error::invalid(key, "meta", message, hint));
         }
         let mut definitions = vec![definition];
-        warnings.extend(self.fit_added_replicas(&mut definitions, &stored.definition).await?);
+        warnings.extend(self.fit_added_replicas(&mut definitions, &stored.definition)?);
 
         let request = ApplyRequest {
             parse_warnings: Some(warnings),

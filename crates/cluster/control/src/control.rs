@@ -46,6 +46,8 @@ pub struct Control {
     disclosure: Disclosure,
     /// The revision that rows are read at, if it is not the newest.
     pub(crate) pinned: Option<Revision>,
+    /// The time that plans use, if it is not that of the clock.
+    time: Option<Timestamp>,
 }
 
 pub(crate) struct Inner {
@@ -80,13 +82,24 @@ impl Control {
             manager: OnceLock::new(),
             object_cache: Mutex::default(),
         };
-        Self { inner: Arc::new(inner), stale: false, disclosure: Disclosure::Viewer, pinned: None }
+        Self { inner: Arc::new(inner), stale: false, disclosure: Disclosure::Viewer, pinned: None, time: None }
     }
 
     /// Returns a handle that reads rows as they were at `revision`, until that is compacted.
     #[must_use]
     pub fn at_revision(&self, revision: Revision) -> Self {
         Self { pinned: Some(revision), ..self.clone() }
+    }
+
+    /// Returns a handle whose plans read no clock, so that they depend only on their request and the rows.
+    #[must_use]
+    pub fn at_time(&self, time: Timestamp) -> Self {
+        Self { time: Some(time), ..self.clone() }
+    }
+
+    /// Returns the time to record in a plan.
+    pub(crate) fn now(&self) -> Timestamp {
+        self.time.unwrap_or_else(now)
     }
 
     /// Sets the key of [`fingerprint`](Self::fingerprint), in place of that of the data key. Only the
@@ -150,6 +163,10 @@ impl Control {
     /// this node has already observed. An unreadable object is logged and listed by key, so that
     /// one damaged record does not block the others.
     pub async fn objects(&self) -> Result<ObjectSnapshot, Error> {
+        self.stored_objects()
+    }
+
+    pub(crate) fn stored_objects(&self) -> Result<ObjectSnapshot, Error> {
         let found = self.scan(OBJECTS.query())?;
         let mut loaded = ObjectSnapshot {
             revision: found.revision,

@@ -14,7 +14,7 @@ use smr_model::{
 use smr_placement::GroupName;
 use smr_wire::{ApplyAction, Warning};
 
-use crate::{Control, Error, control::now, steps::Step};
+use crate::{Control, Error, steps::Step};
 
 impl Control {
     /// Adds to `step` the operations that create or remove the object's virtual address record.
@@ -75,7 +75,7 @@ impl Control {
             former.put(&FormerServiceAddresses {
                 addresses,
                 aliases: released.aliases,
-                since: now(),
+                since: self.now(),
             }),
         ]);
         Ok(())

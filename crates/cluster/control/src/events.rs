@@ -82,7 +82,7 @@ impl Control {
             revision: 0,
             kind: kind.to_owned(),
             object,
-            time: now(),
+            time: self.now(),
             node: self.inner.options.node_name.clone(),
             message: format!("{verb} by {}", actor.name),
         }

@@ -18,7 +18,7 @@ use smr_model::{DEFAULT_PREFIX, Definition, Kind, ObjectKey, Spec, spec::Contain
 use smr_state::Revision;
 use smr_wire::Warning;
 
-use crate::{Control, Error, control::now, steps::Step};
+use crate::{Control, Error, steps::Step};
 
 /// A requested definition and the stored one that it replaces.
 #[derive(Clone, Copy)]
@@ -134,15 +134,15 @@ impl Control {
     }
 
     /// Checks the routes and ports of a request against all other objects.
-    pub(crate) async fn admit_ingress(
+    pub(crate) fn admit_ingress(
         &self,
         request: &[Replacement<'_>],
     ) -> Result<Admission, Error> {
-        self.admit_ingress_without(request, &BTreeSet::new()).await
+        self.admit_ingress_without(request, &BTreeSet::new())
     }
 
     /// The same for an apply that removes the objects that are `leaving`. Their routes are free.
-    pub(crate) async fn admit_ingress_without(
+    pub(crate) fn admit_ingress_without(
         &self,
         request: &[Replacement<'_>],
         leaving: &BTreeSet<ObjectKey>,
@@ -154,7 +154,7 @@ impl Control {
             return Ok(Admission::default());
         }
         let seen = self.revision_of(&ROUTE_CLAIM)?;
-        let objects = self.objects().await?.objects;
+        let objects = self.stored_objects()?.objects;
         let stored =
             objects.iter().map(|it| &it.definition).filter(|it| !leaving.contains(&it.key()));
         let all = stored.chain(request.iter().map(|it| it.wanted));
@@ -164,7 +164,7 @@ impl Control {
         if let Some(it) = smr_ingress::find_conflict(&claimants, &all) {
             return Err(Error::invalid(it.key, it.path, it.message, it.hint));
         }
-        let mut warnings = certificates::check(request, &all, now())?;
+        let mut warnings = certificates::check(request, &all, self.now())?;
         warnings.extend(self.terms_warning(request, objects.iter().map(|it| &it.definition))?);
         let unchecked = smr_ingress::missing_auth_routes(&claimants, &all);
         warnings.extend(unchecked.into_iter().map(|message| Warning { message }));

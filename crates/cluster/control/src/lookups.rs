@@ -288,7 +288,7 @@ impl Control {
     }
 
     /// Returns the `containers` objects whose replicas are affected by `changed`.
-    pub(crate) async fn affected_by(
+    pub(crate) fn affected_by(
         &self,
         changed: &BTreeMap<ObjectKey, LookupChange>,
     ) -> Result<BTreeMap<ObjectKey, LookupImpact>, Error> {
@@ -299,7 +299,7 @@ impl Control {
         let differing = || changed.iter().filter(|(_, it)| it.differs());
         // An apply without a change can only end pins, so it need not read every object.
         let objects = match differing().next() {
-            Some(_) => self.objects().await?.objects,
+            Some(_) => self.stored_objects()?.objects,
             None => self.objects_with_pins()?,
         };
         let stored = ObjectSet(objects.iter().map(|it| (it.key(), &it.definition)).collect());

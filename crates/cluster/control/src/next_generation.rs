@@ -121,7 +121,7 @@ impl Control {
             let next = next(&stored)?;
             let change = Replacement { wanted: &next.definition, stored: Some(&stored.definition) };
             crate::socket_roles::check_socket_roles(&[change], actor)?;
-            let admission = self.admit_ingress(&[change]).await?;
+            let admission = self.admit_ingress(&[change])?;
             let next = DecryptedObject { updated: now(), updated_by: actor.name.clone(), ..next };
             let event = self.event(event, key.clone(), verb, actor);
             let mut steps = vec![self.write_step(&next, Some(&kv), Some(event))?];

@@ -115,7 +115,7 @@ impl Control {
 
     /// Warns about `volume` objects that name the same engine volume as another object. That is not
     /// an error: it is how two Compose projects share a volume.
-    pub(crate) async fn shared_volume_warnings(
+    pub(crate) fn shared_volume_warnings(
         &self,
         definitions: &[Definition],
     ) -> Result<Vec<Warning>, Error> {
@@ -130,7 +130,7 @@ impl Control {
         if applied.is_empty() {
             return Ok(Vec::new());
         }
-        let stored = self.objects().await?.objects;
+        let stored = self.stored_objects()?.objects;
         let mut all: BTreeMap<_, _> =
             stored.iter().filter_map(|it| engine_name(&it.definition)).collect();
         all.extend(applied.clone());

@@ -18,7 +18,7 @@ use smr_wire::{ApplyAction, ApplyResult, FieldChange, Warning};
 use self::engine_name::engine_name;
 use crate::{
     Actor, ApplyRequest, Control, DecryptedObject, Error, Home, Precondition,
-    control::now,
+   
     diff,
     digests::{self, Resolved},
     generation_inputs::Versions,
@@ -93,7 +93,7 @@ pub(crate) struct ObjectPlan {
 impl Control {
     /// Plans the definitions, except those that are `stored` already. Objects that look up a changed
     /// secret, configuration or resource get their next generation too, unless they are `leaving`.
-    pub(crate) async fn plan_objects(
+    pub(crate) fn plan_objects(
         &self,
         apply: &ApplyRequest,
         definitions: &[Definition],
@@ -104,8 +104,8 @@ impl Control {
     ) -> Result<ObjectPlan, Error> {
         container_name::check_distinct(definitions)?;
         self.check_new_fields(definitions)?;
-        let mut volume_warnings = self.admit_volumes(definitions).await?;
-        volume_warnings.extend(self.replaced_mount_warnings(definitions).await?);
+        let mut volume_warnings = self.admit_volumes(definitions)?;
+        volume_warnings.extend(self.replaced_mount_warnings(definitions)?);
         let names = self.engine_names(definitions)?;
         let conflicts = self.conflict_check(definitions)?;
 
@@ -113,19 +113,19 @@ impl Control {
         let replacements: Vec<_> = comparisons.iter().map(|(_, it)| it.replacement()).collect();
         crate::socket_roles::check_socket_roles(&replacements, actor)?;
 
-        let mut admission = self.admit_ingress_without(&replacements, leaving).await?;
+        let mut admission = self.admit_ingress_without(&replacements, leaving)?;
         let as_written: Vec<_> = comparisons
             .iter()
             .map(|(index, it)| (&definitions[*index], it.replacement()))
             .collect();
-        self.refuse_taken_ports(&admission, &as_written, apply).await?;
+        self.refuse_taken_ports(&admission, &as_written, apply)?;
         if let Some(claim) = apply.route_claim() {
             admission.claim_ports(&replacements, claim)?;
         }
 
         // An orphan serves until its successor is ready, and must not get the successor's files.
         let changed = changed_lookups(&comparisons);
-        let mut affected = self.affected_by(&changed).await?;
+        let mut affected = self.affected_by(&changed)?;
         for (key, impact) in &mut affected {
             impact.is_deferred |= apply.deferred_users.contains(key);
             if impact.is_deferred || leaving.contains(key) {
@@ -170,7 +170,7 @@ impl Control {
             )?);
         }
         warnings.extend(volume_warnings);
-        warnings.extend(self.shared_volume_warnings(definitions).await?);
+        warnings.extend(self.shared_volume_warnings(definitions)?);
 
         let affected = request.affected.into_keys().collect();
         Ok(ObjectPlan { steps, results, warnings, displaced: admission.displaced, affected })
@@ -432,7 +432,7 @@ impl Control {
         let mut object = DecryptedObject {
             definition: wanted.clone(),
             generation: result.generation,
-            updated: now(),
+            updated: self.now(),
             home: match origin {
                 Some(Origin::MovesHere) => self.node_id(),
                 Some(Origin::Here) if !is_equal => self.node_id(),
@@ -482,7 +482,7 @@ impl Control {
         generation: u64,
         actor: &Actor,
     ) -> DecryptedObject {
-        let now = now();
+        let now = self.now();
         let seed = format!("{} {}", OBJECTS.path(definition.key()), now.as_nanosecond());
         let mut uid = self.inner.data_key.fingerprint("uid", seed.as_bytes());
         uid.truncate(32);

@@ -2,9 +2,7 @@
 
 use smr_keyspace::{OBJECTS, SERVICE_ADDRESSES, service_of};
 use smr_model::{Definition, Feature, Kind, Owner, Spec, spec::EndpointMode};
-use smr_placement::release::{
-    self, Generation, Lineage, Rollback, RollbackCause, differs_only_in_count,
-};
+use smr_placement::{AppliedObject, GenerationCause, release::{self, Generation, Lineage, Rollback, RollbackCause, differs_only_in_count}};
 use smr_wire::ReleaseOutcome;
 
 use crate::{Control, DecryptedObject, Error};
@@ -47,6 +45,27 @@ impl DecryptedObject {
             && self.home == before.home
             && differs_only_in_count(&before.definition, &self.definition)
     }
+}
+
+impl From<DecryptedObject> for AppliedObject {
+fn from(object: DecryptedObject) -> Self {
+    let cause = match object.rollback() {
+        Some(_) => GenerationCause::Rollback,
+        None if object.inputs.restart == object.generation => GenerationCause::Restart,
+        None => GenerationCause::Change,
+    };
+    Self {
+        cause,
+        images: object.inputs.generation_images(&object.definition),
+        is_rollback: object.rollback().is_some_and(|it| it.cause == RollbackCause::Request),
+        definition: object.definition,
+        uid: object.uid,
+        generation: object.generation,
+        revision: object.revision,
+        home: object.home,
+        inputs_generation: object.inputs.changed_at,
+    }
+}
 }
 
 fn endpoint(object: &DecryptedObject) -> Option<EndpointMode> {

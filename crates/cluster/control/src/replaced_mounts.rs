@@ -13,7 +13,7 @@ use crate::{Control, Error};
 
 impl Control {
     /// Returns a warning for each mount with data to which the definitions give another source.
-    pub async fn replaced_mount_warnings(
+    pub fn replaced_mount_warnings(
         &self,
         definitions: &[Definition],
     ) -> Result<Vec<Warning>, Error> {
@@ -25,7 +25,7 @@ impl Control {
             if wanted.volumes.is_empty() {
                 continue;
             }
-            let stored = self.object(&key).await.ok().flatten().map(|it| it.definition.spec);
+            let stored = self.stored_object(&key).ok().flatten().map(|it| it.definition.spec);
             let Some(Spec::Containers(stored, _)) = stored else { continue };
             if stored.volumes == wanted.volumes {
                 continue;

@@ -122,7 +122,7 @@ impl Control {
             if cause != RollbackCause::Failure {
                 crate::socket_roles::check_socket_roles(&replacements, actor)?;
             }
-            let admission = self.admit_ingress(&replacements).await?;
+            let admission = self.admit_ingress(&replacements)?;
             let (mut steps, mut results) = (Vec::new(), Vec::new());
             for (target, copy) in targets.iter().zip(copies) {
                 for network in copy.removed_networks {

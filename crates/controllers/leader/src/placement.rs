@@ -8,10 +8,10 @@
 use std::{convert::Infallible, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_control::{Change, Control, DecryptedObject, Reflector};
+use smr_control::{Change, Control, Reflector};
 use smr_keyspace::{list_together, own_range};
 use smr_placement::{
-    AppliedObject, AssignmentBatch, Controller, Decode, GenerationCause, release::RollbackCause,
+    AppliedObject, AssignmentBatch, Controller, Decode,
 };
 use smr_store::WatchBatch;
 use smr_wire::Rebalance;
@@ -159,7 +159,7 @@ impl PlacementLoop {
             self.controller.set_previous_generation(
                 &key,
                 generation,
-                found.ok().flatten().map(applied),
+                found.ok().flatten().map(AppliedObject::from),
             );
         }
     }
@@ -211,25 +211,7 @@ fn decode(control: Control) -> Decode {
             let error = error as &dyn std::error::Error;
             tracing::error!(error, "failed to read object, leaving its replicas unchanged");
         });
-        read.ok().map(applied)
+        read.ok().map(AppliedObject::from)
     })
 }
 
-fn applied(object: DecryptedObject) -> AppliedObject {
-    let cause = match object.rollback() {
-        Some(_) => GenerationCause::Rollback,
-        None if object.inputs.restart == object.generation => GenerationCause::Restart,
-        None => GenerationCause::Change,
-    };
-    AppliedObject {
-        cause,
-        images: object.inputs.generation_images(&object.definition),
-        is_rollback: object.rollback().is_some_and(|it| it.cause == RollbackCause::Request),
-        definition: object.definition,
-        uid: object.uid,
-        generation: object.generation,
-        revision: object.revision,
-        home: object.home,
-        inputs_generation: object.inputs.changed_at,
-    }
-}

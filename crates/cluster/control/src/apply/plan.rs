@@ -1,4 +1,7 @@
-//! Plans an apply from the local copy of the keyspace. Nothing here writes.
+//! Plans an apply, as a function of the request, the rows of the keyspace and the time.
+//!
+//! Nothing here writes or waits: what registries and other nodes know is asked beforehand. So a
+//! dry run, a retry after a conflict and the simulator all get the same plan from the same rows.
 
 use std::{
     borrow::Cow,
@@ -9,7 +12,7 @@ use smr_model::{Definition, Kind, ObjectKey};
 use smr_pki::Role;
 use smr_wire::{AppliedRelease, ApplyResponse, ApplyResult, Warning};
 
-use super::{ApplyRequest, Home, OrphanPolicy};
+use super::{ApplyRequest, OrphanPolicy};
 use crate::{
     Actor, Control, Error, ProjectData, digests::Resolved, projects::StoredProjects,
     propose::ObjectPlan, steps::Step,
@@ -34,43 +37,45 @@ pub(super) struct ApplyPlan {
 pub(super) struct Attempt<'a> {
     pub(super) request: &'a ApplyRequest,
     pub(super) digests: &'a BTreeMap<ObjectKey, Resolved>,
+    /// Why the orphans have to stay, if a new service lacks its image.
+    pub(super) missing_image: Option<&'a str>,
     pub(super) actor: &'a Actor,
     /// The objects that earlier transactions of this apply have stored.
     pub(super) stored: &'a BTreeMap<ObjectKey, ApplyResult>,
 }
 
 impl Control {
-    pub(super) async fn plan_apply(&self, attempt: Attempt<'_>) -> Result<ApplyPlan, Error> {
-        let Attempt { request, digests, actor, stored } = attempt;
+    pub(super) fn plan_apply(&self, attempt: Attempt<'_>) -> Result<ApplyPlan, Error> {
+        let Attempt { request, digests, actor, stored, .. } = attempt;
         let mut response = ApplyResponse::default();
 
         // Every apply of a project rewrites its rows. They are read before anything else, so the
         // commit fails if another apply has come between any two reads.
         let projects = self.stored_projects(request)?;
 
-        let (definitions, data) = self.fitted_definitions(request).await?;
+        let (definitions, data) = self.fitted_definitions(request)?;
         response.warnings.extend(data.warnings.iter().cloned());
         let unchanged = request.unchanged.iter().map(|definition| &**definition);
         let all: Vec<&Definition> = definitions.iter().chain(unchanged).collect();
 
-        let mut membership = self.plan_membership(request, &projects, &all, &data).await?;
-        let leaving = self.select_orphans(attempt, &projects, &all, &mut response).await?;
+        let mut membership = self.plan_membership(request, &projects, &all, &data)?;
+        let leaving = self.select_orphans(attempt, &projects, &all, &mut response)?;
 
         let mut holds = Vec::new();
         // Other sources apply only what has changed, so they omit nothing by that.
         if actor.role != Role::Node || request.orphans != OrphanPolicy::Report {
             let warnings;
-            (holds, warnings) = self.plan_holds(&all, &leaving, &projects.displaced()).await?;
+            (holds, warnings) = self.plan_holds(&all, &leaving, &projects.displaced())?;
             response.warnings.extend(warnings);
         }
 
         let objects =
-            self.plan_objects(request, &definitions, digests, stored, &leaving, actor).await?;
+            self.plan_objects(request, &definitions, digests, stored, &leaving, actor)?;
         let results = stored.values().chain(objects.results.iter().map(|(_, result)| result));
         let releases = self.plan_releases(request, &projects, &all, results, &leaving, actor)?;
 
         let (removals, remove_last) =
-            self.plan_orphan_removal(request, &releases.remove_now, &objects, actor).await?;
+            self.plan_orphan_removal(request, &releases.remove_now, &objects, actor)?;
         response.removed = removals.iter().filter_map(Step::object).collect();
         response.releases =
             releases.current.iter().map(|(group, it)| AppliedRelease::new(group, it)).collect();
@@ -92,7 +97,7 @@ impl Control {
     }
 
     /// Returns the definitions as they have to be for Compose services to find their data.
-    async fn fitted_definitions<'r>(
+    fn fitted_definitions<'r>(
         &self,
         request: &'r ApplyRequest,
     ) -> Result<(Cow<'r, [Definition]>, ProjectData), Error> {
@@ -109,13 +114,12 @@ impl Control {
         let is_service = |key: &ObjectKey| request.is_compose_service(key);
         let is_moving_here = request.home.is_moving_here();
         let data = self
-            .fit_to_data(&mut definitions, &compose.directories, &is_service, is_moving_here)
-            .await?;
+            .plan_data(&mut definitions, &compose.directories, &is_service, is_moving_here)?;
         Ok((Cow::Owned(definitions), data))
     }
 
     /// Returns the objects that the apply or its release removes, and reports the others.
-    async fn select_orphans(
+    fn select_orphans(
         &self,
         attempt: Attempt<'_>,
         projects: &StoredProjects,
@@ -128,9 +132,9 @@ impl Control {
         let dropped = self.dropped_objects(projects, &defined)?;
         let (left, unused_steps) = self.separate_steps(dropped, &defined);
         response.left = left;
-        if let Some(message) = self.missing_successor_image(attempt, &response.left).await? {
+        if let Some(message) = attempt.missing_image {
             response.left.clear();
-            response.warnings.push(Warning { message });
+            response.warnings.push(Warning { message: message.to_owned() });
         }
 
         let is_active = |key: &&ObjectKey| {
@@ -150,25 +154,8 @@ impl Control {
         Ok(leaving.filter(|key| !defined.contains(key)).collect())
     }
 
-    /// Returns why a user's orphans stay. Sources that nobody watches refuse such a change beforehand.
-    async fn missing_successor_image(
-        &self,
-        Attempt { request, digests, actor, .. }: Attempt<'_>,
-        left: &[ObjectKey],
-    ) -> Result<Option<String>, Error> {
-        if left.is_empty() || actor.role == Role::Node || request.home == Home::Kept {
-            return Ok(None);
-        }
-
-        let is_pulled = |definition: &&Definition| {
-            digests.get(&definition.key()).is_none_or(|resolved| resolved.built.is_empty())
-        };
-        let images = self.images_of_new(request.definitions.iter().filter(is_pulled));
-        self.missing_replacement(images, left).await
-    }
-
     /// Plans the removal of orphans that wait for no release. Also returns those to remove last.
-    async fn plan_orphan_removal(
+    fn plan_orphan_removal(
         &self,
         request: &ApplyRequest,
         orphans: &[ObjectKey],
@@ -183,7 +170,7 @@ impl Control {
         if objects.steps.is_empty() {
             let unused = self.without_needed(orphans, owner)?;
             return Ok((
-                self.plan_removal(&unused, owner, actor).await?.guarded_steps(),
+                self.plan_removal(&unused, owner, actor)?.guarded_steps(),
                 Vec::new(),
             ));
         }

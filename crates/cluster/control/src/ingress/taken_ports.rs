@@ -55,14 +55,14 @@ fn may_replace(wanted: &Definition, other: &Definition, apply: &ApplyRequest) ->
 
 impl Control {
     /// `request` has each definition as it was written, with `mode: auto`, beside its change.
-    pub(crate) async fn refuse_taken_ports(
+    pub(crate) fn refuse_taken_ports(
         &self,
         admission: &Admission,
         request: &[(&Definition, Replacement<'_>)],
         apply: &ApplyRequest,
     ) -> Result<(), Error> {
         for key in &admission.port_owners {
-            let Some(owner) = self.object(key).await?.map(|it| it.definition) else { continue };
+            let Some(owner) = self.stored_object(key)?.map(|it| it.definition) else { continue };
             let next = request.iter().map(|(_, it)| it.wanted).find(|it| it.key() == *key);
             let after = next.unwrap_or(&owner);
             let stops = self.row(&STOPS.key((&key.group, &key.name)))?.unwrap_or_default();

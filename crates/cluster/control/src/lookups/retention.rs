@@ -87,7 +87,7 @@ impl Control {
 
     /// Plans what remains of deleted objects. Removal hides an object from new definitions, but
     /// stored generations keep their version of it: a replica that crashes must be able to start.
-    pub(crate) async fn retain_for_delete(&self, deleted: &[ObjectKey]) -> Result<Retained, Error> {
+    pub(crate) fn retain_for_delete(&self, deleted: &[ObjectKey]) -> Result<Retained, Error> {
         let mut retained = Retained { pins: Vec::new(), history: BTreeMap::new() };
         let mut removed: BTreeSet<ObjectKey> =
             deleted.iter().filter(|key| is_retained(key.kind)).cloned().collect();
@@ -106,14 +106,14 @@ impl Control {
         let mut changed = BTreeMap::new();
         for key in deleted.iter().filter(|key| is_looked_up(key.kind)) {
             // An unreadable object can still be deleted.
-            let Some(last) = self.object(key).await.ok().flatten() else { continue };
+            let Some(last) = self.stored_object(key).ok().flatten() else { continue };
             changed.insert(
                 key.clone(),
                 LookupChange { from: last.generation, before: last.definition, after: None },
             );
         }
         let mut referenced = self.referenced(deleted)?;
-        for (key, mut impact) in self.affected_by(&changed).await? {
+        for (key, mut impact) in self.affected_by(&changed)? {
             let kv = self.raw_row(&OBJECTS.key(&key))?;
             let Some(kv) = kv.filter(|_| !deleted.contains(&key)) else { continue };
             let stored = self.decode(&kv)?;

@@ -44,7 +44,19 @@ impl Control {
         is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
         is_moving_here: bool,
     ) -> Result<ProjectData, Error> {
-        let mut data = self.fit_mounts(definitions, mounts, is_service, is_moving_here).await?;
+        self.barrier().await?;
+        self.plan_data(definitions, mounts, is_service, is_moving_here)
+    }
+
+    /// Like [`fit_to_data`](Self::fit_to_data), from the local copy as it is.
+    pub(crate) fn plan_data(
+        &self,
+        definitions: &mut Vec<Definition>,
+        mounts: &[DirectoryMount],
+        is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
+        is_moving_here: bool,
+    ) -> Result<ProjectData, Error> {
+        let mut data = self.fit_mounts(definitions, mounts, is_service, is_moving_here)?;
         let is_concerned = |it: &&Definition| {
             matches!(&it.spec, Spec::Containers(spec, _) if may_need_one_host(spec) || !spec.aliases.is_empty())
                 && is_service(&it.key())
@@ -54,8 +66,7 @@ impl Control {
         if groups.is_empty() {
             return Ok(data);
         }
-        self.barrier().await?;
-        let objects = self.objects().await?;
+        let objects = self.stored_objects()?;
         let no_locations = BTreeMap::new();
         for group in groups {
             let mut project = self.deployed_project(&group, &objects, &no_locations)?;
@@ -75,7 +86,7 @@ impl Control {
         Ok(data)
     }
 
-    async fn fit_mounts(
+    fn fit_mounts(
         &self,
         definitions: &mut Vec<Definition>,
         mounts: &[DirectoryMount],
@@ -92,8 +103,7 @@ impl Control {
         if groups.is_empty() {
             return Ok(data);
         }
-        self.barrier().await?;
-        let (objects, locations) = (self.objects().await?, self.replica_volumes()?);
+        let (objects, locations) = (self.stored_objects()?, self.replica_volumes()?);
         for group in groups {
             let project = self.deployed_project(&group, &objects, &locations)?;
             let mounts: Vec<_> = mounts.iter().filter(|it| it.group == group).collect();
@@ -130,7 +140,7 @@ impl Control {
     }
 
     /// Like [`fit_to_data`](Self::fit_to_data), for a patch of `stored` that adds replicas.
-    pub(crate) async fn fit_added_replicas(
+    pub(crate) fn fit_added_replicas(
         &self,
         patched: &mut Vec<Definition>,
         stored: &Definition,
@@ -143,7 +153,7 @@ impl Control {
             return Ok(Vec::new());
         }
         let objects = self.project(&stored.meta.group)?.objects;
-        Ok(self.fit_mounts(patched, &[], &|key| objects.contains(key), false).await?.warnings)
+        Ok(self.fit_mounts(patched, &[], &|key| objects.contains(key), false)?.warnings)
     }
 
     /// Like [`remove`](Self::remove), but also deletes the volumes that the directories of Compose

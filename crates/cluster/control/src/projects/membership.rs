@@ -105,7 +105,7 @@ impl Control {
     }
 
     /// Plans the rows of the projects, or refuses a project whose group another one has.
-    pub(crate) async fn plan_membership(
+    pub(crate) fn plan_membership(
         &self,
         request: &ApplyRequest,
         projects: &StoredProjects,
@@ -115,7 +115,7 @@ impl Control {
         let mut step = Step::default();
         let mut is_change = false;
 
-        for (group, name) in self.claim_groups(&request.compose.projects, all).await? {
+        for (group, name) in self.claim_groups(&request.compose.projects, all)? {
             let path = PROJECT_NAMES.key(&group);
             is_change |= self.row(&path)?.as_ref() != Some(&name);
             step.add([path.put(&name)]);

@@ -50,11 +50,11 @@ impl Control {
         if !names.is_empty() {
             self.barrier().await?;
         }
-        self.claim_groups(names, definitions).await.map(drop)
+        self.claim_groups(names, definitions).map(drop)
     }
 
     /// The same from the local copy. Returns the row that gives each project its group.
-    pub(super) async fn claim_groups(
+    pub(super) fn claim_groups(
         &self,
         names: &[String],
         definitions: &[&Definition],
@@ -64,7 +64,7 @@ impl Control {
             let group = group_of(name);
             let own: Vec<_> = definitions.iter().filter(|it| it.meta.group == group).collect();
             let Some(first) = own.last().map(|it| it.key()) else { continue };
-            let all = self.objects().await?.objects;
+            let all = self.stored_objects()?.objects;
             let all = all.iter().map(|it| &it.definition);
             let stored: Vec<_> = all.clone().filter(|it| it.meta.group == group).collect();
             let known = self.row(&PROJECT_NAMES.key(&group))?.unwrap_or_default();

@@ -8,7 +8,7 @@ use smr_placement::project::{Author, Member, ProjectChange, StoredOrphan, plan_r
 use smr_wire::{ApplyAction, ApplyResult};
 
 use super::StoredProjects;
-use crate::{Actor, ApplyRequest, Control, DecryptedObject, Error, control::now, steps::Step};
+use crate::{Actor, ApplyRequest, Control, DecryptedObject, Error, steps::Step};
 
 /// The number of earlier releases that a project keeps.
 const KEPT_RELEASES: u64 = 10;
@@ -77,7 +77,7 @@ impl Control {
                 volumes: &volumes,
                 previous: previous.as_ref(),
             };
-            let plan = plan_release(&change, now());
+            let plan = plan_release(&change, self.now());
 
             planned.remove_now.extend(plan.remove_now);
             planned
@@ -199,7 +199,7 @@ impl Control {
             keys.retain(|key| used.iter().all(|(needed, _)| needed != key));
 
             let actor = Actor::node(&release.by);
-            let mut steps = self.plan_removal(&keys, None, &actor).await?.guarded_steps();
+            let mut steps = self.plan_removal(&keys, None, &actor)?.guarded_steps();
             release.orphans.clear();
             release
                 .gates

@@ -70,7 +70,7 @@ impl Control {
         let mut contended = None;
         for _ in 0..MAX_ATTEMPTS {
             self.strict_barrier().await?;
-            let Removal { steps, owners, unused } = self.plan_removal(&keys, owner, actor).await?;
+            let Removal { steps, owners, unused } = self.plan_removal(&keys, owner, actor)?;
             owned.extend(owners);
             let objects: Vec<_> = steps.iter().map(Step::object).collect();
             let committed = self.commit(steps, unused.as_ref()).await?;
@@ -99,7 +99,7 @@ impl Control {
     }
 
     /// Plans the deletion of those objects that exist, with what has to remain of them.
-    pub(crate) async fn plan_removal(
+    pub(crate) fn plan_removal(
         &self,
         keys: &[ObjectKey],
         owner: Option<&Owner>,
@@ -110,7 +110,7 @@ impl Control {
         let unused = self.check_unused(&found)?;
 
         // Attach each history operation to its own object's step, so that no step grows with the request.
-        let Retained { mut pins, mut history } = self.retain_for_delete(&found).await?;
+        let Retained { mut pins, mut history } = self.retain_for_delete(&found)?;
         for (step, key) in steps.iter_mut().zip(&found) {
             step.add(history.remove(key).unwrap_or_default());
         }

@@ -7,7 +7,7 @@ use smr_wire::FieldChange;
 
 use super::targets::Target;
 use crate::{
-    Actor, Control, DecryptedObject, Error, control::now, diff, generation_inputs::Versions,
+    Actor, Control, DecryptedObject, Error, diff, generation_inputs::Versions,
     images, in_use::route_credentials, lookups::is_looked_up,
 };
 
@@ -86,7 +86,7 @@ impl Control {
         let mut object = DecryptedObject {
             definition,
             generation,
-            updated: now(),
+            updated: self.now(),
             updated_by: actor.name.clone(),
             home: if is_member || original.home == 0 { original.home } else { current.home },
             inputs: current.inputs.rolled_back_to(generation, &original.inputs, pins),

@@ -11,13 +11,13 @@ use crate::{Control, Error, steps::Step};
 
 impl Control {
     /// Checks the volumes of an apply before it is stored, and returns its warnings.
-    pub(crate) async fn admit_volumes(
+    pub(crate) fn admit_volumes(
         &self,
         definitions: &[Definition],
     ) -> Result<Vec<Warning>, Error> {
-        let mut warnings = self.pin_warnings(definitions, &[]).await?;
+        let mut warnings = self.pin_warnings(definitions, &[])?;
         for definition in definitions {
-            warnings.extend(self.check_engine_name(definition).await?);
+            warnings.extend(self.check_engine_name(definition)?);
             warnings.extend(self.backup_warning(definition, definitions)?);
         }
         Ok(warnings)
@@ -53,7 +53,7 @@ impl Control {
 
     /// Returns notes about what will not fail over once the definitions are stored. `image_volumes`
     /// are the paths at which their image declares volumes, if the caller knows them.
-    pub async fn pin_warnings(
+    pub fn pin_warnings(
         &self,
         definitions: &[Definition],
         image_volumes: &[String],
@@ -72,7 +72,7 @@ impl Control {
         for wanted in definitions.iter().filter(|it| service_of(&it.key()).is_some()) {
             let first = ReplicaKey::new(&wanted.meta.group, &wanted.meta.name, 1);
             let recorded = &self.row(&LOCATIONS.key(first))?.unwrap_or_default();
-            let stored = self.object(&wanted.key()).await.ok().flatten();
+            let stored = self.stored_object(&wanted.key()).ok().flatten();
             // `docker stack deploy` prints the warnings of updates only, so it has yet to show these.
             let is_told = |it: &crate::DecryptedObject| it.generation > 1 || !is_in_stack(wanted);
             let stored = stored.filter(is_told).map(|it| it.definition);
@@ -87,12 +87,12 @@ impl Control {
 
     /// Refuses to point a used `volume` object at another Docker volume, because nodes delete their
     /// volumes that no object names. Warns if a new object passes over a volume with its bare name.
-    async fn check_engine_name(&self, definition: &Definition) -> Result<Option<Warning>, Error> {
+    fn check_engine_name(&self, definition: &Definition) -> Result<Option<Warning>, Error> {
         let (Spec::Volume(spec), key) = (&definition.spec, definition.key()) else {
             return Ok(None);
         };
         let (name, bare) = (spec.name_on_engine(&key.group, &key.name), &key.name);
-        let stored = self.object(&key).await.ok().flatten();
+        let stored = self.stored_object(&key).ok().flatten();
         if let Some(Spec::Volume(before)) = stored.as_ref().map(|it| &it.definition.spec) {
             let before = before.name_on_engine(&key.group, bare);
             if before != name
@@ -131,7 +131,7 @@ impl Control {
     /// Makes each definition wait that starts to write to the volume of a running object
     /// which `definitions` omit, and ends the waits that no longer apply. The objects that are
     /// `leaving` are removed without a user. Those that are `displaced` have stopped writing.
-    pub(crate) async fn plan_holds(
+    pub(crate) fn plan_holds(
         &self,
         definitions: &[&Definition],
         leaving: &BTreeSet<ObjectKey>,
@@ -140,7 +140,7 @@ impl Control {
         if !definitions.iter().any(|it| Writer::new(it, &BTreeMap::new()).is_some()) {
             return Ok(Default::default());
         }
-        let stored = self.objects().await?.objects;
+        let stored = self.stored_objects()?.objects;
         let all = stored.iter().map(|it| &it.definition).chain(definitions.iter().copied());
         let volumes: BTreeMap<ObjectKey, Definition> =
             all.filter(|it| it.kind() == Kind::Volume).map(|it| (it.key(), it.clone())).collect();

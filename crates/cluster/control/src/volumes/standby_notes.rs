@@ -3,7 +3,7 @@
 use smr_model::{Definition, NodeRole, ReplicaKey, Spec};
 use smr_scheduler::{Cluster, Workload};
 
-use crate::{Control, Error, now};
+use crate::{Control, Error};
 
 impl Control {
     pub(super) fn standby_notes(&self, definition: &Definition) -> Result<Vec<String>, Error> {
@@ -24,7 +24,7 @@ impl Control {
         }
         let workload = Workload::new(&meta.group, &meta.name, &meta.labels, self.node_id(), spec);
         let cluster =
-            Cluster { now: now(), nodes: self.scheduler_nodes()?, workloads: vec![workload] };
+            Cluster { now: self.now(), nodes: self.scheduler_nodes()?, workloads: vec![workload] };
         let verdicts =
             smr_scheduler::explain(&cluster, &ReplicaKey::new(&meta.group, &meta.name, 1));
         let mut allowed = members;
