@@ -51,6 +51,7 @@ mod nix;
 mod overlay;
 mod platform;
 mod project_files;
+mod project_releases;
 mod pull;
 mod recovery;
 mod released;

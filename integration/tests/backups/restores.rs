@@ -216,3 +216,24 @@ fn a_volume_that_is_mounted_twice_is_restored() -> Result<()> {
     assert_eq!(sh(&node, REPLICA, "cat /data/row /other/row")?, "saved\nsaved\n");
     Ok(())
 }
+
+#[test]
+fn a_restore_fails_its_wait_if_the_service_exits_on_the_restored_files() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (node, _server) = start(&lab)?;
+    let picky = "[sh, -c, 'sleep 1; test ! -e /data/old-format && exec sleep 3600']";
+    node.apply(&files("mode: live").replace("[sleep, '3600']", picky))?;
+
+    let replica = "shop/shop-files-1";
+    sh(
+        &node,
+        replica,
+        "until grep -q '^sleep' /proc/1/cmdline; do sleep 0.1; done; touch /data/old-format",
+    )?;
+    operate(&node, "backup", "shop/files", &[])?;
+    sh(&node, replica, "mv /data/old-format /data/new-format")?;
+
+    let restore = node.smrctl(&["volume", "restore", "shop/files", "--yes", "--wait"])?;
+    assert!(restore.code != 0 && restore.stderr.contains("--snapshot"), "{}", restore.stderr);
+    Ok(())
+}

@@ -83,6 +83,12 @@ pub enum Check {
     CopiesKept,
     /// Eventually every move, restore, failover and drain has ended.
     OperationsEnd,
+    /// Concurrent applies leave the project as some order of them would.
+    AppliesInOrder,
+    /// No container of a version starts before the step of that version has succeeded.
+    StepsFirst,
+    /// Eventually a good release is ready and runs, and a bad one has failed while all still serves.
+    ReleasesEnd,
 }
 
 /// A violated invariant.

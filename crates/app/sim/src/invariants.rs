@@ -60,7 +60,13 @@ impl InvariantChecker {
             }
             let is_its_own = match smr_keyspace::VOLUME_DATA.parse(&put.key) {
                 Some((owner, _)) => owner == node,
-                None => put.key.ends_with(&format!("/{node}")),
+                None => {
+                    let ring = smr_keyspace::EVENTS.parse(&put.key);
+                    ring.map_or_else(
+                        || put.key.ends_with(&format!("/{node}")),
+                        |(owner, _)| owner == node,
+                    )
+                }
             };
             let may_write =
                 |it: &Writer| roles.contains(it) && (*it != Writer::NodeInKey || is_its_own);

@@ -13,6 +13,7 @@
 mod accidents;
 mod agent;
 mod bug;
+mod call;
 mod check;
 mod checks;
 mod connections;
@@ -35,6 +36,7 @@ mod operations;
 mod options;
 mod raft;
 mod random;
+mod releases;
 mod replica;
 mod scenarios;
 mod snapshot;
@@ -51,6 +53,7 @@ pub use check::{Check, Failure};
 pub use ingress::ConnectionCounts;
 pub use jobs::scheduled_job;
 pub use ledger::DataCounts;
+pub use releases::{interrupted_releases, random_releases};
 pub use scenarios::{Operation, interrupted, lost_link, lost_links, power_cut, stale_read};
 pub use workers::{lost_manager, restricted_workers};
 

@@ -8,10 +8,10 @@
 
 use std::{process::ExitCode, time::Instant};
 
-use smr_sim::{Bug, Options, run};
+use smr_sim::{Bug, Options, Report, random_releases, run};
 
 const HELP: &str = "\
-smr-sim [--seeds N] [--steps M] [--seed S] [--nodes K] [--trace] [--calm] [--kept] [--data] [--bug NAME]
+smr-sim [--seeds N] [--steps M] [--seed S] [--nodes K] [--trace] [--calm] [--kept] [--data] [--releases] [--bug NAME]
 
 Simulates seeds 0 to N-1 (or from S on) for M steps each; stops at the first failure and prints its trace.
 --trace prints the full trace of one seed. --bug injects a known bug.";
@@ -20,11 +20,16 @@ struct Arguments {
     first: u64,
     seeds: u64,
     options: Options,
+    simulate: fn(Options) -> Report,
 }
 
 fn parse() -> Option<Arguments> {
-    let mut arguments =
-        Arguments { first: 0, seeds: 0, options: Options { steps: 2000, ..Options::default() } };
+    let mut arguments = Arguments {
+        first: 0,
+        seeds: 0,
+        simulate: run,
+        options: Options { steps: 2000, ..Options::default() },
+    };
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -35,6 +40,7 @@ fn parse() -> Option<Arguments> {
             "--trace" => arguments.options.trace = true,
             "--kept" => arguments.options.kept = true,
             "--data" => arguments.options.data = true,
+            "--releases" => arguments.simulate = random_releases,
             "--calm" => arguments.options.calm = true,
             "--bug" => {
                 let name = words.next()?;
@@ -49,7 +55,7 @@ fn parse() -> Option<Arguments> {
 }
 
 fn main() -> ExitCode {
-    let Some(Arguments { first, seeds, options }) = parse() else {
+    let Some(Arguments { first, seeds, options, simulate }) = parse() else {
         eprintln!("{HELP}");
         return ExitCode::from(2);
     };
@@ -57,7 +63,7 @@ fn main() -> ExitCode {
     let (mut events, mut millis, mut acknowledged, mut operations) = (0, 0, 0, 0);
     let (mut served, mut excused) = (0, 0);
     for (done, seed) in (1..).zip(first..first + seeds) {
-        let report = run(Options { seed, ..options.clone() });
+        let report = simulate(Options { seed, ..options.clone() });
         let of_seed = Options { seed, ..options.clone() };
         if let Err(failure) = smr_sim::restricted_workers(&of_seed)
             .and(smr_sim::lost_manager(&of_seed))

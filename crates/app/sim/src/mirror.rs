@@ -7,6 +7,7 @@ use std::{
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use smr_control::DecryptedObject;
 use smr_keyspace::{
     ASSIGNMENTS, Change, HEALTH, HISTORY, LOCATIONS, MEMBERS, NODE_SETTINGS, NODES, OBJECTS,
     REMOVED, ROLLOUTS, STATUSES, own_range,
@@ -21,7 +22,7 @@ use smr_replicas::{ObjectView, Records};
 use smr_scheduler::Node;
 use smr_state::{Commit, KeyValue, MemoryView, RangeQuery};
 
-use crate::random::fnv;
+use crate::{call::data_key, random::fnv};
 
 /// A stored object: the fields of the real record, without encryption.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,9 +36,31 @@ pub(crate) struct Object {
     pub(crate) updated: Timestamp,
     #[serde(skip)]
     pub(crate) revision: u64,
+    /// The real record, if a real apply has stored the object.
+    #[serde(skip)]
+    pub(crate) record: Option<Rc<DecryptedObject>>,
 }
 
 impl Object {
+    /// Decodes the record of a simulated user or of a real apply.
+    pub(crate) fn decode(kv: &KeyValue) -> Option<Self> {
+        if let Some(object) = read(kv) {
+            return Some(Self { revision: kv.mod_revision, ..object });
+        }
+
+        let record = DecryptedObject::decode(kv, &data_key()).ok()?;
+        Some(Self {
+            definition: Rc::new(record.clone().into_runnable().definition),
+            uid: record.uid.clone(),
+            generation: record.generation,
+            home: record.home,
+            restart: record.inputs.restart,
+            updated: record.updated,
+            revision: record.revision,
+            record: Some(Rc::new(record)),
+        })
+    }
+
     pub(crate) fn spec(&self) -> Option<&ContainersSpec> {
         match &self.definition.spec {
             Spec::Containers(spec, _) => Some(spec),
@@ -86,7 +109,7 @@ impl Records for Mirror {
     }
 
     fn decode(&self, kv: &KeyValue) -> Option<Object> {
-        Some(Object { revision: kv.mod_revision, ..read(kv)? })
+        Object::decode(kv)
     }
 
     fn at_generation(&self, key: &ObjectKey, generation: u64) -> Option<Object> {
@@ -212,7 +235,7 @@ fn put<K: Ord, T: DeserializeOwned>(
 }
 
 fn put_object<K: Ord>(map: &mut BTreeMap<K, Object>, key: K, kv: Option<&KeyValue>) {
-    match kv.and_then(|kv| Some(Object { revision: kv.mod_revision, ..read(kv)? })) {
+    match kv.and_then(Object::decode) {
         Some(object) => drop(map.insert(key, object)),
         None => drop(map.remove(&key)),
     }

@@ -188,7 +188,7 @@ fn check_stable_leader(mut world: World, id: u64) -> Report {
 }
 
 /// Returns the leader once three nodes are voters.
-fn leader_with_voters(world: &World) -> Option<u64> {
+pub(crate) fn leader_with_voters(world: &World) -> Option<u64> {
     leader(world).filter(|id| {
         let config = &world.nodes[id].raft.config;
         config.voters.len() == 3 && !config.is_joint()
@@ -196,7 +196,7 @@ fn leader_with_voters(world: &World) -> Option<u64> {
 }
 
 /// Returns the leader of the newest term.
-fn leader(world: &World) -> Option<u64> {
+pub(crate) fn leader(world: &World) -> Option<u64> {
     let leaders = world.nodes.values().filter(|it| it.up && it.raft.is_leader());
     leaders.max_by_key(|it| it.raft.term).map(|it| it.id)
 }

@@ -41,6 +41,8 @@ struct PendingRequest {
 #[derive(Debug, Default)]
 pub(crate) struct Users {
     pending: BTreeMap<(u64, u64), PendingRequest>,
+    /// The answers to the requests of a [`Call`](crate::call::Call), by node and number.
+    pub(crate) answers: BTreeMap<(u64, u64), LeaderResponse>,
     pub(crate) history: History,
     values: u64,
     pub(crate) removals: u64,
@@ -95,7 +97,10 @@ impl World {
 
     /// Handles a response to a user.
     pub(crate) fn on_user_response(&mut self, id: u64, request: u64, answer: LeaderResponse) {
-        let Some(waiting) = self.users.pending.remove(&(id, request)) else { return };
+        let Some(waiting) = self.users.pending.remove(&(id, request)) else {
+            self.users.answers.insert((id, request), answer);
+            return;
+        };
         let Some(compared) = waiting.writing else {
             if let LeaderResponse::ReadAt(_) = answer {
                 self.continue_user_request(id, waiting);

@@ -305,3 +305,36 @@ fn a_due_time_runs_once_and_running_it_twice_is_caught() {
         Some(Check::RunOnce)
     );
 }
+
+#[track_caller]
+fn releases_hold(report: &Report) {
+    if let Some(failure) = &report.failure {
+        panic!("{}\n\nseed {}: {failure}", report.story, report.seed);
+    }
+}
+
+#[test]
+fn concurrent_applies_end_as_some_order_and_no_code_starts_before_its_step() {
+    for seed in seeds(0..8) {
+        releases_hold(&smr_sim::random_releases(Options {
+            seed,
+            steps: 500,
+            ..Options::default()
+        }));
+    }
+}
+
+#[test]
+fn a_release_survives_a_crash_of_the_leader_after_every_commit() {
+    let options = Options { seed: smr_testkit::seed(), ..Options::default() };
+
+    for commits in 1.. {
+        let (report, was_interrupted) = smr_sim::interrupted_releases(options.clone(), commits);
+        releases_hold(&report);
+
+        if !was_interrupted {
+            assert!(commits > 30, "the releases took only {commits} commits");
+            break;
+        }
+    }
+}

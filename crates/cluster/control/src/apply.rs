@@ -148,7 +148,10 @@ impl Control {
         digests: &BTreeMap<ObjectKey, Resolved>,
         actor: &Actor,
     ) -> Result<Option<String>, Error> {
-        if !request.compose.is_whole_project || actor.role == Role::Node || request.home == Home::Kept {
+        if !request.compose.is_whole_project
+            || actor.role == Role::Node
+            || request.home == Home::Kept
+        {
             return Ok(None);
         }
 

@@ -82,7 +82,13 @@ impl Control {
             manager: OnceLock::new(),
             object_cache: Mutex::default(),
         };
-        Self { inner: Arc::new(inner), stale: false, disclosure: Disclosure::Viewer, pinned: None, time: None }
+        Self {
+            inner: Arc::new(inner),
+            stale: false,
+            disclosure: Disclosure::Viewer,
+            pinned: None,
+            time: None,
+        }
     }
 
     /// Returns a handle that reads rows as they were at `revision`, until that is compacted.

@@ -8,7 +8,7 @@ use smr_model::{Event, Kind, ObjectKey};
 use smr_state::{KeyValue, Op, RangeOutcome};
 use smr_wire::{EventList, EventQuery};
 
-use crate::{Actor, Control, Error, control::now};
+use crate::{Actor, Control, Error};
 
 /// Selects events by resource.
 #[derive(Debug, Clone)]

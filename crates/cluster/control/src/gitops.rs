@@ -37,6 +37,7 @@ impl Control {
         // repository.
         let running =
             if found.kvs.is_empty() { ReplicaCounts::new() } else { self.replica_counts()? };
+        let stopped = self.stopped_releases()?;
         let mut items = Vec::new();
         for kv in &found.kvs {
             let Some(key) = OBJECTS.key_of(kv) else { continue };
@@ -45,7 +46,7 @@ impl Control {
             }
             let object = self.decode(kv)?;
             if let Spec::Gitops(spec) = &object.definition.spec {
-                items.push(self.gitops_view(key, spec, &running)?);
+                items.push(self.gitops_view(key, spec, &running, &stopped)?);
             }
         }
         Ok(GitopsList { revision: found.revision, stale: self.is_stale(), items })
@@ -75,6 +76,7 @@ impl Control {
         key: ObjectKey,
         spec: &GitopsSpec,
         running: &ReplicaCounts,
+        stopped: &BTreeMap<ObjectKey, smr_model::ReleaseStatus>,
     ) -> Result<GitopsView, Error> {
         let disclosure = self.disclosure(false);
         let mut status = self.stored_gitops(&key.group, &key.name, disclosure)?.unwrap_or_default();
@@ -84,8 +86,11 @@ impl Control {
             let found = running.get(&name).copied().unwrap_or_default();
             (ready, replicas) = (ready + found.0, replicas + found.1);
             // The objects equal the commit even if its release has failed.
-            if let Some(failure) = self.release_failure(&object.key) {
-                let message = format!("the release of {} has failed: {failure}", object.key);
+            if let Some(failure) =
+                stopped.get(&object.key).filter(|it| it.state == smr_model::ReleaseState::Failed)
+            {
+                let message =
+                    format!("the release of {} has failed: {}", object.key, failure.message);
                 status
                     .reason
                     .get_or_insert(smr_model::Reason::new(ReasonCode::ReleaseFailed, message));

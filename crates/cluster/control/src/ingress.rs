@@ -134,10 +134,7 @@ impl Control {
     }
 
     /// Checks the routes and ports of a request against all other objects.
-    pub(crate) fn admit_ingress(
-        &self,
-        request: &[Replacement<'_>],
-    ) -> Result<Admission, Error> {
+    pub(crate) fn admit_ingress(&self, request: &[Replacement<'_>]) -> Result<Admission, Error> {
         self.admit_ingress_without(request, &BTreeSet::new())
     }
 

@@ -29,6 +29,7 @@ mod alerts;
 mod apply;
 pub mod audit;
 mod cluster;
+mod compat;
 mod control;
 mod diff;
 mod digests;

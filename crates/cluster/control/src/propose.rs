@@ -17,9 +17,7 @@ use smr_wire::{ApplyAction, ApplyResult, FieldChange, Warning};
 
 use self::engine_name::engine_name;
 use crate::{
-    Actor, ApplyRequest, Control, DecryptedObject, Error, Home, Precondition,
-   
-    diff,
+    Actor, ApplyRequest, Control, DecryptedObject, Error, Home, Precondition, diff,
     digests::{self, Resolved},
     generation_inputs::Versions,
     images,

@@ -154,7 +154,7 @@ impl DecryptedObject {
     }
 
     /// Parses and decrypts a stored value.
-    pub(crate) fn decode(kv: &KeyValue, data_key: &DataKey) -> Result<Self, Error> {
+    pub fn decode(kv: &KeyValue, data_key: &DataKey) -> Result<Self, Error> {
         let mut record = StoredRecord::decode(kv)?;
         record.decrypt(&kv.key, data_key)?;
         let definition = serde_json::from_value(record.definition)

@@ -2,7 +2,10 @@
 
 use smr_keyspace::{OBJECTS, SERVICE_ADDRESSES, service_of};
 use smr_model::{Definition, Feature, Kind, Owner, Spec, spec::EndpointMode};
-use smr_placement::{AppliedObject, GenerationCause, release::{self, Generation, Lineage, Rollback, RollbackCause, differs_only_in_count}};
+use smr_placement::{
+    AppliedObject, GenerationCause,
+    release::{self, Generation, Lineage, Rollback, RollbackCause, differs_only_in_count},
+};
 use smr_wire::ReleaseOutcome;
 
 use crate::{Control, DecryptedObject, Error};
@@ -48,24 +51,24 @@ impl DecryptedObject {
 }
 
 impl From<DecryptedObject> for AppliedObject {
-fn from(object: DecryptedObject) -> Self {
-    let cause = match object.rollback() {
-        Some(_) => GenerationCause::Rollback,
-        None if object.inputs.restart == object.generation => GenerationCause::Restart,
-        None => GenerationCause::Change,
-    };
-    Self {
-        cause,
-        images: object.inputs.generation_images(&object.definition),
-        is_rollback: object.rollback().is_some_and(|it| it.cause == RollbackCause::Request),
-        definition: object.definition,
-        uid: object.uid,
-        generation: object.generation,
-        revision: object.revision,
-        home: object.home,
-        inputs_generation: object.inputs.changed_at,
+    fn from(object: DecryptedObject) -> Self {
+        let cause = match object.rollback() {
+            Some(_) => GenerationCause::Rollback,
+            None if object.inputs.restart == object.generation => GenerationCause::Restart,
+            None => GenerationCause::Change,
+        };
+        Self {
+            cause,
+            images: object.inputs.generation_images(&object.definition),
+            is_rollback: object.rollback().is_some_and(|it| it.cause == RollbackCause::Request),
+            definition: object.definition,
+            uid: object.uid,
+            generation: object.generation,
+            revision: object.revision,
+            home: object.home,
+            inputs_generation: object.inputs.changed_at,
+        }
     }
-}
 }
 
 fn endpoint(object: &DecryptedObject) -> Option<EndpointMode> {
@@ -76,15 +79,11 @@ fn endpoint(object: &DecryptedObject) -> Option<EndpointMode> {
 impl Control {
     /// Returns the outcome that the current generation of an object has if it is replaced now.
     pub(crate) fn outcome(&self, object: &DecryptedObject) -> Result<ReleaseOutcome, Error> {
-        let key = object.key();
-        // An unreadable rollout must not prevent the change that repairs it.
-        let rollout = self.stored_rollout(&key).ok().flatten().map(|(it, _)| it);
-        let (_, replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
-        let is_up = replicas.iter().map(|it| {
-            it.is_reported && it.status.generation == object.generation && it.status.state.is_done()
-        });
-        let rollout = rollout.filter(|it| it.uid == object.uid);
-        Ok(release::outcome(object.generation, rollout.as_ref(), &is_up.collect::<Vec<_>>()))
+        // An unreadable verdict must not prevent the change that repairs it.
+        match self.generation_status(object).ok().flatten() {
+            Some(verdict) => Ok(release::outcome(&verdict)),
+            None => self.unjudged_outcome(object),
+        }
     }
 
     /// Summarizes the kept generations of an object, which are oldest first.

@@ -64,7 +64,7 @@ impl Control {
         };
         // A new definition clears a pause caused by failures, but not one requested by a user.
         let is_user_paused =
-            |it: &Rollout| it.state == RolloutState::Paused && it.failed.is_empty();
+            |it: &Rollout| it.stopped_as() == Some(smr_model::ReleaseState::Paused);
         let rollout = self.stored_rollout(key)?.map(|(it, _)| it).filter(is_user_paused);
         Ok(RolloutResponse { revision, generation, rollout, warnings })
     }

@@ -1,7 +1,7 @@
 //! Stopping and starting replicas without changing their definition.
 
 use smr_keyspace::{OBJECTS, ROLLOUTS, RowKey, STOPS};
-use smr_model::{Feature, Kind, ObjectKey, RolloutState, StoppedReplicas};
+use smr_model::{Feature, Kind, ObjectKey, StoppedReplicas};
 use smr_state::Op;
 use smr_wire::StopResponse;
 
@@ -49,9 +49,7 @@ impl Control {
     /// The stop has removed the containers that served in place of a failed release, so a start would end in an outage.
     fn check_release_works(&self, key: &ObjectKey, generation: u64) -> Result<(), Error> {
         let rollout = self.row(&ROLLOUTS.key((&key.group, &key.name)))?;
-        if !rollout.is_some_and(|it| {
-            it.to == generation && it.state == RolloutState::Paused && !it.failed.is_empty()
-        }) {
+        if !rollout.is_some_and(|it| it.to == generation && it.has_failed()) {
             return Ok(());
         }
         let hint = format!(

@@ -1,13 +1,17 @@
 //! Answers a wait with the verdicts that the leader has stored.
 
+mod removals;
+
 use std::{collections::BTreeMap, time::Duration};
 
-use smr_keyspace::{RELEASES, VERDICTS};
+use smr_keyspace::{RELEASES, VERDICTS, service_object};
 use smr_model::{
-    Feature, ObjectKey, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState, ReplicaStatus,
-    RolloutState, Spec,
+    Feature, GenerationStatus, ObjectKey, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState,
+    ReplicaStatus, Spec,
 };
-use smr_wire::{ReleaseOutcome, ServiceVerdict, VerdictList, VerdictRequest};
+use smr_wire::{
+    ObjectVerdict, ReleaseOutcome, ServiceVerdict, StoppedReleaseList, VerdictList, VerdictRequest,
+};
 
 use crate::{Control, DecryptedObject, Error, Reflector};
 
@@ -19,9 +23,13 @@ const MAX_TARGETS: usize = 20_000;
 impl Control {
     /// Returns how far the generations, replicas and releases of a wait have got.
     pub async fn verdicts(&self, request: &VerdictRequest) -> Result<VerdictList, Error> {
-        let count = request.services.len() + request.replicas.len() + request.releases.len();
+        let count = request.services.len()
+            + request.replicas.len()
+            + request.releases.len()
+            + request.removals.len();
         if count > MAX_TARGETS {
-            let allowed = format!("at most {MAX_TARGETS} services, replicas and releases");
+            let allowed =
+                format!("at most {MAX_TARGETS} services, replicas, releases and removals");
             return Err(Error::Parameter { name: "services", value: count.to_string(), allowed });
         }
 
@@ -34,7 +42,8 @@ impl Control {
 
         let mut list = VerdictList {
             revision: self.revision(),
-            is_judged: self.older_node(Feature::ProjectReleases)?.is_none(),
+            is_judged: self.is_judged()?,
+            leftovers: self.leftovers(&request.removals).await?,
             ..VerdictList::default()
         };
 
@@ -54,9 +63,18 @@ impl Control {
         let services: BTreeMap<_, _> = request.services.iter().map(|it| (&it.key, it)).collect();
         for awaited in services.into_values() {
             let mut verdict = self.service_verdict(&awaited.key, awaited.generation)?;
-            if unseen.contains(&&awaited.key.group) && verdict.status.state != ReleaseState::Removed
-            {
-                verdict.status = ReleaseStatus::default();
+            match verdict.status.state {
+                ReleaseState::Removed if awaited.is_required => {
+                    verdict.status = ReleaseStatus::new(
+                        ReleaseState::Superseded,
+                        "it was removed during this apply",
+                    );
+                }
+                ReleaseState::Removed => {}
+                _ if unseen.contains(&&awaited.key.group) => {
+                    verdict.status = ReleaseStatus::default()
+                }
+                _ => {}
             }
             list.items.push(verdict);
         }
@@ -71,29 +89,64 @@ impl Control {
         Ok(list)
     }
 
-    /// Returns the stored verdict on an object's current generation.
-    pub(crate) fn stored_verdict(&self, object: &DecryptedObject) -> Result<ReleaseStatus, Error> {
-        let key = object.key();
-        let stored = self.row(&VERDICTS.key((&key.group, &key.name)))?;
-        let current =
-            stored.filter(|it| it.uid == object.uid && it.generation == object.generation);
-
-        Ok(current.map(|current| current.status).unwrap_or_default())
+    /// Returns whether the leader stores verdicts. An older one would leave them outdated.
+    pub(crate) fn is_judged(&self) -> Result<bool, Error> {
+        Ok(self.older_node(Feature::ProjectReleases)?.is_none())
     }
 
-    /// Returns why the current generation of a service has failed, if it has.
-    pub(crate) fn release_failure(&self, key: &ObjectKey) -> Option<String> {
-        // While a member is older, the leader stores no verdicts, and only rollouts show failures.
-        if self.older_node(Feature::ProjectReleases).ok()?.is_some() {
-            let (rollout, _) = self.stored_rollout(key).ok()??;
-            let has_failed = rollout.state == RolloutState::Paused && !rollout.failed.is_empty();
-            return has_failed.then_some(rollout.message);
+    /// Returns the status of a service's current generation, unless the leader has stored nothing about that service.
+    pub(crate) fn generation_status(
+        &self,
+        object: &DecryptedObject,
+    ) -> Result<Option<GenerationStatus>, Error> {
+        if !self.is_judged()? {
+            return Ok(None);
         }
 
-        let stored = self.row(&VERDICTS.key((&key.group, &key.name))).ok()??;
-        let failed = Some(stored).filter(|stored| stored.status.state == ReleaseState::Failed)?;
-        let current = self.stored_verdict(&self.stored_object(key).ok()??).ok()?;
-        (current == failed.status).then_some(current.message)
+        let key = object.key();
+        let stored = self.row(&VERDICTS.key((&key.group, &key.name)))?;
+        Ok(stored
+            .map(|stored| GenerationStatus::implied(Some(&stored), &object.uid, object.generation)))
+    }
+
+    /// Lists the services whose current generation has failed or is paused.
+    pub async fn list_stopped_releases(&self) -> Result<StoppedReleaseList, Error> {
+        self.barrier().await?;
+
+        let stopped = self.stopped_releases()?.into_iter();
+        Ok(StoppedReleaseList {
+            items: stopped.map(|(key, status)| ObjectVerdict { key, status }).collect(),
+        })
+    }
+
+    /// Returns the same from the local copy. GitOps, alerts and the dashboard all show this list.
+    pub fn stopped_releases(&self) -> Result<BTreeMap<ObjectKey, ReleaseStatus>, Error> {
+        let has_stopped = |status: &ReleaseStatus| {
+            matches!(status.state, ReleaseState::Failed | ReleaseState::Paused)
+        };
+        if !self.is_judged()? {
+            return Ok(self
+                .unjudged_stops()?
+                .into_iter()
+                .filter(|(_, it)| has_stopped(it))
+                .collect());
+        }
+
+        let rows = self.scan(VERDICTS.query())?.kvs;
+        let mut stopped = BTreeMap::new();
+
+        for (service, verdict, _) in VERDICTS.readable(&rows).filter(|it| has_stopped(&it.1.status))
+        {
+            // The verdict on a replaced generation stays until the next one has any.
+            let key = service_object(service);
+            let object = self.stored_object(&key).ok().flatten();
+
+            if object.is_some_and(|it| it.uid == verdict.uid && it.generation == verdict.generation)
+            {
+                stopped.insert(key, verdict.status);
+            }
+        }
+        Ok(stopped)
     }
 
     /// Judges the release that began with `generation`, or with 0 the current one.
@@ -105,12 +158,7 @@ impl Control {
         let is_replaced = (1..object.generation).contains(&generation);
         let is_own = |rollout: &&smr_model::Rollout| is_replaced && rollout.to >= generation;
         let status = match rollout.as_ref().filter(is_own) {
-            Some(rollout)
-                if matches!(
-                    rollout.state,
-                    RolloutState::RollingBack | RolloutState::RolledBack
-                ) =>
-            {
+            Some(rollout) if rollout.stopped_as() == Some(ReleaseState::RolledBack) => {
                 ReleaseStatus::new(ReleaseState::RolledBack, &rollout.message)
             }
             _ if is_replaced && self.was_overtaken(key, generation)? => {
@@ -128,8 +176,8 @@ impl Control {
     }
 
     /// The leader needs a moment to judge a change, so "ready" counts only while the replicas are.
-    fn current_verdict(&self, object: &DecryptedObject) -> Result<ReleaseStatus, Error> {
-        let status = self.stored_verdict(object)?;
+    pub(crate) fn current_verdict(&self, object: &DecryptedObject) -> Result<ReleaseStatus, Error> {
+        let status = self.generation_status(object)?.unwrap_or_default().status;
         if !status.state.is_up() {
             return Ok(status);
         }

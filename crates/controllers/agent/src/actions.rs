@@ -209,10 +209,16 @@ impl Executor {
         } else {
             self.volume_seeds.sync_before_start(engine, key, &mut spec).await
         };
-        let id = engine
-            .create(&spec, &ownership)
-            .await
-            .map_err(|it| volumes::creation_error(key, &spec, it))?;
+        let id = match engine.create(&spec, &ownership).await {
+            Ok(id) => id,
+            // Docker clients compare the engine's own words, and have no definition to change.
+            Err(error @ smr_engine::Error::Refused { .. })
+                if self.images.is_from_docker(key).await =>
+            {
+                return Err(engine_problem(&error));
+            }
+            Err(error) => return Err(volumes::creation_error(key, &spec, error)),
+        };
         self.volume_seeds.record_copied(key, first_seeds).await;
         self.shares.check(&self.control, engine, key, &spec, &id).await?;
         if role == smr_engine::Role::Main {

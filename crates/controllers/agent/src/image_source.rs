@@ -224,7 +224,7 @@ impl ImageSource {
         Err(pull_error)
     }
 
-    async fn is_from_docker(&self, replica: &ReplicaKey) -> bool {
+    pub(crate) async fn is_from_docker(&self, replica: &ReplicaKey) -> bool {
         let object = self.control.object(&replica.object()).await.ok().flatten();
         object.is_some_and(|it| it.definition.meta.annotations.contains_key(annotations::DOCKER_ID))
     }

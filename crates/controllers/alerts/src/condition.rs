@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use smr_control::Rollouts;
 use smr_model::{
-    Availability, DiskState, Health, JobRun, NodeHealth, ReasonCode, ReplicaKey, ReplicaState,
-    ReplicaStatus, RolloutState, Task,
+    Availability, DiskState, Health, JobRun, NodeHealth, ObjectKey, ReasonCode, ReleaseState,
+    ReleaseStatus, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState, Task,
 };
 use smr_operations::DataProblem;
 use smr_reconcile::recovery_period;
@@ -37,6 +37,8 @@ pub(crate) struct ClusterView {
     pub(crate) rollouts: Rollouts,
     /// The current release of each project, by group.
     pub(crate) releases: BTreeMap<String, smr_model::Release>,
+    /// The leader's verdicts on the services that have failed or are paused.
+    pub(crate) stopped: BTreeMap<ObjectKey, ReleaseStatus>,
     pub(crate) gitops: Vec<GitopsView>,
     pub(crate) jobs: Vec<smr_wire::JobView>,
     pub(crate) data: Vec<DataProblem>,
@@ -181,6 +183,8 @@ impl ClusterView {
             let Some(mut condition) = condition.filter(|_| !down.contains(&status.node_id)) else {
                 continue;
             };
+            // What has failed a release is no slow start.
+            condition.is_waiting &= !status.has_failed();
             if rollout.is_some() {
                 condition.reason = format!("replica {}: {}", status.key.index, condition.reason);
             }
@@ -280,14 +284,17 @@ impl ClusterView {
         Some((format!("node/{}", status.name), condition))
     }
 
+    fn has_failed(&self, service: &ObjectKey) -> bool {
+        self.stopped.get(service).is_some_and(|verdict| verdict.state == ReleaseState::Failed)
+    }
+
     /// Returns conditions for rollouts that were rolled back or paused by failures.
     fn rollouts(&self) -> impl Iterator<Item = (String, Condition)> {
         self.rollouts.iter().filter_map(|((group, name), (rollout, _))| {
-            let failed = match rollout.state {
-                RolloutState::RollingBack | RolloutState::RolledBack => true,
-                RolloutState::Paused => !rollout.failed.is_empty(),
-                _ => false,
-            };
+            // After a rollback, the verdict is about the copy that serves again.
+            let key = ObjectKey::new(smr_model::Kind::Containers, group, name);
+            let failed = rollout.stopped_as() == Some(ReleaseState::RolledBack)
+                || (rollout.state == RolloutState::Paused && self.has_failed(&key));
             let condition = Condition {
                 is_waiting: false,
                 node: String::new(),

@@ -65,6 +65,7 @@ impl Alerting {
             NODE_SETTINGS.range(),
             ROLLOUTS.range(),
             RELEASES.range(),
+            smr_keyspace::VERDICTS.range(),
             GITOPS.range(),
             SITES.range(),
             smr_keyspace::SCHEDULES.range(),
@@ -169,6 +170,7 @@ impl ClusterView {
         self.replicas = control.replicas(&ReplicaQuery::default()).await?.items;
         self.nodes = control.nodes().await?.items;
         self.rollouts = control.rollouts().await?.1;
+        self.stopped = control.stopped_releases()?;
         let releases = control.scan(RELEASES.query())?.kvs;
         self.releases = RELEASES.readable(&releases).map(|(group, it, _)| (group, it)).collect();
         // The release of a removed project is kept for a while.

@@ -10,9 +10,7 @@ use std::{convert::Infallible, time::Duration};
 use jiff::{SignedDuration, Timestamp};
 use smr_control::{Change, Control, Reflector};
 use smr_keyspace::{list_together, own_range};
-use smr_placement::{
-    AppliedObject, AssignmentBatch, Controller, Decode,
-};
+use smr_placement::{AppliedObject, AssignmentBatch, Controller, Decode};
 use smr_store::WatchBatch;
 use smr_wire::Rebalance;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -214,4 +212,3 @@ fn decode(control: Control) -> Decode {
         read.ok().map(AppliedObject::from)
     })
 }
-

@@ -95,6 +95,9 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
                 let names = names.collect::<Vec<_>>().join(", ");
                 printer.note(format_args!("{}: {would} {names} out", follower.key));
             }
+            for release in response.releases.iter().filter(|_| args.dry_run) {
+                crate::releases::print_order(printer, release);
+            }
         }
     }
     if args.waiting.wait && !args.dry_run {

@@ -1,5 +1,6 @@
 //! What `smrctl` does itself only for clusters with a node of `5864003` or older. This code is frozen.
 
+mod removal;
 mod wait;
 
 use smr_cli_runtime::{error::Error, settings::Settings};
@@ -7,9 +8,15 @@ use smr_client::Client;
 use smr_model::{Kind, ObjectKey};
 use smr_wire::ApplyResponse;
 
-pub(crate) use self::wait::judge;
+pub(crate) use self::{
+    removal::wait_for_removal,
+    wait::{is_settled, judge, require_services},
+};
 #[cfg(test)]
-pub(crate) use self::wait::{Progress, is_canary, overtaken_error};
+pub(crate) use self::{
+    removal::{RemovalWait, leftovers},
+    wait::{Progress, is_canary, overtaken_error},
+};
 
 /// Removes the orphans that an older node has only listed.
 pub(crate) async fn remove_orphans(

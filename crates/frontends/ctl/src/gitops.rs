@@ -248,7 +248,7 @@ async fn wait_for_sync(
         let written = after.iter().filter(|(key, now)| before.get(*key) != Some(*now));
         let wanted = ReadinessWait::new(after.clone())
             .monitoring(written.map(|it| it.0), monitor)
-            .of_releases(releases);
+            .of_releases(releases, false);
         // The generation that the sync stored. A rollback may already have stored the one after it.
         let synced = before
             .iter()

@@ -1,5 +1,4 @@
-//! The per-node state of networks and volumes, shown by `ps` and `inspect` and awaited by `apply`
-//! and `remove`.
+//! The per-node state of networks and volumes, shown by `ps` and `inspect` and awaited by `apply`.
 
 use std::time::Duration;
 
@@ -12,13 +11,13 @@ use smr_cli_runtime::{
 };
 use smr_client::Client;
 use smr_model::{Health, Kind, MadeState, ObjectKey, natural_cmp};
-use smr_wire::{DeleteResponse, NodeView, Object, ObjectQuery};
+use smr_wire::{NodeView, Object, ObjectQuery};
 use tokio::time::Instant;
 
 use super::{DONE, Outcome};
 
 /// Poll interval for node states.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a failure must persist before the wait gives up, since the node's retry may succeed.
 const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
@@ -53,7 +52,7 @@ pub(super) struct WithNodes<'a> {
     pub(super) nodes: Vec<OnNode>,
 }
 
-fn is_down(node: &NodeView) -> bool {
+pub(super) fn is_down(node: &NodeView) -> bool {
     node.health.as_ref().is_some_and(|health| health.state == Health::Down)
 }
 
@@ -220,60 +219,13 @@ pub(super) async fn wait_until_created(
     }
 }
 
-/// Waits until the deleted networks and volumes are gone from the nodes.
-pub(super) async fn wait_until_removed(
-    client: &Client,
-    responses: &[DeleteResponse],
-    timeout: Duration,
-) -> Result<(), Error> {
-    // An inventory never reaches the revision of a later request that deleted only other kinds.
-    let (mut removed, mut revision) = (Vec::new(), 0);
-    for response in responses {
-        for key in response.deleted.iter().filter(|key| is_engine_resource(key.kind)) {
-            removed.push(key);
-            revision = response.revision;
-        }
-    }
-    let started = Instant::now();
-    let mut missing = Vec::new();
-    while !removed.is_empty() {
-        if let Some(nodes) = fetch_nodes(client).await? {
-            missing = leftovers(&removed, revision, &nodes);
-            if missing.is_empty() {
-                break;
-            }
-        }
-        if started.elapsed() >= timeout {
-            let seconds = timeout.as_secs();
-            return Err(Error::WaitTimeout { what: "gone".to_owned(), seconds, missing });
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
-}
-
-fn leftovers(removed: &[&ObjectKey], revision: u64, nodes: &[NodeView]) -> Vec<String> {
-    let mut lines = Vec::new();
-    for node in nodes.iter().filter(|node| !is_down(node)) {
-        let Some(inventory) = &node.inventory else { continue };
-        for object in removed {
-            let on = &node.status.name;
-            match inventory.leftover_reason(object, revision) {
-                None => {}
-                Some("") => lines.push(format!("{object} on `{on}`: removing")),
-                Some(why) => lines.push(format!("{object} on `{on}`: removing: {why}")),
-            }
-        }
-    }
-    lines
-}
-
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
     use smr_model::{Inventory, Made, NodeHealth, NodeStatus};
 
     use super::*;
+    use crate::compat::leftovers;
 
     fn key(name: &str) -> ObjectKey {
         ObjectKey::new(Kind::Network, "shop", name)

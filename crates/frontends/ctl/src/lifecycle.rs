@@ -31,9 +31,7 @@ pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
     .await?;
     if let Some(key) = response.replicas.first()
         && let Ok(view) = settings.client()?.rollout(&key.group, &key.name).await
-        && view
-            .rollout
-            .is_some_and(|it| it.state == smr_model::RolloutState::Paused && !it.failed.is_empty())
+        && view.rollout.is_some_and(|it| it.has_failed())
     {
         settings.printer.note(format!("warning: the latest release has failed; run `smrctl rollback {}/{}` before you start it", key.group, key.name));
     }

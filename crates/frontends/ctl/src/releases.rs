@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_cli_runtime::{
     args::{Output, RolloutStatusArgs},
     error::Error,
-    output::{Table, age},
+    output::{Printer, Table, age},
     settings::Settings,
 };
 use smr_model::{Kind, ObjectKey, ObjectRef, Release};
@@ -43,6 +43,21 @@ pub(crate) async fn named_project(
     Ok(Some(project))
 }
 
+/// Says in which order a planned release would start its services.
+pub(crate) fn print_order(printer: Printer, release: &AppliedRelease) {
+    let key = |name: &String| ObjectKey::new(Kind::Containers, &release.group, name);
+
+    for (name, awaited) in &release.waits {
+        let awaited: Vec<&str> = awaited.iter().map(String::as_str).collect();
+        printer.note(format_args!("{}: would start after {}", key(name), awaited.join(", ")));
+    }
+    for (name, orphans) in &release.stops {
+        for orphan in orphans {
+            printer.note(format_args!("{orphan}: would stop just before {name} starts"));
+        }
+    }
+}
+
 /// Runs `rollout history PROJECT`.
 pub(crate) fn history(settings: &Settings, project: &ProjectView, output: Output) -> Outcome {
     print(settings, &project.releases, output)
@@ -72,8 +87,9 @@ async fn wait(settings: &Settings, project: &ProjectView, limit: Duration) -> Re
     let changed: Vec<_> = release.changed.iter().map(key).collect();
     let applied = AppliedRelease::new(group, release);
 
-    let wait =
-        ReadinessWait::new(services.clone()).monitoring(&changed, None).of_releases(vec![applied]);
+    let wait = ReadinessWait::new(services.clone())
+        .monitoring(&changed, None)
+        .of_releases(vec![applied], true);
     waiting::ready(settings, &settings.client()?, wait, &services, limit).await
 }
 

@@ -2,8 +2,6 @@
 
 mod applications;
 
-use std::time::Instant;
-
 use smr_cli_runtime::{
     args::RemoveArgs,
     error::Error,
@@ -13,11 +11,8 @@ use smr_model::{Kind, ObjectKey, ObjectRef, SourceName, parse};
 use smr_pack::SourceText;
 use smr_wire::{DeleteQuery, DeleteResponse};
 
-use super::{DONE, Outcome, inventory, object_key, waiting};
-use crate::{
-    source::{self, Body, ReadOptions, Source},
-    wait_state::RemovalWait,
-};
+use super::{DONE, Outcome, object_key, waiting};
+use crate::source::{self, Body, ReadOptions, Source};
 
 /// Runs `remove`. Each source is a resource or anything that `apply` accepts.
 pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
@@ -119,13 +114,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         responses.push(response);
     }
     if args.wait {
-        let started = Instant::now();
-        let deleted = responses.iter().flat_map(|it| &it.deleted).cloned();
-        let removal = RemovalWait::new(deleted.chain(pruned));
-        waiting::removed(settings, &client, removal, args.timeout.0).await?;
-        let timeout = args.timeout.0.saturating_sub(started.elapsed());
-        let removed = inventory::wait_until_removed(&client, &responses, timeout).await;
-        removed.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;
+        waiting::removed(settings, &client, &responses, pruned, args.timeout.0).await?;
     }
     Ok(DONE)
 }

@@ -10,7 +10,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey, ObjectRef, ReplicaState, RolloutState};
+use smr_model::{Kind, ObjectKey, ObjectRef, ReleaseState, RolloutState};
 use smr_wire::{RolloutAction, RolloutView};
 use tokio::time::Instant;
 
@@ -86,7 +86,10 @@ async fn status(settings: &Settings, args: &RolloutStatusArgs) -> Outcome {
     // After an automatic rollback, the stored generation is the copy and not the one that failed.
     let failed = view.rollout.as_ref().filter(|it| it.restored == Some(view.generation));
     let generation = failed.map_or(view.generation, |it| it.to);
-    match args.wait.then(|| stop_error(&view, generation)).flatten() {
+    let failure = view.verdict.as_ref().filter(|verdict| verdict.state == ReleaseState::Failed);
+    let failure = failure.map(|verdict| waiting::release_failed(&key, &verdict.message));
+
+    match stop_error(&view, generation).or(failure).filter(|_| args.wait) {
         Some(err) => Err(err),
         None => Ok(DONE),
     }
@@ -124,32 +127,15 @@ async fn wait(
 
 /// Returns whether the rollout will make no further progress on its own.
 fn is_settled(view: &RolloutView) -> bool {
-    match &view.rollout {
-        Some(rollout) if rollout.restored == Some(view.generation) => {
-            rollout.state != RolloutState::RollingBack
-        }
-        // The leader has not started the rollout yet, or there is nothing to roll out.
-        Some(rollout) if rollout.to != view.generation && rollout.state.is_terminal() => {
-            is_fully_updated(view)
-        }
-        // Right after `undo`, the record still describes the previous rollout. The new one clears
-        // its failures.
-        Some(rollout) if rollout.to != view.generation && !rollout.failed.is_empty() => false,
-        Some(rollout) => {
-            rollout.state.is_terminal()
-                || matches!(rollout.state, RolloutState::Paused | RolloutState::Canary)
-        }
-        None => is_fully_updated(view),
-    }
-}
+    let Some(verdict) = &view.verdict else { return crate::compat::is_settled(view) };
+    let own = view.rollout.as_ref().filter(|it| it.restored.unwrap_or(it.to) == view.generation);
 
-/// Returns whether every replica is at the stored generation, and is ready or stopped.
-fn is_fully_updated(view: &RolloutView) -> bool {
-    view.replicas.iter().all(|replica| {
-        replica.wanted == view.generation
-            && replica.generation == view.generation
-            && (replica.ready || replica.state == ReplicaState::Stopped)
-    })
+    match own {
+        Some(rollout) => {
+            !matches!(rollout.state, RolloutState::Updating | RolloutState::RollingBack)
+        }
+        None => !matches!(verdict.state, ReleaseState::Progressing | ReleaseState::Monitoring),
+    }
 }
 
 fn state(view: &RolloutView) -> &'static str {
@@ -171,7 +157,8 @@ fn summary(view: &RolloutView, now: Timestamp) -> Vec<String> {
         ),
     }];
     let message = view.rollout.as_ref().map(|rollout| rollout.message.clone());
-    lines.extend(message.filter(|message| !message.is_empty()));
+    let verdict = view.verdict.as_ref().map(|verdict| verdict.message.clone());
+    lines.extend(message.into_iter().chain(verdict).find(|message| !message.is_empty()));
     lines.push(progress(view));
     lines
 }
@@ -319,6 +306,15 @@ mod tests {
         undone.rollout.as_mut().unwrap().failed.push(1);
         assert!(!is_settled(&undone), "the leader has not seen the undo yet");
         assert!(ends(None, 3, &[true]) && !ends(None, 3, &[false]));
+    }
+
+    #[test]
+    fn the_verdict_ends_the_wait_for_a_generation_without_a_rollout() {
+        let ends = |state: ReleaseState, ready| {
+            is_settled(&RolloutView { verdict: Some(state.into()), ..view(None, 3, &[ready]) })
+        };
+        assert!(ends(ReleaseState::Failed, false) && ends(ReleaseState::Ready, true));
+        assert!(!ends(ReleaseState::Monitoring, true), "it may exit in a second");
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub(crate) struct ReadinessWait {
     awaited_jobs: Vec<Dependency>,
     /// The releases that the objects belong to.
     releases: Vec<AppliedRelease>,
+    /// Whether the objects are the services of a Compose project, which never remove themselves.
+    is_project: bool,
     pub(crate) started: jiff::Timestamp,
     pub(crate) synced: bool,
 }
@@ -89,8 +91,8 @@ impl ReadinessWait {
     }
 
     /// Also waits until these releases have removed their orphans.
-    pub(crate) fn of_releases(self, releases: Vec<AppliedRelease>) -> Self {
-        Self { releases, ..self }
+    pub(crate) fn of_releases(self, releases: Vec<AppliedRelease>, is_project: bool) -> Self {
+        Self { releases, is_project, ..self }
     }
 
     /// Returns what to ask the server. `changed` may name earlier generations than the wait began with.
@@ -102,6 +104,7 @@ impl ReadinessWait {
         let changed: BTreeMap<_, _> = changed.iter().cloned().collect();
         let service = |(key, target): (&ObjectKey, &ObjectTarget)| AwaitedService {
             key: key.clone(),
+            is_required: self.is_project,
             generation: changed.get(key).copied().unwrap_or(target.first_generation),
         };
         let services = self.wanted.iter().map(service).collect();
@@ -282,62 +285,6 @@ impl ReadinessWait {
         };
         let wanted = self.wanted.iter().map(number).sum();
         (ready.min(wanted), wanted)
-    }
-}
-
-/// The state of a wait for replicas to be removed.
-#[derive(Debug, Default)]
-pub(crate) struct RemovalWait {
-    objects: Vec<ObjectKey>,
-    seen: BTreeMap<(String, String), ReplicaStatus>,
-    synced: bool,
-}
-
-impl RemovalWait {
-    /// Creates a wait for the removal of these objects' replicas.
-    pub(crate) fn new(objects: impl IntoIterator<Item = ObjectKey>) -> Self {
-        let objects = objects.into_iter().filter(|key| key.kind == Kind::Containers).collect();
-        Self { objects, ..Self::default() }
-    }
-
-    /// Returns whether there is nothing to wait for.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.objects.is_empty()
-    }
-
-    /// Clears the observed state when the watch restarts.
-    pub(crate) fn restart(&mut self) {
-        self.seen.clear();
-        self.synced = false;
-    }
-
-    /// Applies a watch event.
-    pub(crate) fn observe(&mut self, event: WatchEvent) {
-        match event.kind {
-            WatchKind::Synced => self.synced = true,
-            WatchKind::Delete => {
-                if let Some(key) = event.key {
-                    self.seen.remove(&(key.group, key.name));
-                }
-            }
-            WatchKind::Put => {
-                let Some(replica) = event.replica else { return };
-                let key = &replica.key;
-                if self.objects.iter().any(|o| o.group == key.group && o.name == key.name) {
-                    self.seen.insert((key.group.clone(), key.generated_name()), replica);
-                }
-            }
-        }
-    }
-
-    /// Returns whether all replicas are removed.
-    pub(crate) fn is_done(&self) -> bool {
-        self.synced && self.seen.is_empty()
-    }
-
-    /// Returns a line for each remaining replica.
-    pub(crate) fn missing(&self) -> Vec<String> {
-        self.seen.values().map(line).collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
 

@@ -2,6 +2,7 @@
 //! per change.
 
 mod ready;
+mod removed;
 mod step_output;
 mod verdicts;
 
@@ -24,9 +25,13 @@ use smr_model::{ObjectKey, ReplicaKey, ReplicaStatus};
 use smr_wire::{StreamItem, WatchEvent, WatchKind, WatchQuery};
 use tokio::time::Instant;
 
-pub(crate) use self::ready::{WaitOutcome, ready};
+pub(crate) use self::{
+    ready::{WaitOutcome, ready},
+    removed::removed,
+    verdicts::release_failed,
+};
 use super::nodes::Evacuation;
-use crate::wait_state::{ReadinessWait, RemovalWait, line};
+use crate::wait_state::{ReadinessWait, line};
 
 /// Rewrites a timeout error to report the user's total timeout instead of the remainder that
 /// expired.
@@ -105,40 +110,6 @@ pub(super) async fn each(
         what: what.to_owned(),
         seconds: timeout.as_secs(),
         missing: lines(&seen, Check::Waiting),
-    })?
-}
-
-/// Waits until all replicas are removed.
-pub(super) async fn removed(
-    settings: &Settings,
-    client: &Client,
-    mut removal: RemovalWait,
-    timeout: Duration,
-) -> Result<(), Error> {
-    if removal.is_empty() {
-        return Ok(());
-    }
-    let mut screen = Screen::new(settings.printer);
-    let outcome = tokio::time::timeout(timeout, async {
-        let mut watch = Watch::new(client, settings.printer);
-        while !removal.is_done() {
-            match watch.next().await? {
-                WatchUpdate::Restarted => removal.restart(),
-                WatchUpdate::Change(event) => removal.observe(*event),
-                WatchUpdate::Nothing => {}
-            }
-            if screen.redraws {
-                screen.draw(&removal.missing());
-            }
-        }
-        Ok::<_, Error>(())
-    })
-    .await;
-    screen.clear();
-    outcome.map_err(|_| Error::WaitTimeout {
-        what: "gone".to_owned(),
-        seconds: timeout.as_secs(),
-        missing: removal.missing(),
     })?
 }
 

@@ -52,9 +52,9 @@ let said = 0;
 /** @type {import("./model.js").Workload[]} */
 let before = [];
 
-const known = derived(["objects", "replicas", "rollouts", "nodes", "gitops", "alerts", "routes", "link"], () => {
+const known = derived(["objects", "replicas", "rollouts", "verdicts", "nodes", "gitops", "alerts", "routes", "link"], () => {
   const now = Date.now();
-  const all = workloads(lists.objects, lists.replicas, lists.rollouts, now);
+  const all = workloads(lists.objects, lists.replicas, lists.rollouts, now, lists.verdicts);
   const cluster = { alerts: lists.alerts, routes: lists.routes, replicas: lists.replicas, receivers: polled("alerts")?.receivers ?? [] };
   const found = withAlerts(needs(all, lists.nodes, lists.gitops, now), cluster, now);
   before = reuse(before, withNeeds(all, found));

@@ -4,7 +4,7 @@
  * @typedef {"bad" | "warn" | "busy" | "good"} Level
  * @typedef {{key: string, group: string, name: string, object: Api.Object | undefined, replicas: Api.ReplicaStatus[], wanted: number,
  *   ready: number, level: Level, image: string, generation: number, changed: number, rollout: Api.Rollout | null | undefined, nodes: string[],
- *   shown: Name, title: string, need?: Need}} Workload
+ *   shown: Name, title: string, need?: Need, verdict?: Api.ReleaseStatus}} Workload
  * @typedef {{group: string, name: string}} Name
  * @typedef {{key: string, level: Level, state: string, kind: string, group: string, name: string, title: string,
  *   text: string, since: string, until?: string | null, count: number, replica?: string, canRollBack?: boolean,
@@ -99,9 +99,10 @@ export function natural(one, other) {
 /**
  * Joins objects with their replicas, sorted by group and name.
  * @param {Map<string, Api.Object>} objects @param {Map<string, Api.ReplicaStatus>} replicas @param {Map<string, Change>} rollouts @param {number} now
+ * @param {Map<string, Api.ObjectVerdict>} verdicts the leader's, on the releases that have failed or are paused
  * @returns {Workload[]}
  */
-export function workloads(objects, replicas, rollouts, now) {
+export function workloads(objects, replicas, rollouts, now, verdicts = new Map()) {
   /** @type {Map<string, Api.ReplicaStatus[]>} */
   const found = new Map([...objects.keys()].map((key) => [key, []]));
   for (const status of replicas.values()) {
@@ -121,10 +122,11 @@ export function workloads(objects, replicas, rollouts, now) {
     const rollout = rollouts.get(key)?.rollout;
     const levels = list.map((status) => levelOf(status, now));
     if (ready < wanted) levels.push("busy");
-    if (rollout?.state === "paused" && object && rollout.to === object.generation) levels.push("warn");
+    const verdict = object && verdicts.get(key)?.status;
+    if (verdict) levels.push("warn");
     const shown = shownName({ group, name }, object);
     return {
-      key, group, name, object, replicas: list, wanted, ready, rollout, shown,
+      key, group, name, object, replicas: list, wanted, ready, rollout, verdict, shown,
       title: `${shown.group}/${shown.name}`,
       level: worst(levels),
       image: object ? imageOf(object.definition) : (list[0]?.image ?? ""),
@@ -145,7 +147,7 @@ export function reuse(before, all) {
   const old = new Map(before.map((work) => [work.key, work]));
   return all.map((work) => {
     const was = old.get(work.key);
-    const same = was && was.object === work.object && was.rollout === work.rollout && was.level === work.level &&
+    const same = was && was.object === work.object && was.rollout === work.rollout && was.verdict === work.verdict && was.level === work.level &&
       was.need?.state === work.need?.state && was.need?.text === work.need?.text &&
       was.replicas.length === work.replicas.length && was.replicas.every((status, at) => status === work.replicas[at]);
     return same ? was : work;
@@ -190,11 +192,13 @@ export function needs(all, nodes, gitops, now) {
         canRollBack: work.generation > 1 && first.generation === work.generation,
       });
     }
-    if (work.rollout?.state === "paused" && work.object && work.rollout.to === work.generation) {
+    // A failed replica says the same as the verdict, but only this entry can resume a rollout.
+    const paused = work.rollout?.state === "paused" ? work.rollout : undefined;
+    if (work.verdict && (paused || alike.size === 0)) {
       found.push({
-        key: `${work.key} rollout`, level: "warn", state: "paused", kind: "containers", group, name, title: "rollout",
-        text: work.rollout.message || `paused at ${work.changed} of ${work.wanted} replicas`, since: work.rollout.since,
-        count: 1, canRollBack: true,
+        key: `${work.key} rollout`, level: "warn", state: stoppedState(work), kind: "containers", group, name, title: "rollout",
+        text: work.verdict.message || `paused at ${work.changed} of ${work.wanted} replicas`, since: paused?.since ?? "",
+        count: 1, canRollBack: work.generation > 1,
       });
     }
   }
@@ -217,6 +221,9 @@ export function needs(all, nodes, gitops, now) {
   return found.sort(worstFirst);
 }
 
+/** Names a stopped release as `rollout status` does. @param {Workload} work */
+const stoppedState = ({ rollout, verdict }) => (rollout?.state === "paused" ? "paused" : (verdict?.state ?? ""));
+
 /** @param {Need} one @param {Need} other */
 export const worstFirst = (one, other) => ORDER[one.level] - ORDER[other.level] || natural(one.key, other.key);
 
@@ -232,7 +239,7 @@ export function workloadState(work, isCertain, now) {
   }
   const status = work.replicas.find((status) => levelOf(status, now) === "bad") ?? work.replicas.find((status) => levelOf(status, now) !== "good");
   if (status) return { state: stateOf(status), text: reasonOf(status) };
-  return { state: work.level === "warn" ? "paused" : work.object ? "updating" : "removing", text: "" };
+  return { state: work.verdict ? stoppedState(work) : work.object ? "updating" : "removing", text: "" };
 }
 
 /** @param {Api.GitopsState | undefined} state @returns {Level} */

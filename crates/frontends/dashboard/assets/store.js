@@ -10,7 +10,7 @@ const EVENTS = 500;
 /**
  * @typedef {{[list: string]: Map<string, any>, objects: Map<string, Api.Object>, replicas: Map<string, Api.ReplicaStatus>,
  *   nodes: Map<string, Api.NodeView>, gitops: Map<string, Api.GitopsView>, events: Map<string, Api.Event>,
- *   alerts: Map<string, Api.Alert>, routes: Map<string, Api.RouteView>}} Lists
+ *   alerts: Map<string, Api.Alert>, routes: Map<string, Api.RouteView>, verdicts: Map<string, Api.ObjectVerdict>}} Lists
  */
 
 /** @type {Lists} */
@@ -41,7 +41,7 @@ let drawing = false;
 forget();
 
 function forget() {
-  for (const name of ["link", "objects", "replicas", "nodes", "gitops", "rollouts", "events", "alerts", "routes"]) {
+  for (const name of ["link", "objects", "replicas", "nodes", "gitops", "rollouts", "events", "alerts", "routes", "verdicts"]) {
     lists[name] = new Map();
     versions[name] = (versions[name] ?? 0) + 1;
   }

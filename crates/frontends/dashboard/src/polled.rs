@@ -1,4 +1,4 @@
-//! Polls alerts and routes, which cannot be watched.
+//! Polls alerts, routes and verdicts, which cannot be watched.
 //!
 //! An empty list of alerts means "healthy" only while it is current. So each list has an entry in
 //! [`List::Link`], which is absent until the list is loaded and has a `problem` while loading fails.
@@ -17,15 +17,15 @@ use crate::{
 /// How long a request may take before its list counts as outdated.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Keeps both lists current. Never returns.
+/// Keeps the lists current. Never returns.
 pub(crate) async fn follow(relay: &Relay) {
-    tokio::join!(poll(relay, List::Alerts), poll(relay, List::Routes));
+    tokio::join!(poll(relay, List::Alerts), poll(relay, List::Routes), poll(relay, List::Verdicts));
 }
 
-/// Marks both lists as not loaded, so that the next page does not rely on them before they are
+/// Marks the lists as not loaded, so that the next page does not rely on them before they are
 /// polled again.
 pub(crate) fn expire(state: &mut State) {
-    for list in [List::Alerts, List::Routes] {
+    for list in [List::Alerts, List::Routes, List::Verdicts] {
         state.table.remove(List::Link, list.name());
     }
 }
@@ -50,13 +50,17 @@ fn record(state: &mut State, list: List, response: Result<(Value, Option<ApiErro
                 let text = |field: &str| item[field].as_str();
                 match list {
                     List::Routes => Some([text("host")?, text("path").unwrap_or("")].concat()),
+                    List::Verdicts => {
+                        let key = &item["key"];
+                        Some(format!("{}/{}", key["group"].as_str()?, key["name"].as_str()?))
+                    }
                     _ => text("object").map(str::to_owned),
                 }
             });
             json!({"problem": problem, "receivers": body["receivers"], "notes": body["notes"]})
         }
-        // A version without routes has none. One without alerts may well have problems.
-        Err(error) if error.code == Code::NotFound && list == List::Routes => json!({}),
+        // A version without routes or verdicts has none. One without alerts may well have problems.
+        Err(error) if error.code == Code::NotFound && list != List::Alerts => json!({}),
         Err(error) if error.code == Code::NotFound => {
             let message = "the node's version has no alerts; upgrade it";
             json!({"problem": ApiError::new(Code::NotFound, message)})

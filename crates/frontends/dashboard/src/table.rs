@@ -25,6 +25,7 @@ pub(crate) enum List {
     Events,
     Alerts,
     Routes,
+    Verdicts,
 }
 
 impl List {
@@ -40,6 +41,7 @@ impl List {
             Self::Events => "events",
             Self::Alerts => "alerts",
             Self::Routes => "routes",
+            Self::Verdicts => "verdicts",
         }
     }
 }

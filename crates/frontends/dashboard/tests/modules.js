@@ -21,9 +21,9 @@ const object = (more = {}) => ({
   key: { kind: "containers", group: "shop", name: "web" }, generation: 2,
   definition: { meta: {}, spec: { image: "shop/web", tag: "1.5", replicas: 3, ...more } },
 });
-const all = (statuses, rollout) => workloads(
+const all = (statuses, rollout, verdict) => workloads(
   new Map([["shop/web", object()]]), new Map(statuses.map((it) => [String(it.key.index), it])),
-  new Map(rollout ? [["shop/web", { rollout }]] : []), NOW);
+  new Map(rollout ? [["shop/web", { rollout }]] : []), NOW, new Map(verdict ? [["shop/web", { status: verdict }]] : []));
 
 test("an address is read as it was written", () => {
   const address = read(path("prod", "containers", "shop", "a/b", "logs"), "?find=x%26y");
@@ -62,7 +62,9 @@ test("replicas on a node that is down are in trouble, whatever it last reported"
 
 test("a change that stopped needs somebody", () => {
   const rollout = { state: "paused", from: 1, to: 2, since: before(5), message: "2 replicas failed" };
-  const [need] = needs(all([status(1), status(2), status(3, { generation: 1 })], rollout), new Map(), new Map(), NOW);
+  const verdict = { state: "failed", message: rollout.message };
+  assert.equal(needs(all([], undefined, verdict), new Map(), new Map(), NOW)[0].state, "failed", "even without a replica");
+  const [need] = needs(all([status(1), status(2), status(3, { generation: 1 })], rollout, verdict), new Map(), new Map(), NOW);
   assert.deepEqual([need.level, need.text, need.canRollBack], ["warn", "2 replicas failed", true]);
 });
 

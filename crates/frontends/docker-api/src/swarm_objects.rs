@@ -124,8 +124,7 @@ impl DockerApi {
         image_volumes: &[String],
     ) -> Result<Vec<String>, Failure> {
         let mut warnings = self.control.port_warnings(definition).await?;
-        let pins =
-            self.control.pin_warnings(std::slice::from_ref(definition), image_volumes)?;
+        let pins = self.control.pin_warnings(std::slice::from_ref(definition), image_volumes)?;
         warnings.extend(pins.into_iter().map(|it| it.message));
         Ok(warnings)
     }

@@ -102,6 +102,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::GET_ROLLOUT, placement::rollout),
         bind(&endpoints::CHANGE_ROLLOUT, placement::change_rollout),
         bind(&endpoints::GET_VERDICTS, objects::verdicts),
+        bind(&endpoints::LIST_STOPPED_RELEASES, objects::stopped_releases),
         bind(&endpoints::GET_PROJECT, objects::project),
         bind(&endpoints::DELETE_PROJECT, objects::delete_project),
         bind(&endpoints::ROLL_BACK, placement::roll_back),

@@ -526,7 +526,6 @@ impl Controller {
         let new =
             new.map(|status| ObservedStatus::new(&status, before.as_ref(), now, self.is_loading));
         if new.as_ref().is_some_and(|observed| observed.has_started) {
-            object.has_run = true;
             self.start_failures.forget(&name, |index| index == replica.index);
         }
         let had_container = before.as_ref().is_some_and(|observed| observed.has_container);

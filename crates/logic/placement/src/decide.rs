@@ -8,7 +8,7 @@ use std::{
 use jiff::Timestamp;
 use smr_model::{
     Assignment, Availability, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaVolumes,
-    RolloutState, VolumeSearch,
+    RolloutState, VolumeSearch, spec::FailureAction,
 };
 use smr_reconcile::{has_named_volumes, has_read_volumes, without_abandoned_volumes};
 use smr_scheduler::Replica;
@@ -159,7 +159,6 @@ impl Controller {
         self.objects_creating_volumes.remove(name);
         let Some(object) = self.objects.get_mut(name) else { return };
         object.is_rolling = false;
-        object.has_run = false;
         if !object.assignments.is_empty() || object.rollout.is_some() {
             batch.require(&ObjectKey::new(Kind::Containers, &name.0, &name.1), 0);
         }
@@ -274,9 +273,10 @@ impl Controller {
                 results.record(*index, volumes);
             let status = object.assigned_status(*index);
             let failing_on = assignment.node.filter(|it| object.cannot_start(*index, *it));
-            let has_run = assignment.generation == generation && object.is_known_to_run(generation);
+            let is_node_to_blame =
+                assignment.generation == generation && object.is_proven(generation);
             let failed_on = failing_on
-                .filter(|_| has_run)
+                .filter(|_| is_node_to_blame)
                 .map(|node| self.start_failures.observe(name, *index, node, now));
             replicas.push(Replica {
                 index: *index,
@@ -478,6 +478,13 @@ impl Controller {
     ) -> (RolloutStep, u64) {
         let Some(object) = self.objects.get(name) else { return Default::default() };
         let Some(current) = object.current() else { return Default::default() };
+
+        // A paused rollout would keep the volume or port that an orphan needs in order to return.
+        let mut policy = current.policy.clone();
+        if self.is_taking_over(name) && object.verdict.last_ready > 0 {
+            policy.on_failure = Some(FailureAction::Rollback);
+        }
+
         let assignments = object.assignments.iter().filter(|(index, (assignment, _))| {
             assignment.uid == current.uid && current.wants(**index)
         });
@@ -494,7 +501,7 @@ impl Controller {
                 available_since: assignment.node.map_or(self.loaded_at, |node| {
                     self.nodes.available_since(node).max(self.loaded_at)
                 }),
-                status: status.map(|observed| observed.for_rollout(current)),
+                status: status.map(|observed| observed.for_rollout(current, &policy)),
             };
             (*index, replica)
         };
@@ -505,7 +512,8 @@ impl Controller {
             &RolloutInput {
                 uid: &current.uid,
                 generation: current.generation,
-                policy: &current.policy,
+                policy: &policy,
+                has_started: object.verdict.last_started == current.generation,
                 rollback_policy: &object.rollback_policy().unwrap_or_default(),
                 is_rollback: current.is_rollback,
                 is_unchecked: current.is_unchecked,

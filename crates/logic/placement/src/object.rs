@@ -7,9 +7,9 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{
-    Assignment, Definition, GenerationStatus, GoDuration, Reason, ReasonCode, ReleaseStatus,
-    ReplicaState, ReplicaStatus, ReplicaVolumes, Rollout, Spec, StoppedReplicas, VolumeOrigin,
-    VolumeSearch, is_in_place_change,
+    Assignment, Definition, GenerationStatus, GoDuration, Reason, ReasonCode, ReplicaState,
+    ReplicaStatus, ReplicaVolumes, Rollout, Spec, StoppedReplicas, VolumeOrigin, VolumeSearch,
+    is_in_place_change,
     spec::{ContainersSpec, FailureAction, Probe, UpdatePolicy},
 };
 use smr_reconcile::{data_on, has_named_volumes, shares_volumes, without_abandoned_volumes};
@@ -65,8 +65,6 @@ const DEFAULT_HEALTHCHECK_RETRIES: u32 = 3;
 /// The state of one object, or of its leftovers after deletion.
 #[derive(Debug, Default)]
 pub(crate) struct Object {
-    /// Whether this leader has seen a status of a replica that has run.
-    pub(crate) has_run: bool,
     /// The desired state.
     pub(crate) desired: DesiredState,
     /// Assignments by index, with their revisions.
@@ -98,7 +96,7 @@ pub(crate) struct Object {
     pub(crate) is_held: bool,
     pub(crate) stops: StoppedReplicas,
     /// The latest verdict on the current generation, and the one that is stored.
-    pub(crate) verdict: ReleaseStatus,
+    pub(crate) verdict: GenerationStatus,
     pub(crate) stored_verdict: Option<GenerationStatus>,
 }
 
@@ -178,7 +176,7 @@ pub(crate) struct ObservedStatus {
     is_at_rest: bool,
     is_kept: bool,
     /// The error, if the engine has refused the container or its image, or a dependency has failed.
-    refusal: Option<String>,
+    pub(crate) refusal: Option<String>,
 }
 
 impl Object {
@@ -552,10 +550,14 @@ impl ObservedStatus {
     /// Returns the status that a rollout of `definition` judges. A container that cannot be
     /// started yet is retried until the deadline, because a paused rollout would wait for a user.
     /// It fails at once if that rolls the release back, and for Swarm clients, which expect it.
-    pub(crate) fn for_rollout(&self, current: &CurrentGeneration) -> RolloutReplicaStatus {
+    pub(crate) fn for_rollout(
+        &self,
+        current: &CurrentGeneration,
+        policy: &UpdatePolicy,
+    ) -> RolloutReplicaStatus {
         let annotations = &current.definition.meta.annotations;
         let fails_at_once = annotations.contains_key(smr_model::annotations::SWARM_ID)
-            || current.policy.on_failure == Some(FailureAction::Rollback);
+            || policy.on_failure == Some(FailureAction::Rollback);
         match self.refusal.clone().filter(|_| fails_at_once) {
             None => self.rollout.clone(),
             reason => RolloutReplicaStatus { state: ReplicaState::Failed, reason, ..self.rollout },

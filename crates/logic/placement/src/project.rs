@@ -10,4 +10,5 @@ mod driver;
 mod plan;
 
 pub(crate) use advance::Hold;
+pub(crate) use driver::is_withheld;
 pub use plan::{Author, Member, ProjectChange, ReleasePlan, StoredOrphan, plan_release};

@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use smr_model::{Definition, Rollout, RolloutState, Spec, spec::EndpointMode};
+use smr_model::{
+    Definition, GenerationStatus, ReleaseState, Rollout, RolloutState, Spec, spec::EndpointMode,
+};
 use smr_wire::ReleaseOutcome;
 
 /// What the record of a generation says about the generations before it.
@@ -111,26 +113,16 @@ pub fn with_count_of(definition: &Definition, counted: &Definition) -> Definitio
     definition
 }
 
-/// Returns the outcome that `generation` has if it is replaced now. `is_up` says for each replica
-/// whether it is ready, finished or stopped at that generation.
-pub fn outcome(generation: u64, rollout: Option<&Rollout>, is_up: &[bool]) -> ReleaseOutcome {
-    use {ReleaseOutcome as O, RolloutState as S};
-    let any_is_up = is_up.is_empty() || is_up.contains(&true);
-    match rollout {
-        Some(it) if it.restored == Some(generation) && it.state != S::Paused => O::Completed,
-        Some(it) if it.to == generation => match it.state {
-            S::RollingBack | S::RolledBack => O::Failed,
-            S::Paused if !it.failed.is_empty() => O::Failed,
-            // With `onFailure: continue`, a rollout completes even if no replica works.
-            S::Completed if !it.failed.is_empty() && !any_is_up => O::Failed,
-            S::Completed => O::Completed,
-            // Only the monitor time was left.
-            _ if !is_up.contains(&false) => O::Completed,
-            _ => O::Superseded,
-        },
-        // A first generation has no rollout. If it is down, it may still have worked for months.
-        _ if any_is_up => O::Completed,
-        _ => O::Superseded,
+/// Returns the outcome that the judged generation has if it is replaced now.
+pub fn outcome(verdict: &GenerationStatus) -> ReleaseOutcome {
+    match verdict.status.state {
+        _ if verdict.last_ready == verdict.generation => ReleaseOutcome::Completed,
+        // At most the monitor time was left.
+        ReleaseState::Ready | ReleaseState::Monitoring => ReleaseOutcome::Completed,
+        ReleaseState::Failed | ReleaseState::RolledBack => ReleaseOutcome::Failed,
+        // A first generation may serve for months while one of its replicas finds no node.
+        _ if verdict.generation == 1 && verdict.last_started == 1 => ReleaseOutcome::Completed,
+        _ => ReleaseOutcome::Superseded,
     }
 }
 

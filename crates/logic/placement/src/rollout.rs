@@ -44,6 +44,8 @@ pub(crate) struct RolloutInput<'a> {
     pub(crate) is_rollback: bool,
     /// Whether this is a new release whose replicas are ready as soon as their process starts.
     pub(crate) is_unchecked: bool,
+    /// Whether a replica of the current generation has been ready, by the leader's record.
+    pub(crate) has_started: bool,
     /// How long after its change a replica may take to become ready.
     pub(crate) ready_within: Duration,
     /// Earlier generations that differ from the current one at most in the replica count.
@@ -292,8 +294,7 @@ impl RolloutPass<'_> {
                 _ => jobs = AwaitedJobs::Failed(format!("timed out {message}")),
             }
         }
-        let is_failed = self.record.state == RolloutState::Paused && !self.record.failed.is_empty();
-        if is_failed && !matches!(jobs, AwaitedJobs::Failed(_)) {
+        if self.record.has_failed() && !matches!(jobs, AwaitedJobs::Failed(_)) {
             self.record.failed.clear();
             self.enter(RolloutState::Updating, String::new());
         }
@@ -456,7 +457,10 @@ impl RolloutPass<'_> {
             outdated.filter(|index| self.generation(*index) != target).collect();
         // Every replica has the target generation. Finish once none is pending or being monitored.
         if outdated.is_empty() {
-            if waiting + monitored == 0 && !self.is_lost_unproven() {
+            // Completing a release that never started would leave lost replicas none to fail over with.
+            let may_end =
+                self.is_backwards() || self.input.has_started || !self.has_lost_all_nodes();
+            if waiting + monitored == 0 && may_end {
                 self.finish();
             }
             return;
@@ -532,17 +536,10 @@ impl RolloutPass<'_> {
         }
     }
 
-    /// Returns whether the nodes of all replicas went down before one was ready. Calling that completed
-    /// would leave them no release to return to when they fail over.
-    fn is_lost_unproven(&self) -> bool {
-        let is_lost = |it: &RolloutReplica| {
-            let is_up =
-                self.input.status(it, self.record.to).is_some_and(|it| it.ready || it.has_ended());
-            !it.reachable && it.status.is_some() && !is_up
-        };
-        !self.is_backwards()
-            && !self.input.replicas.is_empty()
-            && self.input.replicas.values().all(is_lost)
+    /// Returns whether the nodes of all replicas are down.
+    fn has_lost_all_nodes(&self) -> bool {
+        let is_lost = |replica: &RolloutReplica| !replica.reachable && replica.status.is_some();
+        !self.input.replicas.is_empty() && self.input.replicas.values().all(is_lost)
     }
 
     fn change(&mut self, index: u32, target: u64) {

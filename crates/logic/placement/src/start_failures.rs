@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::RolloutState;
 
-use crate::{GroupName, object::Object};
+use crate::GroupName;
 
 /// How long the first node may fail. That covers several of its attempts.
 const FIRST_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
@@ -28,19 +27,6 @@ struct Attempts {
     has_timer: bool,
     timeouts: u32,
     avoided: Vec<u64>,
-}
-
-impl Object {
-    /// Returns whether a replica of this generation that cannot start has its node to blame.
-    pub(crate) fn is_known_to_run(&self, generation: u64) -> bool {
-        match self.rollout.as_ref().map(|(rollout, _)| rollout) {
-            Some(rollout) if rollout.state == RolloutState::Completed => rollout.failed.is_empty(),
-            Some(rollout) if rollout.state != RolloutState::RolledBack => {
-                self.has_run && generation == rollout.from
-            }
-            _ => self.has_run,
-        }
-    }
 }
 
 impl StartFailures {

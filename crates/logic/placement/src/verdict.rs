@@ -3,12 +3,15 @@
 //! The leader stores the verdict, so that releases, `--wait` and GitOps all have the same answer to
 //! "has it failed?".
 
+mod history;
+mod takeover;
+
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use smr_model::{
     Feature, GenerationStatus, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState, Rollout,
-    RolloutState, Spec, spec::Condition,
+    Spec, spec::Condition,
 };
 
 use crate::{
@@ -27,7 +30,7 @@ enum Replicas {
 }
 
 impl Controller {
-    /// Judges these services, and arranges to do so again when their monitor time ends.
+    /// Judges these services, and arranges to do so again when their monitor time or deadline ends.
     pub(crate) fn judge_services(&mut self, services: &BTreeSet<GroupName>, now: Timestamp) {
         for service in services {
             self.monitored.remove(service);
@@ -36,7 +39,7 @@ impl Controller {
             self.monitored.extend(monitored_until.map(|until| (service.clone(), until)));
             self.mark_release_of(service);
             if let Some(object) = self.objects.get_mut(service) {
-                object.verdict = verdict;
+                object.record_verdict(verdict);
             }
         }
     }
@@ -62,24 +65,18 @@ impl Controller {
             };
 
             // Most generations begin as progressing, which therefore needs no write.
-            let stored = object.stored_verdict.as_ref().filter(|stored| {
-                stored.uid == current.uid && stored.generation == current.generation
-            });
-            if stored.map(|stored| stored.status.clone()).unwrap_or_default() == object.verdict {
+            let stored = object.stored_verdict.as_ref();
+            if GenerationStatus::implied(stored, &current.uid, current.generation) == object.verdict
+            {
                 continue;
             }
 
-            let verdict = GenerationStatus {
-                uid: current.uid.clone(),
-                generation: current.generation,
-                status: object.verdict.clone(),
-            };
             batch.require(&current.definition.key(), current.revision);
-            batch.put_verdict(&service.0, &service.1, &verdict);
+            batch.put_verdict(&service.0, &service.1, &object.verdict);
         }
     }
 
-    /// Returns the verdict on a service, and the end of its monitor time if that is still to come.
+    /// Returns the verdict on a service, and when it changes without any event.
     fn judge(
         &self,
         name: &GroupName,
@@ -89,12 +86,7 @@ impl Controller {
         let current = object.current()?;
         let Spec::Containers(spec, _) = &current.definition.spec else { return None };
 
-        let stored_rollout = object.rollout.as_ref().map(|(rollout, _)| rollout);
-        let rollout = object.written_rollout.as_ref().or(stored_rollout).filter(|rollout| {
-            rollout.uid == current.uid
-                && rollout.restored.unwrap_or(rollout.to) == current.generation
-        });
-
+        let rollout = object.current_rollout();
         let hold = self.hold_of(name);
         match hold {
             Some(Hold::Withdrawn(why)) => {
@@ -124,6 +116,9 @@ impl Controller {
             (Replicas::Failed(why), _) => ReleaseStatus::new(ReleaseState::Failed, why),
             (_, Some(Hold::Failed(why))) => ReleaseStatus::new(ReleaseState::Failed, why),
             (_, Some(Hold::Waiting(why))) => ReleaseStatus::new(ReleaseState::Progressing, why),
+            (Replicas::Starting, _) if self.is_taking_over(name) => {
+                return Some(self.judge_takeover(object, current, now));
+            }
             (Replicas::Starting, _) => ReleaseState::Progressing.into(),
         };
         Some((status, None))
@@ -213,15 +208,9 @@ impl Controller {
 
 /// Returns the status of a generation whose rollout does not continue by itself.
 fn stopped_rollout(rollout: &Rollout) -> Option<ReleaseStatus> {
-    let is_restored_copy = rollout.restored.is_some();
+    let state = rollout.stopped_as()?;
 
-    let state = match rollout.state {
-        RolloutState::Updating | RolloutState::Completed => return None,
-        RolloutState::RollingBack | RolloutState::RolledBack if is_restored_copy => return None,
-        RolloutState::RollingBack | RolloutState::RolledBack => ReleaseState::RolledBack,
-        RolloutState::Canary => ReleaseState::Canary,
-        RolloutState::Paused if rollout.failed.is_empty() => ReleaseState::Paused,
-        RolloutState::Paused => ReleaseState::Failed,
-    };
-    Some(ReleaseStatus::new(state, &rollout.message))
+    // Once a rollback has stored its copy, the current generation is not the one that failed.
+    let is_restored_copy = state == ReleaseState::RolledBack && rollout.restored.is_some();
+    (!is_restored_copy).then(|| ReleaseStatus::new(state, &rollout.message))
 }

@@ -53,7 +53,7 @@ pub struct VolumeNode {
 #[derive(Debug, Clone, Default)]
 pub struct VolumeDirectory {
     /// The `volume` objects.
-    objects: BTreeMap<ObjectKey, Definition>,
+    pub(crate) objects: BTreeMap<ObjectKey, Definition>,
     /// The volume list of each node.
     lists: BTreeMap<u64, NodeVolumes>,
     /// Nodes of the volumes that replicas have written to, by engine name, object and index.

@@ -6,7 +6,9 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Blame, ObjectKey, Owner, ReasonCode, ReplicaState, ReplicaStatus};
+use crate::{
+    Blame, ObjectKey, Owner, ReasonCode, ReplicaState, ReplicaStatus, Rollout, RolloutState,
+};
 
 /// How far a generation or a release has got.
 #[derive(
@@ -94,6 +96,21 @@ pub struct GenerationStatus {
     pub generation: u64,
     /// The verdict. It follows the replicas, also after they have been ready.
     pub status: ReleaseStatus,
+    /// The newest generation of which a replica has been ready; 0 if none has.
+    pub last_started: u64,
+    /// The newest generation that has succeeded as a whole; 0 if none has.
+    pub last_ready: u64,
+}
+
+impl GenerationStatus {
+    /// Returns the status that a generation has while `stored` is the leader's last word on its service.
+    pub fn implied(stored: Option<&Self>, uid: &str, generation: u64) -> Self {
+        let mut status = stored.filter(|stored| stored.uid == uid).cloned().unwrap_or_default();
+        if status.generation != generation {
+            status.status = ReleaseStatus::default();
+        }
+        Self { uid: uid.to_owned(), generation, ..status }
+    }
 }
 
 /// What one apply has released. The apply stores it with its objects, and the leader carries it out.
@@ -166,6 +183,24 @@ impl Release {
     /// Returns whether the leader still has something to hold back or to remove.
     pub fn is_pending(&self) -> bool {
         !self.gates.is_empty() || !self.orphans.is_empty()
+    }
+}
+
+impl Rollout {
+    /// Returns the verdict on generation `to`, if the rollout has stopped short of it.
+    pub fn stopped_as(&self) -> Option<ReleaseState> {
+        match self.state {
+            RolloutState::Updating | RolloutState::Completed => None,
+            RolloutState::RollingBack | RolloutState::RolledBack => Some(ReleaseState::RolledBack),
+            RolloutState::Canary => Some(ReleaseState::Canary),
+            RolloutState::Paused if self.failed.is_empty() => Some(ReleaseState::Paused),
+            RolloutState::Paused => Some(ReleaseState::Failed),
+        }
+    }
+
+    /// Returns whether failures have paused it.
+    pub fn has_failed(&self) -> bool {
+        self.stopped_as() == Some(ReleaseState::Failed)
     }
 }
 

@@ -394,6 +394,11 @@ endpoints! {
         access: Viewer, since: ProjectReleases, stale: false, timeout: true,
         query: (), body: Json<VerdictRequest>, response: Json<VerdictList>;
 
+    /// List the services whose current generation has failed or is paused.
+    LIST_STOPPED_RELEASES: Get "/api/v1/verdicts",
+        access: Viewer, since: ProjectReleases, stale: true, timeout: true,
+        query: (), body: (), response: Json<StoppedReleaseList>;
+
     /// Get the objects and the last releases of a Compose project.
     GET_PROJECT: Get "/api/v1/projects/{name}",
         access: Viewer, since: ProjectReleases, stale: true, timeout: true,

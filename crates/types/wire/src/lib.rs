@@ -91,7 +91,8 @@ pub use placement::{
 };
 pub use reach::{ReachOutcome, ReachRequest, ReachResponse, ReachResult};
 pub use releases::{
-    AppliedRelease, AwaitedService, ProjectView, ServiceVerdict, VerdictList, VerdictRequest,
+    AppliedRelease, AwaitedRemoval, AwaitedService, ObjectVerdict, ProjectView, ServiceVerdict,
+    StoppedReleaseList, VerdictList, VerdictRequest,
 };
 pub use replicas::{
     FilesQuery, Image, ImageList, LogQuery, PortQuery, ReplicaDetail, ReplicaList, ReplicaQuery,

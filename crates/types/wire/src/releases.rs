@@ -1,5 +1,7 @@
 //! The releases of projects, and the verdicts that a wait asks for.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smr_model::{ObjectKey, Release, ReleaseStatus, ReplicaKey, RolloutState};
@@ -15,13 +17,34 @@ pub struct AppliedRelease {
     /// The objects that are removed once it is ready.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub orphans: Vec<ObjectKey>,
+    /// By service, the steps and services that its new generation waits for.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub waits: BTreeMap<String, BTreeSet<String>>,
+    /// By service, the orphans that stop just before it starts.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stops: BTreeMap<String, Vec<ObjectKey>>,
 }
 
 impl AppliedRelease {
     /// Summarizes the release of a group.
     pub fn new(group: &str, release: &Release) -> Self {
-        let orphans = release.orphans.iter().map(|orphan| orphan.key.clone()).collect();
-        Self { group: group.to_owned(), number: release.number, orphans }
+        let mut applied =
+            Self { group: group.to_owned(), number: release.number, ..Self::default() };
+
+        for (name, gate) in release.gates.iter().filter(|it| release.services.contains_key(it.0)) {
+            let steps = release.steps.iter().filter(|_| gate.awaits_steps);
+            for awaited in steps.chain(&gate.after) {
+                applied.waits.entry(name.clone()).or_default().insert(awaited.clone());
+            }
+        }
+
+        for orphan in &release.orphans {
+            applied.orphans.push(orphan.key.clone());
+            for name in orphan.successors.iter().filter(|_| !orphan.is_displaced) {
+                applied.stops.entry(name.clone()).or_default().push(orphan.key.clone());
+            }
+        }
+        applied
     }
 }
 
@@ -49,6 +72,8 @@ pub struct VerdictRequest {
     pub replicas: Vec<ReplicaKey>,
     /// The releases that the services belong to.
     pub releases: Vec<AppliedRelease>,
+    /// Deleted objects, whose containers, networks and volumes have to go.
+    pub removals: Vec<AwaitedRemoval>,
     /// The revision of the previous answer. The node then waits a moment for a newer verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
@@ -61,6 +86,35 @@ pub struct AwaitedService {
     pub key: ObjectKey,
     /// The generation that the client has stored; 0 for whichever is current.
     pub generation: u64,
+    /// Whether its removal fails the wait. Some jobs remove themselves.
+    #[serde(default, rename = "required")]
+    pub is_required: bool,
+}
+
+/// A deleted object in a wait.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AwaitedRemoval {
+    /// The object.
+    pub key: ObjectKey,
+    /// The revision in the response to its deletion.
+    pub revision: u64,
+}
+
+/// The verdict on one object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ObjectVerdict {
+    /// The object.
+    pub key: ObjectKey,
+    /// The verdict.
+    pub status: ReleaseStatus,
+}
+
+/// The services whose current generation has failed or is paused.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct StoppedReleaseList {
+    /// The services, in the order of their keys.
+    pub items: Vec<ObjectVerdict>,
 }
 
 /// The answer to a [`VerdictRequest`].
@@ -75,6 +129,8 @@ pub struct VerdictList {
     pub items: Vec<ServiceVerdict>,
     /// The objects that the releases have yet to remove.
     pub orphans: Vec<ObjectKey>,
+    /// One for each replica, network or volume that a node still has of the `removals`.
+    pub leftovers: Vec<ObjectVerdict>,
 }
 
 /// The verdict on a service or on one of its replicas.

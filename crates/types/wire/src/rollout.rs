@@ -23,6 +23,9 @@ pub struct RolloutView {
     /// The current or most recent rollout; absent if there has been none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
+    /// The leader's verdict on `generation`; absent while a member is older.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<smr_model::ReleaseStatus>,
     /// The replicas, in order of their index.
     pub replicas: Vec<RolloutReplica>,
     /// Definitions that are kept, newest first.

@@ -1,4 +1,4 @@
-//! A dashboard that stays open through a drill, and the replicas that it sends to a page.
+//! A dashboard that stays open through a drill, and what it sends to a page.
 
 use std::{collections::BTreeMap, net::TcpStream, time::Duration};
 
@@ -15,6 +15,13 @@ pub(super) struct OpenDashboard {
     namespace: u32,
     /// The first message of a page.
     hello: Value,
+}
+
+/// What a page gets when it opens.
+pub(super) struct Page {
+    pub(super) replicas: Vec<Value>,
+    /// The services whose release has failed, as `GROUP/NAME`.
+    pub(super) failed: Vec<String>,
 }
 
 impl OpenDashboard {
@@ -37,19 +44,20 @@ impl OpenDashboard {
         Ok(Self { process, namespace: host.namespace(), hello })
     }
 
-    /// Returns the replicas that a page gets when it opens.
-    pub(super) fn replicas(&self) -> Result<Vec<Value>> {
+    pub(super) fn open_page(&self) -> Result<Page> {
         let address = format!("127.0.0.1:{}", self.process.port());
         let stream = in_network(self.namespace, || TcpStream::connect(&address))?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         let (mut socket, _) = tungstenite::client(format!("ws://{address}/-/stream"), stream)?;
         socket.send(self.hello.to_string().into())?;
         let (mut replicas, mut is_synced) = (BTreeMap::new(), false);
+        let mut verdicts = BTreeMap::new();
         while !is_synced {
             let message: Value = serde_json::from_str(socket.read()?.to_text()?)?;
             for item in elements(&message["changes"]["items"]) {
                 match text(&item[0]) {
                     "replicas" => drop(replicas.insert(item[1].to_string(), item[2].clone())),
+                    "verdicts" => drop(verdicts.insert(text(&item[1]).to_owned(), item[2].clone())),
                     "link" if item[1] == "" => {
                         // A page shows this problem above its last known data.
                         ensure!(item[2]["problem"].is_null(), "{}", item[2]["problem"]);
@@ -59,6 +67,9 @@ impl OpenDashboard {
                 }
             }
         }
-        Ok(replicas.into_values().filter(|it| !it.is_null()).collect())
+
+        verdicts.retain(|_, verdict| verdict["status"]["state"] == "failed");
+        let replicas = replicas.into_values().filter(|it| !it.is_null()).collect();
+        Ok(Page { replicas, failed: verdicts.into_keys().collect() })
     }
 }

@@ -5,8 +5,9 @@ use std::{collections::BTreeSet, sync::PoisonError};
 use serde_json::Value;
 
 use super::{
-    Expectation, Judge, Rule, Seen, Violation, dashboard::OpenDashboard, elements, names, require,
-    service_key, text,
+    Expectation, Judge, Rule, Seen, Violation,
+    dashboard::{OpenDashboard, Page},
+    elements, names, require, service_key, text,
 };
 use crate::{
     operations::{guard, shipping},
@@ -73,22 +74,51 @@ impl Judge<'_> {
         if self.knowledge().is_before_upgrade {
             return Ok(());
         }
-        let shown = self.dashboard_replicas();
+        let shown = self.dashboard_page();
         let shown = shown.map_err(|error| {
             Violation::new(Rule::WrongView, format!("the dashboard: {error:#}"))
         })?;
-        check("the dashboard", shown)
+        check("the dashboard", shown.replicas)?;
+        projects.iter().try_for_each(|project| self.check_verdicts(project, &shown.failed))
+    }
+
+    /// Checks that a release has failed in every view, or in none.
+    fn check_verdicts(&self, project: &Project, on_dashboard: &[String]) -> Result<(), Violation> {
+        for service in &project.services {
+            let name = format!("{}/{}", project.name, service.name);
+
+            // A wait also fails by its timeout, while the release is still being tried.
+            let has_failed = service.has_failed_release && {
+                let view = self.output(&format!("smrctl rollout status {name} -o json"))?;
+                serde_json::from_str::<Value>(&view).unwrap_or_default()["verdict"]["state"]
+                    == "failed"
+            };
+            require(on_dashboard.contains(&name) == has_failed, Rule::WrongView, || {
+                format!(
+                    "the dashboard disagrees with `--wait` about {name}: {on_dashboard:?} have failed there"
+                )
+            })?;
+
+            if has_failed {
+                self.output(&format!("! smrctl status {}", project.name))?;
+                self.output(&format!("smrctl alerts -o name | grep {name}"))?;
+            }
+            if has_failed && project.way == Way::GitOps {
+                self.output("smrctl gitops repositories -o json | grep ReleaseFailed")?;
+            }
+        }
+        Ok(())
     }
 
     /// Reads the dashboard. One that fails, as after the removal of its node, is started anew next time.
-    fn dashboard_replicas(&self) -> anyhow::Result<Vec<Value>> {
+    fn dashboard_page(&self) -> anyhow::Result<Page> {
         let mut kept = self.dashboard.lock().unwrap_or_else(PoisonError::into_inner);
         let dashboard = kept
             .take()
             .map_or_else(|| OpenDashboard::start(&self.rig[self.operator.entry()]), Ok)?;
-        let replicas = dashboard.replicas()?;
+        let page = dashboard.open_page()?;
         *kept = Some(dashboard);
-        Ok(replicas)
+        Ok(page)
     }
 
     /// Checks the counts that `docker service ls` shows.

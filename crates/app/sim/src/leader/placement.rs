@@ -15,10 +15,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates a controller loaded with everything in `view`.
 pub(super) fn controller(me: u64, view: &MemoryView, clock: Timestamp) -> Controller {
-    let decode = Box::new(|kv: &KeyValue| {
-        let object: Object = smr_keyspace::decode(kv).ok()?;
-        Some(applied(&Object { revision: kv.mod_revision, ..object }))
-    });
+    let decode = Box::new(|kv: &KeyValue| Object::decode(kv).as_ref().map(applied));
     let mut controller = Controller::new(format!("n{me}"), READY_TIMEOUT, decode);
     let found = list_together(&Controller::prefixes(), |query| smr_state::range(view, query));
     let (revision, kvs) = found.expect("reading an in-memory map cannot fail");
@@ -27,6 +24,9 @@ pub(super) fn controller(me: u64, view: &MemoryView, clock: Timestamp) -> Contro
 }
 
 fn applied(object: &Object) -> AppliedObject {
+    if let Some(record) = &object.record {
+        return (**record).clone().into();
+    }
     AppliedObject {
         definition: (*object.definition).clone(),
         uid: object.uid.clone(),

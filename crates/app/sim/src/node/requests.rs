@@ -33,6 +33,8 @@ pub(crate) enum Purpose {
     Operation,
     /// A user.
     User,
+    /// A real operation, for a user or for the leader.
+    Call,
     /// A controller of the leader of this term.
     Leader(u64, WriteKind),
 }
@@ -45,6 +47,7 @@ impl Purpose {
                 &[Writer::NodeInKey, Writer::AnyNode]
             }
             Self::User => &[Writer::User, Writer::Admin],
+            Self::Call => &[Writer::User, Writer::Leader, Writer::AnyNode, Writer::NodeInKey],
             Self::Leader(..) => &[Writer::Leader],
         }
     }
@@ -263,7 +266,9 @@ impl Node {
                 }
             }
             Purpose::Operation => {}
-            Purpose::User => cx.out.push(WorldEffect::User { node: self.id, request, answer }),
+            Purpose::User | Purpose::Call => {
+                cx.out.push(WorldEffect::User { node: self.id, request, answer })
+            }
             Purpose::Leader(term, kind) => {
                 let clock = self.clock(cx.now);
                 if let Some(leader) = self.leader.as_mut().filter(|it| it.term == term)
@@ -285,7 +290,7 @@ impl Node {
                 self.process.fences.caught_up();
                 self.review_fences(cx.now);
             }
-            Purpose::User => {
+            Purpose::User | Purpose::Call => {
                 let answer = LeaderResponse::ReadAt(index);
                 cx.out.push(WorldEffect::User { node: self.id, request, answer });
             }

@@ -339,6 +339,7 @@ fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: StoreReas
         },
         updated: node.clock(now),
         revision: 0,
+        record: None,
     };
     let row = OBJECTS.key(&key);
     let seen = stored.map_or(0, |it| it.revision);

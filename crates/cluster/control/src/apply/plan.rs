@@ -69,8 +69,7 @@ impl Control {
             response.warnings.extend(warnings);
         }
 
-        let objects =
-            self.plan_objects(request, &definitions, digests, stored, &leaving, actor)?;
+        let objects = self.plan_objects(request, &definitions, digests, stored, &leaving, actor)?;
         let results = stored.values().chain(objects.results.iter().map(|(_, result)| result));
         let releases = self.plan_releases(request, &projects, &all, results, &leaving, actor)?;
 
@@ -113,8 +112,8 @@ impl Control {
         let mut definitions = request.definitions.clone();
         let is_service = |key: &ObjectKey| request.is_compose_service(key);
         let is_moving_here = request.home.is_moving_here();
-        let data = self
-            .plan_data(&mut definitions, &compose.directories, &is_service, is_moving_here)?;
+        let data =
+            self.plan_data(&mut definitions, &compose.directories, &is_service, is_moving_here)?;
         Ok((Cow::Owned(definitions), data))
     }
 
@@ -169,10 +168,7 @@ impl Control {
         let owner = request.owner.as_ref();
         if objects.steps.is_empty() {
             let unused = self.without_needed(orphans, owner)?;
-            return Ok((
-                self.plan_removal(&unused, owner, actor)?.guarded_steps(),
-                Vec::new(),
-            ));
+            return Ok((self.plan_removal(&unused, owner, actor)?.guarded_steps(), Vec::new()));
         }
 
         // Whether a network is in use, and which versions of a secret must be kept, follows from the

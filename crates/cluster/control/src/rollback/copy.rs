@@ -7,8 +7,8 @@ use smr_wire::FieldChange;
 
 use super::targets::Target;
 use crate::{
-    Actor, Control, DecryptedObject, Error, diff, generation_inputs::Versions,
-    images, in_use::route_credentials, lookups::is_looked_up,
+    Actor, Control, DecryptedObject, Error, diff, generation_inputs::Versions, images,
+    in_use::route_credentials, lookups::is_looked_up,
 };
 
 /// The next generation of an object that is rolled back.

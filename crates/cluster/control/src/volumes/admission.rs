@@ -11,10 +11,7 @@ use crate::{Control, Error, steps::Step};
 
 impl Control {
     /// Checks the volumes of an apply before it is stored, and returns its warnings.
-    pub(crate) fn admit_volumes(
-        &self,
-        definitions: &[Definition],
-    ) -> Result<Vec<Warning>, Error> {
+    pub(crate) fn admit_volumes(&self, definitions: &[Definition]) -> Result<Vec<Warning>, Error> {
         let mut warnings = self.pin_warnings(definitions, &[])?;
         for definition in definitions {
             warnings.extend(self.check_engine_name(definition)?);

@@ -46,6 +46,14 @@ fn rollout(state: RolloutState, failed: Vec<u32>) -> Rollout {
     }
 }
 
+/// Returns a cluster with these rollouts, and the verdicts that the leader stores with them.
+fn judged(rollouts: Rollouts) -> ClusterView {
+    let stopped = rollouts.iter().filter_map(|(service, (rollout, _))| {
+        Some((smr_keyspace::service_object(service.clone()), rollout.stopped_as()?.into()))
+    });
+    ClusterView { stopped: stopped.collect(), rollouts, ..ClusterView::default() }
+}
+
 fn repository(name: &str, state: GitopsState) -> GitopsView {
     GitopsView {
         key: ObjectKey::new(smr_model::Kind::Gitops, "shop", name),
@@ -124,7 +132,7 @@ fn rollouts_paused_by_a_failure_alert_and_manually_paused_ones_do_not() {
         ("on", rollout(RolloutState::Updating, vec![1])),
     ];
     let rollouts = rollouts.map(|(name, it)| (("shop".to_owned(), name.to_owned()), (it, 1)));
-    let view = ClusterView { rollouts: rollouts.into(), ..ClusterView::default() };
+    let view = judged(rollouts.into());
     assert_eq!(objects(&view), ["rollout/shop/back rolled_back", "rollout/shop/by-itself paused"]);
 }
 
@@ -209,11 +217,7 @@ fn changing(state: RolloutState, generations: &[u64]) -> ClusterView {
     };
     let failed = if state == RolloutState::Updating { Vec::new() } else { vec![1] };
     let rollouts = [(("shop".to_owned(), "web".to_owned()), (rollout(state, failed), 1))].into();
-    ClusterView {
-        replicas: (1..).zip(generations).map(crashing).collect(),
-        rollouts,
-        ..ClusterView::default()
-    }
+    ClusterView { replicas: (1..).zip(generations).map(crashing).collect(), ..judged(rollouts) }
 }
 
 #[test]

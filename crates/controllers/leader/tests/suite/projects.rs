@@ -109,7 +109,7 @@ impl Project {
     }
 
     async fn verdict(&self, name: &str, generation: u64) -> ReleaseState {
-        let services = vec![AwaitedService { key: key(name), generation }];
+        let services = vec![AwaitedService { key: key(name), generation, is_required: true }];
         let request = VerdictRequest { services, ..VerdictRequest::default() };
         self.it.control.verdicts(&request).await.unwrap().items[0].status.state
     }

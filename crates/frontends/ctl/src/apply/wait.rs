@@ -67,11 +67,11 @@ async fn until_served(
     let existing: Vec<_> = existing.map(|result| (result.key.clone(), result.generation)).collect();
     let wait = ReadinessWait::new(all().map(|result| (result.key.clone(), result.generation)))
         .monitoring(written(), monitor)
-        .of_releases(response.releases.clone());
+        .of_releases(response.releases.clone(), body.project.is_some());
     waiting::ready(settings, client, wait, &existing, remaining()).await?;
 
-    if body.project.is_some() {
-        require_services(client, &applied).await?;
+    if body.project.is_some() && response.releases.is_empty() {
+        crate::compat::require_services(client, &applied).await?;
     }
     for key in applied.iter().filter(|key| key.kind == Kind::Gitops) {
         gitops::wait_until_deployed(settings, client, key, monitor, remaining()).await?;
@@ -85,20 +85,5 @@ async fn until_served(
 
     let is_applied = |group: &str| applied.iter().any(|key| key.group == group);
     image::wait_for_keepers(settings, client, &is_applied, remaining()).await;
-    Ok(())
-}
-
-/// A wait passes over what is removed, as some jobs remove themselves. Compose services never do.
-async fn require_services(client: &Client, applied: &[&ObjectKey]) -> Result<(), Error> {
-    for key in applied.iter().filter(|key| key.kind == Kind::Containers) {
-        let found = client.rollout(&key.group, &key.name).await.map_err(Error::from);
-
-        if found.is_err_and(|error| error.is_not_found()) {
-            let message = format!("`{key}` was removed during this apply");
-            return Err(ApiError::new(Code::Conflict, message)
-                .hint("apply again if it should run")
-                .into());
-        }
-    }
     Ok(())
 }

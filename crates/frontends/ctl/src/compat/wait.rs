@@ -7,8 +7,8 @@ use smr_cli_runtime::{
     output::Printer,
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey, RolloutState};
-use smr_wire::{ReplicaQuery, RolloutView};
+use smr_model::{Kind, ObjectKey, ReplicaState, RolloutState};
+use smr_wire::{ApiError, Code, ReplicaQuery, RolloutView};
 use tokio::time::timeout_at;
 
 use crate::{
@@ -258,4 +258,49 @@ pub(crate) fn overtaken_error(view: &RolloutView, generation: u64) -> Option<Err
 pub(crate) fn is_canary(view: &RolloutView, generation: u64) -> bool {
     let rollout = view.rollout.as_ref().filter(|rollout| rollout.to >= generation);
     rollout.is_some_and(|rollout| rollout.state == RolloutState::Canary)
+}
+
+/// Returns whether the rollout will make no further progress on its own.
+pub(crate) fn is_settled(view: &RolloutView) -> bool {
+    match &view.rollout {
+        Some(rollout) if rollout.restored == Some(view.generation) => {
+            rollout.state != RolloutState::RollingBack
+        }
+        // The leader has not started the rollout yet, or there is nothing to roll out.
+        Some(rollout) if rollout.to != view.generation && rollout.state.is_terminal() => {
+            is_fully_updated(view)
+        }
+        // Right after `undo`, the record still describes the previous rollout. The new one clears
+        // its failures.
+        Some(rollout) if rollout.to != view.generation && !rollout.failed.is_empty() => false,
+        Some(rollout) => {
+            rollout.state.is_terminal()
+                || matches!(rollout.state, RolloutState::Paused | RolloutState::Canary)
+        }
+        None => is_fully_updated(view),
+    }
+}
+
+/// Returns whether every replica is at the stored generation, and is ready or stopped.
+fn is_fully_updated(view: &RolloutView) -> bool {
+    view.replicas.iter().all(|replica| {
+        replica.wanted == view.generation
+            && replica.generation == view.generation
+            && (replica.ready || replica.state == ReplicaState::Stopped)
+    })
+}
+
+/// A wait passes over what is removed, as some jobs remove themselves. Compose services never do.
+pub(crate) async fn require_services(client: &Client, applied: &[&ObjectKey]) -> Result<(), Error> {
+    for key in applied.iter().filter(|key| key.kind == Kind::Containers) {
+        let found = client.rollout(&key.group, &key.name).await.map_err(Error::from);
+
+        if found.is_err_and(|error| error.is_not_found()) {
+            let message = format!("`{key}` was removed during this apply");
+            return Err(ApiError::new(Code::Conflict, message)
+                .hint("apply again if it should run")
+                .into());
+        }
+    }
+    Ok(())
 }

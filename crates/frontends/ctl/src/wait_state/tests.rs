@@ -8,7 +8,7 @@ use smr_model::{Reason, ReasonCode, ReplicaKey};
 use smr_wire::Object;
 
 use super::*;
-use crate::compat::Progress;
+use crate::compat::{Progress, RemovalWait};
 
 fn web() -> ObjectKey {
     ObjectKey::new(Kind::Containers, "shop", "web")

@@ -141,6 +141,13 @@ fn has_stopped(state: ReleaseState) -> bool {
     }
 }
 
+/// Returns the error for a failed generation that has no rollout to resume.
+pub(crate) fn release_failed(key: &ObjectKey, why: &str) -> Error {
+    let message = format!("the release of `{key}` has failed: {why}");
+    let hint = format!("`smrctl logs {} --since 10m` shows its output; apply a fix", key.short());
+    ApiError::new(Code::Conflict, message).hint(hint).into()
+}
+
 /// Returns the error for a verdict that ends a wait.
 pub(super) fn stop_error(verdict: ServiceVerdict) -> Error {
     let ServiceVerdict { key, status, rollout, .. } = verdict;
@@ -148,10 +155,7 @@ pub(super) fn stop_error(verdict: ServiceVerdict) -> Error {
         rollout == Some(RolloutState::Paused) && status.state != ReleaseState::Superseded;
 
     if status.state == ReleaseState::Failed && !is_paused {
-        let message = format!("the release of `{key}` has failed: {}", status.message);
-        let hint =
-            format!("`smrctl logs {} --since 10m` shows its output; apply a fix", key.short());
-        return ApiError::new(Code::Conflict, message).hint(hint).into();
+        return release_failed(&key, &status.message);
     }
 
     let state = if is_paused { ReleaseState::Paused } else { status.state };

@@ -241,8 +241,12 @@ impl<'a> Reader<'a> {
 fn describe_exit(status: &ReplicaStatus) -> String {
     let exit = status.exit_code.map(|code| format!("ended with exit code {code}"));
     let why = status.reason.as_ref().map(|reason| format!("{}: {}", status.state, reason.message));
+    let code = status.reason.as_ref().map(|reason| &reason.code);
+    let names_exit =
+        matches!(code, Some(smr_model::ReasonCode::Exited | smr_model::ReasonCode::CrashLoop));
+
     match (exit, why) {
-        (Some(_), Some(why)) if why.contains("exit code") => why,
+        (Some(_), Some(why)) if names_exit => why,
         (Some(exit), Some(why)) => format!("{exit}; {why}"),
         (Some(text), None) | (None, Some(text)) => text,
         (None, None) => status.state.to_string(),

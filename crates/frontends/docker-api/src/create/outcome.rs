@@ -41,11 +41,8 @@ fn outcome(view: &ReplicaView, has_peers: bool) -> Option<Result<Vec<String>, Fa
         ReasonCode::Conflict => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    // Clients compare the engine's own words, and the hint only applies to YAML definitions.
-    let full = reason.message.replace("; change the definition", "");
-    let own = full.strip_prefix("the container engine refused to create container `");
-    let own = own.and_then(|it| it.split_once("`: ")).map_or(full.as_str(), |it| it.1);
-    let message = if has_peers { format!("{own} (on {})", status.node) } else { own.to_owned() };
+    let own = &reason.message;
+    let message = if has_peers { format!("{own} (on {})", status.node) } else { own.clone() };
     Some(Err(Failure::new(code, message)))
 }
 

@@ -7,7 +7,7 @@ use smr_control::ApplyRequest;
 use smr_control::{Error, RelayBody, is_rollback_unstored};
 use smr_docker_spec::{InvalidRequest, create::generated_name, images::registry_auth, volume};
 use smr_keyspace::UNCHANGED_UPDATES;
-use smr_model::{Definition, Kind, ObjectKey, RolloutState, Spec, docker_names::GROUP};
+use smr_model::{Definition, Kind, ObjectKey, Spec, docker_names::GROUP};
 use smr_swarm_spec::service;
 use smr_wire::RolloutAction;
 
@@ -155,9 +155,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
         call.report_ignored(&key, &ignored).await;
     }
     // As in Swarm, an update without changes resumes a rollout that was paused by failures.
-    if is_unchanged
-        && rollout.is_some_and(|it| it.state == RolloutState::Paused && !it.failed.is_empty())
-    {
+    if is_unchanged && rollout.is_some_and(|it| it.has_failed()) {
         control
             .change_rollout(&key.group, &key.name, RolloutAction::Resume, None, &call.actor)
             .await?;

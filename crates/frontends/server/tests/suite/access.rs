@@ -72,6 +72,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/rollouts/g/web", READ),
     ("POST", "/api/v1/rollouts/g/web/pause", CHANGE),
     ("POST", "/api/v1/verdicts", READ),
+    ("GET", "/api/v1/verdicts", READ),
     ("GET", "/api/v1/projects/shop", READ),
     ("DELETE", "/api/v1/projects/shop", CHANGE),
     ("POST", "/api/v1/rollback", CHANGE),

@@ -1,7 +1,5 @@
 //! Carries out a release: opens its gates, swaps orphans for their successors, and judges it.
 
-use std::collections::BTreeSet;
-
 use smr_model::{Gate, Kind, ObjectKey, Orphan, Release, ReleaseState, ReleaseStatus};
 
 /// Why the new generation of a service does not start.
@@ -41,12 +39,10 @@ pub(super) struct ServiceFacts {
     pub(super) runs_previous: bool,
     /// Whether it is a job that finds no node until the service that it follows has its new placement.
     pub(super) awaits_placement: bool,
-    /// Whether any of its containers may exist.
-    pub(super) has_replicas: bool,
-    /// The same without nodes that are down, which cannot report that a container has stopped.
+    /// Whether any of its containers may exist. Nodes that are down cannot report a stop, and do not count.
     pub(super) has_reachable_replicas: bool,
-    /// Whether a replica has failed its readiness checks or its init container. Its node keeps trying.
-    pub(super) has_failed_start: bool,
+    /// Whether any of its generations has succeeded.
+    pub(super) has_been_ready: bool,
 }
 
 /// A release with the state of its services.
@@ -55,6 +51,8 @@ pub(super) struct Progress<'a> {
     pub(super) release: &'a Release,
     /// Looks up a service by group and name.
     pub(super) facts: &'a dyn Fn(&str, &str) -> Option<ServiceFacts>,
+    /// Says whether a replica of the named service may use the volume or host port of an orphan.
+    pub(super) runs_in_place_of: &'a dyn Fn(&str, &ObjectKey) -> bool,
 }
 
 impl Progress<'_> {
@@ -179,7 +177,8 @@ impl Progress<'_> {
         }
 
         if self.release.status.state != ReleaseState::Ready {
-            self.undo_failed_takeovers(&mut next);
+            self.withdraw_failed_successors(steps.as_ref(), &mut next);
+            self.bring_back_orphans(steps.as_ref(), &mut next);
             next.status = self.judge();
         }
         next
@@ -199,8 +198,13 @@ impl Progress<'_> {
     }
 
     fn has_failed_successor(&self, orphan: &Orphan) -> bool {
-        let mut gates = orphan.successors.iter().filter_map(|name| self.release.gates.get(name));
-        gates.any(|gate| gate.failure.is_some())
+        let mut members =
+            orphan.successors.iter().filter(|it| self.release.services.contains_key(*it));
+
+        members.any(|name| {
+            self.release.gates.get(name).is_some_and(|gate| gate.failure.is_some())
+                || self.service(name).is_some_and(|facts| self.is_rolled_back(name, &facts))
+        })
     }
 
     fn has_replicas(&self, key: &ObjectKey) -> bool {
@@ -208,48 +212,63 @@ impl Progress<'_> {
             && (self.facts)(&key.group, &key.name).is_some_and(|facts| facts.has_reachable_replicas)
     }
 
-    /// Brings back each orphan whose successor has failed. Two servers on one volume would destroy
-    /// it, so the successors go first.
-    fn undo_failed_takeovers(&self, next: &mut Release) {
-        let mut returning = BTreeSet::new();
+    /// Takes the new successors of an orphan away once one of its successors has failed. A service
+    /// that has served before is not taken away: its rollout rolls it back.
+    fn withdraw_failed_successors(&self, steps: Option<&Hold>, next: &mut Release) {
+        let is_new = |name: &&String| {
+            let has_left = !self.release.services.contains_key(*name);
+            (has_left || self.release.created.contains(*name))
+                && self.service(name).is_some_and(|it| !it.has_been_ready)
+        };
 
         for orphan in self.release.orphans.iter().filter(|orphan| orphan.is_displaced) {
-            // A service that served before this release cannot simply be taken away.
-            if !orphan.successors.is_subset(&self.release.created) {
-                continue;
-            }
-
-            let failure = orphan.successors.iter().find_map(|name| self.failure_of(name));
+            let failure = orphan.successors.iter().find_map(|name| self.failure_of(name, steps));
             let Some(failure) = failure else { continue };
-            for name in &orphan.successors {
+
+            for name in orphan.successors.iter().filter(is_new) {
                 next.gates.entry(name.clone()).or_default().failure.get_or_insert(failure.clone());
             }
-
-            let is_gone = |name: &String| {
-                let is_withdrawn =
-                    self.release.gates.get(name).is_some_and(|it| it.failure.is_some());
-                is_withdrawn && self.service(name).is_none_or(|facts| !facts.has_replicas)
-            };
-            if orphan.successors.iter().all(is_gone) {
-                returning.insert(&orphan.uid);
-            }
-        }
-
-        for orphan in next.orphans.iter_mut().filter(|orphan| returning.contains(&orphan.uid)) {
-            orphan.is_displaced = false;
         }
     }
 
-    /// Returns why a successor has failed, if it has started and failed.
-    fn failure_of(&self, name: &str) -> Option<String> {
-        if let Some(gate) = self.release.gates.get(name) {
-            return gate.failure.clone();
+    /// Returns why a service of this release will not become ready.
+    fn failure_of(&self, name: &str, steps: Option<&Hold>) -> Option<String> {
+        let facts = self.service(name).filter(|_| self.release.services.contains_key(name))?;
+        if self.is_rolled_back(name, &facts) {
+            return Some(format!("`{}/{name}` was rolled back", self.group));
         }
-        let facts = self.service(name)?;
-        if facts.status.state == ReleaseState::Failed {
-            return Some(facts.status.message);
+
+        let Some(gate) = self.release.gates.get(name) else {
+            return (facts.status.state == ReleaseState::Failed).then_some(facts.status.message);
+        };
+        match self.gate_hold(name, gate, steps)? {
+            Hold::Failed(why) | Hold::Withdrawn(why) => Some(why),
+            Hold::Waiting(_) | Hold::Displaced => None,
         }
-        facts.has_failed_start.then(|| "it did not become ready".to_owned())
+    }
+
+    /// An orphan stays away only while a successor runs in its place, or is about to.
+    fn bring_back_orphans(&self, steps: Option<&Hold>, next: &mut Release) {
+        for (orphan, next) in self.release.orphans.iter().zip(&mut next.orphans) {
+            let needs_place = |name: &String| {
+                (self.runs_in_place_of)(name, &orphan.key) || self.may_start(name, orphan, steps)
+            };
+            if orphan.is_displaced && !orphan.successors.iter().any(needs_place) {
+                next.is_displaced = false;
+            }
+        }
+    }
+
+    /// Returns whether a successor may get a replica without waiting for the orphan once more.
+    fn may_start(&self, name: &str, orphan: &Orphan, steps: Option<&Hold>) -> bool {
+        let Some(facts) = self.service(name) else { return false };
+
+        match self.release.gates.get(name) {
+            Some(gate) => {
+                self.gate_hold(name, gate, steps).is_none() && !self.has_failed_successor(orphan)
+            }
+            None => !facts.is_rollback || facts.status.state == ReleaseState::Progressing,
+        }
     }
 
     /// Returns the status of the changed service that is furthest from ready.

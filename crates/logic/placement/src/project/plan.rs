@@ -147,7 +147,8 @@ fn record_members(change: &ProjectChange<'_>, previous: &Release, now: Timestamp
         if member.is_changed || is_new || is_inherited || previous.gates.contains_key(name) {
             release.changed.insert(name.to_owned());
         }
-        if is_new || (was_never_up && previous.created.contains(name)) {
+        let was_withdrawn = previous.gates.get(name).is_some_and(|gate| gate.failure.is_some());
+        if is_new || was_withdrawn || (was_never_up && previous.created.contains(name)) {
             release.created.insert(name.to_owned());
         }
     }
@@ -175,14 +176,19 @@ fn plan_orphan(
             && collides(member.definition)
             && (was_successor || !ran_beside_it)
     };
-    let successors = change.members.iter().filter(is_successor);
+    let mut successors: BTreeSet<String> =
+        change.members.iter().filter(is_successor).map(|it| it.name().to_owned()).collect();
+
+    // Whatever this file says, the earlier successors may still run in its place.
+    let displaced = earlier.filter(|earlier| earlier.is_displaced);
+    successors.extend(displaced.iter().flat_map(|earlier| earlier.successors.clone()));
 
     Orphan {
         key: orphan.definition.key(),
         uid: orphan.uid.to_owned(),
         owner: orphan.definition.meta.owner.clone(),
-        successors: successors.map(|member| member.name().to_owned()).collect(),
-        is_displaced: earlier.is_some_and(|earlier| earlier.is_displaced),
+        successors,
+        is_displaced: displaced.is_some(),
     }
 }
 
@@ -261,7 +267,7 @@ fn with_dependencies<'a>(
 }
 
 /// Returns whether two services need the same volume or host port.
-fn collide(
+pub(super) fn collide(
     one: &Definition,
     other: &Definition,
     volumes: &BTreeMap<ObjectKey, Definition>,

@@ -51,28 +51,16 @@ fn a_second_rollback_goes_further_back() {
 }
 
 #[test]
-fn the_outcome_follows_the_rollout_and_otherwise_the_replicas() {
-    use {ReleaseOutcome as O, RolloutState as S};
-    let record = |state: S, failed: &[u32]| {
-        let at = Timestamp::UNIX_EPOCH;
-        let record = serde_json::json!({
-            "uid": "u", "from": 1, "to": 2, "state": state, "failed": failed, "started": at, "since": at,
-        });
-        serde_json::from_value::<Rollout>(record).unwrap()
-    };
-    for (state, failed, is_up, expected) in [
-        (S::Completed, &[][..], &[false][..], O::Completed),
-        (S::Completed, &[1], &[false, true], O::Completed),
-        (S::Completed, &[1], &[false], O::Failed),
-        (S::Paused, &[1], &[false, true], O::Failed),
-        (S::Paused, &[], &[false, true], O::Superseded),
-        (S::Updating, &[], &[true, true], O::Completed),
-        (S::RollingBack, &[1], &[true], O::Failed),
+fn a_generation_that_has_been_ready_stays_completed() {
+    for (state, last_ready, expected) in [
+        (ReleaseState::Failed, 2, ReleaseOutcome::Completed),
+        (ReleaseState::Failed, 1, ReleaseOutcome::Failed),
+        (ReleaseState::Monitoring, 1, ReleaseOutcome::Completed),
+        (ReleaseState::Paused, 1, ReleaseOutcome::Superseded),
     ] {
-        assert_eq!(outcome(2, Some(&record(state, failed)), is_up), expected, "{state:?}");
+        let status = state.into();
+        let verdict =
+            GenerationStatus { generation: 2, status, last_ready, ..GenerationStatus::default() };
+        assert_eq!(outcome(&verdict), expected, "{state:?}");
     }
-    let restored = Rollout { restored: Some(3), ..record(S::RollingBack, &[1]) };
-    assert_eq!(outcome(3, Some(&restored), &[false]), O::Completed);
-    assert_eq!(outcome(1, None, &[false, true]), O::Completed);
-    assert_eq!(outcome(1, None, &[false]), O::Superseded);
 }

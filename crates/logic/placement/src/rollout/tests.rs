@@ -67,7 +67,10 @@ impl Story {
 
     /// Runs and applies one evaluation. Returns the indexes of the updated replicas.
     pub(super) fn step(&mut self) -> Vec<u32> {
+        let mut statuses = self.replicas.values().filter_map(|replica| replica.status.as_ref());
         let it = RolloutInput {
+            has_started: statuses
+                .any(|status| status.ready && status.generation == self.generation),
             uid: "uid",
             generation: self.generation,
             policy: &self.policy,
