@@ -39,6 +39,7 @@ const CI_AREAS: &[&str] = &[
     "network",
     "nix",
     "project_files",
+    "project_releases",
     "released",
     "rig",
     "rollbacks",

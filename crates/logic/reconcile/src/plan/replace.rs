@@ -303,18 +303,11 @@ impl Planner<'_> {
             }
             Some(it) if it.code == ReasonCode::PreviousServes && !is_serving => *reason = None,
             Some(it) if it.code == ReasonCode::PreviousServes => {}
-            Some(it) => {
-                let prefix = it
-                    .message
-                    .strip_suffix(PREVIOUS_SERVES_MESSAGE)
-                    .and_then(|rest| rest.strip_suffix("; "));
-                match prefix.map(str::to_owned) {
-                    None if is_serving => {
-                        it.message = format!("{}; {PREVIOUS_SERVES_MESSAGE}", it.message)
-                    }
-                    Some(rest) if !is_serving => it.message = rest,
-                    _ => {}
-                }
+            Some(reason) => {
+                // A reason outlasts the plan that set it, so it may have the remark already.
+                let remark = format!("; {PREVIOUS_SERVES_MESSAGE}");
+                let cause = reason.message.trim_end_matches(&remark);
+                reason.message = [cause, if is_serving { &remark } else { "" }].concat();
             }
             None => {}
         }
