@@ -147,3 +147,19 @@ fn a_rollback_restores_source_that_is_mounted_over_the_build() -> Result<()> {
         shop.serves("80/", "good")
     })
 }
+
+#[test]
+fn a_new_service_with_the_build_of_a_step_waits_for_that_step() -> Result<()> {
+    with_shop(|shop| {
+        let built = "build: ., command: sleep 3600, stop_signal: SIGKILL";
+        shop.developer.write("Dockerfile", "FROM busybox\nCOPY Dockerfile /\n")?;
+        shop.write(&format!(
+            "web: {{{built}, pre_start: [{{command: 'false'}}]}}, worker: {{{built}}}"
+        ))?;
+
+        shop.fails(&format!("{APPLY} --build"), "web-pre-1")?;
+        let replicas = shop.developer.ok("smrctl ps")?.stdout;
+        assert!(!replicas.contains("running"), "{replicas}");
+        Ok(())
+    })
+}

@@ -104,6 +104,7 @@ impl Records for Mirror {
             updated: object.updated,
             applied_at: 0,
             restart: object.restart,
+            is_rollback: object.record.as_ref().is_some_and(|record| record.rollback().is_some()),
             images: &IMAGES,
         }
     }

@@ -15,7 +15,8 @@ use smr_model::{Definition, Feature, ObjectKey};
 use smr_pki::Role;
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, ApplyResult};
 
-use self::plan::{ApplyPlan, Attempt};
+use self::plan::ApplyPlan;
+pub(crate) use self::plan::Attempt;
 pub(crate) use self::request::split_list;
 pub use self::request::{ApplyRequest, ComposeInput, Home, OrphanPolicy, Precondition};
 use crate::{

@@ -160,7 +160,7 @@ mod tests {
                 revision: 0,
                 kind: "running".to_owned(),
                 object: ObjectKey::new(kind, "shop", name),
-                time: now(),
+                time: jiff::Timestamp::now(),
                 node: String::new(),
                 message: String::new(),
             };

@@ -101,7 +101,16 @@ impl Control {
                 _ => 0,
             };
             let continues = index > 0 && object.continues(&kept[index - 1]);
-            Ok(Generation { number: object.generation, outcome, continues, replicas })
+            let never_started = kept.get(index + 1).is_some_and(|next| {
+                next.generation == object.generation + 1 && next.lineage.previous_never_started
+            });
+            Ok(Generation {
+                number: object.generation,
+                outcome,
+                never_started,
+                continues,
+                replicas,
+            })
         };
         kept.iter().enumerate().map(summary).collect()
     }
@@ -121,8 +130,10 @@ impl Control {
         };
         let is_still_rolled_back = next.inputs.pins == before.inputs.pins
             && differs_only_in_count(&before.definition, &next.definition);
+        let verdict = self.generation_status(before).ok().flatten();
         let mut lineage = Lineage {
             previous_outcome: Some(outcome),
+            previous_never_started: verdict.is_some_and(|it| it.last_started < it.generation),
             last_completed: before.lineage.last_completed,
             rollback: next.rollback().or(before.lineage.rollback.filter(|_| is_still_rolled_back)),
             ..Lineage::default()

@@ -28,6 +28,7 @@ impl smr_replicas::Records for Records {
             updated: object.updated,
             applied_at: object.home,
             restart: object.inputs.restart,
+            is_rollback: object.rollback().is_some(),
             images: &object.inputs.images,
             is_outline: object.is_outline,
         }

@@ -8,7 +8,7 @@ use std::{
 use jiff::Timestamp;
 use smr_model::{
     Assignment, Availability, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaVolumes,
-    RolloutState, VolumeSearch, spec::FailureAction,
+    RolloutState, VolumeSearch,
 };
 use smr_reconcile::{has_named_volumes, has_read_volumes, without_abandoned_volumes};
 use smr_scheduler::Replica;
@@ -479,12 +479,6 @@ impl Controller {
         let Some(object) = self.objects.get(name) else { return Default::default() };
         let Some(current) = object.current() else { return Default::default() };
 
-        // A paused rollout would keep the volume or port that an orphan needs in order to return.
-        let mut policy = current.policy.clone();
-        if self.is_taking_over(name) && object.verdict.last_ready > 0 {
-            policy.on_failure = Some(FailureAction::Rollback);
-        }
-
         let assignments = object.assignments.iter().filter(|(index, (assignment, _))| {
             assignment.uid == current.uid && current.wants(**index)
         });
@@ -501,7 +495,7 @@ impl Controller {
                 available_since: assignment.node.map_or(self.loaded_at, |node| {
                     self.nodes.available_since(node).max(self.loaded_at)
                 }),
-                status: status.map(|observed| observed.for_rollout(current, &policy)),
+                status: status.map(|observed| observed.for_rollout(current)),
             };
             (*index, replica)
         };
@@ -512,7 +506,8 @@ impl Controller {
             &RolloutInput {
                 uid: &current.uid,
                 generation: current.generation,
-                policy: &policy,
+                policy: &current.policy,
+                takeover: self.undoable_takeover(name),
                 has_started: object.verdict.last_started == current.generation,
                 rollback_policy: &object.rollback_policy().unwrap_or_default(),
                 is_rollback: current.is_rollback,

@@ -550,14 +550,10 @@ impl ObservedStatus {
     /// Returns the status that a rollout of `definition` judges. A container that cannot be
     /// started yet is retried until the deadline, because a paused rollout would wait for a user.
     /// It fails at once if that rolls the release back, and for Swarm clients, which expect it.
-    pub(crate) fn for_rollout(
-        &self,
-        current: &CurrentGeneration,
-        policy: &UpdatePolicy,
-    ) -> RolloutReplicaStatus {
+    pub(crate) fn for_rollout(&self, current: &CurrentGeneration) -> RolloutReplicaStatus {
         let annotations = &current.definition.meta.annotations;
         let fails_at_once = annotations.contains_key(smr_model::annotations::SWARM_ID)
-            || policy.on_failure == Some(FailureAction::Rollback);
+            || current.policy.on_failure == Some(FailureAction::Rollback);
         match self.refusal.clone().filter(|_| fails_at_once) {
             None => self.rollout.clone(),
             reason => RolloutReplicaStatus { state: ReplicaState::Failed, reason, ..self.rollout },

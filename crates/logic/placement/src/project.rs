@@ -8,7 +8,7 @@
 mod advance;
 mod driver;
 mod plan;
+mod takeover;
 
 pub(crate) use advance::Hold;
-pub(crate) use driver::is_withheld;
 pub use plan::{Author, Member, ProjectChange, ReleasePlan, StoredOrphan, plan_release};

@@ -26,6 +26,9 @@ pub struct Lineage {
     /// The outcome of the previous generation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_outcome: Option<ReleaseOutcome>,
+    /// Whether the leader has seen no replica of the previous generation become ready.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub previous_never_started: bool,
     /// The stored versions of all objects that the previous generation referred to, by keyspace
     /// key. Empty if this generation continues its release.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -84,6 +87,8 @@ pub struct Generation {
     pub number: u64,
     /// Its outcome; `None` if that was not recorded.
     pub outcome: Option<ReleaseOutcome>,
+    /// Whether none of its replicas is known to have been ready.
+    pub never_started: bool,
     /// Whether it only scales or restarts the replicas of the generation before it.
     pub continues: bool,
     /// Its replica count.
@@ -152,7 +157,7 @@ pub fn previous(history: &[Generation]) -> Option<u64> {
 }
 
 /// Returns the last generation of the last good release: the newest that completed, or else the
-/// newest that did not fail. Releases that a user rolled back do not count, nor do those that
+/// newest that started and did not fail. Releases that a user rolled back do not count, nor do those that
 /// `is_current` finds equal to the current one.
 pub fn last_good(history: &[Generation], is_current: impl Fn(u64) -> bool) -> Option<u64> {
     let mut unfinished = None;
@@ -165,7 +170,9 @@ pub fn last_good(history: &[Generation], is_current: impl Fn(u64) -> bool) -> Op
         if without_failed(release).any(|it| it.outcome != Some(ReleaseOutcome::Superseded)) {
             return Some(last.number);
         }
-        unfinished = unfinished.or(Some(last.number));
+        if release.iter().any(|generation| !generation.never_started) {
+            unfinished = unfinished.or(Some(last.number));
+        }
     }
     unfinished
 }

@@ -23,8 +23,8 @@ use std::{
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
-    Definition, ReplicaState, Rollout, RolloutState, is_in_place_change, is_scale_only,
-    spec::FailureAction, spec::UpdatePolicy,
+    Definition, ReleaseState, ReleaseStatus, ReplicaState, Rollout, RolloutState,
+    is_in_place_change, is_scale_only, spec::FailureAction, spec::UpdatePolicy,
 };
 
 use judge::{Verdict, judge};
@@ -57,6 +57,9 @@ pub(crate) struct RolloutInput<'a> {
     /// Desired replicas that have an assignment, by index.
     pub(crate) replicas: &'a BTreeMap<u32, RolloutReplica>,
     pub(crate) jobs: &'a AwaitedJobs,
+    /// The verdict on the current generation, if an orphan has stopped for it. Any failure then rolls
+    /// it back: a paused rollout would keep the volume or port that the orphan needs to return.
+    pub(crate) takeover: Option<&'a ReleaseStatus>,
 }
 
 /// The state of the jobs that must complete before the current release starts, with a message.
@@ -175,6 +178,7 @@ pub(crate) fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
     let backwards = RolloutInput { policy: input.rollback_policy, ..*input };
     let mut pass = RolloutPass { now, input, record, step };
     pass.adopt_equivalent();
+    pass.undo_failed_takeover();
     let is_held = pass.await_jobs();
     if !is_held
         && !matches!(
@@ -277,6 +281,15 @@ impl RolloutPass<'_> {
         if self.record.state == RolloutState::RolledBack {
             let outdated = self.input.replicas.iter().filter(|(_, it)| it.generation != restored);
             self.step.assign.extend(outdated.map(|(index, _)| (*index, restored)));
+        }
+    }
+
+    /// The verdict also knows failures that the rollout passes over, such as a replica without a node.
+    fn undo_failed_takeover(&mut self) {
+        let failure = self.input.takeover.filter(|verdict| verdict.state == ReleaseState::Failed);
+
+        if let Some(failure) = failure.filter(|_| !self.is_backwards() && self.can_roll_back()) {
+            self.fail(FailureAction::Rollback, failure.message.clone());
         }
     }
 
@@ -391,13 +404,18 @@ impl RolloutPass<'_> {
         self.fail(action, message);
     }
 
+    fn can_roll_back(&self) -> bool {
+        self.input.retained_generations.contains(&self.record.from)
+            && !self.input.equivalent_generations.contains(&self.record.from)
+    }
+
     fn fail(&mut self, action: FailureAction, message: String) {
         let from = self.record.from;
-        let can_roll_back = self.input.retained_generations.contains(&from)
-            && !self.input.equivalent_generations.contains(&from);
+        let action = if self.input.takeover.is_some() { FailureAction::Rollback } else { action };
+
         match action {
             FailureAction::Continue => {}
-            FailureAction::Rollback if can_roll_back => {
+            FailureAction::Rollback if self.can_roll_back() => {
                 self.record.changed.clear();
                 self.enter(RolloutState::RollingBack, message);
             }
@@ -457,9 +475,13 @@ impl RolloutPass<'_> {
             outdated.filter(|index| self.generation(*index) != target).collect();
         // Every replica has the target generation. Finish once none is pending or being monitored.
         if outdated.is_empty() {
-            // Completing a release that never started would leave lost replicas none to fail over with.
-            let may_end =
-                self.is_backwards() || self.input.has_started || !self.has_lost_all_nodes();
+            // Completing a release that never started would leave lost replicas none to fail over
+            // with, and an orphan no way back.
+            let is_proven = match self.input.takeover {
+                Some(verdict) => verdict.state.is_up(),
+                None => self.input.has_started || !self.has_lost_all_nodes(),
+            };
+            let may_end = self.is_backwards() || is_proven;
             if waiting + monitored == 0 && may_end {
                 self.finish();
             }

@@ -4,7 +4,6 @@
 //! "has it failed?".
 
 mod history;
-mod takeover;
 
 use std::collections::BTreeSet;
 
@@ -16,6 +15,7 @@ use smr_model::{
 
 use crate::{
     AssignmentBatch, Controller, GroupName,
+    controller::Scope,
     object::{CurrentGeneration, Object},
     project::Hold,
     rollout::after,
@@ -38,8 +38,14 @@ impl Controller {
 
             self.monitored.extend(monitored_until.map(|until| (service.clone(), until)));
             self.mark_release_of(service);
-            if let Some(object) = self.objects.get_mut(service) {
-                object.record_verdict(verdict);
+
+            let Some(object) = self.objects.get_mut(service) else { continue };
+            let is_new = verdict.state != object.verdict.status.state;
+            object.record_verdict(verdict);
+
+            // The rollout of a takeover ends by the verdict.
+            if is_new && self.is_taking_over(service) {
+                self.mark(service.clone(), Scope::Rollout);
             }
         }
     }
@@ -117,7 +123,7 @@ impl Controller {
             (_, Some(Hold::Failed(why))) => ReleaseStatus::new(ReleaseState::Failed, why),
             (_, Some(Hold::Waiting(why))) => ReleaseStatus::new(ReleaseState::Progressing, why),
             (Replicas::Starting, _) if self.is_taking_over(name) => {
-                return Some(self.judge_takeover(object, current, now));
+                return Some(self.judge_takeover(name, object, current, now));
             }
             (Replicas::Starting, _) => ReleaseState::Progressing.into(),
         };

@@ -52,6 +52,8 @@ pub struct ObjectView<'a> {
     pub applied_at: u64,
     /// The generation at which a restart of all replicas was last requested.
     pub restart: u64,
+    /// Whether a rollback has stored this generation.
+    pub is_rollback: bool,
     /// Known image digests, by reference.
     pub images: &'a BTreeMap<String, String>,
     /// Whether the node has only a part of the definition, from which nothing may be created.

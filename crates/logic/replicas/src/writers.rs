@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use smr_model::{Reason, ReasonCode, ReplicaKey, ReplicaState};
-use smr_reconcile::{ContainerSlot, hold_name, written_sources};
+use smr_reconcile::{ContainerSlot, RenderedTarget, Replica, hold_name, written_sources};
 
 use crate::{Records, node_state::NodeState, replica_entry::ReplicaEntry};
 
@@ -18,8 +18,7 @@ impl<R: Records> NodeState<R> {
         if is_started || desired.kept.is_some() {
             return None;
         }
-        let specs = target.rendered.init.iter().chain([&target.rendered.main]);
-        let sources = written_sources(specs.flat_map(|spec| &spec.mounts));
+        let sources = target_sources(target);
         if sources.is_empty() {
             return None;
         }
@@ -30,28 +29,48 @@ impl<R: Records> NodeState<R> {
         })
     }
 
-    /// Checks whether `other` is being removed and still writes to one of `sources`.
+    /// Checks whether `other` gives up one of `sources`, and may still write to it.
     fn leaving_writer(
         &self,
         other: &ReplicaKey,
         entry: &ReplicaEntry,
         sources: &BTreeSet<&str>,
     ) -> Option<Reason> {
-        let object = other.object();
-        let is_leaving = entry.replica.status.state == ReplicaState::Delete
-            || !(self.objects.contains_key(&object) || self.unreadable.contains(&object));
-        if !is_leaving {
-            return None;
-        }
-        // A container that is being started may not be known to run yet.
-        let containers =
-            ContainerSlot::ALL.into_iter().filter_map(|it| entry.replica.container(it));
-        let active = containers.filter(|it| !it.has_exited() || entry.replica.is_changing());
-        let written = written_sources(active.flat_map(|it| &it.mounts));
-        let source = written.intersection(sources).next()?;
+        let leaving = self.leaving_sources(other, &entry.replica)?;
+        let source = leaving.intersection(sources).next()?;
+
         let message =
             format!("waiting for `{}` to stop writing to `{source}`", other.generated_name());
         Some(Reason::new(ReasonCode::VolumeReleasing, message))
+    }
+
+    /// Returns the sources that the containers of a replica lose by its removal or its rollback.
+    fn leaving_sources<'r>(
+        &self,
+        key: &ReplicaKey,
+        replica: &'r Replica,
+    ) -> Option<BTreeSet<&'r str>> {
+        let object = key.object();
+        let containers = ContainerSlot::ALL.into_iter().filter_map(|slot| replica.container(slot));
+
+        let is_removed = replica.status.state == ReplicaState::Delete
+            || !(self.objects.contains_key(&object) || self.unreadable.contains(&object));
+        if is_removed {
+            // A container that is being started may not be known to run yet.
+            let active = containers.filter(|it| !it.has_exited() || replica.is_changing());
+            return Some(written_sources(active.flat_map(|it| &it.mounts)));
+        }
+
+        let desired = replica.wanted.as_ref()?;
+        let stored = self.object(&object)?;
+        if !stored.is_rollback && desired.generation >= stored.generation {
+            return None;
+        }
+
+        // Until the earlier release is ready, the failed container is kept, and even restarted.
+        let kept = target_sources(desired.target.as_ref().ok()?);
+        let written = written_sources(containers.flat_map(|it| &it.mounts));
+        Some(&written - &kept)
     }
 
     /// Checks whether an apply has made `key` wait for `other`, which writes to one of `sources`.
@@ -86,4 +105,9 @@ impl<R: Records> NodeState<R> {
         );
         Some(Reason::new(ReasonCode::VolumeInUse, message))
     }
+}
+
+fn target_sources(target: &RenderedTarget) -> BTreeSet<&str> {
+    let specs = target.rendered.init.iter().chain([&target.rendered.main]);
+    written_sources(specs.flat_map(|spec| &spec.mounts))
 }

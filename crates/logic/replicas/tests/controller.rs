@@ -46,6 +46,7 @@ impl Records for Plain {
             updated: Timestamp::UNIX_EPOCH,
             applied_at: 0,
             restart: 0,
+            is_rollback: false,
             images: &IMAGES,
         }
     }

@@ -34,14 +34,14 @@ pub(super) struct ApplyPlan {
 
 /// The inputs of one attempt.
 #[derive(Clone, Copy)]
-pub(super) struct Attempt<'a> {
-    pub(super) request: &'a ApplyRequest,
-    pub(super) digests: &'a BTreeMap<ObjectKey, Resolved>,
+pub(crate) struct Attempt<'a> {
+    pub(crate) request: &'a ApplyRequest,
+    pub(crate) digests: &'a BTreeMap<ObjectKey, Resolved>,
     /// Why the orphans have to stay, if a new service lacks its image.
-    pub(super) missing_image: Option<&'a str>,
-    pub(super) actor: &'a Actor,
+    pub(crate) missing_image: Option<&'a str>,
+    pub(crate) actor: &'a Actor,
     /// The objects that earlier transactions of this apply have stored.
-    pub(super) stored: &'a BTreeMap<ObjectKey, ApplyResult>,
+    pub(crate) stored: &'a BTreeMap<ObjectKey, ApplyResult>,
 }
 
 impl Control {
@@ -71,7 +71,7 @@ impl Control {
 
         let objects = self.plan_objects(request, &definitions, digests, stored, &leaving, actor)?;
         let results = stored.values().chain(objects.results.iter().map(|(_, result)| result));
-        let releases = self.plan_releases(request, &projects, &all, results, &leaving, actor)?;
+        let releases = self.plan_releases(attempt, &projects, &all, results, &leaving)?;
 
         let (removals, remove_last) =
             self.plan_orphan_removal(request, &releases.remove_now, &objects, actor)?;

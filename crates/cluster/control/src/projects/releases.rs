@@ -8,7 +8,12 @@ use smr_placement::project::{Author, Member, ProjectChange, StoredOrphan, plan_r
 use smr_wire::{ApplyAction, ApplyResult};
 
 use super::StoredProjects;
-use crate::{Actor, ApplyRequest, Control, DecryptedObject, Error, steps::Step};
+use crate::{
+    Actor, Control, DecryptedObject, Error,
+    apply::Attempt,
+    digests::{Resolved, images},
+    steps::Step,
+};
 
 /// The number of earlier releases that a project keeps.
 const KEPT_RELEASES: u64 = 10;
@@ -27,13 +32,13 @@ impl Control {
     /// Plans a release for each project. `results` are those of the objects that the apply plans.
     pub(crate) fn plan_releases<'r>(
         &self,
-        request: &ApplyRequest,
+        attempt: Attempt<'_>,
         projects: &StoredProjects,
         all: &[&Definition],
         results: impl Iterator<Item = &'r ApplyResult>,
         leaving: &BTreeSet<ObjectKey>,
-        actor: &Actor,
     ) -> Result<PlannedReleases, Error> {
+        let Attempt { request, digests, actor, .. } = attempt;
         let mut planned = PlannedReleases::default();
 
         // An older leader would neither hold services back nor remove orphans.
@@ -58,7 +63,7 @@ impl Control {
         for (group, project) in &projects.by_group {
             let services = self.stored_services(group, all)?;
             let members: Vec<_> = (services.iter())
-                .filter_map(|(wanted, stored)| member(wanted, stored.as_ref(), &results))
+                .filter_map(|(wanted, stored)| member(wanted, stored.as_ref(), &results, digests))
                 .collect();
 
             // The orphans of a renamed project are in its former group.
@@ -219,14 +224,18 @@ fn member<'a>(
     wanted: &'a Definition,
     stored: Option<&'a DecryptedObject>,
     results: &BTreeMap<&ObjectKey, &ApplyResult>,
+    digests: &'a BTreeMap<ObjectKey, Resolved>,
 ) -> Option<Member<'a>> {
     let result = results.get(&wanted.key());
     let generation = result.map(|it| it.generation).or(stored.map(|it| it.generation))?;
     let stored = stored.map(|stored| &stored.definition);
     let is_changed = result.is_some_and(|result| result.action != ApplyAction::Unchanged);
 
+    let resolved = digests.get(&wanted.key()).zip(images(wanted).into_iter().next());
+    let digest = resolved.and_then(|(it, image)| it.digests.get(&image)).map(String::as_str);
+
     let definition = if is_changed { wanted } else { stored.unwrap_or(wanted) };
-    Some(Member { definition, stored, generation, is_changed })
+    Some(Member { definition, stored, digest, generation, is_changed })
 }
 
 /// Stores a release, and moves the previous one to the history.

@@ -1,7 +1,12 @@
 //! Builds the copy of a generation that a rollback stores, and checks that it can still start.
 
+use std::collections::BTreeSet;
+
 use smr_keyspace::{MEMBERS, OBJECTS};
-use smr_model::{Definition, Kind, ObjectKey, Spec, keep_guards, spec::Route};
+use smr_model::{
+    Definition, Kind, ObjectKey, Spec, keep_guards,
+    spec::{Condition, Route},
+};
 use smr_placement::release::{Rollback, RollbackCause, differs_only_in_count, with_count_of};
 use smr_wire::FieldChange;
 
@@ -45,6 +50,20 @@ fn guard_renamed(routes: &mut Vec<Route>, current: &[Route]) -> Vec<String> {
     keep_guards(routes, &renamed)
 }
 
+/// Returns the services that a definition requires by name. Jobs that it only waits for do not count.
+fn needed_services(definition: &Definition) -> BTreeSet<ObjectKey> {
+    let Spec::Containers(spec, _) = &definition.spec else { return BTreeSet::new() };
+
+    let needed = spec.dependencies.iter().filter(|dependency| {
+        let names_replicas = dependency.name == "*"
+            || dependency.name.starts_with(&format!("{}-", dependency.group));
+        !names_replicas
+            && dependency.required != Some(false)
+            && dependency.condition != Condition::Completed
+    });
+    needed.map(|it| ObjectKey::new(Kind::Containers, &it.group, &it.name)).collect()
+}
+
 impl Control {
     pub(super) fn copy(
         &self,
@@ -55,6 +74,9 @@ impl Control {
         let Target { current, original, keeps_count, .. } = target;
         let (key, restores) = (current.key(), original.generation);
         let References { pins, removed_networks, problem } = self.references(original)?;
+        let problem =
+            problem.or(self.removed_dependency(&original.definition, &current.definition)?);
+
         // An automatic rollback is already in progress, so refusing it would only leave the
         // failed definition in force.
         if let Some(problem) = problem.filter(|_| cause != RollbackCause::Failure) {
@@ -128,6 +150,23 @@ impl Control {
             return Err(Error::SameDefinition { key, generation: restores });
         }
         Ok(Copy { object, changes, removed_networks, guarded })
+    }
+
+    /// Describes a service that only the original depends on, if it no longer exists. A rollback
+    /// waits for no dependency, so the old code would be ready and could not reach it.
+    fn removed_dependency(
+        &self,
+        original: &Definition,
+        current: &Definition,
+    ) -> Result<Option<String>, Error> {
+        let still_needed = needed_services(current);
+
+        for key in needed_services(original).difference(&still_needed) {
+            if !self.has_row(&OBJECTS.key(key))? {
+                return Ok(Some(format!("it depends on `{}`, which was removed", key.short())));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns whether two generations differ at most by a scale or a restart.

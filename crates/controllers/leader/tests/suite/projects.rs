@@ -279,6 +279,68 @@ async fn an_orphan_makes_way_for_a_successor_with_its_volume_and_returns_if_that
     assert!(!project.exists("db"));
 }
 
+/// A site whose service and step need the database with this name.
+fn site_with_database(tag: &str, database: &str) -> String {
+    let needed = format!("dependencies: [{{group: g, name: {database}}}");
+    let site = with_step("web", tag, "")
+        .replace("dependencies: [", &format!("{needed}, "))
+        .replace("restart: never", &format!("restart: never, {needed}]"));
+
+    site + &service(database, "1", VOLUME)
+}
+
+async fn refused_rollback(project: &Project) -> String {
+    let request = RollbackRequest { projects: vec!["g".to_owned()], ..RollbackRequest::default() };
+    project.it.control.roll_back(&request, &kim()).await.unwrap_err().to_string()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renamed_database_keeps_the_name_that_the_running_code_needs() {
+    let project = Project::new().await;
+    project.ship(&site_with_database("1", "db"), ReleaseState::Ready).await;
+
+    project.ship(&site_with_database("bad", "pg"), ReleaseState::Failed).await;
+    project.wait_for_entry("+db:1", 2).await;
+    assert!(project.diary().ends_with(&["-pg".to_owned(), "+db:1".to_owned()]));
+
+    project.ship(&site_with_database("2", "pg"), ReleaseState::Ready).await;
+    assert!(!project.exists("db"));
+
+    let error = refused_rollback(&project).await;
+    assert!(error.contains("depends on `g/db`, which was removed"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_orphan_makes_way_for_a_successor_that_was_applied_before_its_removal() {
+    let project = Project::new().await;
+    project.ship(&service("db", "1", VOLUME), ReleaseState::Ready).await;
+
+    let renamed = service("pg", "1", VOLUME) + &service("web", "crash", "");
+    let query = ApplyQuery { project: true, projects: "g".to_owned(), ..ApplyQuery::default() };
+    let request = ApplyRequest::decode(&renamed, "compose.yaml", &query).unwrap();
+    project.it.control.apply_request(request, &kim()).await.unwrap();
+    project.wait_for(ReleaseState::Failed).await;
+
+    apply(&project.it.control, &renamed.replace("crash", "crash2")).await;
+    project.wait_for_entry("-db", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_never_returns_to_code_that_has_not_started() {
+    let project = Project::new().await;
+    project.ship(&service("web", "1", ""), ReleaseState::Ready).await;
+
+    // The new worker is held back while the step hangs.
+    apply(&project.it.control, &shop("slow")).await;
+    project.wait_for_entry("+web-pre-1:slow", 1).await;
+    project
+        .ship(&(service("web", "2", "") + &service("worker", "2", "")), ReleaseState::Ready)
+        .await;
+
+    let error = refused_rollback(&project).await;
+    assert!(error.contains("worker` has no earlier release that worked"), "{error}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_orphan_goes_with_the_apply_if_that_changes_nothing_else() {
     let project = Project::new().await;

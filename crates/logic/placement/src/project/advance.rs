@@ -45,14 +45,31 @@ pub(super) struct ServiceFacts {
     pub(super) has_been_ready: bool,
 }
 
+/// What a service has to do with the volume or host port of an orphan.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Claim {
+    /// Whether its current generation needs that place.
+    pub(super) is_wanted: bool,
+    /// Whether one of its replicas may be using it.
+    pub(super) is_held: bool,
+}
+
+/// Returns whether a successor has no release of its own to return to.
+pub(super) fn is_newcomer(release: &Release, name: &str, has_been_ready: bool) -> bool {
+    let has_left = !release.services.contains_key(name);
+    !has_been_ready && (has_left || release.created.contains(name))
+}
+
 /// A release with the state of its services.
 pub(super) struct Progress<'a> {
     pub(super) group: &'a str,
     pub(super) release: &'a Release,
     /// Looks up a service by group and name.
     pub(super) facts: &'a dyn Fn(&str, &str) -> Option<ServiceFacts>,
-    /// Says whether a replica of the named service may use the volume or host port of an orphan.
-    pub(super) runs_in_place_of: &'a dyn Fn(&str, &ObjectKey) -> bool,
+    /// Looks up the claim of the named service on the place of an orphan.
+    pub(super) claim: &'a dyn Fn(&str, &ObjectKey) -> Claim,
+    /// Says whether the last working generation of the named service depends on another service.
+    pub(super) relies_on: &'a dyn Fn(&str, &ObjectKey) -> bool,
 }
 
 impl Progress<'_> {
@@ -170,14 +187,17 @@ impl Progress<'_> {
             let is_rolled_back =
                 self.service(name).is_some_and(|it| self.is_rolled_back(name, &it));
             let may_start = self.gate_hold(name, gate, steps.as_ref()).is_none();
+            let is_removed =
+                !self.release.services.contains_key(name) && self.service(name).is_none();
 
-            if is_rolled_back || (may_start && self.make_way_for(name, &mut next)) {
+            if is_rolled_back || is_removed || (may_start && self.make_way_for(name, &mut next)) {
                 next.gates.remove(name);
             }
         }
 
         if self.release.status.state != ReleaseState::Ready {
             self.withdraw_failed_successors(steps.as_ref(), &mut next);
+            self.withdraw_unused_successors(steps.as_ref(), &mut next);
             self.bring_back_orphans(steps.as_ref(), &mut next);
             next.status = self.judge();
         }
@@ -216,9 +236,7 @@ impl Progress<'_> {
     /// that has served before is not taken away: its rollout rolls it back.
     fn withdraw_failed_successors(&self, steps: Option<&Hold>, next: &mut Release) {
         let is_new = |name: &&String| {
-            let has_left = !self.release.services.contains_key(*name);
-            (has_left || self.release.created.contains(*name))
-                && self.service(name).is_some_and(|it| !it.has_been_ready)
+            self.service(name).is_some_and(|it| is_newcomer(self.release, name, it.has_been_ready))
         };
 
         for orphan in self.release.orphans.iter().filter(|orphan| orphan.is_displaced) {
@@ -227,6 +245,31 @@ impl Progress<'_> {
 
             for name in orphan.successors.iter().filter(is_new) {
                 next.gates.entry(name.clone()).or_default().failure.get_or_insert(failure.clone());
+            }
+        }
+    }
+
+    /// A renamed database may work, and its migration fail. The old code then keeps running and
+    /// needs the old name, so the successor goes, unless other code has moved over to it.
+    fn withdraw_unused_successors(&self, steps: Option<&Hold>, next: &mut Release) {
+        let services =
+            || self.release.services.keys().filter(|it| !self.release.steps.contains(*it));
+
+        for orphan in self.release.orphans.iter().filter(|orphan| orphan.is_displaced) {
+            let mut dependents = services().filter(|name| (self.relies_on)(name, &orphan.key));
+            let Some(stranded) = dependents.find(|name| self.failure_of(name, steps).is_some())
+            else {
+                continue;
+            };
+
+            for name in orphan.successors.intersection(&self.release.created) {
+                let successor = ObjectKey::new(Kind::Containers, self.group, name);
+                if services().any(|other| (self.relies_on)(other, &successor)) {
+                    continue;
+                }
+
+                let why = format!("`{stranded}` was not released, and needs `{}`", orphan.key.name);
+                next.gates.entry(name.clone()).or_default().failure.get_or_insert(why);
             }
         }
     }
@@ -251,7 +294,8 @@ impl Progress<'_> {
     fn bring_back_orphans(&self, steps: Option<&Hold>, next: &mut Release) {
         for (orphan, next) in self.release.orphans.iter().zip(&mut next.orphans) {
             let needs_place = |name: &String| {
-                (self.runs_in_place_of)(name, &orphan.key) || self.may_start(name, orphan, steps)
+                let claim = (self.claim)(name, &orphan.key);
+                claim.is_held || (claim.is_wanted && self.may_start(name, orphan, steps))
             };
             if orphan.is_displaced && !orphan.successors.iter().any(needs_place) {
                 next.is_displaced = false;
@@ -261,14 +305,9 @@ impl Progress<'_> {
 
     /// Returns whether a successor may get a replica without waiting for the orphan once more.
     fn may_start(&self, name: &str, orphan: &Orphan, steps: Option<&Hold>) -> bool {
-        let Some(facts) = self.service(name) else { return false };
-
-        match self.release.gates.get(name) {
-            Some(gate) => {
-                self.gate_hold(name, gate, steps).is_none() && !self.has_failed_successor(orphan)
-            }
-            None => !facts.is_rollback || facts.status.state == ReleaseState::Progressing,
-        }
+        self.release.gates.get(name).is_none_or(|gate| {
+            self.gate_hold(name, gate, steps).is_none() && !self.has_failed_successor(orphan)
+        })
     }
 
     /// Returns the status of the changed service that is furthest from ready.

@@ -4,15 +4,12 @@ use std::collections::BTreeMap;
 
 use smr_keyspace::Row;
 use smr_model::{
-    Assignment, Definition, ObjectKey, Reason, ReasonCode, Release, ReleaseState, ReplicaKey,
-    ReplicaState, Spec,
+    Assignment, ObjectKey, Reason, ReasonCode, Release, ReleaseState, ReplicaKey, ReplicaState,
+    Spec,
 };
 use smr_state::Revision;
 
-use super::{
-    advance::{Hold, Progress, ServiceFacts},
-    plan::collide,
-};
+use super::advance::{Hold, Progress, ServiceFacts};
 use crate::{
     AssignmentBatch, Controller, GenerationCause, GroupName, controller::Scope, object::Object,
 };
@@ -45,50 +42,6 @@ impl Controller {
 
     pub(crate) fn hold_of(&self, service: &GroupName) -> Option<&Hold> {
         self.holds.get(service).map(|(_, hold)| hold)
-    }
-
-    /// Returns whether an orphan has stopped for a new generation that has yet to succeed.
-    pub(crate) fn is_taking_over(&self, service: &GroupName) -> bool {
-        let Some((release, _)) = self.releases.get(&service.0) else { return false };
-        let Some(object) = self.objects.get(service) else { return false };
-
-        let is_rollback = object.current().is_none_or(|it| it.cause == GenerationCause::Rollback);
-        if is_rollback || release.gates.contains_key(&service.1) {
-            return false;
-        }
-
-        // Once it has succeeded in the orphan's place, its further releases are ordinary ones.
-        let last_ready = object.verdict.last_ready;
-        let succeeded = object.definition(last_ready).filter(|_| last_ready > 0);
-        release.orphans.iter().any(|orphan| {
-            orphan.is_displaced
-                && orphan.successors.contains(&service.1)
-                && !succeeded.is_some_and(|it| self.collides_with(&orphan.key, it))
-        })
-    }
-
-    fn collides_with(&self, orphan: &ObjectKey, other: &Definition) -> bool {
-        let orphan = self.objects.get(&(orphan.group.clone(), orphan.name.clone()));
-        let orphan = orphan.and_then(Object::current);
-
-        orphan.is_some_and(|orphan| collide(&orphan.definition, other, &self.volumes.objects))
-    }
-
-    /// Returns whether a replica of a service may use the volume or host port of an orphan.
-    fn runs_in_place_of(&self, service: &GroupName, orphan: &ObjectKey) -> bool {
-        let Some(object) = self.objects.get(service) else { return false };
-
-        let placed = object.assignments.values().filter(|(it, _)| it.node.is_some());
-        let reported = object.statuses.values().flat_map(BTreeMap::values);
-        let mut generations =
-            placed.map(|(it, _)| it.generation).chain(reported.map(|it| it.rollout.generation));
-
-        // Two servers on one volume would destroy it, so an unknown generation counts as well.
-        let (_, known) = object.retained_generations();
-        generations.any(|generation| {
-            let definition = object.definition(generation).filter(|_| known.contains(&generation));
-            definition.is_none_or(|it| self.collides_with(orphan, it))
-        })
     }
 
     /// Returns whether a service must have no replica on any node.
@@ -175,10 +128,19 @@ impl Controller {
         let facts = |group: &str, name: &str| {
             self.facts(self.objects.get(&(group.to_owned(), name.to_owned()))?)
         };
-        let runs_in_place_of = |name: &str, orphan: &ObjectKey| {
-            self.runs_in_place_of(&(group.to_owned(), name.to_owned()), orphan)
+        let claim = |name: &str, orphan: &ObjectKey| {
+            self.claim(&(group.to_owned(), name.to_owned()), orphan)
         };
-        Some(read(&Progress { group, release, facts: &facts, runs_in_place_of: &runs_in_place_of }))
+        let relies_on = |name: &str, other: &ObjectKey| {
+            self.relies_on(&(group.to_owned(), name.to_owned()), other)
+        };
+        Some(read(&Progress {
+            group,
+            release,
+            facts: &facts,
+            claim: &claim,
+            relies_on: &relies_on,
+        }))
     }
 
     fn facts(&self, object: &Object) -> Option<ServiceFacts> {
@@ -228,6 +190,6 @@ impl Controller {
 }
 
 /// Returns whether [`Controller::withhold`] wrote an assignment. The scheduler has other reasons.
-pub(crate) fn is_withheld(assignment: &Assignment) -> bool {
+pub(super) fn is_withheld(assignment: &Assignment) -> bool {
     assignment.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::NoNode)
 }

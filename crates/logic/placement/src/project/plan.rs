@@ -16,6 +16,8 @@ pub struct Member<'a> {
     pub definition: &'a Definition,
     /// Its definition before the apply, if it existed.
     pub stored: Option<&'a Definition>,
+    /// The digest of its image, if the apply has resolved one.
+    pub digest: Option<&'a str>,
     /// Its generation after the apply.
     pub generation: u64,
     /// Whether the apply stores that generation.
@@ -69,6 +71,12 @@ pub struct ReleasePlan {
 impl<'a> Member<'a> {
     fn name(&self) -> &'a str {
         &self.definition.meta.name
+    }
+
+    /// Compose gives the same build another name in each service, so the digest counts too.
+    fn has_image_of(&self, other: &Self) -> bool {
+        image(self.definition) == image(other.definition)
+            || (self.digest.is_some() && self.digest == other.digest)
     }
 
     /// Returns the services of its own project that it depends on, each with the condition.
@@ -202,7 +210,6 @@ fn plan_gates(
     let steps = || release.steps.iter().map(|name| members[name.as_str()]);
 
     let needed_by_steps = with_dependencies(steps().map(Member::name).collect(), &members);
-    let step_images: BTreeSet<_> = steps().filter_map(|step| image(step.definition)).collect();
     let successors: BTreeSet<&str> =
         release.orphans.iter().flat_map(|orphan| &orphan.successors).map(String::as_str).collect();
     let migrations: BTreeSet<&str> = (change.members.iter().flat_map(Member::dependencies))
@@ -211,7 +218,11 @@ fn plan_gates(
 
     let is_pending = |name: &str| {
         let is_changed = members.get(name).is_some_and(|member| member.is_changed);
-        is_changed || previous.gates.contains_key(name) || is_displaced(previous, name)
+        // It may have been applied earlier, without the removal of the orphan that blocks it.
+        let needs_way = (release.orphans.iter())
+            .any(|orphan| !orphan.is_displaced && orphan.successors.contains(name));
+
+        is_changed || needs_way || previous.gates.contains_key(name) || is_displaced(previous, name)
     };
     let has_pending_steps = steps().any(|step| release.changed.contains(step.name()));
 
@@ -221,8 +232,12 @@ fn plan_gates(
 
     for (&name, member) in members.iter().filter(|(name, _)| is_pending(name)) {
         let is_replacement = member.stored.is_some() && !release.created.contains(name);
-        let has_step_image = image(member.definition).is_some_and(|it| step_images.contains(&it));
-        let is_new_code = is_replacement || has_step_image || successors.contains(name);
+        let has_step_image = steps().any(|step| member.has_image_of(step));
+        // An orphan that returns to the file as it was must serve again, even if the steps fail.
+        let is_unreleased =
+            member.is_changed || previous.gates.get(name).is_some_and(|gate| gate.awaits_steps);
+        let is_new_code =
+            is_unreleased && (is_replacement || has_step_image || successors.contains(name));
 
         // The nodes order a first start by its dependencies, which include its own steps.
         let dependencies: BTreeSet<&str> = member.dependencies().map(|(name, _)| name).collect();
@@ -308,7 +323,7 @@ fn is_displaced(release: &Release, name: &str) -> bool {
     release.orphans.iter().any(|orphan| orphan.is_displaced && is_service(&orphan.key))
 }
 
-fn spec(definition: &Definition) -> Option<&ContainersSpec> {
+pub(super) fn spec(definition: &Definition) -> Option<&ContainersSpec> {
     match &definition.spec {
         Spec::Containers(spec, _) => Some(spec),
         _ => None,

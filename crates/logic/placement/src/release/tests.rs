@@ -16,7 +16,7 @@ fn history(text: &str) -> Vec<Generation> {
             "r" => Some(ReleaseOutcome::RolledBack),
             _ => None,
         };
-        Generation { number, outcome, continues, replicas }
+        Generation { number, outcome, never_started: false, continues, replicas }
     };
     text.split(' ').zip(1..).map(generation).collect()
 }

@@ -3,7 +3,7 @@
 //! Statuses vanish with their containers, and a first generation has no rollout. So neither says
 //! whether a service that is down now has served for months. Its stored verdict does.
 
-use smr_model::{GenerationStatus, ReleaseState, ReleaseStatus, Rollout, RolloutState};
+use smr_model::{Definition, GenerationStatus, ReleaseState, ReleaseStatus, Rollout, RolloutState};
 
 use crate::object::Object;
 
@@ -20,6 +20,16 @@ impl Object {
     pub(super) fn current_rollout(&self) -> Option<&Rollout> {
         let generation = self.current()?.generation;
         self.last_rollout().filter(|rollout| rollout.restored.unwrap_or(rollout.to) == generation)
+    }
+
+    /// Returns the definition of its last generation that has succeeded, or one with the same containers.
+    pub(crate) fn last_ready_definition(&self) -> Option<&Definition> {
+        let last_ready = Some(self.verdict.last_ready).filter(|generation| *generation > 0)?;
+        let before_rollout = self.last_rollout().map(|rollout| rollout.from);
+
+        let (_, loaded) = self.retained_generations();
+        let mut candidates = [last_ready].into_iter().chain(before_rollout);
+        self.definition(candidates.find(|generation| loaded.contains(generation))?)
     }
 
     /// Sets the verdict on the current generation, and keeps what has worked so far.
