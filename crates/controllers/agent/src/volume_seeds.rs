@@ -21,7 +21,7 @@ use smr_model::{ContainerFile, EngineSpec, FileDirectory, Mount, MountKind, Repl
 use tokio::sync::Mutex;
 
 use self::changes::{Changes, SeededFiles};
-use crate::{convert::error_chain, replica_files::ReplicaFiles};
+use crate::{convert::error_chain, image_source::local_name, replica_files::ReplicaFiles};
 
 /// Maximum number of skipped files named in a warning.
 const MAX_LISTED_FILES: usize = 3;
@@ -131,8 +131,12 @@ impl VolumeSeeds {
                 record.insert(seed.target.clone(), SeededFiles::new(&mount.source, seed));
                 continue;
             };
-            if seed.is_synced {
-                let volume = Volume { engine, name: &mount.source, image: &spec.image };
+            if seed.is_synced && !last.changed_paths(seed).is_empty() {
+                // The engine does not know a built or copied image by its digest.
+                let image = local_name(engine, &spec.image).await?;
+                let image = image.as_deref().unwrap_or(&spec.image);
+
+                let volume = Volume { engine, name: &mount.source, image };
                 let before_write = |files: &[ContainerFile]| {
                     record.insert(seed.target.clone(), last.with_unfinished(files));
                     write(&path, &record)
