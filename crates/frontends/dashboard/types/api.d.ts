@@ -62,6 +62,8 @@ declare namespace Api {
     group?: string;
     number?: number;
     orphans?: Array<ObjectKey>;
+    stops?: Record<string, Array<ObjectKey>>;
+    waits?: Record<string, Array<string>>;
   }
   type ApplyAction = "created" | "updated" | "unchanged";
   interface ApplyResponse {
@@ -109,9 +111,14 @@ declare namespace Api {
     signs: boolean;
   }
   type Availability = "active" | "pause" | "drain";
+  interface AwaitedRemoval {
+    key: ObjectKey;
+    revision: number;
+  }
   interface AwaitedService {
     generation: number;
     key: ObjectKey;
+    required?: boolean;
   }
   type BackupMode = "pause" | "stop" | "dump" | "live";
   interface BackupState {
@@ -861,6 +868,10 @@ declare namespace Api {
     group?: string;
     name?: string;
   }
+  interface ObjectVerdict {
+    key: ObjectKey;
+    status: ReleaseStatus;
+  }
   interface OperationList {
     items: Array<OperationView>;
   }
@@ -1177,6 +1188,7 @@ declare namespace Api {
     revision: number;
     rollout?: Rollout | null;
     stale?: boolean;
+    verdict?: ReleaseStatus | null;
   }
   type RotateAction = "begin" | "switch" | "finish" | "cancel" | "routes";
   interface RotateRequest {
@@ -1278,6 +1290,9 @@ declare namespace Api {
     changed: boolean;
     replicas: Array<ReplicaKey>;
     revision: number;
+  }
+  interface StoppedReleaseList {
+    items?: Array<ObjectVerdict>;
   }
   interface StoreInfo {
     applied: number;
@@ -1394,12 +1409,14 @@ declare namespace Api {
   interface VerdictList {
     isJudged?: boolean;
     items?: Array<ServiceVerdict>;
+    leftovers?: Array<ObjectVerdict>;
     orphans?: Array<ObjectKey>;
     revision?: number;
   }
   interface VerdictRequest {
     after?: number | null;
     releases?: Array<AppliedRelease>;
+    removals?: Array<AwaitedRemoval>;
     replicas?: Array<ReplicaKey>;
     services?: Array<AwaitedService>;
   }

@@ -55,9 +55,9 @@ fn written(field: &str) -> Vec<Value> {
         "secrets" | "resources" => each(
             &|it| json!([{"group": "g", "name": it, "key": "key", "mountPoint": format!("/{field}")}]),
         ),
-        "configurations" | "networks" | "dependencies" => {
-            each(&|it| json!([{"group": "g", "name": it}]))
-        }
+        "configurations" | "networks" => each(&|it| json!([{"group": "g", "name": it}])),
+        // These services do not exist, and a rollback that requires one is refused.
+        "dependencies" => each(&|it| json!([{"group": "g", "name": it, "required": false}])),
         "volumes" => each(&|it| json!([{"type": "volume", "name": it, "mountPoint": "/data"}])),
         "ports" => vec![
             json!([{"container": "80", "host": "8080"}]),

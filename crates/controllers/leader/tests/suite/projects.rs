@@ -307,7 +307,7 @@ async fn a_renamed_database_keeps_the_name_that_the_running_code_needs() {
     assert!(!project.exists("db"));
 
     let error = refused_rollback(&project).await;
-    assert!(error.contains("depends on `g/db`, which was removed"), "{error}");
+    assert!(error.contains("depends on `containers/g/db`, which was removed"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
