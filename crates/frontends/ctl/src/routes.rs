@@ -17,6 +17,8 @@ use super::{DONE, Outcome, names, with_progress_note};
 
 /// Poll interval for certificates, which watches do not report.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long an auth server may take to listen. A first release is ready before it does.
+const AUTH_SERVER_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Runs `get routes`.
 pub(crate) async fn list(settings: &Settings, format: Option<ObjectFormat>) -> Outcome {
@@ -78,16 +80,24 @@ pub(crate) async fn wait_and_print(
         return Ok(());
     }
     let deadline = tokio::time::Instant::now() + timeout;
+    let auth_deadline = deadline.min(tokio::time::Instant::now() + AUTH_SERVER_TIMEOUT);
+
     let waiting = async {
         loop {
             let missing = match client.routes().await {
                 Ok(mut list) => {
                     list.items.retain(|route| applied.contains(&&route.object));
                     let missing = missing(&list.items, Timestamp::now(), &TimeZone::system())?;
-                    if missing.is_empty() {
+                    if !missing.is_empty() {
+                        missing
+                    } else if may_await_auth_server(&list.items)
+                        && tokio::time::Instant::now() < auth_deadline
+                    {
+                        tokio::time::sleep(POLL_INTERVAL).await;
+                        continue;
+                    } else {
                         return Ok(list.items);
                     }
-                    missing
                 }
                 // Older nodes do not support routes.
                 Err(err) if err.code() == Some(Code::NotFound) => return Ok(Vec::new()),
@@ -101,7 +111,7 @@ pub(crate) async fn wait_and_print(
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    let routes = with_progress_note(settings, "waiting for certificates", waiting).await?;
+    let routes = with_progress_note(settings, "waiting for the routes", waiting).await?;
     require_auth_servers(&routes)?;
     for route in &routes {
         let state =
@@ -115,6 +125,13 @@ pub(crate) async fn wait_and_print(
             .note("note: clients must trust the cluster's web CA; `smrctl cert root` prints it");
     }
     Ok(())
+}
+
+/// Returns whether a route lacks its auth server while one of these routes has yet to listen.
+fn may_await_auth_server(routes: &[RouteView]) -> bool {
+    let is_starting =
+        |route: &RouteView| route.ready == 0 && route.replicas > 0 && route.maintenance.is_none();
+    routes.iter().any(|route| route.problem.is_some()) && routes.iter().any(is_starting)
 }
 
 pub(crate) fn require_auth_servers(routes: &[RouteView]) -> Result<(), Error> {
