@@ -163,3 +163,16 @@ fn a_new_service_with_the_build_of_a_step_waits_for_that_step() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn a_wait_outlasts_an_auth_server_that_listens_late() -> Result<()> {
+    with_shop(|shop| {
+        let late = "image: busybox, command: [sh, -c, 'sleep 12; exec httpd -f -h /etc']";
+        shop.release(&format!(
+            "auth: {{{late}, stop_signal: SIGKILL, x-routes: [{{host: auth.test, port: 80, tls: 'off'}}]}}, \
+             web: {{{SERVER}, x-routes: [{{host: shop.test, port: 80, tls: 'off', \
+             forwardAuth: {{url: 'http://auth.test/hosts'}}}}]}}"
+        ))?;
+        shop.serves("80/hosts", "localhost")
+    })
+}
