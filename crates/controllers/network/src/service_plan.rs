@@ -26,6 +26,8 @@ pub(crate) struct HostInterfaces {
 pub(crate) struct ServicePlanner {
     /// For each object with virtual addresses: the network name and replicas of each address.
     objects: BTreeMap<ObjectName, BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)>>,
+    /// The objects whose addresses lead to the replicas of a successor.
+    renamed: BTreeSet<ObjectName>,
     local: Arc<LocalEndpoints>,
 }
 
@@ -33,7 +35,7 @@ impl ServicePlanner {
     /// Applies the changes since the last call.
     pub(crate) fn update(&mut self, endpoints: &mut Endpoints, local: &Arc<LocalEndpoints>) {
         let changed = endpoints.take_changed();
-        let objects: BTreeSet<ObjectName> = if changed.all {
+        let mut objects: BTreeSet<ObjectName> = if changed.all {
             self.objects.clear();
             let with_addresses = endpoints.objects_with_vips();
             with_addresses.map(|(group, name)| (group.to_owned(), name.to_owned())).collect()
@@ -42,7 +44,14 @@ impl ServicePlanner {
             let replicas = changed.replicas.into_iter().chain(own);
             changed.objects.into_iter().chain(replicas.map(|key| (key.group, key.name))).collect()
         };
+        // They are few and short-lived, so they are not matched against the changes of their successors.
+        objects.append(&mut self.renamed);
+
         for object in objects {
+            if endpoints.served_by(&object.0, &object.1) != object.1 {
+                self.renamed.insert(object.clone());
+            }
+
             let services = services(endpoints, local, &object);
             if services.is_empty() {
                 self.objects.remove(&object);
@@ -92,9 +101,11 @@ fn services(
     (group, name): &ObjectName,
 ) -> BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)> {
     let addresses = endpoints.routed_addresses(group, name);
+    let server = endpoints.served_by(group, name);
+
     let service = |(network, address): (&str, Ipv4Addr)| {
         let on_network =
-            endpoints.for_object(local, group, name).filter(|it| it.network == network);
+            endpoints.for_object(local, group, server).filter(|it| it.network == network);
         let replicas = on_network.filter_map(|it| match it.address {
             IpAddr::V4(replica) => Some(replica),
             IpAddr::V6(_) => None,
@@ -179,6 +190,28 @@ mod tests {
     fn around() -> HostInterfaces {
         let bridge = |name: &str| (name.to_owned(), ServiceBridge::default());
         HostInterfaces { bridges: [("cluster".to_owned(), bridge("br-smr0"))].into(), device: None }
+    }
+
+    #[test]
+    fn the_address_of_a_renamed_service_follows_the_replicas_of_its_successor() {
+        let mut endpoints = Endpoints::new(1);
+        let mut planner = ServicePlanner::default();
+        let address = Ipv4Addr::new(10, 10, 250, 1);
+
+        let record = json!({"addresses": {"cluster": address}, "successor": name(1)});
+        let renamed = Some((SERVICE_ADDRESSES.path(("shop", name(0))), Some(record)));
+        let successor_serves = stored(&Step::Elsewhere(1, 2, Some(7)));
+
+        for (revision, change) in (1..).zip([renamed, successor_serves]) {
+            let (key, value) = change.unwrap();
+            let value = value.unwrap().to_string().into_bytes();
+            let kv = KeyValue { key, value, ..KeyValue::default() };
+            endpoints.apply(revision, &[Event { kind: EventKind::Put, kv, prev: None }]);
+            planner.update(&mut endpoints, &Arc::default());
+        }
+
+        let replicas = &planner.plan(&around()).services[&address].replicas;
+        assert_eq!(*replicas, [Ipv4Addr::new(10, 10, 2, 7)].into());
     }
 
     proptest! {

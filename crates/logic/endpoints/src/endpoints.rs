@@ -424,6 +424,12 @@ impl Endpoints {
         self.service_addresses.get(&key).into_iter().flat_map(ServiceAddresses::routed)
     }
 
+    /// Returns the name of the object whose replicas get the traffic of these virtual addresses.
+    pub fn served_by<'a>(&'a self, group: &str, name: &'a str) -> &'a str {
+        let record = self.service_addresses.get(&(group.to_owned(), name.to_owned()));
+        record.and_then(|record| record.successor.as_deref()).unwrap_or(name)
+    }
+
     /// Returns the group and name of each object that has virtual addresses.
     pub fn objects_with_vips(&self) -> impl Iterator<Item = (&str, &str)> {
         self.service_addresses.keys().map(|(group, name)| (group.as_str(), name.as_str()))

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use smr_keyspace::{
-    Change, FLANNEL_PREFIX, FORMER_SERVICE_ADDRESSES, NODES, OBJECTS, Row, SERVICE_ADDRESSES,
+    Change, FLANNEL_PREFIX, FORMER_SERVICE_ADDRESSES, NODES, OBJECTS, RELEASES, Row, SERVICE_ADDRESSES,
     SUBNETS, service_object, service_of,
 };
 use smr_mesh::{
@@ -17,7 +17,7 @@ use smr_mesh::{
     ServiceView, SubnetKey, allocate_addresses,
 };
 use smr_model::{
-    Feature, FormerServiceAddresses, Kind, NodeFeatures, ObjectKey, ServiceAddresses, Support,
+    Feature, FormerServiceAddresses, Kind, NodeFeatures, ObjectKey, Release, ServiceAddresses, Support,
     spec::OVERLAY,
 };
 use smr_state::{Cache, CmpOp, Compare, Event, KeyValue, Revision, Txn};
@@ -44,6 +44,8 @@ pub struct Services {
     /// The objects whose record in `current` is unreadable, and has the last known addresses.
     unreadable: BTreeSet<Service>,
     former: BTreeMap<Service, (FormerServiceAddresses, Revision)>,
+    /// By group, the new names of the orphans that have stopped for their successors.
+    renamed: BTreeMap<String, BTreeMap<String, String>>,
     support: Support,
     revision: Revision,
     has_changed: bool,
@@ -86,6 +88,7 @@ impl Cache for Services {
         FLANNEL_PREFIX,
         NODES.prefix(),
         OBJECTS.prefix(),
+        RELEASES.prefix(),
         FORMER_SERVICE_ADDRESSES.prefix(),
         SERVICE_ADDRESSES.prefix(),
     ];
@@ -144,6 +147,8 @@ impl Services {
                 }
             };
             true
+        } else if let Some((group, row)) = change.row(&RELEASES) {
+            self.set_release(group, &row.readable().unwrap_or_default())
         } else if let Some((node, row)) = change.row(&NODES.view::<NodeFeatures>()) {
             // A node with an unreadable status counts as the oldest version.
             self.support.set(node, change.written.map(|_| row.readable().unwrap_or_default()))
@@ -151,6 +156,20 @@ impl Services {
             change.path.starts_with(FLANNEL_PREFIX)
         };
         self.has_changed |= changed;
+    }
+
+    /// Returns whether the change matters.
+    fn set_release(&mut self, group: String, release: &Release) -> bool {
+        let displaced = release.orphans.iter().filter(|it| it.is_displaced && it.key.group == group);
+        let renamed: BTreeMap<String, String> = displaced
+            .filter_map(|orphan| Some((orphan.key.name.clone(), orphan.new_name()?.clone())))
+            .collect();
+
+        let has_changed = self.renamed.remove(&group).unwrap_or_default() != renamed;
+        if !renamed.is_empty() {
+            self.renamed.insert(group, renamed);
+        }
+        has_changed
     }
 
     /// Returns whether the change matters.
@@ -290,7 +309,8 @@ impl Services {
                 .map(|(network, address)| (*address, network.clone()))
                 .collect();
             let aliases = self.cached_names(service);
-            let record = ServiceAddresses { addresses, aliases, inherited, problem };
+            let successor = self.renamed.get(&service.0).and_then(|it| it.get(&service.1)).cloned();
+            let record = ServiceAddresses { addresses, aliases, inherited, successor, problem };
             records.extend(self.store_txn(service, record, now));
         }
         let removed = self.current.keys().filter(|service| !services.contains_key(*service));

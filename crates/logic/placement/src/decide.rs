@@ -507,7 +507,7 @@ impl Controller {
                 uid: &current.uid,
                 generation: current.generation,
                 policy: &current.policy,
-                takeover: self.undoable_takeover(name),
+                takeover: self.undoable_takeover(name).as_ref(),
                 has_started: object.verdict.last_started == current.generation,
                 rollback_policy: &object.rollback_policy().unwrap_or_default(),
                 is_rollback: current.is_rollback,

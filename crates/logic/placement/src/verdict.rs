@@ -33,7 +33,7 @@ impl Controller {
     /// Judges these services, and arranges to do so again when their monitor time or deadline ends.
     pub(crate) fn judge_services(&mut self, services: &BTreeSet<GroupName>, now: Timestamp) {
         for service in services {
-            self.monitored.remove(service);
+            let was_monitored = self.monitored.remove(service).is_some();
             let Some((verdict, monitored_until)) = self.judge(service, now) else { continue };
 
             self.monitored.extend(monitored_until.map(|until| (service.clone(), until)));
@@ -46,6 +46,9 @@ impl Controller {
             // The rollout of a takeover ends by the verdict.
             if is_new && self.is_taking_over(service) {
                 self.mark(service.clone(), Scope::Rollout);
+            }
+            if is_new || was_monitored != monitored_until.is_some() {
+                self.mark_shared_takeovers(&service.0);
             }
         }
     }

@@ -179,6 +179,13 @@ pub struct Orphan {
     pub is_displaced: bool,
 }
 
+impl Orphan {
+    /// Returns the service that it was renamed to: its only successor.
+    pub fn new_name(&self) -> Option<&String> {
+        self.successors.first().filter(|_| self.successors.len() == 1)
+    }
+}
+
 impl Release {
     /// Returns whether the leader still has something to hold back or to remove.
     pub fn is_pending(&self) -> bool {

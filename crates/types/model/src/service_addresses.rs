@@ -24,6 +24,10 @@ pub struct ServiceAddresses {
     /// They are routed but never resolved, for clients such as nginx that resolve a name only once.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inherited: BTreeMap<Ipv4Addr, String>,
+    /// The service of its group that these addresses lead to, because the object has stopped for it.
+    /// The code that a release has yet to replace thus reaches a renamed database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<String>,
     /// Why the leader could not allocate an address, if it failed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub problem: String,

@@ -71,9 +71,9 @@ impl Control {
             let is_own = |it: &&DecryptedObject| {
                 projects.by_group.len() == 1 || it.definition.meta.group == *group
             };
-            let orphans: Vec<_> = (orphans.iter().filter(is_own))
-                .map(|orphan| StoredOrphan { definition: &orphan.definition, uid: &orphan.uid })
-                .collect();
+            let orphans = (orphans.iter().filter(is_own))
+                .map(|orphan| self.stored_orphan(orphan))
+                .collect::<Result<Vec<_>, _>>()?;
 
             let previous = self.without_removed_services(group, project.release.clone())?;
             let change = ProjectChange {
@@ -115,6 +115,11 @@ impl Control {
         let applied = all.iter().filter(|it| it.kind() == Kind::Volume).map(|it| (*it).clone());
 
         Ok(stored.chain(applied).map(|volume| (volume.key(), volume)).collect())
+    }
+
+    fn stored_orphan<'a>(&self, orphan: &'a DecryptedObject) -> Result<StoredOrphan<'a>, Error> {
+        let has_virtual_address = !self.service_addresses_of(&orphan.definition.key())?.is_empty();
+        Ok(StoredOrphan { definition: &orphan.definition, uid: &orphan.uid, has_virtual_address })
     }
 
     /// Drops the gates of services that were removed. They must not hold a new one of that name.

@@ -279,6 +279,26 @@ async fn an_orphan_makes_way_for_a_successor_with_its_volume_and_returns_if_that
     assert!(!project.exists("db"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn services_that_share_the_place_of_an_orphan_succeed_or_fail_together() {
+    const PORT: &str = "ports: [{container: '80', host: '8080'}],";
+    let project = Project::new().await;
+    let before = service("old", "1", &format!("{VOLUME} {PORT}")) + &service("web", "1", "");
+    project.ship(&before, ReleaseState::Ready).await;
+
+    // `store` starts only after `web` has come up with the port.
+    let needs_web = format!("{VOLUME} dependencies: [{{group: g, name: web}}],");
+    let split = |tag| service("store", tag, &needs_web) + &service("web", "2", PORT);
+
+    apply(&project.it.control, &split("crash")).await;
+    project.wait_for_entry("+old:1", 2).await;
+    project.wait_for_entry("+web:2", 1).await;
+    assert_eq!(project.diary().iter().rfind(|it| it.starts_with("+web")).unwrap(), "+web:1");
+
+    project.ship(&split("2"), ReleaseState::Ready).await;
+    assert!(!project.exists("old"));
+}
+
 /// A site whose service and step need the database with this name.
 fn site_with_database(tag: &str, database: &str) -> String {
     let needed = format!("dependencies: [{{group: g, name: {database}}}");
@@ -311,7 +331,7 @@ async fn a_renamed_database_keeps_the_name_that_the_running_code_needs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_plan_warns_that_running_code_loses_a_renamed_database() {
+async fn the_plan_warns_that_running_code_loses_a_renamed_database_without_a_virtual_address() {
     let project = Project::new().await;
     project.ship(&site_with_database("1", "db"), ReleaseState::Ready).await;
 

@@ -287,3 +287,25 @@ fn the_address_follows_an_alias_that_moved_before_its_object_was_removed() {
     cluster.settle();
     assert!(cluster.services.current.values().any(|it| it.0.inherited.contains_key(&cached)));
 }
+
+#[test]
+fn an_orphan_names_its_only_successor_while_it_has_stopped_for_that() {
+    let mut cluster = Cluster::new();
+    cluster.object("db", &json!({"endpoint": "vip"}));
+
+    for (successors, is_displaced, expected) in [
+        (vec!["pg"], false, None),
+        (vec!["pg"], true, Some("pg")),
+        (vec!["pg", "proxy"], true, None),
+    ] {
+        let key = ObjectKey::new(Kind::Containers, "shop", "db");
+        let orphan =
+            json!({"key": key, "uid": "u", "successors": successors, "isDisplaced": is_displaced});
+        cluster.put(&RELEASES.path("shop"), &json!({"orphans": [orphan]}));
+        cluster.settle();
+
+        let stored = &cluster.stored[&SERVICE_ADDRESSES.path(("shop", "db"))];
+        let record: ServiceAddresses = serde_json::from_slice(&stored.value).unwrap();
+        assert_eq!(record.successor.as_deref(), expected);
+    }
+}

@@ -33,6 +33,8 @@ pub(super) struct ServiceFacts {
     pub(super) is_restart: bool,
     /// Whether it is ready by a check. Otherwise only its monitor time shows that it works.
     pub(super) is_checked: bool,
+    /// Whether its replicas have been up for their monitor time, even if its rollout is still open.
+    pub(super) is_settled: bool,
     /// Whether all its replicas have completed.
     pub(super) has_completed: bool,
     /// Whether a container of an earlier generation runs.
@@ -84,6 +86,33 @@ impl Progress<'_> {
 
     fn displaced_by<'s>(&'s self, name: &'s str) -> impl Iterator<Item = &'s Orphan> {
         self.release.orphans.iter().filter(move |orphan| orphan.successors.contains(name))
+    }
+
+    /// Returns the other services that share the place of a stopped orphan with this one.
+    pub(super) fn partners_of<'s>(&'s self, name: &'s str) -> impl Iterator<Item = &'s String> {
+        let orphans = self.displaced_by(name).filter(|orphan| orphan.is_displaced);
+        let successors = orphans.flat_map(|orphan| &orphan.successors);
+
+        successors.filter(move |other| *other != name && self.release.services.contains_key(*other))
+    }
+
+    /// An orphan can only return if all its successors leave, so they succeed or fail together.
+    /// Returns what the others mean for one of them, unless they all work.
+    pub(super) fn verdict_of_partners(&self, name: &str) -> Option<ReleaseStatus> {
+        let steps = self.steps_hold();
+
+        for partner in self.partners_of(name) {
+            if let Some(why) = self.failure_of(partner, steps.as_ref()) {
+                let message = format!("`{partner}` has failed in the same orphan's place: {why}");
+                return Some(ReleaseStatus::new(ReleaseState::Failed, message));
+            }
+        }
+
+        let works = |partner: &String| {
+            !self.release.gates.contains_key(partner)
+                && self.service(partner).is_some_and(|facts| facts.is_settled)
+        };
+        (!self.partners_of(name).all(works)).then(|| ReleaseState::Progressing.into())
     }
 
     /// Returns the services that must not start their current generation, by group and name.
@@ -160,6 +189,12 @@ impl Progress<'_> {
             _ if facts.has_completed || facts.awaits_placement => None,
             ReleaseState::Ready if !is_step => None,
             ReleaseState::Monitoring if !is_step && facts.is_checked => None,
+            // It becomes ready with its partners, which may be waiting for it.
+            ReleaseState::Monitoring
+                if facts.is_settled && self.partners_of(name).next().is_some() =>
+            {
+                None
+            }
             _ => waiting,
         }
     }

@@ -22,6 +22,7 @@ impl Controller {
             // Keep the last known gates: without them, new code would start before its steps.
             Row::Unreadable(_) => return,
         }
+        self.mark_shared_takeovers(&group);
         self.dirty_releases.insert(group);
     }
 
@@ -123,7 +124,7 @@ impl Controller {
         }
     }
 
-    fn with_progress<T>(&self, group: &str, read: impl FnOnce(&Progress<'_>) -> T) -> Option<T> {
+    pub(super) fn with_progress<T>(&self, group: &str, read: impl FnOnce(&Progress<'_>) -> T) -> Option<T> {
         let (release, _) = self.releases.get(group)?;
         let facts = |group: &str, name: &str| {
             self.facts(self.objects.get(&(group.to_owned(), name.to_owned()))?)
@@ -174,7 +175,11 @@ impl Controller {
         let follows = spec.placement.as_ref().is_some_and(|it| !it.affinity.is_empty());
         let lacks_node = statuses().any(|(assignment, _)| assignment.node.is_none());
 
+        let meta = &current.definition.meta;
+        let is_monitored = self.monitored.contains_key(&(meta.group.clone(), meta.name.clone()));
+
         Some(ServiceFacts {
+            is_settled: object.verdict.status.state.is_up() && !is_monitored,
             generation: current.generation,
             status: object.verdict.status.clone(),
             has_been_ready: object.verdict.last_ready > 0,

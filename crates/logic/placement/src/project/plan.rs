@@ -31,6 +31,8 @@ pub struct StoredOrphan<'a> {
     pub definition: &'a Definition,
     /// Its uid.
     pub uid: &'a str,
+    /// Whether it has a virtual address, which can lead to its successor.
+    pub has_virtual_address: bool,
 }
 
 /// Who applies a release, and from where.
@@ -121,7 +123,9 @@ pub fn plan_release(change: &ProjectChange<'_>, now: Timestamp) -> ReleasePlan {
         deferred.iter().map(|orphan| plan_orphan(orphan, change, previous, &release)).collect();
     release.gates = plan_gates(change, previous, &release);
 
-    let warnings = release.orphans.iter().filter_map(|it| rename_warning(it, change)).collect();
+    let unreachable = (release.orphans.iter().zip(deferred))
+        .filter(|(orphan, stored)| !stored.has_virtual_address || orphan.new_name().is_none());
+    let warnings = unreachable.filter_map(|(orphan, _)| rename_warning(orphan, change)).collect();
     ReleasePlan { release: Some(release), remove_now, warnings }
 }
 

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     Controller, GenerationCause, GroupName,
+    controller::Scope,
     object::{CurrentGeneration, Object},
     rollout::after,
 };
@@ -88,12 +89,31 @@ impl Controller {
     }
 
     /// Returns the verdict on a takeover that a rollback could undo. A new service is withdrawn instead.
-    pub(crate) fn undoable_takeover(&self, service: &GroupName) -> Option<&ReleaseStatus> {
-        let (release, _) = self.releases.get(&service.0)?;
+    pub(crate) fn undoable_takeover(&self, service: &GroupName) -> Option<ReleaseStatus> {
+        let (group, name) = service;
+        let (release, _) = self.releases.get(group)?;
         let verdict = &self.objects.get(service)?.verdict;
 
-        let is_new = is_newcomer(release, &service.1, verdict.last_ready > 0);
-        (!is_new && self.is_taking_over(service)).then_some(&verdict.status)
+        if is_newcomer(release, name, verdict.last_ready > 0) || !self.is_taking_over(service) {
+            return None;
+        }
+        if verdict.status.state == ReleaseState::Failed {
+            return Some(verdict.status.clone());
+        }
+
+        let partners = self.with_progress(group, |progress| progress.verdict_of_partners(name))?;
+        Some(partners.unwrap_or_else(|| verdict.status.clone()))
+    }
+
+    /// Marks the services of a project whose rollouts depend on each other, because they share an orphan's place.
+    pub(crate) fn mark_shared_takeovers(&mut self, group: &str) {
+        let orphans = self.releases.get(group).into_iter().flat_map(|(it, _)| &it.orphans);
+        let shared = orphans.filter(|orphan| orphan.is_displaced && orphan.successors.len() > 1);
+        let names: Vec<String> = shared.flat_map(|orphan| orphan.successors.clone()).collect();
+
+        for name in names {
+            self.mark((group.to_owned(), name), Scope::Rollout);
+        }
     }
 
     /// Returns the verdict on a successor that is not ready, and its deadline if that is still to come.
