@@ -121,6 +121,23 @@ fn tasks_tell_their_state_and_their_logs_are_merged() {
     assert!(ended.iter().all(|it| it["Spec"]["ContainerSpec"]["Env"].to_string().contains("V=1")));
     assert_eq!(await_lines(6).matches("| out-2-").count(), 3);
 
+    // The log options add their attributes to each line.
+    let labelled = "--name tagged --container-label tier=gold --log-driver json-file --log-opt labels=tier";
+    create(node, &format!("{labelled} busybox"), "echo hello; exec sleep 600");
+    await_tasks(node, "tagged", "running", 1);
+    wait("the line with its attributes", LIMIT, || {
+        let text = docker(node, "service logs --details tagged");
+        if text.contains("| tier=gold hello") { Ok(()) } else { Err(text) }
+    })
+    .unwrap();
+
+    // A follower outlasts a service without replicas.
+    docker(node, "service scale web=0");
+    await_tasks(node, "web", "running", 0);
+    docker(node, "service scale -d web=3");
+    await_tasks(node, "web", "running", 3);
+    await_lines(9);
+
     // A lost node ends only its part.
     cluster.node(2).kill().unwrap();
     let logs = cluster[1].docker(&["service", "logs", "web"]).unwrap();

@@ -1,5 +1,6 @@
 //! The tasks of services, and their logs.
 
+mod compat;
 mod index;
 mod logs;
 mod removed;

@@ -1,8 +1,4 @@
-//! `docker service logs`: merges the log streams of a service's containers on all nodes.
-//!
-//! Each container has a reader, and all readers write whole lines to one small bounded channel, so
-//! a slow client applies backpressure to the engines instead of filling memory. If a reader fails,
-//! the others continue.
+//! `docker service logs`: translates the cluster's merged log into Docker's frames.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,27 +7,25 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use http::{HeaderMap, Method, StatusCode};
-use http_body_util::BodyExt as _;
-use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
+use http::{HeaderMap, Method};
+use jiff::Timestamp;
 use smr_control::{RelayBody, multiplexed_frame};
 use smr_docker_spec::Query;
 use smr_keyspace::{OBJECTS, STATUSES};
-use smr_model::{Health, Kind};
+use smr_model::{Feature, Kind};
 use smr_swarm_spec::task::{
-    TaskState,
-    logs::{LogConverter, LogFormat, task_details},
+    Task, TaskState,
+    logs::{LogFormat, parse_since, task_details},
     node_id,
 };
-use smr_wire::{LineKind, LinesQuery, LogScope};
-use tokio::{
-    sync::{mpsc, watch},
-    task::JoinSet,
-    time::Instant,
-};
+use smr_wire::{LineKind, LinesQuery, LogCursor, LogLine, LogScope};
+use tokio::{sync::mpsc, time::Instant};
 
-use super::{find_task, service::ServiceTasks};
+use super::{
+    compat::{self, MAX_FOLLOWED},
+    find_task,
+    service::ServiceTasks,
+};
 use crate::{
     call::{Call, read_body},
     reply::{self, Failure, Reply},
@@ -39,20 +33,28 @@ use crate::{
     swarm_objects::SwarmObject,
 };
 
-/// How many containers are read at a time without `follow`.
-const MAX_READERS: usize = 32;
-/// The maximum number of containers that one request follows.
-const MAX_FOLLOWED: usize = 1000;
 /// The number of chunks that are buffered for the client.
 const QUEUED_CHUNKS: usize = 16;
-/// The minimum interval between two reads of the service's replicas.
-const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
-/// How long an engine has to begin its response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The delay before a broken stream is opened again.
-const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The maximum size of an engine's error response.
-const MAX_ERROR_BYTES: usize = 64 << 10;
+/// The most lines in one chunk.
+const CHUNK_LINES: usize = 64;
+/// How long the task of a container is remembered. Its id changes once in a start-first update.
+const TASK_CACHE_TIME: Duration = Duration::from_secs(1);
+/// How long an engine has to name the attributes of a container's lines, and the size of its answer.
+const ATTRIBUTES_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_ATTRIBUTES_BYTES: usize = 1 << 20;
+/// The channels of Docker's frames.
+const STDOUT: u8 = 1;
+const STDERR: u8 = 2;
+const SYSTEM_ERROR: u8 = 3;
+
+/// A client's request, and the way back to it.
+pub(super) struct LogRequest {
+    pub(super) call: Call,
+    /// The only task to read, if the request is for a single task.
+    pub(super) task: Option<String>,
+    pub(super) output: LogFormat,
+    pub(super) sender: mpsc::Sender<Bytes>,
+}
 
 pub(super) async fn service_logs(call: Call, _: RelayBody) -> Reply {
     let service = call.api.find_swarm_object(Kind::Containers, "service", &call.name).await?;
@@ -65,7 +67,46 @@ pub(super) async fn task_logs(call: Call, _: RelayBody) -> Reply {
 }
 
 async fn respond(call: Call, service: SwarmObject, task: Option<String>) -> Reply {
-    let query = &call.query;
+    check_query(&call.query)?;
+    let tasks = ServiceTasks::read(&call.api, service).await?;
+
+    let is_large =
+        task.is_none() && tasks.tasks().filter(|it| it.has_output()).count() > MAX_FOLLOWED;
+    if is_large && call.query.flag("follow") {
+        let message =
+            format!("cannot follow more than {MAX_FOLLOWED} tasks; follow single tasks instead");
+        return Err(Failure::invalid(message));
+    }
+    let needs_compat = is_large || call.control().older_node(Feature::Monitoring)?.is_some();
+
+    let output = LogFormat {
+        is_terminal: tasks.spec_at(tasks.service.object.generation).engine.tty,
+        has_timestamps: call.query.flag("timestamps"),
+        has_details: call.query.flag("details"),
+    };
+    let version = call.version;
+    let (sender, mut receiver) = mpsc::channel(QUEUED_CHUNKS);
+    let request = LogRequest { call, task, output, sender: sender.clone() };
+
+    let sending = async move {
+        if needs_compat {
+            compat::send_log(request, tasks).await;
+        } else {
+            Translator::new(request, tasks).run().await;
+        }
+    };
+    tokio::spawn(async move {
+        tokio::select! {
+            () = sending => {}
+            () = sender.closed() => {}
+        }
+    });
+
+    let chunks = stream::poll_fn(move |context| receiver.poll_recv(context));
+    Ok(with_stream_type(reply::stream("", chunks), output_format(output.is_terminal), version))
+}
+
+fn check_query(query: &Query) -> Result<(), Failure> {
     if !query.flag("stdout") && !query.flag("stderr") {
         return Err(Failure::invalid("Bad parameters: you must choose at least one stream"));
     }
@@ -75,333 +116,227 @@ async fn respond(call: Call, service: SwarmObject, task: Option<String>) -> Repl
     if !query.text("since").bytes().all(|it| it.is_ascii_digit() || b".-".contains(&it)) {
         return Err(Failure::invalid("since must be a Unix timestamp"));
     }
-    let tasks = ServiceTasks::read(&call.api, service.clone()).await?;
-    let follows = query.flag("follow");
-    if follows
-        && task.is_none()
-        && tasks.tasks().filter(|it| it.has_output()).count() > MAX_FOLLOWED
-    {
-        let message =
-            format!("cannot follow more than {MAX_FOLLOWED} tasks; follow single tasks instead");
-        return Err(Failure::invalid(message));
-    }
-    let output = LogFormat {
-        is_terminal: tasks.spec_at(service.object.generation).engine.tty,
-        has_timestamps: query.flag("timestamps"),
-        has_details: query.flag("details"),
-    };
-    let (sender, mut receiver) = mpsc::channel(QUEUED_CHUNKS);
-    let version = call.version;
-    let mut merger = Merger {
-        call,
-        service,
-        task,
-        follows,
-        output,
-        sender: sender.clone(),
-        sources: BTreeMap::new(),
-        readers: JoinSet::new(),
-        problems: BTreeSet::new(),
-    };
-    tokio::spawn(async move {
-        tokio::select! {
-            () = merger.run(tasks) => {}
-            () = sender.closed() => {}
-        }
-    });
-    let chunks = stream::poll_fn(move |context| receiver.poll_recv(context));
-    Ok(with_stream_type(reply::stream("", chunks), output_format(output.is_terminal), version))
+    Ok(())
 }
 
-/// A container whose log is part of the response.
-struct Source {
-    node: u64,
-    node_name: String,
-    is_terminal: bool,
-    /// The ids that prefix each line. The task id can change during a start-first update.
-    details: watch::Sender<String>,
-    task_number: u32,
-    /// The container's last start time. A restarted container needs a new stream.
-    started: Option<Timestamp>,
-    /// Whether `tail` applies. False for a container that appears later, whose lines are all new.
-    uses_tail: bool,
-    /// The timestamp of the last line sent to the client.
-    read_until: Option<Timestamp>,
-    is_due: bool,
-    is_reading: bool,
-}
-
-/// How a reader ended: its container, the time of its last line, and its error.
-type ReaderEnd = (String, Option<Timestamp>, Result<(), Failure>);
-
-struct Merger {
-    call: Call,
-    service: SwarmObject,
-    /// The only task to read, if the request is for a single task.
-    task: Option<String>,
-    follows: bool,
-    output: LogFormat,
-    sender: mpsc::Sender<Bytes>,
-    /// By container id.
-    sources: BTreeMap<String, Source>,
-    readers: JoinSet<ReaderEnd>,
+struct Translator {
+    request: LogRequest,
+    tasks: ServiceTasks,
+    read_at: Instant,
+    /// By short container id, its task's id, until the tasks are read again.
+    task_ids: BTreeMap<String, Option<String>>,
+    /// By replica index, its last container with what the log options add to each of its lines.
+    attributes: BTreeMap<u32, (String, Vec<u8>)>,
     /// The reasons why the output is incomplete.
     problems: BTreeSet<String>,
+    /// Whether the container of the only requested task has ended.
+    has_task_ended: bool,
 }
 
-impl Merger {
-    async fn run(&mut self, tasks: ServiceTasks) {
-        let key = self.service.object.key();
-        let statuses = STATUSES.of_service(&key.group, &key.name);
-        let mut changes =
-            self.call.control().reflector([statuses.range(), OBJECTS.key(&key).range()]);
-        let mut expects_more = self.add_sources(&tasks, true) && self.follows;
-        self.send_removed(&tasks).await;
-        drop(tasks);
-        let mut refresh_at = Instant::now();
+impl Translator {
+    fn new(request: LogRequest, tasks: ServiceTasks) -> Self {
+        Self {
+            request,
+            tasks,
+            read_at: Instant::now(),
+            task_ids: BTreeMap::new(),
+            attributes: BTreeMap::new(),
+            problems: BTreeSet::new(),
+            has_task_ended: false,
+        }
+    }
+
+    async fn run(mut self) {
+        let key = self.tasks.service.object.key();
+        let statuses = STATUSES.of_service(&key.group, &key.name).range();
+        let mut changes = self.request.call.control().reflector([statuses, OBJECTS.key(&key).range()]);
+
+        let first = self.query();
+        let mut cursor = LogCursor::default();
         loop {
-            self.start_readers();
-            if self.readers.is_empty() && !expects_more {
+            let is_readable = self.copy(cursor.resume(&first), &mut cursor).await;
+            if !is_readable || !first.follow || self.request.task.is_some() {
                 break;
             }
-            let changed = async {
-                tokio::time::sleep_until(refresh_at).await;
-                changes.changed().await;
-            };
-            tokio::select! {
-                Some(end) = self.readers.join_next() => {
-                    if let Ok(end) = end {
-                        self.record_end(end);
-                    }
-                }
-                () = changed, if expects_more => {
-                    refresh_at = Instant::now() + REFRESH_INTERVAL;
-                    expects_more = self.refresh().await;
-                }
+
+            // The cluster's log ends when no replica is active, but Swarm's lasts as long as the service.
+            changes.changed().await;
+            if !self.refresh().await {
+                break;
             }
         }
-        if !self.problems.is_empty() && !self.output.is_terminal {
-            let problems = Vec::from_iter(std::mem::take(&mut self.problems)).join("; ");
+
+        if !self.problems.is_empty() && !self.request.output.is_terminal {
+            let problems = Vec::from_iter(self.problems).join("; ");
             let message = format!("incomplete log stream: {problems}\n");
-            let _ = self.sender.send(multiplexed_frame(3, message.as_bytes())).await;
+            let frame = multiplexed_frame(SYSTEM_ERROR, message.as_bytes());
+            let _ = self.request.sender.send(frame).await;
         }
     }
 
-    /// With `since`, sends the lines of removed containers. Clients look each task up, so they get the slot's present one.
-    async fn send_removed(&self, tasks: &ServiceTasks) -> Option<()> {
-        let (asked, key) = (&self.call.query, self.service.object.key());
-        let since = asked.text("since").parse().ok().filter(|it| {
-            *it > 0.0 && self.task.is_none() && matches!(asked.text("tail"), "" | "all")
-        })?;
-        let since = Timestamp::from_duration(SignedDuration::try_from_secs_f64(since).ok()?).ok();
-        let query = LinesQuery {
-            of: format!("{}/{}", key.group, key.name),
-            containers: LogScope::Removed,
+    fn query(&self) -> LinesQuery {
+        let asked = &self.request.call.query;
+        let key = self.tasks.service.object.key();
+        let task = self.tasks.tasks().find(|task| self.request.task.as_ref() == Some(&task.id));
+
+        let tail = asked.text("tail").parse().ok();
+        let since = parse_since(asked.text("since")).filter(|it| *it > Timestamp::UNIX_EPOCH);
+        let looks_back = since.is_some() && tail.is_none() && task.is_none();
+
+        LinesQuery {
+            of: task.as_ref().map_or_else(
+                || format!("{}/{}", key.group, key.name),
+                |task| LinesQuery::path(&task.status.key),
+            ),
+            containers: if looks_back { LogScope::All } else { LogScope::Current },
+            follow: asked.flag("follow") && task.is_none_or(|it| it.state <= TaskState::Running),
+            tail,
             since,
+            resumable: true,
             ..LinesQuery::default()
-        };
-        let slots: BTreeMap<_, _> =
-            tasks.tasks().map(|it| (it.status.key.index, it.id.clone())).collect();
-        let mut converter = LogConverter::new(
-            LogFormat { is_terminal: false, has_timestamps: true, has_details: false },
-            self.output,
-        );
-        let mut lines = self.call.api.runtime.history.lines(query).ok()?;
-        while let Some(line) = lines.next().await {
-            let (channel, name) =
-                if line.kind == LineKind::Stdout { (1, "stdout") } else { (2, "stderr") };
-            let Some(task) = slots.get(&line.replica.index).filter(|_| asked.flag(name)) else {
-                continue;
-            };
-            let (details, mut converted) =
-                (task_details(&node_id(&line.node), &self.service.id, task), Vec::new());
-            let mut text = line.shown(true);
-            if !text.ends_with(b"\n") {
-                text.push(b'\n');
-            }
-            converter.push(&multiplexed_frame(channel, &text), &details, &mut converted).ok()?;
-            self.sender.send(converted.into()).await.ok()?;
-        }
-        Some(())
-    }
-
-    /// Reloads the service. Returns whether more containers may still appear.
-    async fn refresh(&mut self) -> bool {
-        let Ok(object) = self.call.control().object(&self.service.object.key()).await else {
-            return true;
-        };
-        let Some(object) = object.filter(|it| it.uid == self.service.object.uid) else {
-            self.sources.clear();
-            return false;
-        };
-        self.service.object = object.into();
-        match ServiceTasks::read(&self.call.api, self.service.clone()).await {
-            Ok(tasks) => self.add_sources(&tasks, false),
-            Err(_) => true,
         }
     }
 
-    /// Updates the sources. Returns whether more containers may still appear.
-    fn add_sources(&mut self, tasks: &ServiceTasks, is_first: bool) -> bool {
-        let (mut present, mut expects_more) = (BTreeSet::new(), self.task.is_none());
-        let health = self.call.control().node_health().unwrap_or_default();
-        for task in tasks.tasks().filter(|it| self.task.as_ref().is_none_or(|id| *id == it.id)) {
-            expects_more |= task.state <= TaskState::Running;
-            if !task.has_output() {
-                continue;
+    /// Sends the lines of one stream that the client does not have yet. Returns false if it was refused.
+    async fn copy(&mut self, query: LinesQuery, cursor: &mut LogCursor) -> bool {
+        let follows = query.follow;
+        let mut batches = match self.request.call.api.runtime.history.lines(query) {
+            Ok(lines) => lines.ready_chunks(CHUNK_LINES),
+            Err(error) => {
+                self.problems.insert(error.message);
+                return false;
             }
-            let status = task.status;
-            // A request to a lost node would delay the end of the response.
-            if !self.follows
-                && health.get(&status.node_id).is_some_and(|it| it.state == Health::Down)
-            {
-                self.problems.insert(format!("node {} is down", status.node));
-                continue;
-            }
-            present.insert(task.container_id);
-            let details = task_details(&node_id(&status.node), &self.service.id, &task.id);
-            let source =
-                self.sources.entry(task.container_id.to_owned()).or_insert_with(|| Source {
-                    node: status.node_id,
-                    node_name: status.node.clone(),
-                    is_terminal: tasks.spec_at(task.generation).engine.tty,
-                    details: watch::Sender::default(),
-                    task_number: 0,
-                    started: status.started_at,
-                    uses_tail: is_first,
-                    read_until: None,
-                    is_due: true,
-                    is_reading: false,
-                });
-            // A task temporarily has its predecessor's number while the predecessor stops. The
-            // higher number is the final one.
-            if task.number > source.task_number {
-                source.task_number = task.number;
-                source.details.send_replace(details);
-            }
-            let is_kept = status.run.is_some();
-            source.is_due |= std::mem::replace(&mut source.started, status.started_at)
-                != status.started_at
-                && is_kept;
-        }
-        // Keep active readers: a replaced container leaves the status before its stream ends.
-        self.sources.retain(|id, source| source.is_reading || present.contains(id.as_str()));
-        expects_more
-    }
+        };
 
-    fn start_readers(&mut self) {
-        let limit = if self.follows { MAX_FOLLOWED } else { MAX_READERS };
-        let due = self.sources.iter_mut().filter(|(_, it)| it.is_due && !it.is_reading);
-        for (id, source) in due.take(limit.saturating_sub(self.readers.len())) {
-            (source.is_due, source.is_reading) = (false, true);
-            let input = LogFormat {
-                is_terminal: source.is_terminal,
-                // Timestamps are needed to resume a broken stream. Avoid them with a TTY, where the
-                // engine also inserts them in the middle of long lines.
-                has_timestamps: self.output.has_timestamps || (self.follows && !source.is_terminal),
-                // With the log option `env`, the engine's details contain environment variables.
-                has_details: self.output.has_details
-                    && !source.is_terminal
-                    && self.call.projection().shows_values(),
-            };
-            let query = engine_query(&self.call.query, input, source);
-            let mut reader = Reader {
-                call: self.call.clone(),
-                node: source.node,
-                converter: LogConverter::new(input, self.output),
-                details: source.details.subscribe(),
-                sender: self.sender.clone(),
-            };
-            let (id, follows) = (id.clone(), self.follows);
-            self.readers.spawn(async move {
-                let result = reader.read(&format!("/containers/{id}/logs?{query}")).await;
-                let is_untimed = !input.has_timestamps && reader.converter.has_written;
-                let until = reader.converter.last_time.or_else(|| is_untimed.then(Timestamp::now));
-                if follows && result.as_ref().is_err_and(is_transient) {
-                    tokio::time::sleep(RETRY_DELAY).await;
+        while !self.has_task_ended
+            && let Some(batch) = batches.next().await
+        {
+            let mut chunk = Vec::new();
+            for line in batch.into_iter().filter(|line| cursor.accept(line)) {
+                match line.kind {
+                    LineKind::Stdout | LineKind::Stderr => self.write(&line, &mut chunk).await,
+                    LineKind::End => self.note_end(&line).await,
+                    // A followed log catches up when the node returns.
+                    LineKind::Gap if !follows => {
+                        let why = String::from_utf8_lossy(&line.text);
+                        self.problems.insert(format!("node {}: {}", line.node, why.trim_end()));
+                    }
+                    LineKind::Gap | LineKind::Live => {}
                 }
-                (id, until, result)
-            });
-        }
-    }
-
-    fn record_end(&mut self, (id, until, result): ReaderEnd) {
-        let Some(source) = self.sources.get_mut(&id) else { return };
-        (source.is_reading, source.read_until) = (false, until.or(source.read_until));
-        match result {
-            Err(failure) if self.follows && is_transient(&failure) => source.is_due = true,
-            // The container was removed meanwhile.
-            Err(failure)
-                if matches!(failure.status, StatusCode::NOT_FOUND | StatusCode::CONFLICT) => {}
-            Err(failure) => {
-                self.problems.insert(format!("node {}: {}", source.node_name, failure.message));
             }
-            Ok(()) => {}
-        }
-    }
-}
 
-/// Returns whether the failure may be a temporary outage of the node or its engine.
-fn is_transient(failure: &Failure) -> bool {
-    failure.status.as_u16() >= StatusCode::BAD_GATEWAY.as_u16()
-}
-
-fn engine_query(asked: &Query, input: LogFormat, source: &Source) -> Query {
-    let flag = |is_set: bool| if is_set { "1" } else { "0" };
-    let mut query = Query::default()
-        .with("timestamps", flag(input.has_timestamps))
-        .with("details", flag(input.has_details));
-    for name in ["stdout", "stderr", "follow", "since"] {
-        query = query.with(name, asked.text(name));
-    }
-    match source.read_until.and_then(|it| it.checked_add(SignedDuration::from_nanos(1)).ok()) {
-        Some(next) => {
-            query.with("since", format!("{}.{:09}", next.as_second(), next.subsec_nanosecond()))
-        }
-        None if source.uses_tail => query.with("tail", asked.text("tail")),
-        None => query,
-    }
-}
-
-/// Copies the log of one container to the response.
-struct Reader {
-    call: Call,
-    node: u64,
-    converter: LogConverter,
-    details: watch::Receiver<String>,
-    sender: mpsc::Sender<Bytes>,
-}
-
-impl Reader {
-    async fn read(&mut self, target: &str) -> Result<(), Failure> {
-        let unavailable = |message: String| Failure::new(StatusCode::SERVICE_UNAVAILABLE, message);
-        let request =
-            self.call.send(self.node, Method::GET, target, HeaderMap::new(), RelayBody::default());
-        let response = tokio::time::timeout(RESPONSE_TIMEOUT, request).await;
-        let response = response.map_err(|_| unavailable("no response".to_owned()))??;
-        let status = response.status();
-        if status != StatusCode::OK {
-            let body = read_body(response.into_body(), MAX_ERROR_BYTES).await?;
-            let error: Value = serde_json::from_slice(&body).unwrap_or_default();
-            return Err(Failure::new(status, error["message"].as_str().unwrap_or(status.as_str())));
-        }
-        let mut chunks = response.into_body().into_data_stream();
-        while let Some(chunk) = chunks.next().await {
-            let chunk = chunk.map_err(|error| unavailable(error.to_string()))?;
             if !chunk.is_empty() {
-                self.pass_on(&chunk).await?;
+                let _ = self.request.sender.send(chunk.into()).await;
             }
         }
-        self.pass_on(&[]).await
+        true
     }
 
-    async fn pass_on(&mut self, chunk: &[u8]) -> Result<(), Failure> {
-        let mut lines = Vec::new();
-        let converted = self.converter.push(chunk, &self.details.borrow(), &mut lines);
-        if !lines.is_empty() {
-            // If the client is gone, the merger ends all readers.
-            let _ = self.sender.send(lines.into()).await;
+    async fn write(&mut self, line: &LogLine, chunk: &mut Vec<u8>) {
+        let (channel, name) =
+            if line.kind == LineKind::Stdout { (STDOUT, "stdout") } else { (STDERR, "stderr") };
+        if !self.request.call.query.flag(name) {
+            return;
         }
-        converted.map_err(Failure::internal)
+
+        let Some(task) = self.task_of(line).await else { return };
+        if self.request.task.as_ref().is_some_and(|wanted| *wanted != task) {
+            return;
+        }
+
+        let output = self.request.output;
+        let time = format!("{:.9}", line.time);
+        let details = task_details(&node_id(&line.node), &self.tasks.service.id, &task);
+        let attributes = self.attributes_of(line).await;
+        output.write(channel, [time.as_bytes(), attributes, details.as_bytes()], &line.text, chunk);
     }
+
+    async fn note_end(&mut self, line: &LogLine) {
+        if self.request.task.is_some() {
+            self.has_task_ended |= self.task_of(line).await == self.request.task;
+        }
+    }
+
+    /// Returns the task of a line's container. Clients look each task up, so one that is no longer
+    /// known gets the present task of its slot.
+    async fn task_of(&mut self, line: &LogLine) -> Option<String> {
+        let is_own = |task: &Task<'_>| {
+            task.status.key == line.replica && task.container_id.starts_with(&line.container)
+        };
+
+        let is_new = !self.task_ids.contains_key(&line.container)
+            && !self.tasks.tasks().any(|task| is_own(&task));
+        let is_outdated = self.read_at.elapsed() >= TASK_CACHE_TIME;
+        if is_new || is_outdated {
+            self.refresh().await;
+        }
+        if is_outdated {
+            self.task_ids.clear();
+            self.read_at = Instant::now();
+        }
+
+        let find = || {
+            let of_slot = || {
+                let mut tasks = self.tasks.tasks().filter(|_| self.request.task.is_none());
+                tasks.find(|task| task.status.key == line.replica)
+            };
+            self.tasks.tasks().find(is_own).or_else(of_slot).map(|task| task.id)
+        };
+        self.task_ids.entry(line.container.clone()).or_insert_with(find).clone()
+    }
+
+    /// Reads the tasks again. Returns whether the service still exists.
+    async fn refresh(&mut self) -> bool {
+        let call = &self.request.call;
+        let mut service = self.tasks.service.clone();
+
+        let Ok(stored) = call.control().object(&service.object.key()).await else { return true };
+        let Some(object) = stored.filter(|it| it.uid == service.object.uid) else { return false };
+
+        service.object = object.into();
+        if let Ok(tasks) = ServiceTasks::read(&call.api, service).await {
+            self.tasks = tasks;
+        }
+        true
+    }
+
+    /// Returns what log options such as `labels` add to the lines of a container. The merged log
+    /// lacks that, but it is the same on each line, so the engine is asked for one.
+    async fn attributes_of(&mut self, line: &LogLine) -> &[u8] {
+        let LogRequest { call, output, .. } = &self.request;
+        // With the log option `env`, they contain environment variables.
+        if !output.has_details || output.is_terminal || !call.projection().shows_values() {
+            return &[];
+        }
+
+        let (container, attributes) = self.attributes.entry(line.replica.index).or_default();
+        if *container != line.container {
+            container.clone_from(&line.container);
+
+            let task = self.tasks.tasks().find(|it| it.container_id.starts_with(&line.container));
+            let asked = task.map(|it| read_attributes(call, it.status.node_id, it.container_id));
+            *attributes = match asked {
+                Some(asked) => asked.await.unwrap_or_default(),
+                None => Vec::new(),
+            };
+        }
+        attributes
+    }
+}
+
+async fn read_attributes(call: &Call, node: u64, container: &str) -> Option<Vec<u8>> {
+    const HEADER_BYTES: usize = 8;
+
+    let target = format!("/containers/{container}/logs?stdout=1&stderr=1&details=1&tail=1");
+    let read = async {
+        let request = call.send(node, Method::GET, &target, HeaderMap::new(), RelayBody::default());
+        let response = request.await.ok().filter(|it| it.status().is_success())?;
+        read_body(response.into_body(), MAX_ATTRIBUTES_BYTES).await.ok()
+    };
+    let frame = tokio::time::timeout(ATTRIBUTES_TIMEOUT, read).await.ok()??;
+
+    // An earlier generation may have had a terminal, whose output has no frames.
+    let is_framed = matches!(*frame, [STDOUT | STDERR, 0, 0, 0, ..]);
+    let text = frame.get(HEADER_BYTES..).filter(|_| is_framed)?;
+    Some(text.split(|byte| *byte == b' ').next()?.to_vec())
 }

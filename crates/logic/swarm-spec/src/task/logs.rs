@@ -25,6 +25,47 @@ pub struct LogFormat {
     pub has_details: bool,
 }
 
+impl LogFormat {
+    /// Appends a message as whole lines. Each gets those prefixes that this format has: the time, the
+    /// container's attributes, and the task's details.
+    pub fn write(self, stream: u8, prefixes: [&[u8]; 3], message: &[u8], out: &mut Vec<u8>) {
+        let [time, attributes, details] = prefixes;
+
+        let lines = message.split_inclusive(|byte| *byte == b'\n');
+        for line in lines.flat_map(|line| line.chunks(MAX_LINE_BYTES)) {
+            let header = out.len();
+            if !self.is_terminal {
+                out.extend_from_slice(&[stream, 0, 0, 0, 0, 0, 0, 0]);
+            }
+            if self.has_timestamps && !time.is_empty() {
+                out.extend_from_slice(time);
+                out.push(b' ');
+            }
+            if self.has_details {
+                // The task's details go last. Clients keep the last value of a duplicate key, so a
+                // container's label cannot attribute the line to another task.
+                out.extend_from_slice(attributes);
+                out.extend((!attributes.is_empty()).then_some(b','));
+                out.extend_from_slice(details);
+                out.push(b' ');
+            }
+            out.extend_from_slice(line);
+            if !self.is_terminal {
+                let size = (out.len() - header - HEADER_BYTES) as u32;
+                out[header + 4..header + HEADER_BYTES].copy_from_slice(&size.to_be_bytes());
+            }
+        }
+    }
+}
+
+/// Reads the parameter `since`: seconds, with an optional fraction.
+pub fn parse_since(text: &str) -> Option<Timestamp> {
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let nanoseconds = format!("{fraction:0<9.9}").parse().ok()?;
+
+    Timestamp::new(seconds.parse().ok()?, nanoseconds).ok()
+}
+
 /// Returns the attributes from which clients identify the task that logged a line.
 pub fn task_details(node: &str, service: &str, task: &str) -> String {
     const PREFIX: &str = "com.docker.swarm";
@@ -107,30 +148,7 @@ impl LogConverter {
         if self.input.has_details {
             (attributes, message) = split_word(message).unwrap_or((&[], message));
         }
-        let lines = message.split_inclusive(|byte| *byte == b'\n');
-        for line in lines.flat_map(|line| line.chunks(MAX_LINE_BYTES)) {
-            let header = out.len();
-            if !self.output.is_terminal {
-                out.extend_from_slice(&[stream, 0, 0, 0, 0, 0, 0, 0]);
-            }
-            if self.output.has_timestamps && !time.is_empty() {
-                out.extend_from_slice(time);
-                out.push(b' ');
-            }
-            if self.output.has_details {
-                // The task's details go last. Clients keep the last value of a duplicate key, so a
-                // container's label cannot attribute the line to another task.
-                out.extend_from_slice(attributes);
-                out.extend((!attributes.is_empty()).then_some(b','));
-                out.extend_from_slice(details.as_bytes());
-                out.push(b' ');
-            }
-            out.extend_from_slice(line);
-            if !self.output.is_terminal {
-                let size = (out.len() - header - HEADER_BYTES) as u32;
-                out[header + 4..header + HEADER_BYTES].copy_from_slice(&size.to_be_bytes());
-            }
-        }
+        self.output.write(stream, [time, attributes, details.as_bytes()], message, out);
     }
 }
 
@@ -188,6 +206,14 @@ mod tests {
         );
         let framed = convert((TERMINAL, ALL), b"a\r\nb", 1).unwrap();
         assert_eq!(framed, [frame(1, "t=1 a\r\n"), frame(1, "t=1 b")].concat());
+    }
+
+    #[test]
+    fn since_keeps_all_digits_of_its_fraction() {
+        assert_eq!(parse_since("1800000000.000000001"), Timestamp::new(1_800_000_000, 1).ok());
+        assert_eq!(parse_since("5.25"), Timestamp::new(5, 250_000_000).ok());
+        assert_eq!(parse_since("5"), Timestamp::from_second(5).ok());
+        assert_eq!(parse_since(""), None);
     }
 
     #[test]
