@@ -64,14 +64,11 @@ impl ClusterAdmin<'_> {
              node rm {name}`, empty its data directory and join it again"
         );
         let key = FORKED.key(id);
-        let put = Txn::new().then(key.put(&event.time));
+        let put = Txn::new().when(key.absent()).then(key.put(&event.time));
+
         // The compare fails harmlessly if another member recorded it first.
-        self.control.commit_with_event(put.clone().when(key.absent()), event).await?;
-        // Members that restart without this record refuse to vote, and so would never get it. A follower
-        // learns of a commit with the next entry, and stores that fact with the one after it.
-        for _ in 0..2 {
-            self.control.store().txn(put.clone()).await?;
-        }
-        Ok(())
+        self.control.commit_with_event(put, event).await?;
+        // Members that restart without this record refuse to vote, and so would never get it.
+        Ok(self.control.store().persist_commit().await?)
     }
 }

@@ -34,8 +34,9 @@ impl smr_agent::DrainBarrier for DrainBarrier {
     async fn drained(&self, withdrawn: Withdrawn) {
         let Withdrawn { replica, addresses, sequence, revision, stop_timeout } = withdrawn;
         self.applied.wait_for_local(sequence).await;
-        self.wait_for_peers(revision).await;
         let name = replica.generated_name();
+        self.wait_for_peers(&name, revision).await;
+
         let object = (replica.group, replica.name);
         let is_exposed = self.applied.exposed_objects.borrow().contains(&object);
         // Clients that got the address from DNS keep using it, so their connections never go idle.
@@ -100,7 +101,7 @@ impl DrainBarrier {
     }
 
     /// Waits until the other nodes have applied this revision.
-    async fn wait_for_peers(&self, revision: Option<u64>) {
+    async fn wait_for_peers(&self, replica: &str, revision: Option<u64>) {
         let Some(revision) = revision.filter(|revision| *revision > 0) else { return };
         let others = match self.live_peers() {
             Ok(others) => others,
@@ -109,19 +110,36 @@ impl DrainBarrier {
                 return;
             }
         };
+
         let requests = others.into_iter().map(|node| async move {
-            match self.peers.wait_for_dns_revision(node, revision).await {
-                Ok(applied) if applied >= revision => {}
-                Ok(_) => {
-                    tracing::warn!(node, "a node still sends clients to a container that is being stopped")
+            let answer = self.peers.wait_for_dns_revision(node, revision);
+            let is_late = match tokio::time::timeout(PEER_TIMEOUT, answer).await {
+                Ok(Ok(applied)) => applied < revision,
+                // An unreachable node will either be marked down or come back.
+                Ok(Err(error)) => {
+                    tracing::debug!(node, %error, "cannot check with a node before stopping a container");
+                    false
                 }
-                // Do not wait for an unreachable node: it will either be marked down or come back.
-                Err(error) => tracing::debug!(node, %error, "cannot check with a node before stopping a container"),
-            }
+                Err(_) => true,
+            };
+            is_late.then_some(node)
         });
-        let all =
-            async { tokio::join!(join_all(requests), self.applied.wait_for_workers(revision)) };
-        let _ = tokio::time::timeout(PEER_TIMEOUT, all).await;
+        let workers = tokio::time::timeout(PEER_TIMEOUT, self.applied.wait_for_workers(revision));
+        let (managers, workers) = tokio::join!(join_all(requests), workers);
+
+        let names = self.control.node_names().unwrap_or_default();
+        let name = |node: u64| names.get(&node).cloned().unwrap_or_else(|| node.to_string());
+        let mut late: Vec<String> = managers.into_iter().flatten().map(name).collect();
+        late.extend(workers.is_err().then(|| "a worker".to_owned()));
+
+        if !late.is_empty() {
+            metrics::counter!("smr_late_drains_total").increment(1);
+            tracing::warn!(
+                replica,
+                nodes = late.join(", "),
+                "a container is stopped although these nodes may still send clients to it"
+            );
+        }
     }
 
     /// Returns the other managers that are not down. They answer for their workers.

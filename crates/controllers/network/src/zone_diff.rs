@@ -163,8 +163,15 @@ fn build_parts(
                 zone.service_address(network, &group, &names, address);
             }
             for (network, aliases, addresses) in endpoints.network_aliases(local, &group, &object) {
+                let mut own = endpoints.service_addresses(&group, &object);
+                let virtual_address = own
+                    .find(|(on, address)| *on == network && settings.routed.contains(address))
+                    .map(|(_, address)| [IpAddr::V4(address)]);
+
                 for alias in aliases {
-                    zone.network_alias(network, alias, &addresses);
+                    // A name of the service means the same to all groups.
+                    let shared = virtual_address.as_ref().filter(|_| names().any(|it| it == alias));
+                    zone.network_alias(network, alias, shared.map_or(&addresses[..], |it| &it[..]));
                 }
             }
             let all: Vec<_> = endpoints.for_object(local, &group, &object).collect();

@@ -187,6 +187,16 @@ impl Store {
         Ok(removed.then_some(outcome.revision))
     }
 
+    /// Makes the followers remember across a restart that all earlier writes are committed. Otherwise
+    /// they apply the last ones only when they hear from a leader again.
+    pub async fn persist_commit(&self) -> Result<(), Error> {
+        // A follower learns of a commit with the next entry, and stores that fact with the one after it.
+        for _ in 0..2 {
+            self.delete("/smr/no-such-key").await?;
+        }
+        Ok(())
+    }
+
     /// Reads one key of the local copy.
     pub fn get(&self, key: &str) -> Result<Option<KeyValue>, Error> {
         read!(self.copy, |view| smr_state::get(view, key))
