@@ -122,7 +122,8 @@ fn tasks_tell_their_state_and_their_logs_are_merged() {
     assert_eq!(await_lines(6).matches("| out-2-").count(), 3);
 
     // The log options add their attributes to each line.
-    let labelled = "--name tagged --container-label tier=gold --log-driver json-file --log-opt labels=tier";
+    let labelled =
+        "--name tagged --container-label tier=gold --log-driver json-file --log-opt labels=tier";
     create(node, &format!("{labelled} busybox"), "echo hello; exec sleep 600");
     await_tasks(node, "tagged", "running", 1);
     wait("the line with its attributes", LIMIT, || {

@@ -149,7 +149,8 @@ impl Translator {
     async fn run(mut self) {
         let key = self.tasks.service.object.key();
         let statuses = STATUSES.of_service(&key.group, &key.name).range();
-        let mut changes = self.request.call.control().reflector([statuses, OBJECTS.key(&key).range()]);
+        let mut changes =
+            self.request.call.control().reflector([statuses, OBJECTS.key(&key).range()]);
 
         let first = self.query();
         let mut cursor = LogCursor::default();
