@@ -25,7 +25,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_model::DirectoryMount;
+use smr_model::{DirectoryMount, annotations};
 
 pub(crate) use self::directories::directory_volume_name;
 use self::{
@@ -104,6 +104,7 @@ pub fn convert(
         directory_volumes: BTreeMap::new(),
         directory_owners: directories::owners(project),
         directory_mounts: BTreeMap::new(),
+        retried_jobs: BTreeSet::new(),
         http_publisher: project
             .services
             .entries
@@ -157,6 +158,8 @@ struct Converter<'a> {
     directory_owners: BTreeMap<&'a Path, (u32, u32)>,
     /// The mounts of relative directories, by the object name of their service.
     directory_mounts: BTreeMap<String, Vec<DirectoryMount>>,
+    /// The object names of the jobs that restart on failure.
+    retried_jobs: BTreeSet<String>,
     /// A service that publishes port 80 or 443, which rules out routes.
     http_publisher: Option<&'a str>,
 }
@@ -227,11 +230,11 @@ impl Converter<'_> {
             let mut meta = Map::default()
                 .with("group", self.group.as_str())
                 .with("name", object.name.as_str());
-            if let Some(owner) = steps.get(&object.name).filter(|_| object.kind == "containers") {
-                meta = meta.with(
-                    "annotations",
-                    Map::default().with(smr_model::annotations::STEP_OF, owner.as_str()),
-                );
+            let step = steps.get(&object.name).map(|owner| (annotations::STEP_OF, owner.as_str()));
+            let job =
+                self.retried_jobs.contains(&object.name).then_some((annotations::JOB, "true"));
+            if let Some((key, value)) = step.or(job).filter(|_| object.kind == "containers") {
+                meta = meta.with("annotations", Map::default().with(key, value));
             }
             let mut document = Map::default().with("kind", object.kind).with("meta", meta);
             if !object.spec.is_empty() {

@@ -9,16 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use smr_keyspace::{
-    Change, FLANNEL_PREFIX, FORMER_SERVICE_ADDRESSES, NODES, OBJECTS, RELEASES, Row, SERVICE_ADDRESSES,
-    SUBNETS, service_object, service_of,
+    Change, FLANNEL_PREFIX, FORMER_SERVICE_ADDRESSES, NODES, OBJECTS, RELEASES, Row,
+    SERVICE_ADDRESSES, SUBNETS, service_object, service_of,
 };
 use smr_mesh::{
     Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, Service, ServicePlan,
     ServiceView, SubnetKey, allocate_addresses,
 };
 use smr_model::{
-    Feature, FormerServiceAddresses, Kind, NodeFeatures, ObjectKey, Release, ServiceAddresses, Support,
-    spec::OVERLAY,
+    Feature, FormerServiceAddresses, Kind, NodeFeatures, ObjectKey, Release, ServiceAddresses,
+    Support, spec::OVERLAY,
 };
 use smr_state::{Cache, CmpOp, Compare, Event, KeyValue, Revision, Txn};
 
@@ -160,7 +160,8 @@ impl Services {
 
     /// Returns whether the change matters.
     fn set_release(&mut self, group: String, release: &Release) -> bool {
-        let displaced = release.orphans.iter().filter(|it| it.is_displaced && it.key.group == group);
+        let displaced =
+            release.orphans.iter().filter(|it| it.is_displaced && it.key.group == group);
         let renamed: BTreeMap<String, String> = displaced
             .filter_map(|orphan| Some((orphan.key.name.clone(), orphan.new_name()?.clone())))
             .collect();

@@ -58,7 +58,10 @@ impl Converter<'_> {
         let written = condition.or(service.restart.as_ref());
         let Some(written) = written else {
             match (job, policy) {
-                (Some(_), Some(policy)) => spec.put("restart", "on-failure", &policy.location),
+                (Some(_), Some(policy)) => {
+                    self.retried_jobs.insert(service_object_name(&self.group, name));
+                    spec.put("restart", "on-failure", &policy.location);
+                }
                 (Some(mode), None) => return spec.put("restart", "never", &mode.location),
                 _ if self.conditions.completed.contains(name) => {
                     return spec.put("restart", "never", &service.location);
@@ -93,6 +96,9 @@ impl Converter<'_> {
             let message = "the retry limit is ignored: the container is restarted indefinitely";
             let hint = "set `deploy.restart_policy.max_attempts` to limit the restarts";
             self.note(name, "restart", &written.location, message, hint);
+        }
+        if word == "on-failure" && (job.is_some() || self.conditions.completed.contains(name)) {
+            self.retried_jobs.insert(service_object_name(&self.group, name));
         }
         spec.put("restart", word, &written.location);
         if let Some(policy) = policy.filter(|_| word != "never") {

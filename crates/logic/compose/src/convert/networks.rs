@@ -48,6 +48,17 @@ impl Converter<'_> {
                     map = map.with("group", self.group.as_str());
                 }
                 map = map.with("name", self.network_name(key));
+
+                // A network has the project's name in its own, unless the file gives it another.
+                let own_name = format!("{}_{key}", self.project.name.as_str());
+                let given = declared.and_then(|it| it.name.as_ref());
+                let is_shared =
+                    is_external || given.is_some_and(|given| given.as_str() != own_name);
+
+                let domains = domain_names(service, attachment.aliases.iter().flat_map(|it| &it.0));
+                if is_shared && !domains.is_empty() {
+                    map = map.with("aliases", domains.as_slice());
+                }
                 items.push((Yaml::Map(map), Some(attachment.location.clone())));
                 let fixed = [
                     ("ipv4_address", attachment.ipv4_address.as_ref().map(|it| &it.location)),
@@ -140,9 +151,41 @@ impl Converter<'_> {
     }
 }
 
+/// Returns a service's names with dots on one network. Other projects resolve the aliases of an object
+/// only if they have none, and those of an attachment in any case.
+fn domain_names<'a>(
+    service: &'a Service,
+    aliases: impl Iterator<Item = &'a Located<String>>,
+) -> Vec<String> {
+    let names = aliases.chain(&service.hostname).chain(&service.container_name);
+    let domains = names.filter(|name| name.contains('.') && smr_model::is_host_name(name));
+
+    domains.map(|name| name.to_lowercase()).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
 #[cfg(test)]
 mod tests {
     use crate::{ConvertOptions, MemoryFiles, Options, convert, load};
+
+    #[test]
+    fn names_with_dots_become_aliases_only_of_a_network_that_other_projects_share() {
+        let text = "networks: {edge: {external: true}}\nservices: {web: {image: a, hostname: host.test, \
+            networks: {default: {aliases: [own.test]}, edge: {aliases: [shared.test, short]}}}}\n";
+        let files = MemoryFiles([("compose.yaml".into(), text.into())].into());
+        let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
+        let (project, mut report) = load(&["compose.yaml".into()], &options, &files);
+
+        let made = convert(&project, ConvertOptions::default(), &files, &mut report);
+        let lines: Vec<_> = made.last().unwrap().lines.iter().map(|line| &*line.text).collect();
+        let mut parsed = smr_model::parse(&lines.join("\n"), &smr_model::SourceName::new("test"));
+        let smr_model::Spec::Containers(spec, _) = parsed.documents.remove(0).definition.spec
+        else {
+            panic!("{lines:?}")
+        };
+
+        let aliases: Vec<_> = spec.networks.iter().map(|it| it.aliases.join(" ")).collect();
+        assert_eq!(aliases, ["", "host.test shared.test"]);
+    }
 
     #[test]
     fn the_endpoint_mode_is_carried_over_to_the_object() {

@@ -52,6 +52,13 @@ impl Converter<'_> {
         let location = location.unwrap_or(&service.location);
         let image = &self.project.image_of(name, service);
         let (repository, tag) = split_reference(image);
+        // A definition reads an empty tag as `latest`, which for a database is a major upgrade.
+        if tag.is_empty() {
+            let message = format!("`{image}` has an empty tag");
+            let hint = "set its variable, or write a default, as in `${TAG:-16}`";
+            self.error(name, "image", location, &message, hint);
+        }
+
         spec.put("image", repository, location);
         spec.put("tag", tag, location);
         if let Some(build) = built {
@@ -343,6 +350,18 @@ fn put_size(spec: &mut Map, field: &str, value: Option<&Located<Size>>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tag_that_an_unset_variable_leaves_empty_is_refused() {
+        let text = "services: {db: {image: 'postgres:${TAG:-}'}}\n";
+        let files = crate::MemoryFiles([("compose.yaml".into(), text.into())].into());
+        let options = crate::Options { directory_name: "shop".to_owned(), ..Default::default() };
+
+        let (project, mut report) = crate::load(&["compose.yaml".into()], &options, &files);
+        assert!(!report.has_errors());
+        crate::convert(&project, crate::ConvertOptions::default(), &files, &mut report);
+        assert!(report.has_errors());
+    }
 
     #[test]
     fn images_have_a_repository_and_a_tag() {

@@ -14,6 +14,7 @@ use super::{
 /// Returns whether [`DeployedProject::keep_on_one_host`] may concern a project with this service.
 pub fn may_need_one_host(spec: &ContainersSpec) -> bool {
     spec.host_need().is_some()
+        || spec.network_mode == "host"
         || spec.has_engine_socket()
         || is_on_default_bridge(spec)
         || external_networks(spec).next().is_some()
@@ -44,6 +45,8 @@ impl DeployedProject<'_> {
     ) -> Option<String> {
         let mut services = self.services_in(definitions);
         let HostGroup { members, cause } = self.host_group(&services);
+        let spread_caller =
+            spread_caller_warning(self.group, &services, &members).filter(|_| self.nodes.len() > 1);
         services.retain(|name, _| members.contains(*name));
         let preferences = self.preferences(&services, cause.is_some(), is_moving_here);
         let mut rule_sets = BTreeSet::new();
@@ -70,13 +73,14 @@ impl DeployedProject<'_> {
         } else if nodes.len() > 1 {
             "they run on several nodes"
         } else {
-            return None;
+            return spread_caller;
         };
+        let Some(cause) = cause.filter(|_| members.len() > 1) else { return spread_caller };
+
         Some(format!(
-            "the services of `{}` may not find each other: {}, but {remedy}; give them the same `node.hostname==NODE` in \
+            "the services of `{}` may not find each other: {cause}, but {remedy}; give them the same `node.hostname==NODE` in \
              `deploy.placement.constraints`",
             self.group,
-            cause.filter(|_| members.len() > 1)?
         ))
     }
 
@@ -104,7 +108,7 @@ impl DeployedProject<'_> {
             } else if has_loopback && spec.network_mode == "host" {
                 group.cause =
                     Some(format!("`{name}` reaches only the loopback ports of its own node"));
-            } else if spec.host_need().is_none() {
+            } else if !needs_own_host(spec) {
                 continue;
             }
             group.members.extend(linked);
@@ -148,6 +152,36 @@ impl DeployedProject<'_> {
         let node = chosen.chain(running).chain(unused).find(|node| self.nodes.contains_key(node));
         fixed.or(node.map(on_node)).unwrap_or_default()
     }
+}
+
+/// Returns whether a service needs the host that its file was written for. Replicas that only call
+/// their host stay spread, because one node would defeat their purpose.
+fn needs_own_host(spec: &ContainersSpec) -> bool {
+    let is_single = spec.replica_count() <= 1;
+
+    match spec.host_need() {
+        Some(HostNeed::HostGateway) => is_single,
+        Some(HostNeed::Device | HostNeed::Address(_) | HostNeed::LoopbackPort) => true,
+        None => is_single && spec.network_mode == "host",
+    }
+}
+
+fn spread_caller_warning(
+    group: &str,
+    services: &Services<'_>,
+    members: &BTreeSet<String>,
+) -> Option<String> {
+    let (name, _) = services.iter().find(|(name, spec)| {
+        spec.host_need() == Some(HostNeed::HostGateway)
+            && spec.placement.as_ref().is_some_and(|it| !has_written_rules(it))
+            && !spec.is_global()
+            && !members.contains(**name)
+    })?;
+
+    Some(format!(
+        "each replica of `{group}/{name}` reaches its own node by `host-gateway`; if it means one server, give it \
+         `node.hostname==NODE` in `deploy.placement.constraints`"
+    ))
 }
 
 fn address_preference(spec: &ContainersSpec) -> Option<Vec<String>> {

@@ -273,7 +273,9 @@ fn what_assumes_one_host_prefers_one_node_wherever_it_is_applied_next() {
         (&format!("{SOCKET}, labels: [io.smr.docker-socket=viewer]"), "", [""; 2]),
         ("devices: [/dev/ttyUSB0]", "", ["node.id==~2", ""]),
         ("ports: ['127.0.0.1:80:80']", "network_mode: host", ["node.id==~2"; 2]),
-        ("ports: ['10.0.0.5:80:80']", "network_mode: host", ["node.ip==~10.0.0.5", ""]),
+        ("ports: ['10.0.0.5:80:80']", "network_mode: host", ["node.ip==~10.0.0.5", "node.id==~2"]),
+        ("extra_hosts: ['db:host-gateway']", "", ["node.id==~2", ""]),
+        ("extra_hosts: ['db:host-gateway'], scale: 2", "network_mode: host, scale: 2", [""; 2]),
         ("networks: [lan]", "networks: [lan]", ["node.id==~1"; 2]),
         ("network_mode: bridge", "network_mode: bridge, links: [a]", ["node.id==~2"; 2]),
     ] {

@@ -190,7 +190,7 @@ fn a_large_project_is_read() {
             "  s{number}: {{{more}, env_file: all.env, volumes: [d{number}:/data], labels: {{a: b}}, {ports}}}"
         )
     };
-    let common = "services:\n  base:\n    image: x:$TAG\n    environment:\n".to_owned()
+    let common = "services:\n  base:\n    image: x:${TAG:-1}\n    environment:\n".to_owned()
         + &(0..50)
             .map(|it| format!("      KEY_{it}: value of ${{X:-{it}}}\n"))
             .collect::<Vec<String>>()
