@@ -19,6 +19,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of external networks in a node's status.
 const MAX_EXTERNAL_NETWORKS: usize = 256;
 
+/// How long the first status of a node waits for an engine that does not answer.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Interval for checking whether the local context's certificate was renewed.
 const POLL_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -115,6 +118,11 @@ pub(crate) async fn run(
     let mut start_reported = false;
     let mut disk = None;
     let mut external_networks = BTreeSet::new();
+
+    // Until its first check the engine would count as unreachable, and `docker run` be refused for that.
+    let first_check = status.wait_for(|status| *status != EngineStatus::Unknown);
+    drop(tokio::time::timeout(FIRST_CHECK_TIMEOUT, first_check).await);
+
     loop {
         let now = status.borrow_and_update().clone();
         let is_known = now != EngineStatus::Unknown;

@@ -145,6 +145,11 @@ impl Control {
             if !done.deleted.contains(&object) && !missing.contains(&object) {
                 continue;
             }
+            if discards && known.volumes.iter().any(|it| it.kind == VolumeOrigin::Bind) {
+                self.store_decision(&replica.name, |plan| plan.release_directories(&replica))
+                    .await?;
+            }
+
             // Those of a Swarm service are recorded as ordinary volumes once it is gone.
             let is_own = |it: &LocatedVolume| {
                 let service = smr_reconcile::service_of(&it.source);

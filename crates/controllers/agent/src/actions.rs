@@ -197,7 +197,10 @@ impl Executor {
             spec.image = name;
         }
         // Seeds and the files of the image would fill an empty volume.
-        check_start(&self.control, engine, key, &spec.mounts).await?;
+        let deleted = check_start(&self.control, engine, key, &spec.mounts).await?;
+        for mount in spec.mounts.iter_mut().filter(|mount| deleted.contains(&mount.source)) {
+            mount.must_exist = false;
+        }
         if role == smr_engine::Role::Main {
             volumes::mount_declared(engine, key, service, &mut spec).await?;
         }
@@ -251,7 +254,7 @@ impl Executor {
         if container.started_at.is_none() && container.created_at.is_some_and(is_recent) {
             return Ok(());
         }
-        check_start(&self.control, self.engine.as_ref(), key, &container.mounts).await
+        check_start(&self.control, self.engine.as_ref(), key, &container.mounts).await.map(drop)
     }
 
     /// Starts a kept container. An earlier attempt with an unknown result may have started it
@@ -374,7 +377,9 @@ impl Executor {
             Action::Readiness { id, target } => {
                 Ok(probes::readiness(engine, &id, &target.rendered).await)
             }
-            Action::Connect { id, ports } => Ok(probes::connect(engine, &id, &ports).await),
+            Action::Connect { id, ports, published } => {
+                Ok(probes::connect(engine, &id, &ports, &published).await)
+            }
             Action::Liveness { id, target } => {
                 let _turn = acquire_permit(&self.probes).await?;
                 Ok(probes::liveness(engine, &id, &target.rendered.liveness).await)

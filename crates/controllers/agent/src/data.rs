@@ -134,6 +134,15 @@ impl<'a> Backups<'a> {
         let listing = self.open_repository(creates).await?;
         self.work.begin_step("the target works");
         let mut snapshots = listing.views();
+
+        let own_until = self.own_backups_until()?;
+        for snapshot in &mut snapshots {
+            snapshot.foreign = own_until.is_some_and(|until| snapshot.time > until)
+                && snapshot.origin == self.series.origin
+                && snapshot.replica == self.series.replica
+                && !(snapshot.before_restore || snapshot.doubted);
+        }
+
         // A recreated container continues the series under the name of its predecessor.
         for snapshot in snapshots.iter_mut().filter(|it| it.replica == self.record.host) {
             snapshot.replica = self.work.replica.generated_name();

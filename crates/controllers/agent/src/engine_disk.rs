@@ -175,9 +175,8 @@ impl EngineDisk {
         let mut all = self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut all);
         let Some(file) = self.file.as_deref() else { return };
-        let draft = file.with_extension("draft");
         let text = serde_json::to_vec(&*all).expect("a list of names always serializes to JSON");
-        if let Err(error) = fs::write(&draft, text).and_then(|()| fs::rename(&draft, file)) {
+        if let Err(error) = smr_pki::write_private(file, &text) {
             tracing::warn!(path = %file.display(), %error, "failed to store the list of fetched images");
         }
     }

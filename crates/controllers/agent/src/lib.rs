@@ -39,6 +39,7 @@ mod replica_files;
 mod replica_streams;
 mod reporter;
 mod shared_storage;
+mod sockets;
 mod volume_checks;
 mod volume_lister;
 mod volume_seeds;

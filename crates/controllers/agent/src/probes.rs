@@ -98,10 +98,20 @@ pub(crate) async fn connect(
     engine: &dyn ContainerEngine,
     id: &str,
     ports: &BTreeSet<u16>,
+    published: &BTreeSet<u16>,
 ) -> Outcome {
-    let addresses = running_container(engine, id).await.map(|it| it.addresses).unwrap_or_default();
     let mut answers = BTreeMap::new();
-    for address in addresses.into_values() {
+    let Ok(container) = running_container(engine, id).await else {
+        return Outcome::Connected(answers);
+    };
+
+    if let Some(pid) = container.pid.filter(|_| !published.is_empty())
+        && let Some(listening) = crate::sockets::listening_ports(pid, &container.id).await
+    {
+        answers.extend(published.iter().map(|port| (*port, listening.contains(port))));
+    }
+
+    for address in container.addresses.into_values() {
         let closed: Vec<u16> =
             ports.iter().copied().filter(|port| answers.get(port) != Some(&true)).collect();
         answers.extend(

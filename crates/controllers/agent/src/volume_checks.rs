@@ -1,10 +1,14 @@
 //! Examines volumes before a container starts on them. `smr-operations` judges what is found.
 
-use std::time::Duration;
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use jiff::Timestamp;
 use smr_control::{Control, Report};
 use smr_engine::{ContainerEngine, Error, VolumeRequest};
+use smr_host::Host;
 use smr_keyspace::{OBJECTS, VOLUME_DATA};
 use smr_model::{
     Definition, Event, Kind, LocatedVolume, Mount, MountKind, ObjectKey, Reason, ReasonCode,
@@ -22,13 +26,15 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Fails if a container of `key` would start without its data. Creates the declared volumes that
-/// are missing and held none.
+/// are missing and held none. Returns the deleted host directories, which the engine may create again.
 pub(crate) async fn check_start(
     control: &Control,
     engine: &dyn ContainerEngine,
     key: &ReplicaKey,
     mounts: &[Mount],
-) -> Result<(), ActionError> {
+) -> Result<Vec<String>, ActionError> {
+    let mut deleted = Vec::new();
+
     for mount in
         mounts.iter().filter(|it| !it.is_share && smr_reconcile::Sources::AllData.covers(it))
     {
@@ -45,11 +51,16 @@ pub(crate) async fn check_start(
             let _ = timeout(COMMIT_TIMEOUT, claim_lost(control, key, mount)).await;
             return Err(ActionError { kind: ActionErrorKind::Refused, code, message });
         }
-        if contents == VolumeContents::Missing {
-            create_declared(control, engine, |request| request.name == source).await?;
+
+        match contents {
+            VolumeContents::Missing => {
+                create_declared(control, engine, |request| request.name == source).await?;
+            }
+            VolumeContents::Deleted => deleted.push(mount.source.clone()),
+            _ => {}
         }
     }
-    Ok(())
+    Ok(deleted)
 }
 
 async fn find_contents(
@@ -85,9 +96,49 @@ pub(crate) async fn read_contents(
         Ok(Err(_)) if data.filled_at.is_none() && data.absence.is_none() => {
             Ok(VolumeContents::Unread)
         }
+        Ok(Ok(VolumeContents::Missing)) if source.starts_with('/') => {
+            let parent = on_host(source, Host::parent_of_missing).await;
+            Ok(data.explain_missing(parent.as_deref()))
+        }
         Ok(result) => result,
         Err(_) => Ok(VolumeContents::NoAnswer),
     }
+}
+
+/// Looks at a path of the host. A share whose server is gone never answers.
+pub(crate) async fn on_host<T: Send + 'static>(
+    path: &str,
+    look: fn(&Host, &Path) -> Option<T>,
+) -> Option<T> {
+    let path = PathBuf::from(path);
+    let looking = tokio::task::spawn_blocking(move || look(Host::get(), &path));
+    timeout(READ_TIMEOUT, looking).await.ok()?.ok()?
+}
+
+/// Marks the claim of an empty volume that takes the place of one with the replica's data.
+pub(crate) async fn note_empty_start(
+    control: &Control,
+    engine: &dyn ContainerEngine,
+    key: &ReplicaKey,
+    claim: &mut VolumeClaim,
+) -> Option<()> {
+    let known = control.row(&smr_keyspace::LOCATIONS.key(key)).ok()??;
+    if claim.movable || known.find(&claim.volume).is_some() {
+        return None;
+    }
+    let object = control.decode(&control.raw_row(&OBJECTS.key(key.object())).ok()??).ok()?;
+
+    let is_empty = async |source: &str| {
+        let found = read_contents(engine, source, &VolumeData::default()).await;
+        matches!(found, Ok(VolumeContents::Empty { .. } | VolumeContents::Missing))
+    };
+    for old in smr_reconcile::displaced_volumes(&known, &claim.volume, &object.definition) {
+        if old.node != control.node_id() || !is_empty(&old.source).await {
+            claim.volume.facts.is_empty_start = is_empty(&claim.volume.source).await;
+            break;
+        }
+    }
+    Some(())
 }
 
 /// Stores what was found, and returns why the container must wait.

@@ -26,6 +26,9 @@ use crate::{convert::error_chain, image_source::local_name, replica_files::Repli
 /// Maximum number of skipped files named in a warning.
 const MAX_LISTED_FILES: usize = 3;
 
+const DAMAGED_RECORD: &str = "the record of the files that were copied into its volumes is damaged, so the last \
+    change of those files may be missing there; later changes are copied again";
+
 /// An error of the engine or of a record file.
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -68,7 +71,8 @@ impl VolumeSeeds {
         let Some(path) = self.files.path(replica).filter(|_| !spec.seeds.is_empty()) else {
             return first;
         };
-        let Ok(record) = read(&path).await else { return first };
+        // A damaged record is left to the sync of the running container, which reports it.
+        let Ok(Some(record)) = read(&path).await else { return first };
         let mut known = BTreeSet::new();
         for (seed, mount) in seeded_mounts(spec) {
             let was_seeded = record.get(&mount.target).is_some_and(|it| it.volume == mount.source);
@@ -100,7 +104,7 @@ impl VolumeSeeds {
     pub(crate) async fn record_copied(&self, replica: &ReplicaKey, first: FirstSeeds) {
         let Some(path) = self.files.path(replica).filter(|_| !first.0.is_empty()) else { return };
         let _turn = self.sync_lock.lock().await;
-        if let Ok(mut record) = read(&path).await {
+        if let Ok(Some(mut record)) = read(&path).await {
             record.extend(first.0);
             write(&path, &record);
         }
@@ -120,8 +124,9 @@ impl VolumeSeeds {
         };
         let _turn = self.sync_lock.lock().await;
         let stored = read(&path).await?;
-        let mut record = stored.clone();
-        let mut warnings = Vec::new();
+        let mut record = stored.clone().unwrap_or_default();
+        let mut warnings = Vec::from_iter(stored.is_none().then(|| DAMAGED_RECORD.to_owned()));
+
         for (seed, mount) in seeded_mounts(spec) {
             if !selects(mount) {
                 continue;
@@ -145,7 +150,7 @@ impl VolumeSeeds {
                 record.insert(seed.target.clone(), SeededFiles::new(&mount.source, seed));
             }
         }
-        if record != stored {
+        if Some(&record) != stored.as_ref() {
             write(&path, &record);
         }
         Ok(warnings)
@@ -239,25 +244,23 @@ impl Volume<'_> {
     }
 }
 
-/// Reads a record. A missing or corrupt one counts as empty. A failed read must not, because the
-/// next write would then replace a valid record.
-async fn read(path: &Path) -> io::Result<Record> {
+/// Reads a record, or returns `None` if it is damaged. A missing one counts as empty. A failed read
+/// must not, because the next write would then replace a valid record.
+async fn read(path: &Path) -> io::Result<Option<Record>> {
     match tokio::fs::read(path).await {
-        Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_default()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Record::new()),
+        Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Some(Record::new())),
         Err(error) => Err(error),
     }
 }
 
-/// Writes a record atomically.
 fn write(path: &Path, record: &Record) {
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(".part");
-    let written = serde_json::to_vec(record).map_err(io::Error::from).and_then(|bytes| {
-        std::fs::write(&unfinished, bytes)?;
-        std::fs::rename(&unfinished, path)
-    });
-    if let Err(error) = written {
-        tracing::warn!(%error, "failed to record which files were copied into volumes");
+    let bytes = serde_json::to_vec(record).expect("names and digests always serialize to JSON");
+
+    if let Err(error) = smr_pki::write_private(path, &bytes) {
+        tracing::warn!(
+            error = error_chain(&error),
+            "failed to record which files were copied into volumes"
+        );
     }
 }

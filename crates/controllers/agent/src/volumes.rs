@@ -14,6 +14,7 @@ use smr_reconcile::{ActionError, ActionErrorKind, Outcome, service_image_volume,
 use crate::{
     convert::{action_error, error_chain},
     shared_storage::{admit, share_missing},
+    volume_checks::note_empty_start,
     volume_lister::has_data,
 };
 
@@ -112,6 +113,7 @@ pub(crate) async fn claim(
 ) -> Result<Outcome, ActionError> {
     for claim in &mut claims {
         admit(control, engine, key, &mut claim.volume).await?;
+        note_empty_start(control, engine, key, claim).await;
     }
     let refused =
         |code: ReasonCode, message| ActionError { kind: ActionErrorKind::Refused, code, message };

@@ -6,6 +6,7 @@
 //!
 //! Invariant: only a short-lived thread changes its namespace, never the process.
 
+mod directories;
 mod mounts;
 mod namespace;
 mod socket;
@@ -14,8 +15,8 @@ use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path, sync::OnceLock};
 
 use tokio::process::{Child, Command};
 
-pub use self::mounts::engine_mount;
 use self::namespace::Namespace;
+pub use self::{directories::DirectoryPlace, mounts::engine_mount};
 
 /// The binary's path in every image.
 pub const IMAGE_PROGRAM: &str = "/smr";

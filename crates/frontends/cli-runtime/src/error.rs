@@ -210,6 +210,14 @@ pub enum Error {
         /// Replica, state and reason, one line each.
         failed: Vec<String>,
     },
+    /// A release has failed after its predecessor had stopped.
+    #[error("the release of `{service}` has failed, and nothing serves in its place")]
+    ServiceDown {
+        /// The service, as `rollback` takes it.
+        service: String,
+        /// Replica, state and reason, one line each.
+        failed: Vec<String>,
+    },
     /// Replicas are on a node that is down, so their containers may still be running.
     #[error("{} could not be stopped", count(replicas.len(), "replica"))]
     NotStopped {
@@ -636,6 +644,11 @@ impl Error {
             }
             Self::NotStopped { .. } => {
                 "the request is saved: the node stops them when it is back, and no other node will start them"
+            }
+            Self::ServiceDown { service, .. } => {
+                return Some(format!(
+                    "`smrctl rollback {service}` returns to the last release that worked"
+                ));
             }
             Self::ReplicasFailed { .. } => "`smrctl logs REPLICA` shows its output",
             Self::ExitedBeforeReady { log, .. } => {

@@ -11,7 +11,7 @@ use smr_cli_runtime::{
     settings::{Persona, Settings},
 };
 use smr_client::Client;
-use smr_model::{Kind, MASK, ObjectKey, PortMapping};
+use smr_model::{Kind, MASK, ObjectKey, PortMapping, ReplicaKey};
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, FieldChange, PackApply, ReplicaQuery};
 
 use super::{DONE, Outcome, compat, image, pack};
@@ -130,9 +130,17 @@ async fn report_orphans(
 
     // Services of inactive profiles are still in the file, so they are not orphans.
     let inactive = input.body.project.as_deref().unwrap_or_default();
+    let is_inactive =
+        |key: &&ObjectKey| key.kind == Kind::Containers && inactive.contains(&key.name);
+    for key in response.left.iter().filter(is_inactive) {
+        printer.note(format_args!(
+            "note: `{key}` stays although its profile is not active; `smrctl remove {}` removes it",
+            key.short()
+        ));
+    }
+
     let is_left = |key: &&ObjectKey| {
-        let is_inactive = key.kind == Kind::Containers && inactive.contains(&key.name);
-        !is_inactive && !pending.contains(key) && !response.removed.contains(key)
+        !is_inactive(key) && !pending.contains(key) && !response.removed.contains(key)
     };
     let left: Vec<ObjectKey> = response.left.iter().filter(is_left).cloned().collect();
 
@@ -173,12 +181,27 @@ pub(crate) async fn print_replica_warnings(
     if changed.iter().all(|key| key.kind != Kind::Containers) {
         return Ok(());
     }
-    let replicas = client.replicas(&ReplicaQuery::default()).await?.items.into_iter();
-    let warnings = replicas.filter(|it| changed.contains(&it.key.object())).flat_map(|replica| {
+
+    let query = ReplicaQuery::default();
+    let (replicas, volumes) = tokio::join!(client.replicas(&query), client.volumes());
+    let mut replicas = replicas?.items;
+    replicas.retain(|replica| changed.contains(&replica.key.object()));
+
+    let mut warnings = BTreeSet::new();
+    for volume in volumes.into_iter().flat_map(|list| list.items) {
+        let is_own =
+            |key: &ReplicaKey| key.group == volume.group && key.generated_name() == volume.replica;
+        if replicas.iter().any(|replica| is_own(&replica.key)) {
+            warnings.extend(volume.problem.map(|problem| problem.message));
+        }
+    }
+
+    for replica in replicas {
         let refusal = replica.reason.clone().filter(|_| replica.is_not_listening());
-        replica.warnings.into_iter().chain(refusal.map(|it| it.message))
-    });
-    for warning in warnings.collect::<BTreeSet<_>>() {
+        warnings.extend(replica.warnings.into_iter().chain(refusal.map(|it| it.message)));
+    }
+
+    for warning in warnings {
         settings.printer.note(format_args!("warning: {warning}"));
     }
     Ok(())

@@ -44,11 +44,32 @@ async fn create(call: Call, body: RelayBody) -> Reply {
 }
 
 impl Call {
+    /// A new node opens its socket a moment before it has reported its engine, and could not be chosen.
+    async fn wait_for_own_status(&self) {
+        const LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
+
+        let control = self.control();
+        let status = smr_keyspace::NODES.key(control.node_id());
+        if control.has_row(&status).unwrap_or(true) {
+            return;
+        }
+
+        let mut changes = control.reflector([status.range()]);
+        let reported = async {
+            while !control.has_row(&status).unwrap_or(true) {
+                changes.changed().await;
+            }
+        };
+        let _ = tokio::time::timeout(LIMIT, reported).await;
+    }
+
     /// Returns the id of the new container, and warnings.
     async fn create_container(
         &self,
         mut request: ContainerRequest,
     ) -> Result<(String, Vec<String>), Failure> {
+        self.wait_for_own_status().await;
+
         let id = random_id()?;
         let name = Some(self.query.text("name")).filter(|name| !name.is_empty());
         let name = name.map(check_name).transpose()?;

@@ -60,6 +60,7 @@ impl ListedSnapshot {
             origin: short(self.tag_value("origin"), 32),
             before_restore: self.has_tag(BEFORE_RESTORE),
             doubted: self.has_tag(DOUBTED),
+            foreign: false,
             bytes: self.summary.total_bytes_processed,
         }
     }
@@ -133,6 +134,11 @@ impl Listing {
         }
     }
 
+    /// Returns the time of the latest backup of a series, if that is later than all that its node has made.
+    pub fn foreign(&self, series: &Series, own_until: Timestamp) -> Option<Timestamp> {
+        self.latest(series).map(|it| it.time).filter(|time| *time > own_until)
+    }
+
     /// Returns whether the latest backup of a series is of data that this volume has replaced since.
     pub fn predates(&self, series: &Series, volume: &LocatedVolume) -> bool {
         self.latest(series).is_some_and(|latest| {
@@ -192,5 +198,18 @@ pub fn choose<'a>(
             origins.len()
         ));
     }
-    own.max_by_key(|it| it.time).ok_or_else(|| format!("`{replica}` has no complete backup"))
+
+    let last_known = own.clone().filter(|it| !it.foreign).max_by_key(|it| it.time);
+    match own.max_by_key(|it| it.time) {
+        None => Err(format!("`{replica}` has no complete backup")),
+        Some(latest) if latest.foreign => Err(format!(
+            "the latest backup of `{replica}`, {}, is unknown to this cluster: it is from a clone, or from \
+             before a restore of the server; choose one with `--snapshot`{}",
+            latest.id,
+            last_known
+                .map(|it| format!(", such as {}, the last known one", it.id))
+                .unwrap_or_default(),
+        )),
+        Some(latest) => Ok(latest),
+    }
 }

@@ -130,3 +130,19 @@ fn backups_count_as_vanished_until_an_earlier_one_is_back() {
     assert_eq!(later.vanished(&series, &record), Some(last));
     assert_eq!(original.vanished(&series, &record), None);
 }
+
+#[test]
+fn a_backup_that_the_cluster_does_not_know_is_restored_only_by_its_id() {
+    let snapshot = |id: &str, second, foreign| smr_model::Snapshot {
+        id: id.to_owned(),
+        time: jiff::Timestamp::from_second(second).unwrap(),
+        replica: "db-1".to_owned(),
+        foreign,
+        ..crate::ListedSnapshot::default().view()
+    };
+    let all = [snapshot("aaaa", 1, false), snapshot("bbbb", 2, true)];
+
+    let error = choose(&all, "db-1", None).unwrap_err();
+    assert!(error.contains("bbbb, is unknown") && error.contains("such as aaaa"), "{error}");
+    assert_eq!(choose(&all, "db-1", Some("bbbb")).unwrap().id, "bbbb");
+}

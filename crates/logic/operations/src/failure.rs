@@ -256,7 +256,7 @@ impl Failure {
                 format!("`{source}`, which only an earlier release has mounted, has lost its files; the next attempt leaves it out")
             }
             Self::NoNodeForStandby(replica) => {
-                format!("no node can have its standby; `smrctl volume move {}/{} NODE --dry-run` says why not", replica.group, replica.generated_name())
+                format!("no node can have its standby; `smrctl volume move {}/{} NODE --dry-run` says why not. A `diverged` copy in `smrctl volume ls` keeps its node until `smrctl volume discard` deletes it", replica.group, replica.generated_name())
             }
             Self::NotAdmitted => "no operation lets this node send that copy".to_owned(),
             Self::NoTransport => "no other node is known".to_owned(),

@@ -3,9 +3,10 @@
 use jiff::Timestamp;
 use smr_keyspace::{LOCATIONS, MEMBERS, VOLUME_DATA};
 use smr_model::{
-    Absence, CopyState, Reason, ReasonCode, ReplicaKey, Task, VolumeData,
+    Absence, CopyState, LocatedVolume, Reason, ReasonCode, ReplicaKey, Task, VolumeData,
     docker_names::is_container_key,
 };
+use smr_reconcile::{displaced_volumes, is_mounted_by};
 
 use crate::plan::{Plan, Result};
 
@@ -28,18 +29,59 @@ pub struct DataProblem {
     pub reason: Reason,
 }
 
+/// A problem that stops nothing, and ends when a user accepts it.
+struct Notice {
+    state: &'static str,
+    since: Timestamp,
+    reason: Reason,
+}
+
+fn notice(source: &str, node: &str, data: &VolumeData) -> Option<Notice> {
+    let place = format!("smrctl volume place {} {node}", quoted(source));
+    let notice = |state, since, code, message: String| {
+        Some(Notice { state, since, reason: Reason::new(code, message) })
+    };
+
+    for series in data.series.values() {
+        if let Some(time) = series.vanished {
+            let message = format!(
+                "the backups of `{source}` up to {time:.0} are gone from their target, as when its share is not \
+                 mounted; bring them back and back up again, or accept that with `{place}`"
+            );
+            return notice("backups missing", series.last, ReasonCode::BackupsMissing, message);
+        }
+        if let Some(time) = series.foreign {
+            let message = format!(
+                "the target of `{source}` has a backup from {time:.0} that this server does not know, so its backups \
+                 go on in a new series. Give a clone of this server another target; if the server has returned to an \
+                 earlier state, that backup has newer data. `{place}` ends this notice"
+            );
+            return notice("backups shared", series.last, ReasonCode::BackupsShared, message);
+        }
+    }
+
+    let message = format!(
+        "`{source}` on {node} had files, and was deleted; containers start without them. If that was meant: \
+         `{place}`, with `--may-be-empty` for a cache. No copy or backup of it is known"
+    );
+    notice("deleted", data.deleted_at?, ReasonCode::DirectoryDeleted, message)
+}
+
 impl Plan<'_> {
     /// Lists the problems of the data that objects use.
     pub fn data_problems(&self) -> Result<Vec<DataProblem>> {
         let mut problems = self.disputes()?;
+        problems.extend(self.empty_starts()?);
+
         for ((node_id, source), data, _) in
             VOLUME_DATA.readable(&self.records.range(VOLUME_DATA.query())?)
         {
-            let vanished =
-                data.series.values().find_map(|series| Some((series.vanished?, series.last)));
-            let Some(since) = data.suspect_since().or(vanished.map(|(_, noticed)| noticed)) else {
+            let node = self.node_name(node_id);
+            let notice = notice(&source, &node, &data);
+            let Some(since) = data.suspect_since().or(notice.as_ref().map(|it| it.since)) else {
                 continue;
             };
+
             let mut replicas = Vec::new();
             for (replica, volume) in self.holders(node_id, &source)? {
                 if !volume.facts.is_incoming && self.written_volumes(&replica)?.contains(&volume) {
@@ -47,16 +89,9 @@ impl Plan<'_> {
                 }
             }
             let Some(replica) = replicas.first() else { continue };
-            let node = self.node_name(node_id);
-            let (state, reason) = match vanished.filter(|_| data.suspect_since().is_none()) {
-                Some((time, _)) => {
-                    let message = format!(
-                        "the backups of `{source}` up to {time:.0} are gone from their target, as when its share is not \
-                         mounted; bring them back and back up again, or accept that with `smrctl volume place {} {node}`",
-                        quoted(&source)
-                    );
-                    ("backups missing", Reason::new(ReasonCode::BackupsMissing, message))
-                }
+
+            let (state, reason) = match notice.filter(|_| data.suspect_since().is_none()) {
+                Some(notice) => (notice.state, notice.reason),
                 None if data.lost_since().is_some() => {
                     ("lost", self.describe_loss(replica, node_id, &source, &data)?)
                 }
@@ -65,6 +100,55 @@ impl Plan<'_> {
             problems.push(DataProblem { replicas, node_id, node, source, state, since, reason });
         }
         Ok(problems)
+    }
+
+    /// Lists the data in whose place a replica has started on an empty volume.
+    fn empty_starts(&self) -> Result<Vec<DataProblem>> {
+        let mut problems = Vec::new();
+
+        for (replica, known) in self.locations()?.iter() {
+            for empty in known.volumes.iter().filter(|it| it.facts.is_empty_start) {
+                let Some(object) = self.object(&replica.object())? else { continue };
+                if !is_mounted_by(empty, &object.definition) {
+                    continue;
+                }
+
+                for data in displaced_volumes(known, empty, &object.definition) {
+                    problems.push(self.empty_start(replica, empty, data));
+                }
+            }
+        }
+        Ok(problems)
+    }
+
+    fn empty_start(
+        &self,
+        replica: &ReplicaKey,
+        empty: &LocatedVolume,
+        data: &LocatedVolume,
+    ) -> DataProblem {
+        let node = self.node_name(data.node);
+        let name = format!("{}/{}", replica.group, replica.generated_name());
+        let message = format!(
+            "`{name}` has started on the empty `{}` at `{}`, but its data is in `{}` on {node}, which it had at `{}`. \
+             To return to that data, apply the previous image and mounts. If all is as it should be, \
+             `smrctl volume forget {name} --volume {}` ends this notice and deletes nothing",
+            empty.source,
+            empty.mount_point,
+            data.source,
+            data.mount_point,
+            quoted(&data.source),
+        );
+
+        DataProblem {
+            replicas: vec![replica.clone()],
+            node_id: data.node,
+            node,
+            source: data.source.clone(),
+            state: "started empty",
+            since: empty.since,
+            reason: Reason::new(ReasonCode::EmptyStart, message),
+        }
     }
 
     /// Lists the data whose recorded node may have only a copy, according to a worker's report after a restore.
@@ -156,8 +240,8 @@ impl Plan<'_> {
             _ => {
                 let message = format!(
                     "`{source}` on {name} had files, and was found without them at {:.0}, so its copies are not updated and \
-                     its backups do not expire. {ways_back} To start over and keep those: {start_empty}. If nothing is \
-                     lost, {place} lets it replace them; add `--may-be-empty` for a spool",
+                     its backups do not expire. If nothing is lost, {place} lets it replace them; add `--may-be-empty` \
+                     for a queue or a cache. {ways_back} To start over and keep those: {start_empty}",
                     data.suspect_since().unwrap_or(self.now)
                 );
                 return Ok(Reason::new(ReasonCode::DataDoubted, message));
@@ -243,8 +327,13 @@ impl Plan<'_> {
         if let Some(series) = own.or_else(|| data.series.values().max_by_key(|it| it.last)) {
             let from =
                 if own.is_some() { String::new() } else { format!(" --from {}", series.path) };
+            // Without it, a restore is refused where the target has several series.
+            let snapshot = match series.last_id.as_str() {
+                "" => String::new(),
+                id => format!(" --snapshot {id}"),
+            };
             ways.push(format!(
-                "The last backup is from {:.0}: `smrctl volume restore {name}{from}{options}`.",
+                "The last backup is from {:.0}: `smrctl volume restore {name}{from}{options}{snapshot}`.",
                 series.last
             ));
         } else if data.has_backup {

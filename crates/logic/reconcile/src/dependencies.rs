@@ -35,6 +35,13 @@ pub trait Peers {
 pub enum DependencyState {
     /// Every dependency is ready.
     Solved,
+    /// A dependency is on its way up. Only a replica that comes back from an outage waits for it.
+    Starting {
+        /// Human-readable description of the pending dependency.
+        message: String,
+        /// Time after which the replica starts anyway.
+        timeout: Duration,
+    },
     /// A dependency is not ready yet.
     Waiting {
         /// Human-readable description of the pending dependency.
@@ -52,6 +59,8 @@ pub enum DependencyState {
 /// Maximum number of replicas named in a message, which every waiting replica stores in its status.
 const MAX_LISTED_REPLICAS: usize = 3;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest time that a starting dependency delays a replica after an outage.
+const MAX_RESTART_DELAY: Duration = Duration::from_mins(5);
 /// Effectively no timeout, because a job may take any amount of time.
 const JOB_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
@@ -80,17 +89,7 @@ pub fn dependencies(
     peers: &dyn Peers,
 ) -> DependencyState {
     for dependency in wanted {
-        let matching: Vec<_> = peers
-            .group(&dependency.group)
-            .into_iter()
-            .filter(|peer| {
-                dependency.name == "*"
-                    || peer.key.generated_name() == dependency.name
-                    || peer.key.name == dependency.name
-            })
-            // A replica never waits for its own object, so `*` in its own group means the others.
-            .filter(|peer| (&peer.key.group, &peer.key.name) != (&replica.group, &replica.name))
-            .collect();
+        let matching = matching_peers(replica, dependency, peers);
         let label = format!("{}/{}", dependency.group, dependency.name);
         let default = |jobs| if jobs { JOB_TIMEOUT } else { DEFAULT_TIMEOUT };
         let waiting = |message, jobs| DependencyState::Waiting {
@@ -130,6 +129,76 @@ pub fn dependencies(
         }
     }
     DependencyState::Solved
+}
+
+/// Checks the dependencies of a replica whose release has started before. One that has failed or whose
+/// node is down must not keep it away, so only those count that are starting themselves.
+pub fn starting_dependencies(
+    replica: &ReplicaKey,
+    wanted: &[Dependency],
+    peers: &dyn Peers,
+) -> DependencyState {
+    for dependency in wanted {
+        let mut matching = matching_peers(replica, dependency, peers);
+        let progress = |peer: &Peer| progress(peer, dependency.condition);
+        if matching.iter().any(|peer| progress(peer) == DependencyProgress::Ready) {
+            continue;
+        }
+
+        matching.retain(is_starting);
+        if !matching.is_empty() {
+            let Dependency { group, name, timeout, .. } = dependency;
+            return DependencyState::Starting {
+                message: format!(
+                    "waiting for `{group}/{name}`: {}",
+                    describe_peers(matching.iter())
+                ),
+                timeout: timeout.map_or(DEFAULT_TIMEOUT, |it| it.0).min(MAX_RESTART_DELAY),
+            };
+        }
+    }
+    DependencyState::Solved
+}
+
+fn is_starting(peer: &Peer) -> bool {
+    use ReplicaState as S;
+
+    let is_on_its_way = |status: RemoteStatus| {
+        matches!(
+            status.state,
+            S::Dead
+                | S::Created
+                | S::Clean
+                | S::Pending
+                | S::Prepare
+                | S::DependsChecking
+                | S::DependsSolved
+                | S::Init
+                | S::Start
+                | S::ReadinessCheck
+                | S::ReadinessReady
+        )
+    };
+    peer.down_node.is_none() && peer.status.is_some_and(is_on_its_way)
+}
+
+/// Returns whether a dependency is on this replica.
+pub fn is_dependency_on(dependency: &Dependency, replica: &ReplicaKey) -> bool {
+    dependency.group == replica.group
+        && (dependency.name == "*"
+            || dependency.name == replica.name
+            || dependency.name == replica.generated_name())
+}
+
+fn matching_peers(replica: &ReplicaKey, dependency: &Dependency, peers: &dyn Peers) -> Vec<Peer> {
+    let mut matching = peers.group(&dependency.group);
+
+    // A replica never waits for its own object, so `*` in its own group means the others.
+    matching.retain(|peer| {
+        is_dependency_on(dependency, &peer.key)
+            && (&peer.key.group, &peer.key.name) != (&replica.group, &replica.name)
+    });
+    matching
 }
 
 /// Returns the highest index of a job that may run if at most `limit` of its replicas run at a time.
@@ -310,7 +379,7 @@ mod tests {
                 Peer { status: in_state(state, 1, is_job).status, ..in_state(state, 1, is_job) };
             match dependencies(&ReplicaKey::new("shop", "web", 1), &[on], &World(vec![peer])) {
                 DependencyState::Solved => "solved",
-                DependencyState::Waiting { .. } => "waits",
+                DependencyState::Waiting { .. } | DependencyState::Starting { .. } => "waits",
                 DependencyState::Failed { .. } => "failed",
             }
         };
@@ -394,5 +463,30 @@ mod tests {
         spec.readiness.push(smr_model::spec::Probe::default());
         assert!(!is_job(&spec));
         assert!(!is_job(&ContainersSpec::default()));
+    }
+
+    #[test]
+    fn a_started_release_waits_only_for_a_dependency_that_is_starting_on_a_ready_node() {
+        let web = ReplicaKey::new("shop", "web", 1);
+        let wanted = [Dependency {
+            group: "shop".to_owned(),
+            name: "db".to_owned(),
+            ..Dependency::default()
+        }];
+
+        for (state, is_down, waits) in [
+            (ReplicaState::ReadinessCheck, false, true),
+            (ReplicaState::ReadinessCheck, true, false),
+            (ReplicaState::Backoff, false, false),
+            (ReplicaState::Failed, false, false),
+            (ReplicaState::Stopped, false, false),
+        ] {
+            let mut world = world(&[("db", 1, false)]);
+            world.0[0].status.as_mut().unwrap().state = state;
+            world.0[0].down_node = is_down.then(|| "n".to_owned());
+
+            let found = starting_dependencies(&web, &wanted, &world);
+            assert_eq!(found != DependencyState::Solved, waits, "{state}");
+        }
     }
 }

@@ -48,7 +48,10 @@ pub use access::{Access, Cause, ContainerKind, DataFacts, Restriction, Sources, 
 pub use backoff::{crash_delay, recovery_period, retry_delay};
 pub use backup_target::{BackupTarget, backup_target};
 pub use container_details::ContainerDetails;
-pub use dependencies::{DependencyState, Peer, Peers, dependencies, is_job, last_admitted};
+pub use dependencies::{
+    DependencyState, Peer, Peers, dependencies, is_dependency_on, is_job, last_admitted,
+    starting_dependencies,
+};
 pub use desired::{Desired, ReplicaView};
 pub use handover::{
     OtherNode, RemoteStatus, ReplicaRole, handover, handover_order, has_container, replacement_mode,
@@ -74,8 +77,8 @@ pub use volume_names::{
     read_volumes,
 };
 pub use volumes::{
-    MovableMounts, VolumeLocations, VolumeSettings, changed_mount_point, data_on, image_volume,
-    is_mounted_by, is_same_service, pinning_volume, pinning_volumes, service_image_volume,
-    service_of, shares_volumes, without_abandoned_volumes,
+    MovableMounts, VolumeLocations, VolumeSettings, changed_mount_point, data_on,
+    displaced_volumes, image_volume, is_mounted_by, is_same_service, pinning_volume,
+    pinning_volumes, service_image_volume, service_of, shares_volumes, without_abandoned_volumes,
 };
 pub use writers::{Hold, Writer, hold_name, written_sources};

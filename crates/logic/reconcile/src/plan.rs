@@ -64,8 +64,9 @@ impl Planner<'_> {
         let shows_outdated_failure =
             self.replica.status.state == ReplicaState::DaemonFailure && self.is_failure_outdated();
         let replica = &mut *self.replica;
+        let is_waiting = replica.has_waiting_successor();
         let status = &mut replica.status;
-        match &replica.main {
+        match replica.main.as_ref().filter(|_| !is_waiting) {
             // The engine is unreachable: keep the last observed state.
             _ if replica.engine_down.is_some() => {}
             Some(main) => {
@@ -333,16 +334,14 @@ impl Planner<'_> {
             return;
         }
         let Some(main) = self.replica.main.clone() else {
-            return self.create(desired, target);
+            self.create(desired, target);
+            return self.restore_predecessor(target);
         };
         if main.spec_hash != target.main_hash
             || matches!(main.state, EngineState::Dead | EngineState::Removing)
         {
             self.reset_backoff_once(&format!("replace by {}", target.main_hash));
-            if self.starts_first(desired, &main) {
-                return self.start_replacement(desired, target);
-            }
-            return self.stop_outdated(desired, target, &main);
+            return self.replace_outdated(desired, target, &main);
         }
         match main.state {
             EngineState::Created => {
@@ -352,13 +351,18 @@ impl Planner<'_> {
                 if self.waits_for_access() {
                     return;
                 }
-                if !self.waits_for_retry() && !self.claim_volumes(target, Role::Main, &main) {
-                    self.advance_to(ReplicaState::Start);
-                    self.start_action(
-                        Action::Start { role: Role::Main, id: main.id },
-                        &target.main_hash,
-                    );
+                if self.waits_for_retry() || self.claim_volumes(target, Role::Main, &main) {
+                    return;
                 }
+                if self.replica.has_waiting_successor() {
+                    return self.stop_predecessor(target);
+                }
+
+                self.advance_to(ReplicaState::Start);
+                self.start_action(
+                    Action::Start { role: Role::Main, id: main.id },
+                    &target.main_hash,
+                );
             }
             EngineState::Exited | EngineState::Dead | EngineState::Removing => {
                 self.handle_exit(target, &main);

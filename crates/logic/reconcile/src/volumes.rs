@@ -4,7 +4,7 @@
 //! A node therefore claims the volumes before it starts a container with them, and the replica then
 //! starts only on that node.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{borrow::Cow, collections::BTreeMap, path::Path};
 
 use jiff::Timestamp;
 use smr_model::{
@@ -165,6 +165,33 @@ pub fn pinning_volumes<'v>(
 /// Returns whether a definition mounts a recorded volume.
 pub fn is_mounted_by(known: &LocatedVolume, definition: &Definition) -> bool {
     matches!(&definition.spec, Spec::Containers(spec, init) if mobility(known, spec, init.as_deref()).is_some())
+}
+
+/// Returns the earlier volumes of a replica whose place a new one takes. A volume that is still mounted
+/// loses its place only to one that the image brings, because the user has not asked for that.
+pub fn displaced_volumes<'v>(
+    known: &'v ReplicaVolumes,
+    new: &LocatedVolume,
+    definition: &Definition,
+) -> Vec<&'v LocatedVolume> {
+    let Spec::Containers(spec, init) = &definition.spec else { return Vec::new() };
+    let path = Path::new(&new.mount_point);
+    let is_asked_for = new.kind != VolumeOrigin::Image
+        || spec.engine.anonymous_volumes.iter().any(|it| is_same_path(it, &new.mount_point));
+
+    let is_displaced = |old: &&LocatedVolume| {
+        let overlaps =
+            path.starts_with(&old.mount_point) || Path::new(&old.mount_point).starts_with(path);
+        let is_mounted = mobility(old, spec, init.as_deref()).is_some();
+        // A Swarm service that is created again is meant to start fresh.
+        let is_of_former_service = new.kind == VolumeOrigin::Image
+            && !service_of(&new.source).is_empty()
+            && old.kind == VolumeOrigin::Volume
+            && !service_of(&old.source).is_empty();
+
+        old.since < new.since && overlaps && !(is_mounted && is_asked_for) && !is_of_former_service
+    };
+    known.volumes.iter().filter(is_displaced).collect()
 }
 
 /// Returns where a definition mounts a recorded volume, if that is not at its recorded path.

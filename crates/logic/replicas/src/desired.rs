@@ -3,12 +3,15 @@
 use std::{borrow::Cow, sync::Arc};
 
 use smr_model::{
-    EngineSpec, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, Spec, spec::Dependency,
+    EngineSpec, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, Spec, annotations,
+    spec::{Condition, Dependency, RestartPolicy},
 };
 use smr_reconcile::{
     DependencyState, Desired, DesiredReplica, KeptReplica, NodeFacts, Rendered, RenderedTarget,
-    ReplicaView, VolumeLocations, container_name, dependencies, fixed_part, last_admitted, render,
+    ReplicaView, VolumeLocations, container_name, dependencies, fixed_part, is_dependency_on,
+    is_job, last_admitted, render, starting_dependencies,
 };
+use smr_swarm_spec::service as swarm;
 
 use crate::{
     ObjectView, Records, generation::GenerationObjects, image, node_state::NodeState,
@@ -149,6 +152,7 @@ impl<R: Records> NodeState<R> {
             order,
             restart_token: self.restarts.get(key).cloned().unwrap_or_default(),
             kept,
+            runs_once: self.runs_once(key),
             dependencies: state,
             dependency_names: depends.iter().map(|d| format!("{}.{}", d.group, d.name)).collect(),
         })
@@ -156,7 +160,7 @@ impl<R: Records> NodeState<R> {
 
     /// Returns whether a replica waits for its dependencies, or for earlier replicas of its job. The
     /// inputs are the same for all replicas of an object and generation, and are cached for them.
-    /// Once the release has started, its dependencies no longer count.
+    /// Once the release has started, only dependencies that are starting themselves count.
     fn dependency_state(
         &mut self,
         key: &ReplicaKey,
@@ -168,18 +172,40 @@ impl<R: Records> NodeState<R> {
         if depends.is_empty() && max_concurrent.is_none() {
             return DependencyState::Solved;
         }
-        let id = (key.object(), generation);
+        let id = (key.object(), generation, has_started);
         let (state, last) = self.dependency_states.get(&id).cloned().unwrap_or_else(|| {
             let last = max_concurrent.map_or(u32::MAX, |limit| last_admitted(key, limit, self));
-            (dependencies(key, depends, self), last)
+            let check = if has_started { starting_dependencies } else { dependencies };
+            (check(key, depends, self), last)
         });
         self.dependency_states.insert(id, (state.clone(), last));
-        let state = if has_started { DependencyState::Solved } else { state };
-        if state == DependencyState::Solved && key.index > last {
-            DependencyState::queued()
-        } else {
-            state
-        }
+
+        let may_start = matches!(state, DependencyState::Solved | DependencyState::Starting { .. });
+        if may_start && key.index > last { DependencyState::queued() } else { state }
+    }
+
+    /// Returns whether a replica whose container has exited is a job: declared as one, or awaited by others.
+    fn runs_once(&self, key: &ReplicaKey) -> bool {
+        // The search takes all objects, and the answer matters only for this kind of exit.
+        let main = self.entries.get(key).and_then(|entry| entry.replica.main.as_ref());
+        let object = self.object(&key.object()).filter(|_| main.is_some_and(|it| it.has_exited()));
+        let Some(object) = object else { return false };
+        let Some(spec) = object.containers().filter(|it| it.restart == RestartPolicy::OnFailure)
+        else {
+            return false;
+        };
+
+        let is_declared = object.definition.meta.annotations.contains_key(annotations::JOB)
+            || swarm::is_job(&swarm::current_spec(object.definition));
+        let awaits_it = |dependency: &Dependency| match dependency.condition {
+            _ if !is_dependency_on(dependency, key) => false,
+            Condition::Completed => true,
+            Condition::Ready => is_job(spec),
+            Condition::Started => false,
+        };
+
+        let others = self.objects.values().filter_map(|other| R::view(other).containers());
+        is_declared || others.flat_map(|other| &other.dependencies).any(awaits_it)
     }
 
     /// Returns the rendered replica, cached until one of its inputs changes.

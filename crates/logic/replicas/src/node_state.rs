@@ -50,7 +50,7 @@ pub(crate) struct NodeState<R: Records> {
     pub(crate) entries: BTreeMap<ReplicaKey, ReplicaEntry>,
     /// Cached dependency states by object and generation, each with the highest index that may run.
     /// Cleared on every relevant change.
-    pub(crate) dependency_states: BTreeMap<(ObjectKey, u64), (DependencyState, u32)>,
+    pub(crate) dependency_states: BTreeMap<(ObjectKey, u64, bool), (DependencyState, u32)>,
     /// The state of networks and volumes.
     pub(crate) infrastructure: Infrastructure,
     /// Networks whose bridge has disappeared from the host.

@@ -16,6 +16,9 @@ pub const DOCKER_REQUEST: &str = "io.smr.docker.request";
 /// On a job from `pre_start`: the name of the service whose releases it precedes.
 pub const STEP_OF: &str = "io.smr.step-of";
 
+/// On a job of a Compose file that restarts on failure. Its success is final, even during a shutdown.
+pub const JOB: &str = "io.smr.job";
+
 /// On a job that counts as completed without running. Nodes derive it from a rollback; it is not stored.
 pub const SKIPPED: &str = "io.smr.skipped";
 

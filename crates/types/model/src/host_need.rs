@@ -17,6 +17,8 @@ pub enum HostNeed {
     Address(IpAddr),
     /// A port that only programs on the same host reach.
     LoopbackPort,
+    /// A connection to the host by `host-gateway`, as to a database there.
+    HostGateway,
 }
 
 impl ContainersSpec {
@@ -31,12 +33,17 @@ impl ContainersSpec {
         }
         let bound =
             port_ranges(&self.ports).filter_map(|(_, range)| range.host_ip.parse::<IpAddr>().ok());
-        let address = bound.filter(|it| !it.is_unspecified()).min_by_key(IpAddr::is_loopback)?;
-        Some(if address.is_loopback() {
-            HostNeed::LoopbackPort
-        } else {
-            HostNeed::Address(address)
-        })
+
+        match bound.filter(|it| !it.is_unspecified()).min_by_key(IpAddr::is_loopback) {
+            Some(address) if address.is_loopback() => Some(HostNeed::LoopbackPort),
+            Some(address) => Some(HostNeed::Address(address)),
+            None => self.calls_its_host().then_some(HostNeed::HostGateway),
+        }
+    }
+
+    fn calls_its_host(&self) -> bool {
+        let mut addresses = self.extra_hosts.values().flat_map(|addresses| addresses.split(','));
+        addresses.any(|address| address == "host-gateway")
     }
 
     /// Returns whether it mounts a Docker socket that shows only the containers of its own node.

@@ -137,5 +137,7 @@ pub use variables::{
     variable_fields,
 };
 pub use volume_copy::{CheckState, CopyState, DataSet, FailoverCheck, SetMember, VolumeCopy};
-pub use volume_data::{Absence, BackupSeries, FileSample, VolumeContents, VolumeData};
+pub use volume_data::{
+    Absence, BackupSeries, DirectoryHome, FileSample, VolumeContents, VolumeData, VolumeWriter,
+};
 pub use yaml::{to_yaml, value_to_yaml};

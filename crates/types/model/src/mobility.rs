@@ -106,6 +106,9 @@ pub struct VolumeFacts {
     /// node is removed, so that the replica does not start empty.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_recoverable: bool,
+    /// Whether it was empty when it took the place of a volume with the replica's data.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_empty_start: bool,
 }
 
 impl VolumeFacts {
@@ -118,6 +121,7 @@ impl VolumeFacts {
         is_held: false,
         is_incoming: false,
         is_recoverable: false,
+        is_empty_start: false,
     };
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -168,6 +168,12 @@ reason_codes! {
     DataDisputed: Data,
     /// Its backups are gone from their target.
     BackupsMissing: Data,
+    /// Another machine has written into the series of its backups.
+    BackupsShared: Data,
+    /// Its directory was deleted, and it goes on without the files.
+    DirectoryDeleted: Data,
+    /// It has started on an empty volume in the place of its data.
+    EmptyStart: Data,
 
     // ---- Images and the engine
     /// Its image is being pulled.
@@ -218,7 +224,7 @@ reason_codes! {
     Unhealthy: Application,
     /// It accepts no connections on the port of a route.
     NotListening: Application,
-    /// It has accepted connections on the port of a route, and now refuses them.
+    /// It has accepted connections on a published port or that of a route, and now refuses them.
     PortClosed: Application,
     /// Its main process has exited.
     Exited: Application,

@@ -218,6 +218,13 @@ impl ReplicaStatus {
         self.state.is_done() && (self.ready || self.state.is_inactive())
     }
 
+    /// Returns whether clients may get an answer from it, or from its previous container.
+    pub fn may_serve(&self) -> bool {
+        let has_failed_at_create = self.state == ReplicaState::DaemonFailure
+            && self.engine_state == Some(crate::EngineState::Running);
+        self.ready || !self.serving.is_empty() || has_failed_at_create
+    }
+
     /// Returns whether a route that has worked now leads to a port that has yet to accept a connection.
     pub fn has_unconfirmed_route(&self) -> bool {
         let mut open = self.open_routes.iter();

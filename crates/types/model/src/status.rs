@@ -406,7 +406,7 @@ impl ReplicaStatus {
         self.ready && matches!(code, Some(ReasonCode::NotListening | ReasonCode::PortClosed))
     }
 
-    /// Returns whether it has served a route, and no longer does although its container runs.
+    /// Returns whether it has served a route or a published port, and no longer does although its container runs.
     pub fn has_closed_port(&self) -> bool {
         self.ready && self.reason.as_ref().is_some_and(|it| it.code == ReasonCode::PortClosed)
     }

@@ -18,6 +18,8 @@ const TIME_TOLERANCE: SignedDuration = SignedDuration::from_secs(2);
 pub enum VolumeContents {
     /// It does not exist.
     Missing,
+    /// It is a host directory that does not exist, and no missing disk can be the cause.
+    Deleted,
     /// It exists, and was not read.
     Unread,
     /// It has at most directories and empty files, which engines create as mount points.
@@ -38,6 +40,29 @@ pub struct FileSample {
     pub names: BTreeSet<u32>,
     /// Whether the volume has nothing more.
     pub is_complete: bool,
+    /// The latest modification time of those files.
+    pub modified: Option<Timestamp>,
+}
+
+/// What the containers that write to a volume do while it is examined.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeWriter {
+    /// None runs.
+    Absent,
+    /// One is about to start.
+    Starting,
+    /// One runs.
+    Running,
+}
+
+/// Where a host directory was last seen. It tells a deleted directory from one whose disk is not mounted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DirectoryHome {
+    /// In memory, where a reboot deletes it.
+    Memory,
+    /// In the directory with this identity, on the same file system.
+    Parent(String),
 }
 
 /// How the files of a volume have disappeared.
@@ -70,6 +95,15 @@ pub struct VolumeData {
     pub filled_at: Option<Timestamp>,
     /// The [`FileSample::names`] that it was last seen with.
     pub names: BTreeSet<u32>,
+    /// Whether it was seen without files, and never with any.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unused: bool,
+    /// For a host directory that is no mount point: where it was last seen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<DirectoryHome>,
+    /// When its directory, which had files, was found deleted. Containers start without them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_at: Option<Timestamp>,
     /// How and since when its files are gone. It ends when they return.
     pub absence: Option<(Absence, Timestamp)>,
     /// When a container first ran on it without its files. New files may be an empty database, so only
@@ -99,6 +133,15 @@ pub struct BackupSeries {
     pub last: Timestamp,
     /// The time of a last snapshot that has disappeared from its target.
     pub vanished: Option<Timestamp>,
+    /// The id of the snapshot from `last`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub last_id: String,
+    /// When the data was last restored. A user has then chosen among the snapshots up to that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_at: Option<Timestamp>,
+    /// The time of a snapshot that another machine has added to the previous series, which was left for that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub foreign: Option<Timestamp>,
 }
 
 impl VolumeData {
@@ -122,17 +165,43 @@ impl VolumeData {
         self.doubted_since.or(self.absence.map(|(_, since)| since))
     }
 
-    /// Records what was found at `time`. `is_written` says that a container writes to it, or is about to.
-    pub fn observe(&mut self, contents: &VolumeContents, time: Timestamp, is_written: bool) {
+    /// Returns what it means that its host directory does not exist. `parent` is the identity of the
+    /// directory that it would be in.
+    pub fn explain_missing(&self, parent: Option<&str>) -> VolumeContents {
+        let is_in_reach = match &self.home {
+            Some(DirectoryHome::Memory) => true,
+            Some(DirectoryHome::Parent(known)) => parent == Some(known),
+            None => false,
+        };
+        if is_in_reach || self.is_unused {
+            VolumeContents::Deleted
+        } else {
+            VolumeContents::Missing
+        }
+    }
+
+    /// Records what was found at `time`.
+    pub fn observe(&mut self, contents: &VolumeContents, time: Timestamp, writer: VolumeWriter) {
         let expects_files = self.filled_at.is_some() && self.is_protected() && !self.may_be_empty;
         let is_lost = self.lost_since().is_some();
         let absence = match contents {
             VolumeContents::Missing => Some(Absence::Missing),
+            VolumeContents::Deleted if self.is_protected() => Some(Absence::Missing),
+            VolumeContents::Deleted => {
+                let had_files = self.filled_at.take().is_some();
+                if had_files && !self.may_be_empty && self.home != Some(DirectoryHome::Memory) {
+                    self.deleted_at = Some(time);
+                }
+                None
+            }
             VolumeContents::Unread => None,
-            VolumeContents::Files(sample) if expects_files && self.is_placeholder(sample) => {
+            VolumeContents::Files(sample)
+                if expects_files && self.is_placeholder(sample, writer) =>
+            {
                 Some(Absence::Emptied)
             }
             VolumeContents::Files(sample) => {
+                self.is_unused = false;
                 self.names.clone_from(&sample.names);
                 self.filled_at.take_if(|last| time.duration_since(*last).abs() > RENEW_AFTER);
                 self.filled_at.get_or_insert(time);
@@ -151,6 +220,7 @@ impl VolumeData {
             VolumeContents::NoAnswer => expects_files.then_some(Absence::Emptied),
             VolumeContents::Empty { .. } if expects_files => Some(Absence::Emptied),
             VolumeContents::Empty { .. } => {
+                self.is_unused |= self.filled_at.is_none() && self.names.is_empty();
                 // A later standby or backup must not expect these files.
                 self.filled_at.take_if(|_| !self.may_be_empty);
                 None
@@ -159,14 +229,22 @@ impl VolumeData {
         if self.absence.map(|(known, _)| known) != absence {
             self.absence = absence.map(|absence| (absence, time));
         }
-        if absence == Some(Absence::Emptied) && is_written {
+        if absence == Some(Absence::Emptied) && writer != VolumeWriter::Absent {
             self.doubted_since.get_or_insert(time);
         }
     }
 
-    /// Returns whether it has next to nothing, and none of what it had.
-    fn is_placeholder(&self, sample: &FileSample) -> bool {
-        sample.is_complete && !self.names.is_empty() && self.names.is_disjoint(&sample.names)
+    /// Returns whether it has next to nothing, and none of what it had. A queue looks like that too,
+    /// but its running container has written the files since the last look.
+    fn is_placeholder(&self, sample: &FileSample, writer: VolumeWriter) -> bool {
+        let is_recent = (sample.modified.zip(self.filled_at))
+            .is_some_and(|(modified, filled)| filled.duration_since(modified) <= TIME_TOLERANCE);
+        let has_turned_over = writer == VolumeWriter::Running && is_recent;
+
+        sample.is_complete
+            && !self.names.is_empty()
+            && self.names.is_disjoint(&sample.names)
+            && !has_turned_over
     }
 
     /// Deleting files modifies their directory, while an uncovered mount point keeps its old time.
@@ -181,6 +259,7 @@ impl VolumeData {
         self.filled_at = None;
         self.absence = None;
         self.doubted_since = None;
+        self.deleted_at = None;
     }
 }
 
@@ -188,7 +267,8 @@ impl VolumeData {
 mod tests {
     use super::*;
 
-    /// Each word is what is found, a minute after the last. With `!`, a container starts on it.
+    /// Each word is what is found, a minute after the last. With `!`, a container starts on it,
+    /// and with `+` one runs.
     fn verdict(mut data: VolumeData, findings: &str) -> &'static str {
         for (minute, word) in (1..).zip(findings.split(' ')) {
             let time = Timestamp::from_second(minute * 60).unwrap();
@@ -196,24 +276,33 @@ mod tests {
                 VolumeContents::Files(FileSample {
                     names: names.iter().copied().collect(),
                     is_complete,
+                    modified: Some(if names == [4] { Timestamp::UNIX_EPOCH } else { time }),
                 })
             };
-            let contents = match word.trim_end_matches('!') {
+            let contents = match word.trim_end_matches(['!', '+']) {
                 "files" => files(&[1, 2], false),
                 "fewer" => files(&[2], true),
                 "others" => files(&[3], false),
                 "readme" => files(&[4], true),
+                "mail" => files(&[5], true),
+                "deleted" => VolumeContents::Deleted,
                 "hidden" => files(&[], true),
                 "missing" => VolumeContents::Missing,
                 "wiped" => VolumeContents::Empty { modified: time },
                 "uncovered" => VolumeContents::Empty { modified: Timestamp::UNIX_EPOCH },
                 _ => VolumeContents::NoAnswer,
             };
-            data.observe(&contents, time, word.ends_with('!'));
+            let writer = match word.chars().last() {
+                Some('!') => VolumeWriter::Starting,
+                Some('+') => VolumeWriter::Running,
+                _ => VolumeWriter::Absent,
+            };
+            data.observe(&contents, time, writer);
         }
         match (data.lost_since(), data.suspect_since()) {
             (Some(_), _) => "lost",
             (None, Some(_)) => "doubted",
+            (None, None) if data.deleted_at.is_some() => "reported",
             (None, None) => "good",
         }
     }
@@ -235,6 +324,12 @@ mod tests {
             ("files wiped! files", "good doubted good doubted"),
             ("files wiped! missing files", "good doubted good doubted"),
             ("files readme! files", "good doubted good doubted"),
+            ("files readme+", "good doubted good doubted"),
+            ("files mail+", "good good good good"),
+            ("files mail!", "good doubted good doubted"),
+            ("files deleted! files", "reported good good good"),
+            ("files deleted!", "reported lost lost lost"),
+            ("wiped deleted!", "good lost lost lost"),
             ("files hidden", "good doubted good doubted"),
             ("files readme files!", "good good good good"),
             ("hidden! files! fewer! others!", "good good good good"),
@@ -244,6 +339,23 @@ mod tests {
             let found =
                 [&cache, &disk, &spool, &volume].map(|data| verdict(data.clone(), findings));
             assert_eq!(found.join(" "), expected, "{findings}");
+        }
+    }
+
+    #[test]
+    fn a_missing_directory_counts_as_deleted_only_if_no_disk_can_have_its_files() {
+        let in_parent = Some(DirectoryHome::Parent("a".to_owned()));
+
+        for (home, is_unused, parent, expected) in [
+            (in_parent.clone(), false, Some("a"), VolumeContents::Deleted),
+            (in_parent.clone(), false, Some("uncovered"), VolumeContents::Missing),
+            (in_parent, false, None, VolumeContents::Missing),
+            (None, false, Some("a"), VolumeContents::Missing),
+            (None, true, None, VolumeContents::Deleted),
+            (Some(DirectoryHome::Memory), false, None, VolumeContents::Deleted),
+        ] {
+            let data = VolumeData { is_unused, home, ..VolumeData::default() };
+            assert_eq!(data.explain_missing(parent), expected, "{data:?}");
         }
     }
 }

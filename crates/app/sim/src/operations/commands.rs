@@ -239,8 +239,9 @@ impl World {
                 return Ok(written(node, &part, marked.is_ready()));
             }
             RestoreCommand::SettleData { is_complete } => {
+                let fixed_time = node.clock(0);
                 let settled = node.store(self.now, |plan| {
-                    plan.settle_restored_data(&[database::VOLUME], is_complete)
+                    plan.settle_restored_data(&[database::VOLUME], is_complete, fixed_time)
                 })?;
                 return Ok(written(node, &part, settled.is_ready()));
             }

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Write as _},
+    io,
     path::{Path, PathBuf},
 };
 
@@ -17,8 +17,8 @@ use crate::{
     records::{self, Records},
 };
 
-/// The extension of a file that is being written, and so is not in force yet.
-const TEMPORARY: &str = "new";
+/// The extensions of a file that is being written, by this or an older version, and so is not in force yet.
+const TEMPORARY: [&str; 2] = ["tmp", "new"];
 
 /// Returns the fences in a directory, with `None` for whatever cannot be read.
 pub(super) fn read_all(directory: &Path) -> Vec<Option<Fence>> {
@@ -29,7 +29,9 @@ pub(super) fn read_all(directory: &Path) -> Vec<Option<Fence>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return vec![log_read_result(directory, Err(error))],
     };
-    paths.retain(|path| path.extension().is_none_or(|extension| extension != TEMPORARY));
+    paths.retain(|path| {
+        path.extension().is_none_or(|found| TEMPORARY.iter().all(|it| found != *it))
+    });
     let read = |path: &Path| Ok(serde_json::from_slice(&fs::read(path)?)?);
     paths.iter().map(|path| log_read_result(path, read(path))).collect()
 }
@@ -50,14 +52,11 @@ fn path_of(directory: &Path, first: &ReplicaKey) -> PathBuf {
 }
 
 fn write(directory: &Path, fence: &Fence) -> io::Result<()> {
-    let path = path_of(directory, &fence.first);
-    let temporary = path.with_added_extension(TEMPORARY);
-    fs::create_dir_all(directory)?;
-    let mut file = File::create(&temporary)?;
-    file.write_all(&serde_json::to_vec(fence)?)?;
-    file.sync_all()?;
-    fs::rename(temporary, path)?;
-    directory.ancestors().take(2).try_for_each(|ancestor| File::open(ancestor)?.sync_all())
+    let bytes = serde_json::to_vec(fence)?;
+    smr_pki::write_private(&path_of(directory, &fence.first), &bytes).map_err(io::Error::other)?;
+
+    // The directory may be new too.
+    directory.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
 impl Jobs {

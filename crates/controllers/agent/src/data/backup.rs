@@ -52,7 +52,7 @@ impl Backups<'_> {
         let snapshot = listing.successor(&id).ok_or(Failure::NothingSaved)?.view();
         let after_snapshot = |cause| Failure::AfterSnapshot(snapshot.id.clone(), Box::new(cause));
         if !is_doubted {
-            self.record_backup(&covered, snapshot.time).await?;
+            self.record_backup(&covered, &snapshot).await?;
         }
         after_hook.map_err(after_snapshot)?;
         if is_doubted {

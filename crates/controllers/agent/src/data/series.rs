@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use smr_backups::Listing;
-use smr_model::{BackupSeries, EngineSpec, Mount, VolumeData};
+use smr_model::{BackupSeries, EngineSpec, Mount, Snapshot, VolumeData};
 use smr_operations::Failure;
 
 use super::{Backups, Result};
@@ -53,15 +53,15 @@ impl Backups<'_> {
                 self.record.ids.get(path).is_some_and(|known| !known.is_empty() && known != id)
             })
         };
-        // Each node may have a directory of its own. The digest is keyed, because a URL may have a password.
-        let node = if self.target.is_directory() { control.node_id() } else { 0 };
-        let target = control.fingerprint(&EngineSpec {
-            name: format!("{node} {}", self.target.url),
-            ..EngineSpec::default()
-        });
+
+        let target = self.target_digest();
         let is_comparable = target == self.record.target && !is_other_data;
         let vanished = listing.vanished(&self.series, &self.record).filter(|_| is_comparable);
-        if is_other_data {
+        // Two machines in one series would expire and restore each other's backups.
+        let own_until = self.own_backups_until()?.filter(|_| is_comparable);
+        let foreign = own_until.and_then(|until| listing.foreign(&self.series, until));
+
+        if is_other_data || foreign.is_some() {
             let cluster = self.series.origin.split('-').next().unwrap_or_default();
             self.series.origin = format!("{cluster}-{:08x}", fastrand::u32(..));
         }
@@ -70,14 +70,35 @@ impl Backups<'_> {
             ids,
             target,
             vanished,
+            foreign: foreign.or(self.record.foreign),
             ..self.record.clone()
         };
         Ok(())
     }
 
-    /// Records a snapshot from this time as the last of its series.
-    pub(super) async fn record_backup(&self, covered: &CoveredData, last: Timestamp) -> Result {
-        let series = BackupSeries { last, ..self.record.clone() };
+    /// Each node may have a directory of its own. The digest is keyed, because a URL may have a password.
+    fn target_digest(&self) -> String {
+        let control = &self.work.jobs.control;
+        let node = if self.target.is_directory() { control.node_id() } else { 0 };
+
+        let name = format!("{node} {}", self.target.url);
+        control.fingerprint(&EngineSpec { name, ..EngineSpec::default() })
+    }
+
+    /// Returns the time after which a snapshot in the recorded series is from elsewhere, if the record is
+    /// about this target.
+    pub(super) fn own_backups_until(&self) -> Result<Option<Timestamp>> {
+        if self.record.target != self.target_digest() {
+            return Ok(None);
+        }
+        let plan = self.work.jobs.control.data_plan();
+        Ok(Some(plan.own_backups_until(self.work.replica, &self.record)?))
+    }
+
+    /// Records a snapshot as the last of its series.
+    pub(super) async fn record_backup(&self, covered: &CoveredData, last: &Snapshot) -> Result {
+        let series =
+            BackupSeries { last: last.time, last_id: last.id.clone(), ..self.record.clone() };
         let ids = covered.iter().map(|(source, data)| (source.clone(), data.id.clone())).collect();
         Ok(self
             .work

@@ -3,14 +3,18 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
+use smr_host::{DirectoryPlace, Host};
 use smr_keyspace::VOLUME_DATA;
-use smr_model::{FileSample, VolumeContents, VolumeData};
+use smr_model::{DirectoryHome, FileSample, VolumeContents, VolumeData};
 use smr_operations::Failure;
 use smr_reconcile::written_sources;
 use tokio::time::{Instant, sleep_until};
 
 use super::Jobs;
-use crate::{data::engine_failed, volume_checks::read_contents};
+use crate::{
+    data::engine_failed,
+    volume_checks::{on_host, read_contents},
+};
 
 /// The first interval between two examinations of a volume without files. It doubles each time.
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,7 +38,31 @@ impl Jobs {
                     && written_sources(&container.mounts).contains(source)
             });
         self.store(|plan| plan.record_contents(source, contents.clone(), time, is_written)).await?;
+
+        let is_there = matches!(contents, VolumeContents::Empty { .. } | VolumeContents::Files(_));
+        if is_there {
+            self.record_home(source).await?;
+        }
         Ok(self.control.row(&row)?)
+    }
+
+    /// Records where a host directory is. An uncovered mount point is no home of the data that it lacks.
+    async fn record_home(&self, source: &str) -> Result<(), Failure> {
+        if !source.starts_with('/') {
+            return Ok(());
+        }
+        let home = match on_host(source, Host::directory_place).await {
+            Some(DirectoryPlace::Memory) => Some(DirectoryHome::Memory),
+            Some(DirectoryPlace::Parent(identity)) => Some(DirectoryHome::Parent(identity)),
+            Some(DirectoryPlace::Other) => None,
+            None => return Ok(()),
+        };
+
+        let data = self.control.row(&VOLUME_DATA.key((self.control.node_id(), source)))?;
+        if data.is_some_and(|data| data.absence.is_none() && data.home != home) {
+            self.store(|plan| plan.record_home(source, home.as_ref())).await?;
+        }
+        Ok(())
     }
 
     /// Notices when a volume gets its first files, and when lost files return.
@@ -47,6 +75,18 @@ impl Jobs {
             let rows = self.control.scan(own.query()).map(|found| found.kvs).unwrap_or_default();
             let mut earlier = std::mem::take(&mut timers);
             for ((_, source), data, _) in VOLUME_DATA.readable(&rows) {
+                // The next examination may be a day away, and this needs no container.
+                if !earlier.contains_key(&source)
+                    && data.home.is_none()
+                    && let Err(failure) = self.record_home(&source).await
+                {
+                    tracing::debug!(
+                        volume = source,
+                        ?failure,
+                        "cannot record where a directory is"
+                    );
+                }
+
                 let (last, interval) =
                     earlier.remove(&source).unwrap_or((Instant::now(), FIRST_INTERVAL));
                 timers.extend(

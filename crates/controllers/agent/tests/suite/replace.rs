@@ -93,7 +93,11 @@ async fn with_a_host_port_the_previous_container_stops_first() {
     node.apply(&containers("web", "2", 1, port)).await;
     until_replaced(&node, &old).await;
     let calls = node.engine.take_calls();
-    assert!(calls.iter().all(|call| call.operation != Operation::Rename), "{calls:?}");
+
+    let steps = [Operation::Create, Operation::Stop, Operation::Start];
+    let order: Vec<_> =
+        calls.iter().map(|it| it.operation).filter(|it| steps.contains(it)).collect();
+    assert_eq!(order, steps, "{calls:?}");
 }
 
 #[tokio::test]

@@ -42,11 +42,16 @@ impl ClusterView {
             return None;
         }
 
-        // The rollout knows only an exit code. What the program wrote is in its log.
-        let mut replicas =
-            self.replicas.iter().filter(|it| it.key.group == group && it.key.name == name);
+        let replicas =
+            || self.replicas.iter().filter(|it| it.key.group == group && it.key.name == name);
+        let is_down = !is_rolled_back
+            && replicas().all(|it| !it.may_serve() && it.state != ReplicaState::Failed);
+
         let service = argument(group, name);
-        let help = if replicas.any(|replica| has_failed_in(replica, rollout.to)) {
+        let help = if is_down {
+            format!("smrctl rollback {service}")
+        } else if replicas().any(|replica| has_failed_in(replica, rollout.to)) {
+            // The rollout knows only an exit code. What the program wrote is in its log.
             format!("smrctl logs {service} --since {:.0}", rollout.started)
         } else {
             format!("smrctl rollout status {service}")

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_model::{EngineState, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState};
+use smr_model::{ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState};
 use smr_reconcile::recovery_period;
 
 use super::{
@@ -277,7 +277,8 @@ fn container_condition(status: &ReplicaStatus, now: Timestamp) -> Option<Conditi
     let on_node =
         |command: &str| format!("{command} {:.12}  # on {}", status.container_id, status.node);
 
-    if status.engine_state == Some(EngineState::Paused) {
+    // A backup pauses containers too, but gives no reason, and has its own time limit.
+    if status.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::Paused) {
         let reason = "its container does not respond while it is paused";
         return Some(
             Condition::new("paused", reason, on_node("docker unpause"), now).warning_if(true),

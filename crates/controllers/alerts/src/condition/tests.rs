@@ -400,11 +400,14 @@ fn a_crash_loop_lasts_until_a_run_is_twice_as_long() {
 }
 
 #[test]
-fn a_paused_container_is_a_problem() {
+fn a_paused_container_is_a_problem_unless_a_backup_has_paused_it() {
     let replica = ReplicaStatus {
         engine_state: Some(smr_model::EngineState::Paused),
         ..status(1, 1, ReplicaState::Running)
     };
-    let view = ClusterView { replicas: vec![replica], ..ClusterView::default() };
+    let mut view = ClusterView { replicas: vec![replica], ..ClusterView::default() };
+    assert!(objects(&view).is_empty());
+
+    view.replicas[0].reason = Some(smr_model::Reason::new(smr_model::ReasonCode::Paused, "paused"));
     assert_eq!(objects(&view), ["containers/shop/shop-web-1 paused"]);
 }

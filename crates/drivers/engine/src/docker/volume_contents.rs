@@ -103,6 +103,10 @@ fn sample(head: &[u8]) -> FileSample {
         // The first part is the mount point.
         let name = path.split(|byte| *byte == b'/').nth(1).filter(|name| !name.starts_with(b"."));
         sample.names.extend(name.map(crc32fast::hash));
+
+        let seconds = entry.header().mtime().ok().and_then(|it| i64::try_from(it).ok());
+        let modified = seconds.and_then(|it| Timestamp::from_second(it).ok());
+        sample.modified = sample.modified.max(modified.filter(|_| name.is_some()));
     }
     sample
 }
@@ -134,9 +138,16 @@ mod tests {
     fn a_sample_has_the_visible_names_with_data_even_if_their_file_is_cut_off() {
         let names = std::collections::BTreeSet::from([crc32fast::hash(b"base")]);
         let small = archive(&[("d/.gitignore", "*", 1), ("d/base/1", "x", 1), ("d/lock", "", 1)]);
-        assert_eq!(sample(&small), FileSample { names: names.clone(), is_complete: true });
+        let modified = Timestamp::from_second(1).ok();
+        assert_eq!(
+            sample(&small),
+            FileSample { names: names.clone(), is_complete: true, modified }
+        );
         let large = archive(&[("d/base/2", &"x".repeat(ARCHIVE_PROBE_BYTES), 1)]);
-        assert_eq!(sample(&large[..ARCHIVE_PROBE_BYTES]), FileSample { names, is_complete: false });
+        assert_eq!(
+            sample(&large[..ARCHIVE_PROBE_BYTES]),
+            FileSample { names, is_complete: false, modified }
+        );
     }
 
     #[test]

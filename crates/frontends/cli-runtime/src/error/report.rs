@@ -50,6 +50,7 @@ impl Error {
             | Self::CaRotationTimeout { nodes: lines, .. } => lines.clone(),
             Self::NetworkRangeInUse { reasons, .. } => reasons.clone(),
             Self::ReplicasFailed { failed }
+            | Self::ServiceDown { failed, .. }
             | Self::CreationFailed { failed }
             | Self::CertificatesFailed { failed } => failed.clone(),
             Self::ContainerExited { log, .. } => log.lines().map(str::to_owned).collect(),

@@ -40,7 +40,7 @@ fn services_that_left_a_project_are_named_and_removed_on_request() {
     let named = place.run(&["smrctl", "apply", "compose.yaml"]);
     assert_eq!(named.code, 0, "{named:?}");
     assert!(named.stderr.contains("containers/shop/db` is no longer in the project"), "{named:?}");
-    assert!(!named.stderr.contains("shop/debug"), "its profile is not active: {named:?}");
+    assert!(named.stderr.contains("shop/debug` stays although its profile"), "{named:?}");
     let dry = place.run(&["smrctl", "apply", "--remove-orphans", "--dry-run", "compose.yaml"]);
     assert!(dry.code == 0 && deleted().is_empty(), "{dry:?}");
 

@@ -144,6 +144,8 @@ pub(super) async fn list(settings: &Settings, args: &VolumeSnapshotsArgs) -> Out
                     "before restore"
                 } else if it.doubted {
                     "doubted"
+                } else if it.foreign {
+                    "unknown to this cluster"
                 } else {
                     it.mode.as_str()
                 };

@@ -161,10 +161,20 @@ async fn conclude(
 fn failure(wait: &ReadinessWait, verdict: ServiceVerdict) -> Error {
     let failed = wait.failed();
 
-    if verdict.status.state == ReleaseState::Failed && !failed.is_empty() {
-        Error::ReplicasFailed { failed }
+    if verdict.status.state != ReleaseState::Failed || failed.is_empty() {
+        return stop_error(verdict);
+    }
+
+    // A first deploy has no rollout, and nothing to return to. A job is not meant to serve.
+    let mut own = wait.current().filter(|replica| replica.key.object() == verdict.key).peekable();
+    let is_down = verdict.rollout.is_some()
+        && own.peek().is_some_and(|first| first.state != ReplicaState::Failed)
+        && own.all(|replica| !replica.may_serve());
+
+    if is_down {
+        Error::ServiceDown { service: verdict.key.short(), failed }
     } else {
-        stop_error(verdict)
+        Error::ReplicasFailed { failed }
     }
 }
 
@@ -204,11 +214,21 @@ fn print_outcome(printer: Printer, wait: &ReadinessWait, outcome: WaitOutcome, s
         printer
             .note(format_args!("warning: `{key}` stays stopped; `smrctl start {key}` starts it"));
     }
+    for replica in wait.current().filter(|it| it.state == ReplicaState::Completed) {
+        if !replica.ports.is_empty() || !replica.route_ports.is_empty() {
+            let service = replica.key.object().short();
+            printer.note(format_args!(
+                "warning: `{service}` has ended with exit code 0, and serves nobody; `smrctl restart {service}` starts it again"
+            ));
+        }
+    }
 
     let elapsed = age(started, Timestamp::now());
     printer.note(match outcome {
         WaitOutcome::Ready | WaitOutcome::Monitored => {
-            format!("{} ready after {elapsed}", count(wait.counts().1, "replica"))
+            let stopped = wait.current().filter(|it| it.state == ReplicaState::Stopped).count();
+            let ready = wait.counts().1.saturating_sub(stopped);
+            format!("{} ready after {elapsed}", count(ready, "replica"))
         }
         WaitOutcome::Canary(key) => format!(
             "{key}: canary replicas updated after {elapsed}; run `smrctl rollout promote {key}` to continue or `smrctl \

@@ -179,6 +179,7 @@ impl Plan<'_> {
             let arrival_proof = self.records.sign(&arrival_text(&data.id, source, to, self.now));
             // A copy or snapshot may be older than the last sample of names.
             let names = BTreeSet::new();
+            let data = VolumeData { home: None, is_unused: false, ..data };
             self.put(
                 &VOLUME_DATA.key((to, source)),
                 &VolumeData { absence: None, doubted_since: None, names, arrival_proof, ..data },
@@ -213,9 +214,11 @@ impl Plan<'_> {
         if data.suspect_since().is_some() {
             data.accept();
         }
+        data.deleted_at = None;
         data.may_be_empty |= may_be_empty;
         for series in data.series.values_mut() {
             series.vanished = None;
+            series.foreign = None;
         }
         // The record of a removed container would otherwise keep its successor off a missing directory.
         if holders.is_empty() {
@@ -251,6 +254,35 @@ impl Plan<'_> {
             let mut known = self.guard(&LOCATIONS.key(&replica))?.unwrap_or_default();
             known.volumes.retain(|volume| volume.node != node || volume.source != source);
             self.store_locations(&replica, &known);
+        }
+        Ok(())
+    }
+
+    /// Forgets the host directories of a removed replica, whose user has asked for its volumes to go.
+    /// Their files stay, but may now be deleted. Copies and backups keep theirs on record.
+    pub fn release_directories(&mut self, replica: &ReplicaKey) -> Result {
+        if self.guard_raw(&OBJECTS.key(replica.object()))?.is_some() {
+            return Ok(());
+        }
+        let mut known = self.guard(&LOCATIONS.key(replica))?.unwrap_or_default();
+        let directories = known.volumes.iter().filter(|it| it.kind == VolumeOrigin::Bind);
+        let directories: Vec<_> = directories.cloned().collect();
+        let count = known.volumes.len();
+
+        for directory in directories {
+            let row = VOLUME_DATA.key((directory.node, &directory.source));
+            if self.guard(&row)?.is_some_and(|data| data.is_protected()) {
+                continue;
+            }
+
+            known.volumes.retain(|it| *it != directory);
+            if self.holders(directory.node, &directory.source)?.iter().all(|it| it.0 == *replica) {
+                self.delete(&row);
+            }
+        }
+
+        if known.volumes.len() < count {
+            self.store_locations(replica, &known);
         }
         Ok(())
     }

@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use smr_keyspace::{COPIES, LOCATIONS, OBJECTS, VOLUME_DATA};
 use smr_model::{
-    CopyState, Reason, ReasonCode, ReplicaKey, VolumeContents, VolumeData,
-    docker_names::is_container_key,
+    CopyState, DirectoryHome, Reason, ReasonCode, ReplicaKey, VolumeContents, VolumeData,
+    VolumeWriter, docker_names::is_container_key,
 };
 use smr_reconcile::{Cause, is_mounted_by, pinning_volumes};
 
@@ -44,7 +44,12 @@ impl Plan<'_> {
             || self.copies()?.iter().any(|it| it.node == node && it.copy.set.has_source(source)))
     }
 
-    /// Records what was in a volume at `time`; see [`VolumeData::observe`].
+    /// Records where a host directory was seen.
+    pub fn record_home(&mut self, source: &str, home: Option<&DirectoryHome>) -> Result {
+        self.update_own_data(source, |data| data.home = home.cloned())
+    }
+
+    /// Records what was in a volume at `time`. `is_written` says that a running container writes to it.
     pub fn record_contents(
         &mut self,
         source: &str,
@@ -52,7 +57,8 @@ impl Plan<'_> {
         time: Timestamp,
         is_written: bool,
     ) -> Result {
-        self.update_own_data(source, |data| data.observe(&contents, time, is_written))
+        let writer = if is_written { VolumeWriter::Running } else { VolumeWriter::Absent };
+        self.update_own_data(source, |data| data.observe(&contents, time, writer))
     }
 
     /// Decides whether a container of `replica` may start on a volume that had these contents at `time`.
@@ -74,12 +80,14 @@ impl Plan<'_> {
         let stored = self.volume_data(node, source)?;
         let before = stored.clone().unwrap_or_default();
         let mut data = before.clone();
-        data.observe(&contents, time, true);
+        data.observe(&contents, time, VolumeWriter::Starting);
         if data.lost_since().is_some() && !self.expects_data(replica, source, stored.as_ref())? {
             self.update_own_data(source, VolumeData::accept)?;
             return Ok(StartVerdict::Allowed);
         }
-        self.record_contents(source, contents, time, true)?;
+        self.update_own_data(source, |stored| {
+            stored.observe(&contents, time, VolumeWriter::Starting)
+        })?;
         if data.lost_since().is_some() {
             return Ok(StartVerdict::Refused(self.describe_loss(replica, node, source, &data)?));
         }

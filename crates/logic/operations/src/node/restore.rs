@@ -180,18 +180,23 @@ impl Plan<'_> {
     }
 
     /// Ends the verdicts on the volumes that a snapshot has. Until they are complete, they are doubted instead, so
-    /// that a failed load displaces no backup.
+    /// that a failed load displaces no backup. A decision is repeated until it changes nothing, so `now` is fixed.
     pub fn settle_restored_data(
         &mut self,
         sources: &[&str],
         is_complete: bool,
+        now: jiff::Timestamp,
     ) -> Result<(), Failure> {
-        let now = self.now;
         for source in sources {
             self.update_own_data(source, |data| {
                 let doubted_since = (!is_complete).then(|| data.suspect_since().unwrap_or(now));
                 data.accept();
                 data.doubted_since = doubted_since;
+                data.is_unused = false;
+
+                for series in data.series.values_mut().filter(|_| is_complete) {
+                    series.restored_at = Some(now);
+                }
             })?;
         }
         Ok(())

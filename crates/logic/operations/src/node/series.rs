@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use smr_model::{BackupSeries, ReplicaKey, Spec, docker_names::is_container_key};
+use jiff::Timestamp;
+use smr_model::{
+    BackupSeries, JobRunState, ReplicaKey, Spec, Task, docker_names::is_container_key,
+};
 
 use crate::plan::{Plan, Result};
 
@@ -33,6 +36,20 @@ impl Plan<'_> {
             );
         }
         Ok(all.into_iter().max_by_key(|it| it.last))
+    }
+
+    /// Returns the time after which a snapshot in a series is not of this data. A backup that has
+    /// failed may have completed its snapshot without recording that.
+    pub fn own_backups_until(
+        &self,
+        replica: &ReplicaKey,
+        series: &BackupSeries,
+    ) -> Result<Timestamp> {
+        let backups = self.runs_of(replica)?.into_iter().filter(|it| it.task == Task::Backup);
+        let unrecorded = backups.filter(|it| it.run.progress.state != JobRunState::Completed);
+        let last_attempt = unrecorded.filter_map(|it| it.run.progress.finished).max();
+
+        Ok(series.last.max(last_attempt.max(series.restored_at).unwrap_or_default()))
     }
 
     /// Records a backup with the data that it covers. `ids` has the id of that data by source.

@@ -315,3 +315,50 @@ fn volumes_that_are_recorded_together_have_their_own_ids_and_follow_their_mounts
         assert_eq!(plan.written_volumes(&db(1)).unwrap()[0].mount_point, "/b");
     });
 }
+
+#[test]
+fn an_empty_start_in_the_place_of_data_is_a_problem_until_the_user_returns_or_forgets() {
+    let mut keyspace = Keyspace::new(1, "");
+    let mount =
+        |name: &str| format!("volumes: [{{type: volume, name: {name}, mountPoint: /data}}]");
+    let states = |keyspace: &mut Keyspace| {
+        let problems = keyspace.plan(|plan| plan.data_problems().unwrap());
+        problems.into_iter().map(|it| format!("{} {}", it.source, it.state)).collect::<Vec<_>>()
+    };
+
+    let old = json!({"type": "volume", "source": "old", "mountPoint": "/data", "node": 1, "since": keyspace.now()});
+    keyspace.second += 1;
+    let new = json!({"type": "volume", "source": "new", "mountPoint": "/data", "node": 1, "since": keyspace.now(),
+        "facts": {"isEmptyStart": true}});
+    keyspace.put(&LOCATIONS.key(db(1)), &json!({"volumes": [old, new]}));
+
+    keyspace.define("db", &mount("new"));
+    assert_eq!(states(&mut keyspace), ["old started empty"]);
+    keyspace.define("db", &mount("old"));
+    assert!(states(&mut keyspace).is_empty());
+
+    keyspace.define("db", &mount("new"));
+    keyspace.plan(|plan| plan.forget_volumes(&db(1), &|it| it.source == "old").unwrap());
+    assert!(states(&mut keyspace).is_empty());
+}
+
+#[test]
+fn a_removal_with_volumes_forgets_only_the_directories_without_a_copy_or_backup() {
+    let mut keyspace = Keyspace::new(1, "");
+    let since = keyspace.now();
+    let directory = |path| json!({"type": "bind", "source": path, "mountPoint": path, "node": 1, "since": since});
+    keyspace
+        .put(&LOCATIONS.key(db(1)), &json!({"volumes": [directory("/cache"), directory("/rows")]}));
+    keyspace.put(&VOLUME_DATA.key((1, "/rows")), &json!({"hasBackup": true}));
+
+    for (is_removed, expected) in [(false, 2), (true, 1)] {
+        if is_removed {
+            keyspace.delete(&OBJECTS.key(db(1).object()));
+        }
+        keyspace.plan(|plan| plan.release_directories(&db(1)).unwrap());
+
+        let known = keyspace.plan(|plan| plan.read(&LOCATIONS.key(db(1))).unwrap().unwrap());
+        assert_eq!(known.volumes.len(), expected);
+        assert_eq!(known.volumes.last().unwrap().source, "/rows");
+    }
+}

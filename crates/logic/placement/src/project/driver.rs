@@ -124,7 +124,11 @@ impl Controller {
         }
     }
 
-    pub(super) fn with_progress<T>(&self, group: &str, read: impl FnOnce(&Progress<'_>) -> T) -> Option<T> {
+    pub(super) fn with_progress<T>(
+        &self,
+        group: &str,
+        read: impl FnOnce(&Progress<'_>) -> T,
+    ) -> Option<T> {
         let (release, _) = self.releases.get(group)?;
         let facts = |group: &str, name: &str| {
             self.facts(self.objects.get(&(group.to_owned(), name.to_owned()))?)

@@ -52,7 +52,16 @@ impl Worker<'_> {
             (_, None) => key.delete(),
             (Some(stored), Some(value)) if value.len() <= MAX_VALUE_BYTES => {
                 let VolumeData {
-                    has_backup, filled_at, names, absence, doubted_since, series, ..
+                    has_backup,
+                    filled_at,
+                    names,
+                    is_unused,
+                    home,
+                    deleted_at,
+                    absence,
+                    doubted_since,
+                    series,
+                    ..
                 } = parse(key, value)?;
                 // These become arguments of restic, also on the managers.
                 let is_name = |text: &str| {
@@ -62,16 +71,20 @@ impl Worker<'_> {
                             .bytes()
                             .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
                 };
-                if !series
-                    .values()
-                    .all(|it| it.path.split('/').chain([&*it.host, &*it.origin]).all(is_name))
-                {
+                let has_names = |it: &smr_model::BackupSeries| {
+                    it.path.split('/').chain([&*it.host, &*it.origin]).all(is_name)
+                        && (it.last_id.is_empty() || is_name(&it.last_id))
+                };
+                if !series.values().all(has_names) {
                     return Err(refused_key(key));
                 }
                 key.put(&VolumeData {
                     has_backup,
                     filled_at,
                     names,
+                    is_unused,
+                    home,
+                    deleted_at,
                     absence,
                     doubted_since,
                     series,

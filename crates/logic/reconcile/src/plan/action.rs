@@ -139,6 +139,9 @@ pub enum Action {
         id: String,
         /// The ports.
         ports: BTreeSet<u16>,
+        /// Further ports, which are only looked up among its sockets. Some databases lock out a
+        /// client that connects and says nothing.
+        published: BTreeSet<u16>,
     },
     /// Run each liveness probe once.
     Liveness {
@@ -187,6 +190,10 @@ pub enum ActionKind {
 }
 
 impl ActionKind {
+    pub(super) fn is_rename(self) -> bool {
+        matches!(self, Self::RenameOld | Self::RestoreName)
+    }
+
     /// Returns whether the action can be cancelled without leaving partial changes on the engine.
     pub fn is_cancellable(self) -> bool {
         match self {
@@ -267,7 +274,7 @@ impl fmt::Display for Action {
             }
             Self::Readiness { id, .. } => write!(f, "check readiness of {}", short_id(id)),
             Self::Connect { id, .. } => {
-                write!(f, "check the ports of the routes of {}", short_id(id))
+                write!(f, "check the ports of {}", short_id(id))
             }
             Self::Liveness { id, .. } => write!(f, "check liveness of {}", short_id(id)),
         }

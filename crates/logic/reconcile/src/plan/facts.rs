@@ -20,7 +20,8 @@ pub(super) fn update_facts(replica: &mut Replica) {
         return;
     }
     let known = std::mem::take(&mut replica.status.container);
-    let Some(container) = replica.main.as_ref().or(replica.previous.as_ref()) else { return };
+    let main = replica.main.as_ref().filter(|_| !replica.has_waiting_successor());
+    let Some(container) = main.or(replica.previous.as_ref()) else { return };
     let known =
         if replica.status.container_id == container.id { known } else { ContainerFacts::default() };
     let target = replica.wanted.as_ref().and_then(|it| it.target.as_ref().ok());

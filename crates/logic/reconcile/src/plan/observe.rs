@@ -67,10 +67,11 @@ impl Replica {
             missing: None,
             disconnected: None,
             lost_namespace: None,
-            // With `stop-first`, a previous container that still serves would lose its clients.
+            // With `stop-first`, a restart would remove a previous container that still serves.
             order: self.wanted.as_ref().map_or(UpdateOrder::StartFirst, |it| it.order),
             restart_token: self.status.restart_token.clone(),
             kept: None,
+            runs_once: false,
             dependencies: DependencyState::Solved,
             dependency_names: self.status.dependencies.clone(),
         }
@@ -146,9 +147,8 @@ impl Replica {
 /// appeared or vanished without an event, or been renamed despite the error.
 pub fn needs_relist(kind: ActionKind, outcome: &Outcome) -> bool {
     let Outcome::Failed(problem) = outcome else { return false };
-    let is_rename = matches!(kind, ActionKind::RenameOld | ActionKind::RestoreName);
     problem.code == ReasonCode::Conflict
         || problem.kind == ActionErrorKind::NotFound
         || kind == ActionKind::Resume
-        || (is_rename && problem.kind != ActionErrorKind::ImageMissing)
+        || (kind.is_rename() && problem.kind != ActionErrorKind::ImageMissing)
 }

@@ -46,7 +46,13 @@ impl Replica {
 /// afterwards.
 pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, outcome: Outcome) {
     let hash = replica.busy.take().map(|(_, hash)| hash).unwrap_or_default();
-    if !matches!(outcome, Outcome::Failed(_)) {
+    let has_failed = matches!(outcome, Outcome::Failed(_));
+
+    if kind.is_rename() {
+        replica.memory.has_restore_failed = has_failed && kind == ActionKind::RestoreName;
+    }
+    // Neither of these looks for the data.
+    if !has_failed && !kind.is_rename() && !matches!(kind, ActionKind::Pull(_)) {
         replica.status.reason.take_if(|reason| reason.code == ReasonCode::VolumeMissing);
     }
     match outcome {
@@ -67,6 +73,7 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
                 }
                 _ => {
                     replica.memory.fetched.clear();
+                    replica.memory.depends_since = None;
                     replica.status.image_state = ImageState::Pulled;
                     // Both fields referred to the container that this one replaces.
                     replica.memory.exit_excused = false;

@@ -1,7 +1,7 @@
-//! Start-first replacement of a container without downtime.
+//! The previous container, which serves while its replacement is created.
 //!
-//! The new container needs the old one's name, but the old one must serve until the new one is
-//! ready. So the old container is renamed to `<name>.previous` and removed afterwards. The names
+//! The new container needs the old one's name, but the old one must serve until the new one is ready or,
+//! with stop-first, created. So the old container is renamed to `<name>.previous` and removed afterwards. The names
 //! alone tell the two apart, so smr can crash at any point without losing track of them.
 
 use std::sync::Arc;
@@ -52,7 +52,6 @@ impl Replica {
         };
         let main = self.main.as_ref().filter(running).filter(is_outdated);
         let previous = self.previous.as_ref().filter(running);
-        let previous = previous.filter(|_| desired.order == UpdateOrder::StartFirst);
         main.or(previous.filter(|it| it.id != self.status.superseded_container_id))
             .map(|container| container.id.as_str())
     }
@@ -85,26 +84,6 @@ impl Planner<'_> {
             status.ready = false;
         }
         memory.was_planned = true;
-    }
-
-    /// Returns whether the replacement must be ready before this container is removed.
-    pub(super) fn starts_first(&self, desired: &DesiredReplica, main: &ObservedContainer) -> bool {
-        let memory = &self.replica.memory;
-        desired.order == UpdateOrder::StartFirst
-            && main.state == EngineState::Running
-            && memory.serving_id.as_ref() == Some(&main.id)
-            && memory.kill.is_none()
-            && self.replica.previous.is_none()
-    }
-
-    /// Starts the replacement while the running container keeps serving.
-    pub(super) fn start_replacement(
-        &mut self,
-        desired: &DesiredReplica,
-        target: &Arc<RenderedTarget>,
-    ) {
-        self.expect_replacement(target);
-        self.create(desired, target);
     }
 
     /// Resets the status once per replacement, so that the outdated container is not mistaken for
@@ -140,8 +119,10 @@ impl Planner<'_> {
     /// Returns whether the previous container stays when the others are removed.
     pub(super) fn keeps_previous(&self) -> bool {
         let is_start_first = |desired: &DesiredReplica| desired.order == UpdateOrder::StartFirst;
-        self.replica.wanted.as_ref().is_some_and(is_start_first)
-            && self.replica.previous.as_ref().is_some_and(ObservedContainer::is_running)
+        let is_running = self.replica.previous.as_ref().is_some_and(ObservedContainer::is_running);
+
+        (is_running && self.replica.wanted.as_ref().is_some_and(is_start_first))
+            || self.awaits_successor()
     }
 
     /// Restores, restarts or removes the previous container if that is due. Returns whether
@@ -152,7 +133,7 @@ impl Planner<'_> {
         target: &Arc<RenderedTarget>,
     ) -> bool {
         let Some(previous) = self.replica.previous.clone() else { return false };
-        let has_main = self.replica.main.is_some();
+        let has_started = self.replica.main.iter().any(|it| it.state != EngineState::Created);
         let is_target = |container: &ObservedContainer| container.spec_hash == target.main_hash;
         let wanted_again = is_target(&previous)
             && previous.state == EngineState::Running
@@ -161,13 +142,17 @@ impl Planner<'_> {
             self.restore_previous(previous, target);
             return true;
         }
+        if self.awaits_successor() {
+            return false;
+        }
+
         let completed = self.replica.status.state == ReplicaState::Completed;
         let stops_first = desired.order == UpdateOrder::StopFirst;
         if !stops_first && !completed && self.should_restart_previous(&previous, target) {
             return self.restart_previous(&previous, target);
         }
         if stops_first || completed || !previous.is_running() {
-            return self.remove_previous(target) || (stops_first && !has_main);
+            return self.remove_previous(target) || (stops_first && !has_started);
         }
         false
     }
@@ -291,11 +276,14 @@ impl Planner<'_> {
         let previous_runs = replica.previous.as_ref().is_some_and(ObservedContainer::is_running);
         let starts_first =
             replica.wanted.as_ref().is_some_and(|it| it.order == UpdateOrder::StartFirst);
-        let is_stopping = matches!(replica.busy, Some((ActionKind::Remove | ActionKind::Stop, _)));
-        let is_serving =
-            if starts_first { main_serves || previous_runs } else { main_serves && !is_stopping }
-                && !replica.status.ready
-                && replica.engine_down.is_none();
+        let is_stopping = matches!(
+            replica.busy,
+            Some((ActionKind::Remove | ActionKind::RemoveOld | ActionKind::Stop, _))
+        );
+        let is_serving = (main_serves || previous_runs)
+            && (starts_first || !is_stopping)
+            && !replica.status.ready
+            && replica.engine_down.is_none();
         let reason = &mut replica.status.reason;
         match reason {
             None if is_serving => {

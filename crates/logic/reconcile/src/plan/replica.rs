@@ -35,6 +35,8 @@ pub struct DesiredReplica {
     pub restart_token: String,
     /// Set if the replica keeps its container.
     pub kept: Option<KeptReplica>,
+    /// Whether it is a job, which must not run again after it has succeeded.
+    pub runs_once: bool,
     /// The state of its dependencies.
     pub dependencies: DependencyState,
     /// The `<group>.<name>` of each dependency, for display in tables.
@@ -79,6 +81,8 @@ pub struct PlannerState {
     /// interrupted creation leaves it without its files or networks, and after an interrupted start
     /// the engine may refuse every further one.
     pub(crate) startable: Option<String>,
+    /// Whether the last rename was a failed attempt to give the previous container its name back.
+    pub(crate) has_restore_failed: bool,
     /// A failure that is not yet reflected in the status.
     pub(crate) problem: Option<Reason>,
     /// Set when the running container must be stopped, with the state and reason to report.

@@ -2,7 +2,8 @@
 //!
 //! A release may listen late, or only on loopback, where its own health check still reaches it. So a container must
 //! accept wherever its predecessor did before it is ready. A first one need not: some servers listen only later.
-//! A server can also die while its container runs on, so open ports are tried again from time to time.
+//! A server can also die while its container runs on, so open ports are tried again from time to time,
+//! and published ports are watched too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,8 @@ const LISTEN_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 /// How often a port is tried once it has accepted, and how soon after it has then refused.
 const OPEN_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
 const CLOSED_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
+/// How long a container runs before the first look at its published ports.
+const FIRST_LOOK_DELAY: SignedDuration = SignedDuration::from_secs(5);
 /// A server that reloads refuses for a moment, so a port has closed only after this many refusals in a row.
 const REFUSALS_TO_CLOSE: u32 = 2;
 
@@ -72,6 +75,23 @@ impl PortChecks {
         };
         Some(self.last_at? + interval)
     }
+
+    /// Returns when to look at a published port next. Nothing waits for the answer.
+    fn next_look_at(&self, port: u16) -> Timestamp {
+        match self.last_at {
+            Some(last) if self.refusals.contains_key(&port) => last + CLOSED_INTERVAL,
+            Some(last) => last + OPEN_INTERVAL,
+            None => self.first_at + FIRST_LOOK_DELAY,
+        }
+    }
+}
+
+/// Returns the published TCP ports of a container that are not those of a route.
+fn published_ports(rendered: &Rendered) -> BTreeSet<u16> {
+    let published = rendered.ports.iter().filter(|mapping| !mapping.host.is_empty());
+    let ports = published.filter_map(|it| it.container.trim_end_matches("/tcp").parse().ok());
+
+    ports.filter(|port| rendered.route_ports.values().all(|it| it != port)).collect()
 }
 
 impl Replica {
@@ -139,10 +159,17 @@ impl Replica {
         let never_open = self.closed_route(rendered, |_, port| checks.answers.contains_key(&port));
 
         never_open.or_else(|| {
-            let (route, port) = self.monitored_ports(rendered).find(|(_, port)| checks.has_closed(*port))?;
-            let message = format!(
-                "port {port} of the route `{route}` no longer accepts connections, although the container runs"
-            );
+            let mut routes = self.monitored_ports(rendered);
+            let closed = match routes.find(|(_, port)| checks.has_closed(*port)) {
+                Some((route, port)) => format!("port {port} of the route `{route}`"),
+                None => {
+                    let mut ports = published_ports(rendered).into_iter();
+                    format!("the published port {}", ports.find(|port| checks.has_closed(*port))?)
+                }
+            };
+
+            let message =
+                format!("{closed} no longer accepts connections, although the container runs");
             Some(Reason::new(ReasonCode::PortClosed, message))
         })
     }
@@ -229,14 +256,22 @@ impl Planner<'_> {
         }
         ports.extend(self.replica.monitored_ports(&target.rendered).map(|(_, port)| port));
 
-        let Some(next_at) = ports.iter().map(|port| checks.next_at(*port)).min() else {
+        let mut published = published_ports(&target.rendered);
+        published.retain(|port| self.replica.status.ready && !ports.contains(port));
+
+        let of_routes = ports.iter().map(|port| checks.next_at(*port));
+        let of_published = published.iter().map(|port| Some(checks.next_look_at(*port)));
+        let Some(next_at) = of_routes.chain(of_published).min() else {
             return false;
         };
         if let Some(at) = next_at.filter(|at| *at > self.now) {
             self.wake_at(at);
             return false;
         }
-        self.start_action(Action::Connect { id: main.id.clone(), ports }, &target.main_hash);
+        self.start_action(
+            Action::Connect { id: main.id.clone(), ports, published },
+            &target.main_hash,
+        );
         true
     }
 }

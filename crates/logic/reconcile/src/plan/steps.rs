@@ -216,15 +216,23 @@ impl<'a> Planner<'a> {
         if !self.has_prerequisites(desired) {
             return;
         }
-        if (self.awaits_only_handover() && !self.has_images(target)) || self.waits_for_access() {
+
+        // The old container is about to stop, here or on another node.
+        let has_predecessor = self.replica.predecessor().is_some();
+        let needs_images_first = has_predecessor || self.awaits_only_handover();
+        if (needs_images_first && !self.has_images(target)) || self.waits_for_access() {
             return;
         }
-        if let Some(init) = &target.rendered.init
+
+        if let Some(init) = target.rendered.init.as_ref().filter(|_| !self.defers_init(target))
             && !self.init_is_done(target, init, desired.generation)
         {
             return;
         }
-        self.advance_to(ReplicaState::Start);
+        if !has_predecessor {
+            self.advance_to(ReplicaState::Start);
+        }
+
         let rendered = &target.rendered;
         let (image, auth, pull) = (&rendered.main.image, &rendered.auth, rendered.pull);
         if self.has_to_pull(pull, Role::Main) {
@@ -479,6 +487,19 @@ impl<'a> Planner<'a> {
         Some(Reason::new(ReasonCode::CrashLoop, message))
     }
 
+    /// Returns whether exit code 0 ends the replica. A daemon also exits with 0 when its host shuts
+    /// down, and has to come back. The containers of `docker run` keep Docker's rule.
+    fn completes_on_success(&self, target: &RenderedTarget) -> bool {
+        let Replica { wanted, status, .. } = &*self.replica;
+        let is_job = wanted.as_ref().is_some_and(|it| it.runs_once || it.kept.is_some());
+
+        match target.rendered.restart {
+            RestartPolicy::Never => true,
+            RestartPolicy::OnFailure => is_job || !status.interrupted,
+            RestartPolicy::Always => target.rendered.complete_on_success && !status.interrupted,
+        }
+    }
+
     pub(super) fn record_exit(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
         let killed = self.replica.memory.kill.take();
         self.replica.status.ready = false;
@@ -488,9 +509,7 @@ impl<'a> Planner<'a> {
         let text = format!("the main process {}", exit_text(main));
         let policy = target.rendered.restart;
         let succeeded = main.exit_code == Some(0) && killed.is_none();
-        // A daemon also exits with 0 when its host shuts down, and has to come back.
-        let is_one_off = target.rendered.complete_on_success && !self.replica.status.interrupted;
-        if (policy != RestartPolicy::Always || is_one_off) && succeeded {
+        if succeeded && self.completes_on_success(target) {
             return self
                 .enter(ReplicaState::Completed, Some(Reason::new(ReasonCode::Completed, text)));
         }

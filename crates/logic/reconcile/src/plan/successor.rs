@@ -1,19 +1,19 @@
-//! Stop-first replacement: what a successor needs before the container that serves may stop.
+//! What a successor needs before the container that serves may stop.
 //!
-//! An image that cannot be pulled or a migration that fails would otherwise leave the service down.
-//! So everything that needs neither the volumes nor the ports comes first. Until then the outdated
-//! container keeps its name and its clients, and if its definition returns, it simply stays.
+//! An image that cannot be pulled, a migration that fails, a missing disk or a setting that the engine
+//! refuses would otherwise leave the service down. So both update orders first go as far as creating the
+//! successor, and differ only in whether the predecessor stops before or after that starts.
 
 use std::sync::Arc;
 
 use smr_model::{
     EngineState, ImageState, Reason, ReasonCode, ReplicaState,
-    spec::{PullPolicy, RestartPolicy},
+    spec::{PullPolicy, RestartPolicy, UpdateOrder},
 };
 
 use super::{
     Action,
-    replica::{DesiredReplica, RenderedTarget, Replica},
+    replica::{DesiredReplica, RenderedTarget, Replica, to_signed},
     steps::Planner,
 };
 use crate::{
@@ -21,57 +21,139 @@ use crate::{
     writers::written_sources,
 };
 
+impl Replica {
+    fn stops_first(&self) -> bool {
+        self.wanted
+            .as_ref()
+            .is_some_and(|it| it.order == UpdateOrder::StopFirst && it.kept.is_none())
+    }
+
+    /// Returns whether the main container was created, and starts once the previous one is gone.
+    pub(super) fn has_waiting_successor(&self) -> bool {
+        self.stops_first()
+            && self.previous.is_some()
+            && self.main.as_ref().is_some_and(|main| main.state == EngineState::Created)
+    }
+
+    /// Returns the container that has to stop before a new one starts.
+    pub(super) fn predecessor(&self) -> Option<&ObservedContainer> {
+        self.previous.as_ref().or(self.main.as_ref()).filter(|_| self.stops_first())
+    }
+}
+
 impl Planner<'_> {
-    /// Removes an outdated or broken container, but one that serves only once its successor can
-    /// start.
-    pub(super) fn stop_outdated(
+    /// Removes an outdated or broken container, or creates the successor of one that serves.
+    pub(super) fn replace_outdated(
         &mut self,
         desired: &DesiredReplica,
         target: &Arc<RenderedTarget>,
         main: &ObservedContainer,
     ) {
-        if !self.can_serve(main, target) {
+        let memory = &self.replica.memory;
+        let serves = memory.serving_id.as_ref() == Some(&main.id)
+            && main.spec_hash != target.main_hash
+            && memory.kill.is_none()
+            && self.replica.previous.is_none();
+
+        if !serves || !self.can_serve(main, target) {
             self.enter(ReplicaState::Created, None);
             (self.replica.status.quick_deaths, self.replica.status.restart_attempts) = (0, None);
             return self.remove_all(true);
         }
+
         self.expect_replacement(target);
-        let early_init = target.rendered.init.as_ref().filter(|init| {
-            written_sources(&init.mounts).is_empty() && !self.has_earlier_init(main, target)
-        });
-        let can_start = !self.waits_for_retry()
-            && self.has_prerequisites(desired)
-            && self.has_images(target)
-            && early_init.is_none_or(|init| self.init_is_done(target, init, desired.generation));
-        if can_start {
-            self.remove_containers(true, early_init.is_none());
-        } else if main.has_exited() && self.plan.action.is_none() {
+        self.create(desired, target);
+
+        if main.has_exited() && self.plan.action.is_none() {
             self.restart_previous(main, target);
         }
     }
 
-    /// Returns whether the outdated container serves, or can be restarted to serve again.
-    fn can_serve(&self, main: &ObservedContainer, target: &RenderedTarget) -> bool {
-        let Replica { memory, previous, .. } = &*self.replica;
-        let is_restartable = main.state == EngineState::Exited
+    /// Returns whether an outdated container runs, or can be restarted.
+    fn can_serve(&self, container: &ObservedContainer, target: &RenderedTarget) -> bool {
+        let is_restartable = container.state == EngineState::Exited
             && target.rendered.restart == RestartPolicy::Always
-            && !(target.rendered.complete_on_success && main.exit_code == Some(0))
-            && memory.previous_restart_failed.as_ref() != Some(&main.id);
-        (main.state == EngineState::Running || is_restartable)
-            && main.spec_hash != target.main_hash
-            && memory.serving_id.as_ref() == Some(&main.id)
-            && memory.kill.is_none()
-            && previous.is_none()
+            && !(target.rendered.complete_on_success && container.exit_code == Some(0))
+            && self.replica.memory.previous_restart_failed.as_ref() != Some(&container.id);
+
+        container.state == EngineState::Running || is_restartable
     }
 
-    /// Returns whether the init container is unchanged and ran for the outdated container. It then
-    /// has nothing new to migrate, and runs again after the stop.
-    fn has_earlier_init(&self, main: &ObservedContainer, target: &RenderedTarget) -> bool {
-        self.replica.init.as_ref().is_some_and(|init| {
+    /// Returns whether a stop-first replica needs its previous container, because no other has taken over.
+    pub(super) fn awaits_successor(&self) -> bool {
+        let Replica { wanted, main, previous, memory, .. } = &*self.replica;
+        let target = wanted.as_ref().and_then(|desired| desired.target.as_ref().ok());
+        let Some((target, previous)) = target.zip(previous.as_ref()) else { return false };
+
+        let has_taken_over = |main: &ObservedContainer| {
+            main.state != EngineState::Created
+                && (main.spec_hash == target.main_hash
+                    || memory.serving_id.as_ref() == Some(&main.id))
+        };
+        self.replica.stops_first()
+            && !(target.rendered.is_scheduled || target.rendered.is_skipped)
+            && previous.spec_hash != target.main_hash
+            && self.can_serve(previous, target)
+            && !main.as_ref().is_some_and(has_taken_over)
+    }
+
+    /// Gives the predecessor its name back while its successor cannot be created, which may last for days.
+    pub(super) fn restore_predecessor(&mut self, target: &RenderedTarget) {
+        let is_stuck = self.plan.action.is_none() && self.awaits_successor();
+        let Replica { previous, memory, .. } = &mut *self.replica;
+        let Some(previous) = previous.as_ref().filter(|_| is_stuck && !memory.has_restore_failed)
+        else {
+            return;
+        };
+
+        memory.serving_id = Some(previous.id.clone());
+        let name = target.rendered.main.name.clone();
+        let restore = Action::RestoreName { id: previous.id.clone(), name };
+        self.start_action(restore, &target.main_hash);
+    }
+
+    /// Removes the predecessor of a container that is ready to start.
+    pub(super) fn stop_predecessor(&mut self, target: &RenderedTarget) {
+        let defers_init = self.defers_init(target);
+        let keeps_init = target.rendered.init.is_some() && !defers_init;
+        let Replica { main, init, previous, memory, .. } = &mut *self.replica;
+
+        // An init container prepares the volumes before the engine fills them from the image. The
+        // successor has then only shown that the engine accepts it, and is created again.
+        let main = main.as_ref().filter(|_| defers_init);
+        if defers_init {
+            memory.fetched = vec![Role::Init, Role::Main];
+        }
+
+        let init = init.as_ref().filter(|_| !keeps_init);
+        let ids = [previous.as_ref(), init, main].into_iter().flatten().map(|it| it.id.clone());
+        let remove = Action::Remove {
+            ids: ids.collect(),
+            init: init.map(|init| init.id.clone()),
+            signal: target.rendered.main.stop_signal.clone(),
+            timeout: target.rendered.stop_timeout,
+        };
+
+        memory.ready_id = None;
+        self.enter(ReplicaState::Clean, None);
+        self.start_action(remove, &target.main_hash);
+    }
+
+    /// Returns whether the init container runs only after the predecessor has stopped: it writes to a
+    /// volume, or it has already run for the predecessor, and so has nothing new to migrate.
+    pub(super) fn defers_init(&self, target: &RenderedTarget) -> bool {
+        let Some((predecessor, spec)) =
+            self.replica.predecessor().zip(target.rendered.init.as_ref())
+        else {
+            return false;
+        };
+
+        let has_run_before = self.replica.init.as_ref().is_some_and(|init| {
             init.spec_hash == target.init_hash
                 && init.exit_code == Some(0)
-                && init.started_at <= main.started_at
-        })
+                && init.started_at <= predecessor.started_at
+        });
+        has_run_before || !written_sources(&spec.mounts).is_empty()
     }
 
     /// Returns whether the data, networks, volumes and dependencies of a new container are there.
@@ -85,7 +167,13 @@ impl Planner<'_> {
             return false;
         }
         match &desired.dependencies {
-            DependencyState::Solved => self.replica.memory.depends_since = None,
+            DependencyState::Solved => {
+                self.replica.memory.depends_since = None;
+                return true;
+            }
+            DependencyState::Starting { message, timeout } => {
+                return !self.waits_after_outage(message, *timeout);
+            }
             DependencyState::Waiting { message, timeout } => {
                 self.wait_for_dependencies(message, *timeout);
             }
@@ -93,7 +181,22 @@ impl Planner<'_> {
                 self.depends_failed(Reason::new(ReasonCode::DependencyFailed, message));
             }
         }
-        desired.dependencies == DependencyState::Solved
+        false
+    }
+
+    /// After a reboot all services start at once, and one that connects only at its start would stay
+    /// broken. Returns whether the replica still gives its dependency time.
+    fn waits_after_outage(&mut self, message: &str, timeout: std::time::Duration) -> bool {
+        if !self.replica.status.interrupted {
+            return false;
+        }
+
+        let since = *self.replica.memory.depends_since.get_or_insert(self.now);
+        let is_in_time = self.now < since + to_signed(timeout);
+        if is_in_time {
+            self.wait_for_dependencies(message, timeout);
+        }
+        is_in_time
     }
 
     /// Returns whether the images are known to be on the node. Otherwise fetches the next one.
@@ -107,7 +210,11 @@ impl Planner<'_> {
         let next = init.into_iter().chain([main]).find(|(role, ..)| !fetched.contains(role));
         let Some((role, spec, auth, policy)) = next else { return true };
         // Not `start`: that would tell the replica's other node that a container may exist here.
-        if self.replica.status.state != ReplicaState::Created {
+        // The attempts to find missing data are frequent, and each would otherwise add its events.
+        let status = &self.replica.status;
+        let lacks_data =
+            status.reason.as_ref().is_some_and(|it| it.code == ReasonCode::VolumeMissing);
+        if status.state != ReplicaState::Created && !lacks_data {
             self.enter(ReplicaState::Prepare, None);
         }
         self.replica.status.image_state = ImageState::Pulling;

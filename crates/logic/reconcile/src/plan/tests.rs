@@ -74,6 +74,7 @@ fn wanted(rendered: Rendered) -> DesiredReplica {
         order: UpdateOrder::StopFirst,
         restart_token: String::new(),
         kept: None,
+        runs_once: false,
         dependencies: DependencyState::Solved,
         dependency_names: Vec::new(),
     }
@@ -152,8 +153,8 @@ impl Story {
             | Action::Readiness { .. }
             | Action::RemoveVolumes { .. }
             | Action::Liveness { .. } => Outcome::Done,
-            Action::Connect { ports, .. } => {
-                Outcome::Connected(ports.iter().map(|port| (*port, true)).collect())
+            Action::Connect { ports, published, .. } => {
+                Outcome::Connected(ports.union(published).map(|port| (*port, true)).collect())
             }
             Action::Claim { claims } => {
                 let mut known = self.replica.locations.volumes.clone();

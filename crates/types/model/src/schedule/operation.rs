@@ -199,6 +199,10 @@ pub struct Snapshot {
     /// Whether it was made after the volume had lost its files. It is not chosen automatically.
     #[serde(skip_serializing_if = "is_default")]
     pub doubted: bool,
+    /// Whether it is later than the last backup of its series that this cluster knows of, as those of a
+    /// cloned server are. It is not chosen automatically.
+    #[serde(skip_serializing_if = "is_default")]
+    pub foreign: bool,
     /// The size of its files.
     pub bytes: u64,
 }

@@ -172,7 +172,8 @@ impl<'a> Execution<'a> {
             }
             RestoreCommand::SettleData { is_complete } => {
                 let sources: Vec<_> = coverage.mounts().iter().map(source_of).collect();
-                work.jobs.store(|plan| plan.settle_restored_data(&sources, is_complete)).await
+                let now = jiff::Timestamp::now();
+                work.jobs.store(|plan| plan.settle_restored_data(&sources, is_complete, now)).await
             }
             RestoreCommand::Report => {
                 work.begin_step(&self.summary());

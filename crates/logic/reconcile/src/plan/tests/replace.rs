@@ -38,7 +38,7 @@ impl Story {
     }
 
     /// Executes the next action and returns whether there was one.
-    fn step(&mut self) -> bool {
+    pub(super) fn step(&mut self) -> bool {
         let Some(action) = self.plan().action else { return false };
         let outcome = self.good_outcome(&action);
         self.record_outcome(&action, outcome);
@@ -416,7 +416,7 @@ fn a_target_that_stops_first_does_not_start_beside_another() {
     assert!(story.step());
     story.replica.wanted = Some(wanted(rendered("c")));
     while let Some(action) = story.plan().action {
-        if action.kind() == ActionKind::Create(Role::Main) {
+        if action.kind() == ActionKind::Start(Role::Main) {
             assert!(!story.runs());
         }
         let outcome = story.good_outcome(&action);

@@ -55,6 +55,52 @@ fn a_reboot_is_no_restart_attempt() {
     assert_eq!(story.replica.status.restart_attempts, None);
 }
 
+/// Ends the container with code 0, as a server does when its host shuts down, and restarts smr.
+fn reboot(story: &mut Story) {
+    story.die(0);
+    story.replica.memory = PlannerState::default();
+    let main = story.replica.main.clone();
+    story.replica.apply_listed(ContainerSlot::Main, main, false);
+
+    story.run();
+    story.advance(Duration::from_secs(1));
+    story.run();
+}
+
+#[test]
+fn a_shutdown_completes_only_jobs_and_what_is_never_restarted() {
+    for (restart, runs_once, expected) in [
+        (RestartPolicy::OnFailure, false, ReplicaState::Running),
+        (RestartPolicy::OnFailure, true, ReplicaState::Completed),
+        (RestartPolicy::Never, false, ReplicaState::Completed),
+    ] {
+        let mut story = Story::new(Rendered { restart, ..rendered("a") });
+        story.replica.wanted.as_mut().unwrap().runs_once = runs_once;
+        story.run();
+
+        reboot(&mut story);
+        story.check(expected);
+    }
+}
+
+#[test]
+fn only_after_an_outage_a_replica_waits_for_a_starting_dependency_and_only_for_a_while() {
+    let timeout = Duration::from_secs(30);
+    let mut story = Story::new(rendered("a"));
+    story.replica.wanted.as_mut().unwrap().dependencies =
+        DependencyState::Starting { message: "waiting for `db`".to_owned(), timeout };
+    story.run();
+    story.die(1);
+    story.run();
+    story.check(ReplicaState::Running);
+
+    reboot(&mut story);
+    story.check(ReplicaState::DependsChecking);
+    story.advance(timeout);
+    story.run();
+    story.check(ReplicaState::Running);
+}
+
 #[test]
 fn an_outage_of_the_engine_does_not_continue_a_crash_loop() {
     let mut story = Story::new(rendered("a"));

@@ -96,3 +96,24 @@ fn the_previous_container_serves_while_a_failed_release_leaves_its_node() {
     story.replica.wanted = Some(story.replica.unchanged(Reason::new(ReasonCode::Transfering, "")));
     assert_eq!(story.listen_on(&[]), ("id1", 80));
 }
+
+#[test]
+fn a_published_port_that_has_closed_is_reported_and_one_that_never_opened_is_not() {
+    let published = |port: u16| smr_model::PortMapping {
+        container: port.to_string(),
+        host: port.to_string(),
+        mode: None,
+    };
+    let mut story =
+        Story::new(Rendered { ports: vec![published(3306), published(9)], ..site("a") });
+
+    story.listen_on(&[80, 3306]);
+    assert_eq!(story.replica.status.reason, None);
+
+    story.listen_on(&[80]);
+    let reason = story.replica.status.reason.clone().unwrap();
+    assert!(reason.message.starts_with("the published port 3306 no longer"), "{reason:?}");
+
+    story.listen_on(&[80, 3306]);
+    assert_eq!(story.replica.status.reason, None);
+}

@@ -6,6 +6,7 @@ use super::{volumes::kinds, *};
 
 const PULL: ActionKind = ActionKind::Pull(Role::Main);
 const CREATE: ActionKind = ActionKind::Create(Role::Main);
+const RENAME: ActionKind = ActionKind::RenameOld;
 const START: ActionKind = ActionKind::Start(Role::Main);
 
 /// Returns a replica whose container `id1` serves, and whose definition has changed to `next`.
@@ -36,7 +37,56 @@ fn fail_next(story: &mut Story, kind: ActionErrorKind) -> ActionKind {
 #[test]
 fn the_image_is_pulled_once_and_before_the_stop() {
     let mut story = changed_to(wanted(Rendered { pull: PullPolicy::Always, ..rendered("b") }));
-    assert_eq!(kinds(&mut story), [PULL, ActionKind::Remove, CREATE, START]);
+    assert_eq!(kinds(&mut story), [PULL, RENAME, CREATE, ActionKind::Remove, START]);
+}
+
+#[test]
+fn a_container_whose_successor_the_engine_refuses_keeps_its_name_and_survives_a_reboot() {
+    let mut story = changed_to(wanted(rendered("b")));
+
+    for is_rebooted in [false, true] {
+        if is_rebooted {
+            story.replica.status.serving.insert("cluster".to_owned(), "10.0.0.2".to_owned());
+            story.replica.memory = PlannerState::default();
+            story.die(0);
+        }
+        assert!(story.step() && story.step());
+        assert_eq!(fail_next(&mut story, ActionErrorKind::Refused), CREATE);
+
+        let restart = is_rebooted.then_some(ActionKind::RestartOld);
+        let expected: Vec<_> = [ActionKind::RestoreName].into_iter().chain(restart).collect();
+        assert_eq!(kinds(&mut story), expected);
+        story.check(ReplicaState::DaemonFailure);
+        assert_eq!(story.replica.serving(), Some("id1"));
+    }
+
+    story.advance(Duration::from_secs(60));
+    assert_eq!(kinds(&mut story), [PULL, RENAME, CREATE, ActionKind::Remove, START]);
+}
+
+#[test]
+fn after_a_crash_of_smr_at_any_point_the_successor_is_created_before_the_stop_and_starts_after_it()
+{
+    for point in 0..6 {
+        for (effect, stored) in [(true, true), (true, false), (false, true), (false, false)] {
+            let mut story = changed_to(wanted(rendered("b")));
+            for _ in 0..point {
+                story.step();
+            }
+            story.crash(effect, stored);
+
+            while story.step() {
+                let Replica { main, previous, .. } = &story.replica;
+                let has_predecessor = main.iter().chain(previous).any(|it| it.id == "id1");
+                assert!(has_predecessor || story.made > 1, "point {point}");
+                assert!(
+                    [main, previous].into_iter().flatten().filter(|it| it.is_running()).count() < 2
+                );
+            }
+            story.check(ReplicaState::Running);
+            assert_eq!(story.replica.main.unwrap().spec_hash, "hash of b");
+        }
+    }
 }
 
 #[test]
