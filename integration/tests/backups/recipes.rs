@@ -177,6 +177,43 @@ fn run_block(node: &Node, block: &str) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
+/// The test images have one version of PostgreSQL, so the upgrade changes only the volume.
+#[test]
+fn postgres_is_upgraded_and_copied_to_staging() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    lab.image("postgres")?;
+    let (node, _server) = start(&lab)?;
+    POSTGRES.fill_and_back_up(&node, POSTGRES.recipe()?)?;
+
+    let path = node.dir().join("compose.yaml");
+    let web = "\n  web: {image: busybox, command: sleep 3600, stop_signal: SIGKILL}";
+    let project = fs::read_to_string(&path)? + web;
+    node.ok(&["apply", &node.file("compose.yaml", &project)?, "--wait"])?;
+
+    let (_, recipes) = GUIDE.split_once("## Upgrade PostgreSQL").context("no recipe")?;
+    let [prepare, upgrade, staging] = blocks(recipes, "sh\n")[..] else {
+        panic!("the page has other steps")
+    };
+    run_block(&node, prepare)?;
+    fs::write(&path, project.replace("{data: }", "{data18: }").replace("['data:", "['data18:"))?;
+
+    let (apply, rest) = upgrade.split_once('\n').context("one line")?;
+    let warnings = run_block(&node, &format!("{apply} 2>&1"))?;
+    assert!(warnings.contains("has started on the empty `shop_data18`"), "{warnings}");
+    run_block(&node, rest)?;
+    assert_eq!(POSTGRES.sql(&node, "shop", "select count(*) from orders")?, "3\n");
+    wait_output(&node, &["status"], "started empty", false)?;
+
+    run_block(&node, staging)?;
+    let copied = sh(
+        &node,
+        "staging/staging-db-1",
+        "psql -U postgres -qtAc 'select count(*) from orders' shop",
+    )?;
+    assert_eq!(copied, "3\n");
+    Ok(())
+}
+
 #[test]
 fn everything_is_lost() -> Result<()> {
     let Some(mut rig) = Rig::require(3) else { return Ok(()) };
