@@ -15,6 +15,7 @@ use smr_integration::compose::Version;
 mod generated;
 mod generator;
 mod intended;
+mod life;
 mod running;
 
 /// Reads all files under a directory, keyed by absolute path.
