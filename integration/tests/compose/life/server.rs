@@ -217,7 +217,7 @@ impl<'lab> SmrServer<'lab> {
     fn restart_ended(&self) -> Result<()> {
         let listed: Value = serde_json::from_str(&self.node.ok(&["ps", "-o", "json"])?)?;
 
-        for replica in listed["items"].as_array().into_iter().flatten() {
+        for replica in listed.as_array().unwrap() {
             if replica["state"] == "completed" || replica["state"] == "failed" {
                 let [group, name] =
                     ["group", "name"].map(|it| replica["key"][it].as_str().unwrap());
