@@ -3,6 +3,8 @@
 //! After each event, whatever Compose has must be there with `smr` too: what runs, with which image and data,
 //! and who reaches whom. `smr` may have more. Where it has less, the manual gives the reason.
 
+#![expect(clippy::print_stderr, reason = "a life takes minutes, so each reports when it has ended")]
+
 mod events;
 mod server;
 

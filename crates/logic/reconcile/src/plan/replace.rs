@@ -6,10 +6,7 @@
 
 use std::sync::Arc;
 
-use smr_model::{
-    EngineState, Reason, ReasonCode, ReplicaState,
-    spec::{RestartPolicy, UpdateOrder},
-};
+use smr_model::{EngineState, Reason, ReasonCode, ReplicaState, spec::UpdateOrder};
 
 use super::{
     Action, ActionKind,
@@ -164,11 +161,9 @@ impl Planner<'_> {
         previous: &ObservedContainer,
         target: &RenderedTarget,
     ) -> bool {
-        previous.state == EngineState::Exited
+        self.is_restartable(previous, target)
             && !self.replica.status.ready
             && previous.id != self.replica.status.superseded_container_id
-            && target.rendered.restart == RestartPolicy::Always
-            && self.replica.memory.previous_restart_failed.as_ref() != Some(&previous.id)
     }
 
     /// Restarts the previous container with the usual crash backoff. Returns whether an action was

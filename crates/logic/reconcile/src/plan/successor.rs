@@ -71,12 +71,29 @@ impl Planner<'_> {
 
     /// Returns whether an outdated container runs, or can be restarted.
     fn can_serve(&self, container: &ObservedContainer, target: &RenderedTarget) -> bool {
-        let is_restartable = container.state == EngineState::Exited
-            && target.rendered.restart == RestartPolicy::Always
-            && !(target.rendered.complete_on_success && container.exit_code == Some(0))
-            && self.replica.memory.previous_restart_failed.as_ref() != Some(&container.id);
+        container.state == EngineState::Running || self.is_restartable(container, target)
+    }
 
-        container.state == EngineState::Running || is_restartable
+    /// Returns whether an outdated container has exited in a way that its restart policy does not accept.
+    pub(super) fn is_restartable(
+        &self,
+        container: &ObservedContainer,
+        target: &RenderedTarget,
+    ) -> bool {
+        let Replica { wanted, memory, .. } = &*self.replica;
+        let has_succeeded = container.exit_code == Some(0);
+        let was_interrupted = memory.interrupted.as_ref() == Some(&container.id);
+
+        let is_wanted = match target.rendered.restart {
+            RestartPolicy::Always => !(target.rendered.complete_on_success && has_succeeded),
+            // A job's next attempt should have the new code.
+            RestartPolicy::OnFailure if wanted.as_ref().is_some_and(|it| it.runs_once) => false,
+            RestartPolicy::OnFailure => !has_succeeded || was_interrupted,
+            RestartPolicy::Never => false,
+        };
+        is_wanted
+            && container.state == EngineState::Exited
+            && memory.previous_restart_failed.as_ref() != Some(&container.id)
     }
 
     /// Returns whether a stop-first replica needs its previous container, because no other has taken over.

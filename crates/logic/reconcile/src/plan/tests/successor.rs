@@ -134,6 +134,19 @@ fn the_container_is_restarted_while_a_dependency_of_its_successor_has_failed() {
 }
 
 #[test]
+fn a_container_that_restarts_on_failure_does_so_while_its_successor_cannot_start() {
+    for (code, expected) in [(255, ActionKind::RestartOld), (0, ActionKind::Remove)] {
+        let next = Rendered { restart: smr_model::spec::RestartPolicy::OnFailure, ..rendered("b") };
+        let mut story =
+            changed_to(DesiredReplica { target: wanted(next).target, ..after_failed_migration() });
+
+        assert_eq!(kinds(&mut story), []);
+        story.die(code);
+        assert_eq!(kinds(&mut story), [expected]);
+    }
+}
+
+#[test]
 fn an_init_container_runs_before_the_stop_unless_it_writes_to_a_volume() {
     let order = |mounts| {
         let init = Some(EngineSpec { image: "i".to_owned(), mounts, ..EngineSpec::default() });
