@@ -41,7 +41,7 @@ impl FormerMembership {
     /// Cleans up before the node creates anything. Returns whether the cleanup is complete.
     pub(crate) async fn clear_early(&self) -> bool {
         let engine = self.engine(&self.owner.node);
-        match tokio::time::timeout(LIST_TIMEOUT, engine.neighbours()).await {
+        match tokio::time::timeout(LIST_TIMEOUT, engine.other_nodes()).await {
             Ok(Ok(others)) if others.is_empty() => true,
             // Do not delay startup for an unreachable engine.
             Ok(Err(_)) | Err(_) => false,
@@ -68,7 +68,7 @@ impl FormerMembership {
     }
 
     async fn clear(&self) -> anyhow::Result<()> {
-        let others = self.engine(&self.owner.node).neighbours().await?;
+        let others = self.engine(&self.owner.node).other_nodes().await?;
         if others.is_empty() {
             return Ok(());
         }

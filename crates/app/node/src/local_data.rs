@@ -17,8 +17,8 @@ use smr_config::Config;
 use smr_control::Control;
 use smr_engine::{ContainerEngine as _, DockerEngine, Owner, Role, VolumeRequest};
 use smr_keyspace::{COPIES, LOCATIONS, VOLUME_DATA};
-use smr_model::{ReplicaKey, VolumeContents, VolumeOrigin, VolumeScope};
-use smr_operations::DataReport;
+use smr_model::ReplicaKey;
+use smr_operations::{DataReport, LocalEvidence, StartedContainer};
 use smr_pki::{read_private, write_private};
 use tokio::sync::watch;
 
@@ -150,82 +150,62 @@ fn engine(config: &Config, control: &Control, owner_suffix: &str) -> Result<Dock
     Ok(DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit))
 }
 
-/// Adds to a restored state what this host still shows. No source may keep the node from starting.
-pub(crate) async fn adopt(config: &Config, control: &Control) {
-    let results = [
-        adopt_containers(config, control).await,
-        adopt_reports(config, control).await,
-        adopt_absences(config, control).await,
-    ];
-    for error in results.into_iter().filter_map(Result::err) {
+/// Adds to a restored state what this host still shows.
+///
+/// # Errors
+/// Fails if that cannot be stored, because replicas might then start on outdated data. The next start tries again.
+pub(crate) async fn adopt(config: &Config, control: &Control) -> Result<()> {
+    let mut evidence =
+        LocalEvidence { saved_reports: saved_reports(config, control)?, ..Default::default() };
+
+    // A manager must be able to start without its engine.
+    if let Err(error) = examine_engine(config, control, &mut evidence).await {
         tracing::warn!(
             "cannot tell what has happened to this node's volumes since the backup: {error:#}"
         );
     }
+
+    for decision in evidence.decisions() {
+        control.store_decision("local data", decision).await?;
+    }
+    Ok(())
 }
 
-async fn adopt_reports(config: &Config, control: &Control) -> Result<()> {
-    let node = control.node_id();
-    let cluster = control.cluster_id()?;
+/// Returns the reports in the data directory, unless they are damaged or of another node.
+fn saved_reports(config: &Config, control: &Control) -> Result<Option<Reports>> {
     let text = read_private(&config.data.dir.join(FILE)).ok().flatten();
-    let reports = match text.and_then(|text| serde_json::from_slice::<SavedReports>(&text).ok()) {
-        Some(saved) if saved.cluster == cluster && saved.node == node => saved.reports,
-        _ => {
-            let markers = engine(config, control, MARKER_OWNER)?.list_volumes().await?;
-            markers
-                .iter()
-                .filter_map(|it| serde_json::from_str(it.labels.get(MARKER_LABEL)?).ok())
-                .collect()
-        }
-    };
-    for (replica, report) in &reports {
-        for step in DataReport::steps(false) {
-            control.store_decision("local data", |plan| step(report, plan, node, replica)).await?;
-        }
-    }
-    Ok(())
+    let saved = text.and_then(|text| serde_json::from_slice::<SavedReports>(&text).ok());
+
+    let cluster = control.cluster_id()?;
+    let own = saved.filter(|saved| saved.cluster == cluster && saved.node == control.node_id());
+    Ok(own.map(|saved| saved.reports))
 }
 
-/// Records which volumes are gone. If a worker then proves that it has their data, they are not offered as copies.
-async fn adopt_absences(config: &Config, control: &Control) -> Result<()> {
-    let engine = engine(config, control, "")?;
-    for volume in control.replica_volumes()?.into_values().flat_map(|known| known.volumes) {
-        let is_plain =
-            volume.kind == VolumeOrigin::Volume && volume.facts.scope == Some(VolumeScope::Local);
-        if volume.node == control.node_id()
-            && is_plain
-            && !engine.volume_exists(&volume.source).await?
-        {
-            let now = jiff::Timestamp::now();
-            control
-                .store_decision("local data", |plan| {
-                    plan.record_contents(&volume.source, VolumeContents::Missing, now, false)
-                })
-                .await?;
-        }
-    }
-    Ok(())
-}
+async fn examine_engine(
+    config: &Config,
+    control: &Control,
+    evidence: &mut LocalEvidence,
+) -> Result<()> {
+    let markers = engine(config, control, MARKER_OWNER)?.list_volumes().await?;
+    let labels = markers.iter().filter_map(|marker| marker.labels.get(MARKER_LABEL));
+    evidence.marked_reports = labels.filter_map(|text| serde_json::from_str(text).ok()).collect();
 
-/// Containers show which data has come to this node, even if its whole data directory was lost.
-async fn adopt_containers(config: &Config, control: &Control) -> Result<()> {
     let engine = engine(config, control, "")?;
     for listed in engine.list().await? {
         let Some(ownership) = listed.ownership.filter(|it| it.role == Role::Main) else { continue };
         let Some(container) = engine.inspect(&listed.id).await? else { continue };
         let Some(started) = container.started_at else { continue };
-        control
-            .store_decision("local data", |plan| {
-                plan.adopt_finished_restore(&ownership.replica, started)
-            })
-            .await?;
-        let sources =
-            container.mounts.into_iter().filter(|it| !it.read_only).map(|it| it.source).collect();
-        control
-            .store_decision("local data", |plan| {
-                plan.adopt_local_writer(&ownership.replica, &sources, started)
-            })
-            .await?;
+
+        let written = container.mounts.into_iter().filter(|mount| !mount.read_only);
+        let written = written.map(|mount| mount.source).collect();
+        evidence.containers.push(StartedContainer { replica: ownership.replica, started, written });
+    }
+
+    let volumes = evidence.volumes_to_look_for(&control.data_plan())?;
+    for volume in volumes {
+        if !engine.volume_exists(&volume).await? {
+            evidence.missing_volumes.insert(volume);
+        }
     }
     Ok(())
 }

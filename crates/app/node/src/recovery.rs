@@ -35,7 +35,7 @@ pub(crate) async fn become_sole_manager(
         );
     }
     if record.restored_without.is_some() {
-        crate::local_data::adopt(config, control).await;
+        crate::local_data::adopt(config, control).await?;
     }
     let workers: BTreeSet<u64> = control.keys(&REJOINING)?.into_iter().collect();
     if !workers.is_empty() {

@@ -4,6 +4,7 @@ mod copies;
 mod drain;
 mod failover;
 mod identity;
+mod local_evidence;
 mod moves;
 mod recovery;
 mod restores;
@@ -19,7 +20,12 @@ use jiff::Timestamp;
 use smr_keyspace::{COPIES, LOCATIONS, SCHEDULES};
 use smr_model::{JobKey, Kind, ObjectKey, ReplicaKey, Spec};
 
-pub use self::{moves::CheckedMove, recovery::DataReport, restores::SnapshotRequest};
+pub use self::{
+    local_evidence::{Decision, LocalEvidence, StartedContainer},
+    moves::CheckedMove,
+    recovery::DataReport,
+    restores::SnapshotRequest,
+};
 use crate::plan::{Plan, Result};
 
 /// A decision of the leader. Each is a transaction of its own, and may be repeated at any time.

@@ -24,7 +24,9 @@ mod set;
 mod tests;
 
 pub use crate::{
-    cluster::{CheckedMove, DataReport, Duty, SnapshotRequest},
+    cluster::{
+        CheckedMove, DataReport, Decision, Duty, LocalEvidence, SnapshotRequest, StartedContainer,
+    },
     failure::{Failure, Quote},
     machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},
     node::{

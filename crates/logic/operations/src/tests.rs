@@ -2,6 +2,7 @@
 
 mod identity;
 mod recovery;
+mod restored;
 mod sets;
 
 use jiff::Timestamp;

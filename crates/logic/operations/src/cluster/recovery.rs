@@ -87,6 +87,10 @@ impl DataReport {
         is_unusual.then(|| format!("{:?}", (&self.locations, copy, data)))
     }
 
+    pub(super) fn locations(&self) -> &ReplicaVolumes {
+        &self.locations
+    }
+
     /// Returns where a recorded volume has gone since.
     fn later_location(&self, recorded: &LocatedVolume) -> Option<&LocatedVolume> {
         self.locations
@@ -261,7 +265,11 @@ impl DataReport {
 impl Plan<'_> {
     /// Ends a volume restore that the restored state has as incomplete, if the replica's container here was started
     /// after it. Nothing starts on incomplete volumes.
-    pub fn adopt_finished_restore(&mut self, replica: &ReplicaKey, started: Timestamp) -> Result {
+    pub(super) fn adopt_finished_restore(
+        &mut self,
+        replica: &ReplicaKey,
+        started: Timestamp,
+    ) -> Result {
         let status = self.read(&STATUSES.key((replica, self.records.node_id())))?;
         if status.is_some_and(|it| it.since.max(it.started_at.unwrap_or_default()) < started) {
             self.set_incoming(replica, false)?;
@@ -271,7 +279,7 @@ impl Plan<'_> {
 
     /// Records that a replica's data has come to this manager after the restored state, if its container here says
     /// so. That was started at `started`, and writes to `sources`.
-    pub fn adopt_local_writer(
+    pub(crate) fn adopt_local_writer(
         &mut self,
         replica: &ReplicaKey,
         sources: &BTreeSet<String>,
