@@ -44,7 +44,8 @@ pub(crate) fn in_place_warnings(results: &[ApplyResult]) -> Vec<Warning> {
                  data, or use another name"
             }
             Kind::Network => {
-                "each node recreates the network once no container is attached to it; until then it is unchanged"
+                "`internal` applies at once; for other changes, each node recreates the network once no container is \
+                 attached to it"
             }
             _ => return None,
         };

@@ -325,7 +325,7 @@ impl<R: Records> NodeState<R> {
             Some(Ok(())) => None,
             Some(Err(why)) => Some(Reason::new(
                 ReasonCode::MissingObject,
-                format!("cannot create `{object}`: {why}"),
+                format!("`{object}` is not ready: {why}"),
             )),
             None => {
                 Some(Reason::new(ReasonCode::MissingObject, format!("`{object}` is being created")))

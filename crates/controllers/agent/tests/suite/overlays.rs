@@ -46,7 +46,7 @@ async fn a_subnet_is_requested_on_demand_and_the_network_created_once_it_is_leas
     let wanted = asked.wait_for(|asked| asked.contains("back"));
     tokio::time::timeout(DEADLINE, wanted).await.expect("it is asked for").unwrap();
     set(&node, ClusterNetwork::Missing("all subnets are leased".to_owned()));
-    until_told(&node, "cannot create `network/shop/back`: all subnets are leased").await;
+    until_told(&node, "`network/shop/back` is not ready: all subnets are leased").await;
     assert_eq!(node.engine.list_networks().await.unwrap().len(), 0);
     set(&node, here("10.10.130.0/24"));
     node.until_running(&["shop-other-1", "shop-web-1"]).await;
