@@ -5,6 +5,7 @@ mod container_sockets;
 mod controllers;
 mod docker;
 mod runtime;
+mod troubles;
 mod workloads;
 
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
@@ -364,7 +365,7 @@ async fn serve(
     let (workloads, listeners) = Workloads::start(config, &control, &peer_network, owner).await?;
     let controllers = Controllers::new(config, &control)?;
     let (engine_info, info) = watch::channel(EngineInfo::default());
-    let runtime = runtime::assemble(
+    let (runtime, take_overs) = runtime::assemble(
         config,
         &control,
         &identity,
@@ -380,6 +381,7 @@ async fn serve(
         peers: peer_network.peers.clone(),
         streams: smr_runtime::OpenStreams::default(),
     });
+    control.set_engines(&(Arc::clone(&engines) as Arc<dyn smr_control::EngineRelay>));
     let network = &workloads.network;
     let apis = Apis::start(
         config,
@@ -444,13 +446,7 @@ async fn serve(
         let task = stopped.clone().run_until_cancelled_owned(task);
         tasks.push(tokio::spawn(async move { task.await.unwrap_or_default() }));
     };
-    let network = workloads.network.shared();
-    let observe = move || network.troubles();
-    spawn(Box::pin(smr_alerts::report_troubles(
-        control.clone(),
-        peer_network.peers.clone(),
-        observe,
-    )));
+    spawn(troubles::report(&control, &peer_network.peers, &workloads));
 
     let (own, peers) = (Arc::clone(&identity), peer_network.peers.clone());
     if let Some(local) = &apis.local {
@@ -459,6 +455,7 @@ async fn serve(
         spawn(Box::pin(own.run_renewal(control.clone(), bound.clone(), stopped.clone())));
         spawn(Box::pin(swarm::follow_settings(control.clone(), config.store.snapshot_every)));
         spawn(Box::pin(crate::local_data::keep_saved(control.clone(), config.clone())));
+        spawn(Box::pin(take_overs.resume()));
         spawn(Box::pin(key_rotation::follow(control.clone(), peers.clone())));
         spawn(Box::pin(async move { controllers.alerting.notify_without_leader(peers).await }));
         if config.cluster.restricts_workers {

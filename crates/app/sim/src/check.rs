@@ -5,6 +5,8 @@ use std::fmt;
 /// An invariant that the simulator checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Check {
+    /// The old containers of a take-over and its replicas never run together, and in the end one of both does.
+    OldOrNew,
     /// A term has one leader.
     OneLeader,
     /// A leader has every committed entry.

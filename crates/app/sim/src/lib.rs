@@ -40,6 +40,7 @@ mod releases;
 mod replica;
 mod scenarios;
 mod snapshot;
+mod take_overs;
 mod time;
 mod trace;
 mod user;
@@ -55,6 +56,7 @@ pub use jobs::scheduled_job;
 pub use ledger::DataCounts;
 pub use releases::{interrupted_releases, random_releases};
 pub use scenarios::{Operation, interrupted, lost_link, lost_links, power_cut, stale_read};
+pub use take_overs::{Mishap, take_over};
 pub use workers::{lost_manager, restricted_workers};
 
 pub use options::{Interruption, Options};

@@ -338,3 +338,32 @@ fn a_release_survives_a_crash_of_the_leader_after_every_commit() {
         }
     }
 }
+
+#[test]
+fn a_take_over_survives_two_mishaps_after_any_commands() {
+    use smr_sim::Mishap::{Error, Kill, PowerCut};
+    use smr_wire::TakeOverPhase::{Done, Undone};
+
+    for (becomes_ready, calm_end) in [(true, Done), (false, Undone)] {
+        let run = |mishaps: &[_]| {
+            smr_sim::take_over(becomes_ready, mishaps)
+                .unwrap_or_else(|failure| panic!("{mishaps:?}: {failure}"))
+        };
+        let (end, steps) = run(&[]);
+        assert_eq!(end, calm_end);
+
+        let all = |steps| {
+            (0..steps).flat_map(|step| [Kill, PowerCut, Error].map(|mishap| (step, mishap)))
+        };
+        let mut ends = Vec::new();
+        for first in all(steps) {
+            let (_, steps) = run(&[first]);
+            ends.extend(
+                all(steps)
+                    .filter(|second| second.0 > first.0)
+                    .map(|second| run(&[first, second]).0),
+            );
+        }
+        assert!(ends.contains(&calm_end) && ends.contains(&Undone), "{ends:?}");
+    }
+}

@@ -21,6 +21,7 @@ mod leader_address;
 mod names;
 mod program_file;
 mod stream;
+mod take_overs;
 mod upload;
 
 pub use call::Payload;

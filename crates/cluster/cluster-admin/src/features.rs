@@ -46,6 +46,11 @@ impl ClusterAdmin<'_> {
             let names = self.control.keys(&smr_keyspace::RECEIVER_SPECS)?;
             return Ok(names.first().map(|name| format!("the alert receiver {name}")));
         }
+        // An apply through an older node would drop the anonymous volumes that a project has kept.
+        if feature == Feature::TakeOver {
+            let names = self.control.keys(&smr_keyspace::TAKE_OVERS)?;
+            return Ok(names.first().map(|name| format!("the take-over of {name}")));
+        }
         let services = match feature {
             Feature::ServiceAddresses => self.control.keys(&SERVICE_ADDRESSES)?,
             Feature::StoppedReplicas => self.control.keys(&STOPS)?,
@@ -84,6 +89,7 @@ impl ClusterAdmin<'_> {
             | Feature::History
             | Feature::ProjectReleases
             | Feature::Monitoring
+            | Feature::TakeOver
             | Feature::Releases => return Ok(None),
         };
         Ok(services.first().map(|(group, name)| format!("containers/{group}/{name}")))

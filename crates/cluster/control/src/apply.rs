@@ -54,6 +54,8 @@ impl Control {
             request.deferred_users.clear();
         }
 
+        let of_neighbours = Box::pin(self.check_neighbours(&request)).await?;
+
         // Registries can take seconds, so they are asked once, and not for each attempt.
         let is_applied_here = request.home != Home::Kept;
         let policy =
@@ -63,6 +65,7 @@ impl Control {
         if is_applied_here {
             self.resolve_builds(&request.definitions, &request.compose, &mut digests)?;
         }
+        self.keep_old_images(&request, &mut digests)?;
 
         let mut response = self.propose(request, digests, actor).await?;
 
@@ -71,6 +74,7 @@ impl Control {
         }
         warnings.append(&mut response.warnings);
         warnings.extend(image_warnings);
+        warnings.extend(of_neighbours);
         warnings.extend(self.left_data_warnings(&response.left, &response)?);
         Ok(ApplyResponse { warnings, ..response })
     }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
 };
 
 use jiff::Timestamp;
@@ -56,6 +56,8 @@ pub(crate) struct Inner {
     pub(crate) options: Options,
     pub(crate) event_ring: EventRing,
     pub(crate) registries: OnceLock<Arc<dyn Registries>>,
+    /// The relay has a handle of its own, which must not keep the store open.
+    pub(crate) engines: OnceLock<Weak<dyn crate::EngineRelay>>,
     /// The node's own key for the digests of containers, if it has one.
     digest_key: OnceLock<DigestKey>,
     /// The manager, if this node is a restricted worker.
@@ -78,6 +80,7 @@ impl Control {
             options,
             event_ring: ring,
             registries: OnceLock::new(),
+            engines: OnceLock::new(),
             digest_key: OnceLock::new(),
             manager: OnceLock::new(),
             object_cache: Mutex::default(),

@@ -8,11 +8,12 @@
 use async_trait::async_trait;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::{
-    StreamExt as _, TryStreamExt as _,
+    StreamExt as _, TryFutureExt as _, TryStreamExt as _,
+    future::BoxFuture,
     stream::{self, BoxStream},
 };
 use http::{HeaderName, Request, Response};
-use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Collected, Limited, combinators::UnsyncBoxBody};
 use smr_wire::ApiError;
 
 use crate::Actor;
@@ -52,6 +53,16 @@ pub trait EngineRelay: Send + Sync {
         actor: &Actor,
         request: Request<RelayBody>,
     ) -> Result<Response<RelayBody>, ApiError>;
+}
+
+/// Reads a whole body of at most `max_bytes`.
+///
+/// Inside an `async fn`, the compiler could not prove that this future is `Send`.
+pub fn read_whole(
+    body: RelayBody,
+    max_bytes: usize,
+) -> BoxFuture<'static, Result<Bytes, RelayError>> {
+    Box::pin(Limited::new(body, max_bytes).collect().map_ok(Collected::to_bytes))
 }
 
 /// Returns a frame of Docker's multiplexed format. Stream 1 is stdout, 2 stderr and 3 an error.

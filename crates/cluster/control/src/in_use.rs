@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::OBJECTS;
 use smr_model::{
-    Definition, Kind, ObjectKey, Spec, docker_names,
+    Definition, Kind, ObjectKey, ReplicaKey, Spec, docker_names,
     spec::{ContainersSpec, VolumeType},
 };
 use smr_state::Compare;
@@ -80,6 +80,20 @@ impl Control {
             .collect();
 
         Ok(orphans.iter().filter(|key| !needed.contains(key)).cloned().collect())
+    }
+
+    /// Leaves out the secrets, configurations and resources that a service's replicas are built from.
+    pub fn without_read_objects(&self, keys: &[ObjectKey]) -> Result<Vec<ObjectKey>, Error> {
+        let mut read = BTreeSet::new();
+        for object in self.stored_objects()?.objects {
+            let ObjectKey { kind, group, name, .. } = object.definition.key();
+            if kind == Kind::Containers {
+                let replica = ReplicaKey::new(group, name, 1);
+                read.extend(self.references_of(&replica, object.generation, self.node_id())?);
+            }
+        }
+
+        Ok(keys.iter().filter(|key| !read.contains(&OBJECTS.path(key))).cloned().collect())
     }
 
     /// Returns those of `keys` that cannot be deleted now, each with the objects that use it.

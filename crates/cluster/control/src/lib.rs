@@ -55,6 +55,7 @@ pub mod log_lines;
 mod lookup_impact;
 mod lookups;
 mod members;
+mod neighbours;
 mod network;
 mod new_fields;
 mod next_generation;
@@ -90,6 +91,7 @@ mod socket_roles;
 mod steps;
 mod stops;
 mod stream;
+mod take_overs;
 mod templates;
 mod update;
 mod verdicts;
@@ -103,7 +105,7 @@ pub use control::now;
 pub use control::{Control, ObjectSnapshot, Options};
 pub use engine_relay::{
     EngineRelay, PORT_TUNNEL_PATH, RelayBody, RelayChunks, RelayError, TUNNEL, TUNNEL_BODY_LENGTH,
-    multiplexed_frame, whole_frames,
+    multiplexed_frame, read_whole, whole_frames,
 };
 pub use error::{ClusterError, Error, LinkProblem, TokenProblem};
 pub use explain::ClusterView;
@@ -112,6 +114,7 @@ pub use gitops::{PendingRequest, read_definitions};
 pub use history::KEPT_GENERATIONS;
 pub use images::keepers::ImageToKeep;
 pub use kept_files::{KeptArchive, MAX_KEPT_FILES_BYTES};
+pub use neighbours::EngineAnswer;
 pub use network::{
     HostReservations, LeaseError, Listening, NetworkHandle, NetworkState, OverlayNetwork,
     OwnAnnouncement, PendingPeers, RangeChangePlan,
@@ -129,7 +132,7 @@ pub use rollouts::Rollouts;
 pub use runtime::{
     AlertReceivers, Backups, ExecInput, ExecOutput, ExecSession, History, Images, LogChunk,
     NetworkControl, NodeState, Programs, ReplicaSample, ReplicaStreams, Repositories,
-    ResourceUsage, Runtime,
+    ResourceUsage, Runtime, TakeOvers,
 };
 pub use selector::Selector;
 pub use smr_placement::{
@@ -137,6 +140,7 @@ pub use smr_placement::{
     release::{RollbackCause, is_rollback_unstored},
 };
 pub use smr_scheduler::{platform_arch, runs_natively};
+pub use take_overs::TakingOver;
 pub use update::Transaction;
 pub use volumes::ClaimError;
 pub use volumes::{put_or_delete as store_volumes, view as volume_view};

@@ -81,7 +81,11 @@ impl Control {
 
         let removed = self.delete_all(objects, None, actor).await?;
         if with_volumes {
-            self.write(vec![DIRECTORIES.key(group).delete()]).await?;
+            self.write(vec![
+                DIRECTORIES.key(&group).delete(),
+                smr_keyspace::TAKE_OVERS.key(&group).delete(),
+            ])
+            .await?;
         }
         Ok(removed)
     }

@@ -42,6 +42,28 @@ pub struct Runtime {
     pub usage: Arc<dyn ResourceUsage>,
     /// What the nodes remember.
     pub history: Arc<dyn History>,
+    /// Moves from Compose and Swarm into the cluster.
+    pub take_overs: Arc<dyn TakeOvers>,
+}
+
+/// Replaces the containers of Compose and Swarm with replicas. Each method returns once the work has begun.
+#[async_trait]
+pub trait TakeOvers: Send + Sync {
+    /// Plans a take-over, and begins it unless the query is a dry run.
+    async fn begin(
+        &self,
+        request: smr_wire::TakeOverRequest,
+        query: ApplyQuery,
+        actor: Actor,
+    ) -> Result<smr_wire::TakeOverView, ApiError>;
+
+    /// Returns the services of a complete take-over to their Swarm.
+    async fn hand_back(
+        &self,
+        name: &str,
+        dry_run: bool,
+        actor: Actor,
+    ) -> Result<smr_wire::TakeOverView, ApiError>;
 }
 
 /// What a replica used at one moment.

@@ -9,7 +9,9 @@ use std::{
 use futures_util::{StreamExt as _, stream};
 use smr_control::Control;
 use smr_engine::{ContainerEngine, Error, ErrorClass};
-use smr_model::{ListedVolume, NodeVolumes, VolumeScope, is_directory};
+use smr_model::{
+    ListedVolume, NodeVolumes, VolumeOrigin, VolumeScope, is_anonymous_volume, is_directory,
+};
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -105,7 +107,11 @@ impl VolumeLister {
     }
 
     async fn list(&self, query: &VolumeQuery) -> Result<NodeVolumes, Error> {
-        let existing = self.engine.named_volumes().await?;
+        let mut existing = self.engine.named_volumes().await?;
+        for name in self.named_anonymous_volumes(query) {
+            existing.extend(self.engine.volume(&name).await?);
+        }
+
         let (shared, local): (Vec<_>, Vec<_>) = existing.into_iter().partition(|it| {
             VolumeScope::classify(&it.driver, &it.options, it.is_global) == VolumeScope::Shared
         });
@@ -122,6 +128,17 @@ impl VolumeLister {
         let capacity = MAX_VOLUMES.saturating_sub(volumes.len());
         volumes.extend(others.into_iter().take(capacity).map(|name| (name, listed(None))));
         Ok(NodeVolumes { revision: query.revision, volumes, shared })
+    }
+
+    /// Returns the anonymous volumes that definitions mount by their ids. The others would only fill the list.
+    fn named_anonymous_volumes(&self, query: &VolumeQuery) -> BTreeSet<String> {
+        let recorded = self.control.replica_volumes().unwrap_or_default().into_values();
+        let recorded = recorded.flat_map(|known| known.volumes).filter(|volume| {
+            volume.kind == VolumeOrigin::Volume && volume.node == self.control.node_id()
+        });
+
+        let names = recorded.map(|volume| volume.source).chain(query.searched.iter().cloned());
+        names.filter(|name| is_anonymous_volume(name)).collect()
     }
 
     async fn check_for_data(&self, name: String) -> (String, bool) {

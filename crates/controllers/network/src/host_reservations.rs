@@ -141,6 +141,9 @@ pub(crate) async fn run(context: NetworkContext) {
             routers: host_facts.routers().into_iter().collect(),
             resolvers: host_facts.resolvers.clone(),
             ports: ports(&context.config, &resolver),
+            route_ports: (context.config.http.listen.iter().chain(&context.config.http.listen_tls))
+                .map(std::net::SocketAddr::port)
+                .collect(),
             data: absolute(&context.config.data.dir),
         };
         let stored = context.control.network().put_host_reservations(&reservations).await;

@@ -52,6 +52,8 @@ pub(crate) struct KeyStatus {
 
 #[derive(Default)]
 struct State {
+    /// The running containers on this node that are not the cluster's.
+    neighbours: Vec<smr_model::Neighbour>,
     node_subnet: Option<NodeSubnet>,
     /// The port that the overlay uses, once it has started.
     overlay_port: Option<u16>,
@@ -107,6 +109,23 @@ impl NetworkShared {
 
     pub(crate) fn set_troubles(&self, part: &'static str, troubles: Vec<(TroubleSubject, String)>) {
         self.state().troubles.insert(part, troubles);
+    }
+
+    /// Sets the running containers that are not the cluster's. They keep their ports through a restart.
+    pub fn set_neighbours(&self, neighbours: Vec<smr_model::Neighbour>) {
+        self.state().neighbours = neighbours;
+    }
+
+    /// Describes the one of them that publishes a port.
+    pub(crate) fn neighbour_with_port(&self, port: smr_mesh::HostPort) -> Option<String> {
+        let protocol = match port.transport {
+            smr_mesh::Transport::Tcp => smr_model::Protocol::Tcp,
+            smr_mesh::Transport::Udp => smr_model::Protocol::Udp,
+        };
+
+        let state = self.state();
+        let holder = state.neighbours.iter().find(|it| it.publishes(port.number, protocol, None));
+        holder.map(ToString::to_string)
     }
 
     /// Returns what keeps clients from being served at this moment, each with its cause.

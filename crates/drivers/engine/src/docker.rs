@@ -8,7 +8,6 @@ mod attach;
 mod caches;
 mod client;
 mod cluster_socket;
-mod compose;
 mod containers;
 mod convert;
 mod disk;
@@ -25,6 +24,7 @@ mod mounts;
 mod neighbours;
 mod networks;
 mod node_container;
+mod other_nodes;
 mod paced_socket;
 mod pause;
 mod ports;
@@ -56,7 +56,6 @@ use jiff::Timestamp;
 use smr_model::{ContainerFile, EngineSpec, RegistryAuth, SecretFile};
 
 pub use cluster_socket::{SocketOwner, SocketProvider};
-pub use compose::COMPOSE_PROJECT;
 pub use node_container::{NodeContainer, NodeContainerRequest, NodeContainerState, container_of};
 pub use secret_files::is_in_memory;
 

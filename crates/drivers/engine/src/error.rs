@@ -36,14 +36,12 @@ pub enum Conflict {
     Port(String),
     /// The resource is still in use, for example a network with attached containers.
     InUse(String),
-    /// A Docker Compose container uses the resource.
-    Compose {
+    /// A container that is not the cluster's uses the resource.
+    Neighbour {
         /// The resource.
         what: String,
-        /// The container's name.
-        container: String,
-        /// The container's Compose project.
-        project: String,
+        /// The container.
+        neighbour: Box<smr_model::Neighbour>,
     },
     /// The container is paused.
     Paused,
@@ -55,11 +53,9 @@ impl std::fmt::Display for Conflict {
             Self::Name(name) => write!(f, "the name `{name}` is already in use"),
             Self::Port(port) => write!(f, "host port `{port}` is already in use"),
             Self::InUse(what) => write!(f, "{what} is still in use"),
-            Self::Compose { what, container, project } => write!(
-                f,
-                "{what} is used by container `{container}` of the Compose project `{project}`; stop the project with \
-                 `docker compose -p {project} down`, which keeps volumes"
-            ),
+            Self::Neighbour { what, neighbour } => {
+                write!(f, "{what} is used by {neighbour}; {}", neighbour.way_out())
+            }
             Self::Paused => f.write_str("the container is paused"),
         }
     }

@@ -17,8 +17,8 @@ mod reference;
 mod types;
 
 pub use docker::{
-    COMPOSE_PROJECT, DockerEngine, NodeContainer, NodeContainerRequest, NodeContainerState,
-    SocketOwner, SocketProvider, container_of, is_in_memory,
+    DockerEngine, NodeContainer, NodeContainerRequest, NodeContainerState, SocketOwner,
+    SocketProvider, container_of, is_in_memory,
 };
 pub use engine::{ContainerEngine, ExecControl, ExecSession, RelayBody};
 pub use error::{Conflict, Error, ErrorClass, PullFailure};

@@ -1,5 +1,6 @@
 //! `apply` and `diff`.
 
+mod take_over;
 mod wait;
 
 use std::{collections::BTreeSet, io::IsTerminal as _, path::Path};
@@ -34,6 +35,10 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     }
     let builds = input.body.builds();
     crate::older_nodes::check_routes(&client, &input.body.text).await?;
+    if args.take_over {
+        return take_over::run(settings, &client, &input, query, &args).await;
+    }
+
     let can_ask = std::io::stdin().is_terminal() && smr_cli_runtime::settings::stderr_is_terminal();
     // A mistake in the file should not take a whole build to show.
     if (args.build || can_ask) && !args.dry_run {
@@ -209,7 +214,7 @@ pub(crate) async fn print_replica_warnings(
 
 /// Returns the addresses of the objects' published ports: `web: http://node-2:8080`. Ports with
 /// `mode: host` are only listed for a Compose project.
-async fn published_addresses(
+pub(crate) async fn published_addresses(
     client: &Client,
     applied: &[&ObjectKey],
     is_project: bool,
@@ -244,6 +249,15 @@ async fn published_addresses(
     }
     lines.sort();
     lines.dedup();
+
+    // A firewall rule that closes such a port on one server leaves it open on the others.
+    let everywhere =
+        replicas.iter().flat_map(|it| &it.ports).filter(|port| port.is_ingress() && is_project);
+    let everywhere =
+        Vec::from_iter(everywhere.map(|port| port.host.as_str()).collect::<BTreeSet<_>>());
+    if nodes.len() > 1 && !everywhere.is_empty() {
+        lines.push(format!("note: these ports answer on every node: {}", everywhere.join(", ")));
+    }
     Ok(lines)
 }
 
@@ -336,33 +350,46 @@ async fn send(
     Ok(response)
 }
 
+impl ApplyInput {
+    /// Adds what the query says about the sources.
+    fn describe(&self, query: ApplyQuery) -> ApplyQuery {
+        let Self { body, is_local, .. } = self;
+        let project = body.project.is_some();
+
+        ApplyQuery {
+            source: Some(body.source.clone()),
+            projects: body.projects(),
+            mounts_here: body.is_project && *is_local,
+            project,
+            compose_services: if project { String::new() } else { body.compose_services() },
+            ..query
+        }
+    }
+
+    /// Gives an error the positions in the user's files.
+    fn localize(&self, error: smr_client::Error) -> Error {
+        match error {
+            smr_client::Error::Api(error) => Error::from(self.body.localize(*error)),
+            error => error.into(),
+        }
+    }
+}
+
 async fn request(
     client: &Client,
     input: &ApplyInput,
     query: ApplyQuery,
 ) -> Result<ApplyResponse, Error> {
-    let ApplyInput { body, packs, set, is_local } = input;
-    let mounts_here = body.is_project && *is_local;
-    let (source, project) = (Some(body.source.clone()), body.project.is_some());
-    let compose_services = if project { String::new() } else { body.compose_services() };
-    let query = ApplyQuery {
-        source,
-        projects: body.projects(),
-        mounts_here,
-        project,
-        compose_services,
-        ..query
-    };
+    let ApplyInput { body, packs, set, .. } = input;
+    let query = input.describe(query);
+
     let response = if packs.is_empty() {
         client.apply(&query, body.text.clone()).await
     } else {
         let (packs, set) = (packs.clone(), set.clone());
         client.apply_packs(&query, &PackApply { packs, set, documents: body.text.clone() }).await
     };
-    response.map_err(|err| match err {
-        smr_client::Error::Api(err) => Error::from(body.localize(*err)),
-        err => err.into(),
-    })
+    response.map_err(|error| input.localize(error))
 }
 
 fn action_label(action: ApplyAction) -> &'static str {

@@ -16,6 +16,10 @@ use crate::source::{self, Body, ReadOptions, Source};
 
 /// Runs `remove`. Each source is a resource or anything that `apply` accepts.
 pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
+    if args.hand_back {
+        return Box::pin(crate::hand_back::run(settings, args)).await;
+    }
+
     let mut pieces = Vec::new();
     let mut keys = Vec::new();
     let mut projects = Vec::new();

@@ -84,10 +84,16 @@ pub(crate) fn run(settings: &Settings, args: &MachineAddArgs) -> Outcome {
         cluster.check_role()?;
         target = Target::Cluster(cluster);
     }
-    if let ([request], None) = (rest, &args.file) {
-        return add(request, target).map(|()| DONE);
+    let failed = if let ([request], None) = (rest, &args.file) {
+        add(request, target).map(|()| Vec::new())?
+    } else {
+        add_many(settings, rest, target, &programs, args.plan)
+    };
+
+    if let Some(cluster) = cluster.as_ref().filter(|_| !args.plan) {
+        let names: Vec<&str> = requests.iter().map(|request| &*request.machine.name).collect();
+        cluster.introduce(settings, &names)?;
     }
-    let failed = add_many(settings, rest, target, &programs, args.plan);
     if failed.is_empty() {
         return Ok(DONE);
     }

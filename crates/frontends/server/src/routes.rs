@@ -20,6 +20,7 @@ mod reachability;
 mod relayed;
 mod replicas;
 mod streams;
+mod take_overs;
 mod volumes;
 
 use smr_wire::endpoints;
@@ -36,6 +37,10 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::GET_OBJECT, objects::find),
         bind(&endpoints::PATCH_OBJECT, objects::patch),
         bind(&endpoints::DELETE_OBJECT, objects::delete),
+        bind(&endpoints::LIST_NEIGHBOURS, take_overs::neighbours),
+        bind(&endpoints::TAKE_OVER, take_overs::begin),
+        bind(&endpoints::GET_TAKE_OVER, take_overs::find),
+        bind(&endpoints::HAND_BACK, take_overs::hand_back),
         bind(&endpoints::LIST_REPLICAS, replicas::list),
         bind(&endpoints::GET_REPLICA, replicas::find),
         bind(&endpoints::RESTART_REPLICA, replicas::restart),

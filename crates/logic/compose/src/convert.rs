@@ -225,6 +225,7 @@ impl Converter<'_> {
         if self.report.should_stop() {
             return Vec::new();
         }
+        let container_names = self.container_names();
         let mut writer = Writer::new(self.convert_options.comments);
         let write = |object: Object| {
             let mut meta = Map::default()
@@ -233,9 +234,17 @@ impl Converter<'_> {
             let step = steps.get(&object.name).map(|owner| (annotations::STEP_OF, owner.as_str()));
             let job =
                 self.retried_jobs.contains(&object.name).then_some((annotations::JOB, "true"));
-            if let Some((key, value)) = step.or(job).filter(|_| object.kind == "containers") {
-                meta = meta.with("annotations", Map::default().with(key, value));
+            let container_name = container_names
+                .get(&object.name)
+                .map(|name| (annotations::CONTAINER_NAME, name.as_str()));
+
+            let annotations = step.or(job).into_iter().chain(container_name);
+            let annotations =
+                annotations.fold(Map::default(), |map, (key, value)| map.with(key, value));
+            if object.kind == "containers" && !annotations.is_empty() {
+                meta = meta.with("annotations", annotations);
             }
+
             let mut document = Map::default().with("kind", object.kind).with("meta", meta);
             if !object.spec.is_empty() {
                 document = document.with("spec", object.spec);
@@ -247,6 +256,19 @@ impl Converter<'_> {
             Definition { kind: object.kind, name: object.name, lines, directories }
         };
         objects.into_iter().map(write).collect()
+    }
+
+    /// Returns `container_name` by the name of the object. Only an apply of the Compose file can make use of it.
+    fn container_names(&self) -> BTreeMap<String, String> {
+        let services = self.project.services.entries.iter();
+        let services = services.filter(|_| !self.convert_options.is_standalone);
+
+        services
+            .filter_map(|(name, service)| {
+                let container = service.container_name.as_ref()?.value.clone();
+                Some((service_object_name(&self.group, name), container))
+            })
+            .collect()
     }
 
     fn service(&mut self, name: &str, service: &Located<Service>) -> Map {
@@ -296,7 +318,7 @@ const LONGEST_NAME: usize = 63;
 
 /// Returns the object name of a service, shortened only if `GROUP-NAME-1` is too long for a host
 /// name.
-pub(crate) fn service_object_name(group: &str, service: &str) -> String {
+pub fn service_object_name(group: &str, service: &str) -> String {
     let name = object_name(service);
     let max_len = |suffix: &str| LONGEST_NAME.saturating_sub(group.len() + 1 + suffix.len());
     if name.len() <= max_len("-1") { name } else { shortened(name, max_len("-999")) }

@@ -52,6 +52,8 @@ pub struct DeployedProject<'a> {
 pub struct ReusedDirectories {
     /// The mounted directories, to be recorded once the definitions are stored.
     pub directories: ProjectDirectories,
+    /// The paths, as written, of those that become a new volume without any files.
+    pub starting_empty: BTreeSet<String>,
     /// Where the result is not what the file suggests.
     pub warnings: Vec<String>,
     /// Why the definitions must not be stored, each with the way out.
@@ -78,6 +80,13 @@ impl DeployedProject<'_> {
         let mut reported = BTreeSet::new();
         for (mount, volume) in &converted {
             let Some(source) = result.directories.get(&mount.path).cloned() else { continue };
+            if volume.kind == VolumeType::Volume
+                && volume.seed.is_empty()
+                && !known.contains_key(&mount.path)
+            {
+                result.starting_empty.insert(mount.written.clone());
+            }
+
             let Some(spec) = services.get_mut(&*mount.service) else { continue };
             let Some(mut redirected) = self.redirect(volume, &source) else { continue };
             self.keep_root_as_owner(&mount.service, &mut redirected);

@@ -42,7 +42,7 @@ pub use budget::{Budget, MAX_DEPTH, MAX_SERVICES};
 pub use build::{BuildPlan, builds};
 pub use collection::{Labels, List, Pairs, RawValue, Table};
 pub use command::Command;
-pub use convert::{ConvertOptions, Definition, convert, escape_template};
+pub use convert::{ConvertOptions, Definition, convert, escape_template, service_object_name};
 pub use deployed::{DeployedProject, ReusedDirectories, may_need_one_host};
 pub use document::Line;
 pub use files::{Entry, Files, MemoryFiles, PrivatePermissions, resolve};

@@ -123,6 +123,11 @@ tables! {
         writers: &[User, Leader], worker: Nothing, encrypted: &[],
         removed_with: None, since: Feature::Base,
     }
+    /// By name, the last take-over from Compose or Swarm, encrypted. Later applies of a project read what it kept.
+    TAKE_OVERS[Text]: String = "/smr/take-over/" {
+        writers: &[Admin], worker: Nothing, encrypted: &[""],
+        removed_with: None, since: Feature::TakeOver,
+    }
     /// By group, the Compose project that has it.
     PROJECT_NAMES[Text]: ProjectName = "/smr/project-name/" {
         writers: &[User], worker: Own, encrypted: &[],

@@ -3,7 +3,9 @@
 //! The objects keep their names and, except for networks, their ids, so `docker service` and
 //! `docker stack` find them afterwards.
 
+mod adapt;
 mod data_location;
+mod select;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +22,7 @@ use smr_model::{
     to_yaml,
 };
 
+pub use self::adapt::{Adapted, ClusterNode};
 use crate::{
     identity::{self, DATA_KEY, STACK_LABEL},
     secret,

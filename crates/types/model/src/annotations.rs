@@ -19,6 +19,9 @@ pub const STEP_OF: &str = "io.smr.step-of";
 /// On a job of a Compose file that restarts on failure. Its success is final, even during a shutdown.
 pub const JOB: &str = "io.smr.job";
 
+/// On a converted Compose service: its `container_name`. The node that applies it reads this; it is not stored.
+pub const CONTAINER_NAME: &str = "io.smr.container-name";
+
 /// On a job that counts as completed without running. Nodes derive it from a rollback; it is not stored.
 pub const SKIPPED: &str = "io.smr.skipped";
 

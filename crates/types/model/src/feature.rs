@@ -55,6 +55,7 @@ features! {
     History: Level(20), "the history of logs, usage and changes";
     ProjectReleases: Level(21), "releases of whole projects";
     Monitoring: Level(22), "alert receivers in the cluster";
+    TakeOver: Level(23), "taking over from Compose and Swarm";
 }
 
 /// The feature level of this binary.

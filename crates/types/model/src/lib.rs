@@ -27,6 +27,7 @@ mod kind;
 mod location;
 mod mask;
 mod mobility;
+mod neighbour;
 mod new_fields;
 mod node_volumes;
 mod parser;
@@ -89,6 +90,7 @@ pub use mobility::{
     paths_in_label,
 };
 pub use natural::natural_cmp;
+pub use neighbour::{Creator, Neighbour, NeighbourMount, is_anonymous_volume};
 pub use node_volumes::{ListedVolume, NodeVolumes, VolumeSearch, is_directory, is_on_one_node};
 pub use parser::{
     Document, Parsed, Variable, Variables, field_path, parse, parse_value, parse_variables, tree,

@@ -42,6 +42,11 @@ pub enum TroubleSubject {
         /// Whether it leads to a `target` instead of the service's replicas.
         is_external: bool,
     },
+    /// A container that is not the cluster's has the image of a replica, and writes to its data.
+    SecondWriter {
+        /// The replica's service, as `GROUP/NAME`.
+        service: String,
+    },
     /// The overlay has no path to another node, not even through a relay.
     Overlay {
         /// The other node.
@@ -76,6 +81,7 @@ impl NodeTroubles {
         self.items.retain(|trouble| match trouble.subject {
             TroubleSubject::Port { .. }
             | TroubleSubject::Route { .. }
+            | TroubleSubject::SecondWriter { .. }
             | TroubleSubject::Overlay { .. } => true,
             TroubleSubject::Connection { .. }
             | TroubleSubject::Lag { .. }

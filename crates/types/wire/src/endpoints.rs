@@ -52,6 +52,28 @@ endpoints! {
         access: Operator, since: Base, stale: false, timeout: true,
         query: DeleteQuery, body: (), response: Json<DeleteResponse>;
 
+    // Moving in from Compose and Swarm
+
+    /// List the containers on the nodes' engines that are not the cluster's.
+    LIST_NEIGHBOURS: Get "/api/v1/neighbours",
+        access: Admin, since: TakeOver, stale: false, timeout: true,
+        query: (), body: (), response: Json<NeighbourList>;
+
+    /// Begin to replace the containers of a Compose project or of Swarm services with replicas.
+    TAKE_OVER: Post "/api/v1/take-overs",
+        access: AdminOrNode, since: TakeOver, stale: false, timeout: true,
+        query: ApplyQuery, body: Json<TakeOverRequest>, response: Json<TakeOverView>;
+
+    /// Get the progress of a take-over.
+    GET_TAKE_OVER: Get "/api/v1/take-overs/{name}",
+        access: Admin, since: TakeOver, stale: true, timeout: true,
+        query: (), body: (), response: Json<TakeOverView>;
+
+    /// Begin to return the services of a take-over to their Swarm.
+    HAND_BACK: Post "/api/v1/take-overs/{name}/hand-back",
+        access: Admin, since: TakeOver, stale: false, timeout: true,
+        query: HandBackQuery, body: (), response: Json<TakeOverView>;
+
     // Replicas, events and watches
 
     /// List the statuses of replicas.

@@ -30,6 +30,7 @@ mod rollout;
 pub mod routes;
 mod secret;
 mod stream;
+mod take_overs;
 mod upgrade;
 mod usage;
 mod volumes;
@@ -107,6 +108,10 @@ pub use rollout::{
 };
 pub use secret::Secret;
 pub use stream::{EventList, EventQuery, StreamItem, WatchEvent, WatchKind, WatchQuery, Watched};
+pub use take_overs::{
+    HandBackQuery, NeighbourList, NodeNeighbours, SwarmServices, TakeOverPhase, TakeOverRequest,
+    TakeOverView,
+};
 pub use upgrade::{
     ProgramInfo, ProgramQuery, TrialEnd, program_commit, program_version, set_program_version,
     version_label,

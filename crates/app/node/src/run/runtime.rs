@@ -10,7 +10,7 @@ use smr_engine::EngineInfo;
 use smr_pki::ensure_private_dir;
 use smr_runtime::{
     AllReplicas, LeadersReceivers, NodeHistory, NodeImages, NodePrograms, NodeRepositories,
-    OtherNodes, PeerImages, RunningNode, UsageSampler,
+    NodeTakeOvers, OtherNodes, PeerImages, RunningNode, UsageSampler,
 };
 use smr_upgrade::Program;
 use tokio::sync::watch;
@@ -27,7 +27,7 @@ pub(super) fn assemble(
     Workloads { engine, network, agent, past_logs, disk }: &Workloads,
     Controllers { gitops, alerting, .. }: &Controllers,
     engine_info: watch::Receiver<EngineInfo>,
-) -> anyhow::Result<Runtime> {
+) -> anyhow::Result<(Runtime, NodeTakeOvers)> {
     let scratch = config.data.dir.join("backup");
     prepare_scratch(&scratch)?;
     let own = Arc::clone(identity);
@@ -45,7 +45,9 @@ pub(super) fn assemble(
     let applied = peer_network.dns_revisions.get().cloned();
     let take_responses =
         move || applied.iter().flat_map(smr_network::AppliedRevisions::take_responses).collect();
-    Ok(Runtime {
+    let take_overs = NodeTakeOvers::new(others.clone());
+    let runtime = Runtime {
+        take_overs: Arc::new(take_overs.clone()),
         history: Arc::new(NodeHistory::start(
             local.clone(),
             others.clone(),
@@ -84,7 +86,8 @@ pub(super) fn assemble(
             firewall_problem: Box::new(move || network_state.docker_rules_problem()),
             settled: agent.settled(),
         }),
-    })
+    };
+    Ok((runtime, take_overs))
 }
 
 /// Recreates the backup staging directory, discarding leftovers from a crash.

@@ -113,8 +113,17 @@ impl Control {
         let mut definitions = request.definitions.clone();
         let is_service = |key: &ObjectKey| request.is_compose_service(key);
         let is_moving_here = request.home.is_moving_here();
-        let data =
-            self.plan_data(&mut definitions, &compose.directories, &is_service, is_moving_here)?;
+        let taken_over = self.taken_over(&definitions, request.taking_over.as_ref())?;
+        let mut data = self.plan_data(
+            &mut definitions,
+            &compose.directories,
+            &is_service,
+            is_moving_here,
+            &taken_over,
+        )?;
+
+        // A repository has no other directories that a user could have meant.
+        data.warnings.extend(data.empty_start_warning());
         Ok((Cow::Owned(definitions), data))
     }
 

@@ -34,6 +34,10 @@ pub struct ApplyRequest {
     pub commit: String,
     /// Whether a user asked for it, so that what has failed is tried again.
     pub is_requested: bool,
+    /// Whether a user has sent it as files, and not through Docker's API.
+    pub is_from_files: bool,
+    /// The take-over that makes it.
+    pub taking_over: Option<crate::TakingOver>,
     /// Whether to return the plan without committing it.
     pub dry_run: bool,
 }
@@ -167,6 +171,7 @@ impl ApplyRequest {
             home: Home::Applied { here: query.here, mounts_here: query.mounts_here },
             commit: query.commit.clone(),
             dry_run: query.dry_run,
+            is_from_files: true,
             ..self
         })
     }

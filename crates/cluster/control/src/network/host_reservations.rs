@@ -30,6 +30,9 @@ pub struct HostReservations {
     /// Ports that the node listens on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<Listening>,
+    /// The TCP ports that its proxy listens on once there is a route.
+    #[serde(skip_serializing_if = "std::collections::BTreeSet::is_empty")]
+    pub route_ports: std::collections::BTreeSet<u16>,
     /// The node's data directory.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub data: String,

@@ -4,22 +4,36 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_compose::{DeployedProject, may_need_one_host};
-use smr_keyspace::{ASSIGNMENTS, DIRECTORIES, NODES};
+use smr_keyspace::{ASSIGNMENTS, DIRECTORIES, NODES, OBJECTS, TAKE_OVERS};
 use smr_model::{
     Definition, DirectoryMount, ObjectKey, ProjectDirectories, ReplicaKey, ReplicaVolumes, Spec,
     VolumeScope,
 };
 use smr_wire::{DeleteResponse, ErrorDetail, Warning};
 
-use crate::{Actor, Control, Error, ObjectSnapshot, documents::Documents};
+use crate::{Actor, Control, Error, ObjectSnapshot, documents::Documents, take_overs::TakenOver};
 
 /// The result of [`Control::fit_to_data`].
 #[derive(Debug, Clone, Default)]
 pub struct ProjectData {
     /// The mounted directories by group.
     pub(super) directories: BTreeMap<String, ProjectDirectories>,
+    /// The paths, as written, of those that become a new volume without any files.
+    starting_empty: BTreeSet<String>,
     /// Where a service does not get what its file suggests.
     pub warnings: Vec<Warning>,
+}
+
+impl ProjectData {
+    /// Says that directories start empty. On a server that has run the project with Compose, they have its data.
+    pub(crate) fn empty_start_warning(&self) -> Option<Warning> {
+        let paths: Vec<_> = self.starting_empty.iter().map(|path| format!("`{path}`")).collect();
+        let message = format!(
+            "a new volume starts empty for {}, and no directory of a server is used; to use one, apply the project on that server",
+            paths.join(", ")
+        );
+        (!paths.is_empty()).then_some(Warning { message })
+    }
 }
 
 /// Returns the names of a project's volumes whose driver may provide them on several nodes.
@@ -45,7 +59,8 @@ impl Control {
         is_moving_here: bool,
     ) -> Result<ProjectData, Error> {
         self.barrier().await?;
-        self.plan_data(definitions, mounts, is_service, is_moving_here)
+        let taken_over = self.taken_over(definitions, None)?;
+        self.plan_data(definitions, mounts, is_service, is_moving_here, &taken_over)
     }
 
     /// Like [`fit_to_data`](Self::fit_to_data), from the local copy as it is.
@@ -55,16 +70,32 @@ impl Control {
         mounts: &[DirectoryMount],
         is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
         is_moving_here: bool,
+        taken_over: &TakenOver,
     ) -> Result<ProjectData, Error> {
-        let mut data = self.fit_mounts(definitions, mounts, is_service, is_moving_here)?;
+        let mut data =
+            self.fit_mounts(definitions, mounts, is_service, is_moving_here, taken_over)?;
+        data.warnings.extend(self.fit_to_hosts(definitions, is_service, is_moving_here)?);
+
+        data.warnings.extend(self.name_containers(definitions, taken_over)?);
+        self.keep_on_old_nodes(definitions, taken_over, is_moving_here)?;
+        Ok(data)
+    }
+
+    fn fit_to_hosts(
+        &self,
+        definitions: &mut [Definition],
+        is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
+        is_moving_here: bool,
+    ) -> Result<Vec<Warning>, Error> {
         let is_concerned = |it: &&Definition| {
             matches!(&it.spec, Spec::Containers(spec, _) if may_need_one_host(spec) || !spec.aliases.is_empty())
                 && is_service(&it.key())
         };
         let groups: BTreeSet<_> =
             definitions.iter().filter(is_concerned).map(|it| it.meta.group.clone()).collect();
+        let mut warnings = Vec::new();
         if groups.is_empty() {
-            return Ok(data);
+            return Ok(warnings);
         }
         let objects = self.stored_objects()?;
         let no_locations = BTreeMap::new();
@@ -79,11 +110,11 @@ impl Control {
                     project.host_networks.entry(network).or_default().insert(id);
                 }
             }
-            let mut warnings = project.moved_aliases(definitions);
-            warnings.extend(project.keep_on_one_host(definitions, is_moving_here));
-            data.warnings.extend(warnings.into_iter().map(|message| Warning { message }));
+            let mut messages = project.moved_aliases(definitions);
+            messages.extend(project.keep_on_one_host(definitions, is_moving_here));
+            warnings.extend(messages.into_iter().map(|message| Warning { message }));
         }
-        Ok(data)
+        Ok(warnings)
     }
 
     fn fit_mounts(
@@ -92,7 +123,11 @@ impl Control {
         mounts: &[DirectoryMount],
         is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
         is_moving_here: bool,
+        taken_over: &TakenOver,
     ) -> Result<ProjectData, Error> {
+        taken_over
+            .mount_volumes(definitions, |key| self.has_row(&OBJECTS.key(key)).unwrap_or(true))?;
+
         let has_mounts = |it: &Definition| matches!(&it.spec, Spec::Containers(spec, _) if !spec.volumes.is_empty());
         let with_directories: BTreeSet<_> = mounts.iter().map(|it| &it.group).collect();
         let services = definitions.iter().filter(|it| {
@@ -105,7 +140,11 @@ impl Control {
         }
         let (objects, locations) = (self.stored_objects()?, self.replica_volumes()?);
         for group in groups {
-            let project = self.deployed_project(&group, &objects, &locations)?;
+            let mut project = self.deployed_project(&group, &objects, &locations)?;
+            if let Some(directories) = taken_over.new_directories(&group) {
+                project.directories.get_or_insert_default().extend(directories.clone());
+            }
+
             let mounts: Vec<_> = mounts.iter().filter(|it| it.group == group).collect();
             let mut reused = project.reuse_directories(definitions, &mounts, is_moving_here);
             if !reused.refusals.is_empty() {
@@ -134,6 +173,7 @@ impl Control {
                 ));
             }
             data.warnings.extend(reused.warnings.into_iter().map(|message| Warning { message }));
+            data.starting_empty.extend(reused.starting_empty);
             data.directories.insert(group.clone(), reused.directories);
         }
         Ok(data)
@@ -153,7 +193,10 @@ impl Control {
             return Ok(Vec::new());
         }
         let objects = self.project(&stored.meta.group)?.objects;
-        Ok(self.fit_mounts(patched, &[], &|key| objects.contains(key), false)?.warnings)
+        let taken_over = self.taken_over(patched, None)?;
+        Ok(self
+            .fit_mounts(patched, &[], &|key| objects.contains(key), false, &taken_over)?
+            .warnings)
     }
 
     /// Like [`remove`](Self::remove), but also deletes the volumes that the directories of Compose
@@ -177,6 +220,14 @@ impl Control {
             kept.retain(|path, _| !removed.contains_key(path));
             forget.extend((!removed.is_empty()).then(|| DIRECTORIES.key(group).put(&kept)));
         }
+        // The anonymous volumes of a take-over stay on their engine, and the next apply starts without them.
+        let services = definitions.iter().filter(|it| it.kind() == smr_model::Kind::Containers);
+        for group in services.map(|it| &it.meta.group).collect::<BTreeSet<_>>() {
+            forget.extend(
+                self.has_row(&TAKE_OVERS.key(group))?.then(|| TAKE_OVERS.key(group).delete()),
+            );
+        }
+
         let keys = definitions.iter().map(Definition::key).collect();
         let done = self.delete_all(self.with_pending_orphans(keys)?, None, actor).await?;
         if !forget.is_empty() {

@@ -47,7 +47,8 @@ impl StoredProjects {
 
 impl Control {
     pub(crate) fn stored_projects(&self, request: &ApplyRequest) -> Result<StoredProjects, Error> {
-        let mut projects = StoredProjects::default();
+        let unchanged = self.guard_take_overs(request)?;
+        let mut projects = StoredProjects { unchanged, ..StoredProjects::default() };
         let mut groups: BTreeSet<String> =
             request.compose.projects.iter().map(|name| smr_model::project_group(name)).collect();
 

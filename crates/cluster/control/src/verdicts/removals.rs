@@ -37,7 +37,8 @@ impl Control {
         Ok(leftovers)
     }
 
-    fn remaining_replicas(&self, key: &ObjectKey) -> Result<Vec<String>, Error> {
+    /// Describes the state of each replica of a service, also of one that was deleted.
+    pub fn remaining_replicas(&self, key: &ObjectKey) -> Result<Vec<String>, Error> {
         let (_, replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
 
         let lines = replicas.into_iter().map(|replica| {

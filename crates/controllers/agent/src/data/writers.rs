@@ -1,6 +1,6 @@
 //! Pauses or stops the containers that write to a replica's data, and resumes them.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use smr_engine::Container;
 use smr_model::{EngineSpec, EngineState, Mount};
@@ -31,6 +31,28 @@ impl Work<'_> {
                 && container.mounts.iter().any(|mount| !mount.read_only && sources.covers(mount))
         });
         Ok(all)
+    }
+
+    /// Fails if a container that is not the cluster's writes to one of these mounts. Nothing here may stop it.
+    pub(crate) async fn refuse_neighbours(&self, mounts: &[Mount]) -> Result {
+        let (engine, sources) = (&self.jobs.engine, sources(mounts));
+        let mut running = engine.all_running().await.map_err(engine_failed)?;
+        running.retain(|container| !engine.owner().owns(&container.labels));
+
+        let restored = written_sources(mounts);
+        for Container { name, mounts, .. } in running {
+            // The node's own container, or a backup program, mounts a whole disk and leaves the data alone.
+            let is_writer = |mount: &Mount| {
+                !mount.read_only
+                    && sources.covers(mount)
+                    && restored.iter().any(|source| Path::new(&mount.source).starts_with(source))
+            };
+            if let Some(Mount { source, .. }) = mounts.into_iter().find(is_writer) {
+                let node = self.jobs.control.node_name().to_owned();
+                return Err(Failure::OtherUser { container: name, node, source });
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether something becomes true of the containers with these mounts within `limit`.

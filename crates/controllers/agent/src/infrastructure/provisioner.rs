@@ -2,8 +2,8 @@
 
 use ipnet::IpNet;
 use smr_engine::{
-    COMPOSE_PROJECT, ContainerEngine, Ensured, Error, ErrorClass, Network, NetworkOutcome,
-    NetworkRequest, VolumeRequest,
+    ContainerEngine, Ensured, Error, ErrorClass, Network, NetworkOutcome, NetworkRequest,
+    VolumeRequest,
 };
 use smr_model::{MadeState, ObjectKey};
 
@@ -168,12 +168,13 @@ impl Provisioner<'_> {
         if !ours {
             let name = &request.name;
             let existing = self.engine.network(name).await.ok().flatten();
-            let project =
-                existing.and_then(|existing| existing.labels.get(COMPOSE_PROJECT).cloned());
+            let project = existing.and_then(|existing| {
+                existing.labels.get(smr_model::COMPOSE_PROJECT_LABEL).cloned()
+            });
             let message = match project {
                 Some(project) => format!(
-                    "network `{name}` already exists and belongs to the Compose project `{project}`; stop the project \
-                     with `docker compose -p {project} down`, which keeps volumes"
+                    "network `{name}` already exists and belongs to the Compose project `{project}`; move that \
+                     into the cluster with `smrctl apply . --take-over`"
                 ),
                 None => {
                     format!(

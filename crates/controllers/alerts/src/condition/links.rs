@@ -40,6 +40,11 @@ impl ClusterView {
                 TroubleSubject::Port { services, .. } => {
                     add_port(evaluation, reporter, trouble, services)
                 }
+                TroubleSubject::SecondWriter { service } => {
+                    evaluation
+                        .conditions
+                        .extend(second_writer_condition(reporter, trouble, service));
+                }
                 TroubleSubject::Route { .. } | TroubleSubject::Unknown => {}
             }
         }
@@ -157,6 +162,21 @@ fn connection_condition(node: &NodeView, links: &[BrokenLink<'_>]) -> Condition 
     let address = to.member.as_ref().map_or("", |member| &member.peer);
     let help = format!("curl -v -m 3 telnet://{address}  # on {}", from.status.name);
     Condition::new("unreachable", reason, help, earliest(links)).on(&node.status.name)
+}
+
+fn second_writer_condition(
+    node: &NodeView,
+    trouble: &Trouble,
+    service: &str,
+) -> Option<(String, Condition)> {
+    let ((group, name), node) = (service.split_once('/')?, &node.status.name);
+
+    let condition =
+        Condition::new("second writer", &trouble.message, "smrctl volume ls", trouble.since);
+    Some((
+        format!("data/{service}/{node}/second-writer"),
+        condition.on(node).of_service(group, name),
+    ))
 }
 
 fn lag_condition(node: &NodeView, trouble: &Trouble) -> (String, Condition) {

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// on the host would lose its port during a restart.
 const FREE_TIME: Duration = Duration::from_secs(15);
 
-/// The engine's programs, which bind ports on behalf of this node and do not reclaim them later.
+/// The engine's programs. Unless they do it for a neighbour, they bind ports for this node and do not reclaim them.
 const ENGINE_PROGRAMS: [&str; 2] = ["docker-proxy", "dockerd"];
 
 /// The ports whose last bind attempt failed.
@@ -27,10 +27,12 @@ struct Failure {
 }
 
 impl BindAttempts {
-    /// Returns the result of `bind`, or why the port cannot be used yet.
+    /// Returns the result of `bind`, or why the port cannot be used yet. `neighbour` describes the container
+    /// that publishes it, if that is not the cluster's.
     pub(super) fn bind<T>(
         &mut self,
         port: HostPort,
+        neighbour: Option<String>,
         bind: impl FnOnce() -> io::Result<T>,
     ) -> Result<T, String> {
         match (bind(), self.0.get(&port)) {
@@ -46,6 +48,11 @@ impl BindAttempts {
             (Err(error), _) => {
                 let failure = self.0.entry(port).or_insert_with(|| Failure::new(port, &error));
                 failure.last_seen = Instant::now();
+                if let Some(neighbour) = neighbour {
+                    failure.reason =
+                        format!("port {port} is published by {neighbour} on this node");
+                    failure.is_foreign = true;
+                }
                 Err(failure.reason.clone())
             }
         }
@@ -100,13 +107,13 @@ mod tests {
         let port = HostPort { transport: Transport::Tcp, number: 0 };
         let mut attempts = BindAttempts::default();
         for round in 0..2 {
-            let used = attempts.bind::<()>(port, || Err(io::ErrorKind::AddrInUse.into()));
+            let used = attempts.bind::<()>(port, None, || Err(io::ErrorKind::AddrInUse.into()));
             assert!(used.unwrap_err().contains("is used by another program"));
             assert_eq!(attempts.take_new_conflict(port), round == 0);
             tokio::time::advance(FREE_TIME / 2).await;
-            assert!(attempts.bind(port, || Ok(())).is_err(), "the program may be restarting");
+            assert!(attempts.bind(port, None, || Ok(())).is_err(), "the program may be restarting");
         }
         tokio::time::advance(FREE_TIME / 2).await;
-        assert_eq!(attempts.bind(port, || Ok(())), Ok(()));
+        assert_eq!(attempts.bind(port, None, || Ok(())), Ok(()));
     }
 }

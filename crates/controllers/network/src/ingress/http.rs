@@ -159,7 +159,8 @@ impl HttpServer {
         let (addresses, is_tls) = &self.configured[&port];
         let threads =
             self.threads.handle().map_err(|it| format!("cannot start the proxy: {it}"))?;
-        let sockets = self.attempts.bind(port, || {
+        let neighbour = self.context.shared.neighbour_with_port(port);
+        let sockets = self.attempts.bind(port, neighbour, || {
             let _in_proxy_runtime = threads.enter();
             smr_listener::bind(addresses).map_err(|error| match error {
                 smr_listener::Error::InUse { source, .. } => source,

@@ -98,7 +98,8 @@ impl PublishedPorts {
         let (relay, served) = match self.relays.entry(port) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
-                match self.attempts.bind(port, || Relay::bind(transport, port.number)) {
+                let neighbour = self.shared.neighbour_with_port(port);
+                match self.attempts.bind(port, neighbour, || Relay::bind(transport, port.number)) {
                     Ok(relay) => entry.insert((relay, None)),
                     Err(reason) => {
                         let object = &plan.forwarding.name;

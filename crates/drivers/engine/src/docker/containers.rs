@@ -186,7 +186,7 @@ impl DockerEngine {
             return Err(context.refused(reason));
         }
         self.check_networks(&context, spec).await?;
-        self.check_compose(&context, spec).await?;
+        self.check_neighbours(&context, &ownership.replica.group, spec).await?;
         let labels = ownership.labels(Timestamp::now());
         if spec.secret_paths.is_empty() {
             return self.create_with_secrets(&context, spec, labels).await;

@@ -223,6 +223,13 @@ pub struct ApplyArgs {
     /// release is ready; volumes are kept
     #[arg(long)]
     pub remove_orphans: bool,
+    /// Replace the containers that Docker Compose runs of this project on a node, and keep their data;
+    /// they return if the new ones do not become ready
+    #[arg(long, group = "waits", conflicts_with_all = ["here", "remove_orphans"])]
+    pub take_over: bool,
+    /// With `--take-over`: do not ask for confirmation
+    #[arg(long, short = 'y', requires = "take_over")]
+    pub yes: bool,
     #[command(flatten)]
     pub waiting: WaitArgs,
     #[command(flatten)]
@@ -231,12 +238,13 @@ pub struct ApplyArgs {
 
 /// Flags that control waiting for the replicas that a command changes.
 #[derive(Debug, Args)]
+#[command(group(clap::ArgGroup::new("waits").multiple(true)))]
 pub struct WaitArgs {
     /// Wait until all replicas are ready
-    #[arg(long, short)]
+    #[arg(long, short, group = "waits")]
     pub wait: bool,
     /// Maximum time to wait
-    #[arg(long, value_name = "DURATION", default_value = "5m", requires = "wait")]
+    #[arg(long, value_name = "DURATION", default_value = "5m", requires = "waits")]
     pub timeout: Seconds,
     /// With `--wait`: how long new containers without a readiness check must stay up; defaults to
     /// `update.monitor`, or 5s
@@ -246,6 +254,7 @@ pub struct WaitArgs {
 
 /// Arguments of `remove`.
 #[derive(Debug, Args)]
+#[command(group(clap::ArgGroup::new("waits").multiple(true)))]
 pub struct RemoveArgs {
     /// Resource, project name, file, directory, Compose file, pack, pack archive (.tar.gz, .zip),
     /// http(s) or oci URL, or `-`
@@ -258,17 +267,24 @@ pub struct RemoveArgs {
     /// For a `gitops` object: keep the objects from its repository running, without an owner
     #[arg(long)]
     pub keep: bool,
-    /// Do not ask for confirmation before removing a `gitops` object with its application
+    /// Return a project to Docker Compose on this node, or the directory of `import swarm --take-over` to
+    /// its Swarm, with its data
+    #[arg(long, group = "waits", conflicts_with_all = ["keep", "volumes"])]
+    pub hand_back: bool,
+    /// With `--hand-back`: print the plan, and change nothing
+    #[arg(long, requires = "hand_back")]
+    pub dry_run: bool,
+    /// Do not ask for confirmation before a hand-back, or before removing a `gitops` object with its application
     #[arg(long, short = 'y')]
     pub yes: bool,
     /// Also delete the volumes of Compose files and those that images declare, with their data
     #[arg(long)]
     pub volumes: bool,
     /// Wait until all their containers are removed
-    #[arg(long, short)]
+    #[arg(long, short, group = "waits")]
     pub wait: bool,
     /// Maximum time to wait
-    #[arg(long, value_name = "DURATION", default_value = "5m", requires = "wait")]
+    #[arg(long, value_name = "DURATION", default_value = "5m", requires = "waits")]
     pub timeout: Seconds,
 }
 

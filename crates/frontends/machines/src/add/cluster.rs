@@ -75,6 +75,15 @@ impl Cluster {
         Self::new(settings, context).map(Some)
     }
 
+    /// Says what these nodes run already, and how that moves in.
+    pub(super) fn introduce(&self, settings: &Settings, names: &[&str]) -> Result<(), Error> {
+        let client = Client::new(&self.context, Options::default())?;
+        block_on(async {
+            smr_ctl::take_over::introduce_nodes(settings, &client, names).await;
+            Ok(())
+        })
+    }
+
     pub(super) fn new(settings: &Settings, context: Context) -> Result<Self, Error> {
         let client = Client::new(&context, Options::default())?;
         let id = block_on(async { Ok(client.cluster().await?.id) })?;

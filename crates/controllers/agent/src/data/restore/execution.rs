@@ -147,7 +147,10 @@ impl<'a> Execution<'a> {
             RestoreCommand::Download => {
                 backups.download(snapshot).await.map(keep_staged).map_err(not_verified)
             }
-            RestoreCommand::StopWriters => work.stop_writers(coverage.mounts()).await,
+            RestoreCommand::StopWriters => {
+                work.refuse_neighbours(coverage.mounts()).await?;
+                work.stop_writers(coverage.mounts()).await
+            }
             RestoreCommand::SaveFiles => self.save_files().await.map_err(not_saved),
             RestoreCommand::LoadIntoScratch => self.stage_dump().await.map(keep_staged),
             RestoreCommand::RaiseFence => {

@@ -185,7 +185,29 @@ impl Pretend {
             alerts: self.clone(),
             usage: self.clone(),
             history: self.clone(),
+            take_overs: self.clone(),
         }
+    }
+}
+
+#[async_trait]
+impl smr_control::TakeOvers for Pretend {
+    async fn begin(
+        &self,
+        _: smr_wire::TakeOverRequest,
+        _: smr_wire::ApplyQuery,
+        actor: smr_control::Actor,
+    ) -> Result<smr_wire::TakeOverView, ApiError> {
+        Ok(smr_wire::TakeOverView { name: actor.name, ..Default::default() })
+    }
+
+    async fn hand_back(
+        &self,
+        _: &str,
+        _: bool,
+        _: smr_control::Actor,
+    ) -> Result<smr_wire::TakeOverView, ApiError> {
+        Ok(smr_wire::TakeOverView::default())
     }
 }
 

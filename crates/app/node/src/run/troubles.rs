@@ -1,0 +1,33 @@
+//! Connects what a node sees on its network and its engine to the troubles that it reports.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use smr_control::Control;
+use smr_model::Neighbour;
+use smr_peer::Peers;
+use tokio::sync::watch;
+
+use super::workloads::Workloads;
+
+pub(super) fn report(
+    control: &Control,
+    peers: &Peers,
+    workloads: &Workloads,
+) -> BoxFuture<'static, ()> {
+    let (second_writers, found) = watch::channel(Vec::new());
+
+    let network = workloads.network.shared();
+    let watching = smr_runtime::watch_neighbours(Arc::clone(&workloads.engine), move |running| {
+        network.set_neighbours(Neighbour::list(running));
+        second_writers.send_replace(smr_takeover::second_writers(running));
+    });
+
+    let network = workloads.network.shared();
+    let observe = move || [network.troubles(), found.borrow().clone()].concat();
+    let reporting = smr_alerts::report_troubles(control.clone(), peers.clone(), observe);
+
+    Box::pin(async move {
+        tokio::join!(watching, reporting);
+    })
+}

@@ -1,0 +1,250 @@
+//! Asks the nodes' engines for the containers that are not the cluster's, and checks an apply against them.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream};
+use http::{Method, Request, StatusCode, header::CONTENT_TYPE};
+use http_body_util::{BodyExt as _, Full};
+use serde_json::Value;
+use smr_keyspace::OBJECTS;
+use smr_model::{
+    DEFAULT_PREFIX, Definition, Health, Kind, Neighbour, Spec, annotations::SWARM_NAME,
+    project_group, published_ports, spec::ContainersSpec,
+};
+use smr_takeover::{Claims, PortClaim, Refusal};
+use smr_wire::{ErrorDetail, NodeNeighbours, NodeView, Warning};
+
+use crate::{Actor, ApplyRequest, Control, EngineRelay, Error};
+
+/// How long a node has to list its containers.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_CONCURRENT_LISTS: usize = 64;
+/// A list of ten thousand containers fits.
+const MAX_ANSWER_BYTES: usize = 32 << 20;
+
+/// What an engine has answered.
+#[derive(Debug)]
+pub struct EngineAnswer {
+    /// The status.
+    pub status: StatusCode,
+    /// The last JSON value of the body, or `null`.
+    pub body: Value,
+}
+
+impl From<Vec<Refusal>> for Error {
+    fn from(refusals: Vec<Refusal>) -> Self {
+        let detail = |Refusal { message, hint }| ErrorDetail {
+            message,
+            hint: Some(hint),
+            ..ErrorDetail::default()
+        };
+        Self::Invalid { details: refusals.into_iter().map(detail).collect() }
+    }
+}
+
+fn containers(definition: &Definition) -> Option<&ContainersSpec> {
+    match &definition.spec {
+        Spec::Containers(spec, _) if definition.prefix == DEFAULT_PREFIX => Some(spec),
+        _ => None,
+    }
+}
+
+impl Control {
+    /// Sets the way to the nodes' engines. Without one, no node has neighbours.
+    pub fn set_engines(&self, engines: &Arc<dyn EngineRelay>) {
+        // Only the first call takes effect.
+        let _ = self.inner.engines.set(Arc::downgrade(engines));
+    }
+
+    /// Sends a request of Docker's API to a node's engine. `target` has no version.
+    ///
+    /// # Errors
+    /// Why there is no answer.
+    pub async fn ask_engine(
+        &self,
+        node: u64,
+        request: http::request::Builder,
+        (target, body): (&str, Option<&Value>),
+        limit: Duration,
+    ) -> Result<EngineAnswer, String> {
+        let engines =
+            self.inner.engines.get().and_then(Weak::upgrade).ok_or("the node is stopping")?;
+        let body = Full::from(body.map(Value::to_string).unwrap_or_default());
+
+        let request =
+            request.uri(format!("/v1.44/{target}")).header(CONTENT_TYPE, "application/json");
+        let request = request.body(body.map_err(Into::into).boxed_unsync());
+        let request = request.map_err(|error| error.to_string())?;
+
+        let exchange = async {
+            let response = engines.send(node, &Actor::node(self.node_name()), request).await;
+            let (head, body) = response.map_err(|error| error.message)?.into_parts();
+            let bytes = crate::read_whole(body, MAX_ANSWER_BYTES).await;
+            let bytes = bytes.map_err(|error| error.to_string())?;
+
+            // A pull answers with one value after the other, of which the last has its result.
+            let values = serde_json::Deserializer::from_slice(&bytes).into_iter::<Value>();
+            Ok(EngineAnswer {
+                status: head.status,
+                body: values.map_while(Result::ok).last().unwrap_or_default(),
+            })
+        };
+        let timed_out = |_| format!("its engine has not answered within {} s", limit.as_secs());
+        tokio::time::timeout(limit, exchange).await.map_err(timed_out)?
+    }
+
+    async fn read_engine(&self, node: u64, target: &str) -> Result<Value, String> {
+        let request = Request::builder().method(Method::GET);
+        let EngineAnswer { status, body } =
+            self.ask_engine(node, request, (target, None), LIST_TIMEOUT).await?;
+
+        if status.is_success() { Ok(body) } else { Err(format!("its engine answers {status}")) }
+    }
+
+    /// Lists the neighbours on every node that has an engine. With `asks_for_swarm`, also its id in a Swarm.
+    pub async fn neighbours(&self, asks_for_swarm: bool) -> Result<Vec<NodeNeighbours>, Error> {
+        let mut nodes = self.nodes().await?.items;
+        nodes.retain(|node| !node.status.engine.is_empty() && self.inner.engines.get().is_some());
+
+        // Collected first: the compiler cannot prove a lazy stream of these futures `Send`.
+        let lists: Vec<_> =
+            nodes.iter().map(|node| self.neighbours_of(node, asks_for_swarm)).collect();
+        Ok(stream::iter(lists).buffered(MAX_CONCURRENT_LISTS).collect().await)
+    }
+
+    async fn neighbours_of(&self, node: &NodeView, asks_for_swarm: bool) -> NodeNeighbours {
+        let id = node.status.id;
+        let mut list = NodeNeighbours {
+            node_id: id,
+            node: node.status.name.clone(),
+            ..NodeNeighbours::default()
+        };
+
+        let listing = async {
+            if node.health.as_ref().is_some_and(|health| health.state == Health::Down) {
+                return Err("it is down".to_owned());
+            }
+            let containers = Neighbour::list(&self.read_engine(id, "containers/json?all=1").await?);
+            let info =
+                if asks_for_swarm { self.read_engine(id, "info").await? } else { Value::Null };
+            Ok((containers, info["Swarm"]["NodeID"].as_str().unwrap_or_default().to_owned()))
+        };
+        match listing.await {
+            Ok(found) => (list.containers, list.swarm_node_id) = found,
+            Err(error) => list.error = error,
+        }
+        list
+    }
+
+    /// Refuses an apply that claims the project or a port of a running neighbour.
+    pub(crate) async fn check_neighbours(
+        &self,
+        request: &ApplyRequest,
+    ) -> Result<Vec<Warning>, Error> {
+        // Docker's clients get the engine's own errors, as they expect.
+        let is_checked = request.is_from_files || !request.compose.projects.is_empty();
+        // A take-over has checked before it stopped anything. Now a silent node would prolong its outage.
+        let is_in_outage = request.taking_over.is_some() && !request.dry_run;
+        if !is_checked || is_in_outage || self.inner.engines.get().is_none() {
+            return Ok(Vec::new());
+        }
+
+        self.barrier().await?;
+        let claims = self.claims(request)?;
+        if claims.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut nodes = self.neighbours(false).await?;
+        if let Some(taking_over) = &request.taking_over {
+            for node in &mut nodes {
+                node.containers.retain(|container| !taking_over.record.stops(container));
+            }
+        }
+
+        let findings = claims.check(&nodes);
+        if !findings.refusals.is_empty() {
+            return Err(findings.refusals.into());
+        }
+        Ok(findings.warnings.into_iter().map(|message| Warning { message }).collect())
+    }
+
+    /// Returns whether a group has a `containers` object.
+    pub fn has_services(&self, group: &str) -> Result<bool, Error> {
+        let services = OBJECTS.selecting(Some(DEFAULT_PREFIX), Some(Kind::Containers), Some(group));
+        Ok(!self.scan(services.query().keys_only())?.kvs.is_empty())
+    }
+
+    /// Returns what an apply newly asks for.
+    pub fn claims(&self, request: &ApplyRequest) -> Result<Claims, Error> {
+        let mut claims = Claims::default();
+        for project in &request.compose.projects {
+            if !self.has_services(&project_group(project))? {
+                claims.projects.push(project.clone());
+            }
+        }
+
+        let mut routed = None;
+        for definition in &request.definitions {
+            let Some(spec) = containers(definition) else { continue };
+            let swarm_name = definition.meta.annotations.get(SWARM_NAME);
+            if spec.ports.is_empty() && spec.routes.is_empty() && swarm_name.is_none() {
+                continue;
+            }
+
+            // An unreadable object is about to be replaced.
+            let stored = self.stored_object(&definition.key()).ok().flatten();
+            let stored = stored.as_ref().and_then(|object| containers(&object.definition));
+
+            claims.swarm_services.extend(swarm_name.filter(|_| stored.is_none()).cloned());
+            claims.ports.extend(self.new_ports(definition, spec, stored)?);
+            if !spec.routes.is_empty() && stored.is_none_or(|it| it.routes.is_empty()) {
+                routed = Some(definition.key());
+            }
+        }
+
+        if let Some(service) = routed
+            && !self
+                .stored_objects()?
+                .objects
+                .iter()
+                .filter_map(|it| containers(&it.definition))
+                .any(|it| !it.routes.is_empty())
+        {
+            let nodes = self.network().host_reservations()?.into_iter();
+            let ports = nodes.filter_map(|(name, reserved)| Some((name, reserved?.route_ports)));
+            claims.first_route = Some((service, ports.collect()));
+        }
+        Ok(claims)
+    }
+
+    fn new_ports(
+        &self,
+        definition: &Definition,
+        spec: &ContainersSpec,
+        stored: Option<&ContainersSpec>,
+    ) -> Result<Vec<PortClaim>, Error> {
+        let before = stored.into_iter().flat_map(|it| published_ports(&it.ports));
+        let before: BTreeSet<_> = before.map(|binding| (binding.host, binding.protocol)).collect();
+
+        let mut spec = spec.clone();
+        self.resolve_port_modes(&mut spec, stored)?;
+
+        let mut claims = Vec::new();
+        for port in &spec.ports {
+            let bindings = published_ports(std::slice::from_ref(port));
+            claims.extend(bindings.filter(|it| !before.contains(&(it.host, it.protocol))).map(
+                |binding| PortClaim {
+                    service: definition.key(),
+                    binding,
+                    is_on_every_node: port.is_ingress(),
+                },
+            ));
+        }
+        Ok(claims)
+    }
+}

@@ -1,0 +1,227 @@
+//! Carries out take-overs from Compose and Swarm. `smr-takeover` decides; this module asks and executes.
+//!
+//! A take-over is a task of the node, so a client that loses its connection leaves no site down.
+
+mod commands;
+mod engine;
+mod planning;
+mod runner;
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use smr_control::{Actor, ApplyRequest, Control, Error, TakeOvers, TakingOver};
+use smr_keyspace::{MEMBERS, TAKE_OVERS};
+use smr_model::Feature;
+use smr_takeover::{Plan, Refusal, TakeOver};
+use smr_wire::{ApiError, ApplyQuery, TakeOverRequest, TakeOverView};
+
+use self::runner::{Release, Runner};
+use crate::other_nodes::{OtherNodes, forwarded_error};
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The take-overs of this node.
+#[derive(Clone)]
+pub struct NodeTakeOvers {
+    others: OtherNodes,
+    /// The names of those that a task of this process works on.
+    running: Arc<Mutex<BTreeSet<String>>>,
+}
+
+/// The right to work on a take-over in this process.
+struct Claim {
+    running: Arc<Mutex<BTreeSet<String>>>,
+    name: String,
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.name);
+    }
+}
+
+fn refuse(message: impl Into<String>, hint: impl Into<String>) -> ApiError {
+    Error::from(vec![Refusal::new(message, hint)]).into()
+}
+
+fn in_progress(name: &str) -> ApiError {
+    refuse(format!("a take-over of `{name}` is in progress"), "try again when it has ended")
+}
+
+impl NodeTakeOvers {
+    /// Creates it. Run [`resume`](Self::resume) beside it.
+    pub fn new(others: OtherNodes) -> Self {
+        Self { others, running: Arc::default() }
+    }
+
+    fn control(&self) -> &Control {
+        &self.others.control
+    }
+
+    fn claim(&self, name: &str) -> Option<Claim> {
+        let is_new =
+            self.running.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned());
+        is_new.then(|| Claim { running: Arc::clone(&self.running), name: name.to_owned() })
+    }
+
+    /// Continues the take-overs that an earlier process or a removed node has left, until it is dropped.
+    pub async fn resume(self) {
+        let mut changes = self.control().reflector([TAKE_OVERS.range(), MEMBERS.range()]);
+        loop {
+            match self.resume_abandoned().await {
+                Ok(()) => changes.changed().await,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot look for interrupted take-overs yet");
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    async fn resume_abandoned(&self) -> Result<(), Error> {
+        let control = self.control();
+
+        for name in control.keys(&TAKE_OVERS)? {
+            let Some(claim) = self.abandoned(&name)?.and_then(|_| self.claim(&name)) else {
+                continue;
+            };
+            // The last process may have stored a later phase than the local copy has.
+            control.strict_barrier().await?;
+            let Some(stored) = self.abandoned(&name)? else { continue };
+
+            let mut record = TakeOver { runner: control.node_id(), ..stored.clone() };
+            record.interrupt();
+            let revision = control.store_take_over(&record, &|it| *it == stored).await?;
+
+            tracing::warn!(name, phase = ?record.phase, "continuing an interrupted take-over");
+            let actor = Actor::node(control.node_name());
+            Runner { control: control.clone(), record, revision, actor, release: None }
+                .spawn(claim);
+        }
+        Ok(())
+    }
+
+    /// Returns an active record if it is this node's to continue.
+    fn abandoned(&self, name: &str) -> Result<Option<TakeOver>, Error> {
+        let control = self.control();
+        let Some((record, _)) = control.take_over(name).ok().flatten() else { return Ok(None) };
+        if !record.phase.is_active() {
+            return Ok(None);
+        }
+
+        let managers: Vec<u64> =
+            control.members()?.iter().filter(|it| !it.restricted).map(|it| it.id).collect();
+        let runner = if managers.contains(&record.runner) {
+            Some(&record.runner)
+        } else {
+            managers.iter().min()
+        };
+        Ok((runner == Some(&control.node_id())).then_some(record))
+    }
+
+    /// Stores the record and begins the work, also if the client goes away meanwhile.
+    async fn start(
+        &self,
+        record: TakeOver,
+        actor: Actor,
+        release: Option<Release>,
+    ) -> Result<(), ApiError> {
+        let claim = self.claim(&record.name).ok_or_else(|| in_progress(&record.name))?;
+        let control = self.control().clone();
+
+        let starting = tokio::spawn(async move {
+            let revision =
+                control.store_take_over(&record, &|stored| !stored.phase.is_active()).await?;
+            Runner { control, record, revision, actor, release }.spawn(claim);
+            Ok::<_, Error>(())
+        });
+        let started = starting
+            .await
+            .map_err(|error| ApiError::new(smr_wire::Code::Internal, error.to_string()))?;
+        Ok(started?)
+    }
+}
+
+#[async_trait]
+impl TakeOvers for NodeTakeOvers {
+    async fn begin(
+        &self,
+        request: TakeOverRequest,
+        query: ApplyQuery,
+        actor: Actor,
+    ) -> Result<TakeOverView, ApiError> {
+        let control = self.control();
+        control.barrier().await?;
+        if let Some(node) = control.older_node(Feature::TakeOver)? {
+            return Err(Error::OlderMember { feature: Feature::TakeOver, node }.into());
+        }
+
+        let source = query.source.as_deref().unwrap_or("<request>");
+        let apply = ApplyRequest::decode(&request.documents, source, &query)?;
+        let nodes = control.neighbours(false).await?;
+
+        let mut plan = match &request.swarm {
+            Some(swarm) => planning::from_swarm(control, swarm, &apply, &nodes).await?,
+            None => {
+                let node = planning::find_project(control, &apply, &nodes, query.mounts_here)?;
+
+                // On the server itself, no broken link can come between the stop and the start.
+                let is_manager = control.member(node.node_id)?.is_some_and(|it| !it.restricted);
+                if node.node_id != control.node_id()
+                    && is_manager
+                    && request.on_behalf_of.is_empty()
+                {
+                    let (client, _) = self.others.client(node.node_id)?;
+                    let request = TakeOverRequest { on_behalf_of: actor.name, ..request };
+                    return client.take_over(&query, &request).await.map_err(forwarded_error);
+                }
+                planning::from_compose(control, node, &apply).await?
+            }
+        };
+        // The plan would describe the half-moved containers of that take-over.
+        if control.take_over(&plan.record.name)?.is_some_and(|it| it.0.phase.is_active()) {
+            return Err(in_progress(&plan.record.name));
+        }
+        planning::add_cluster_facts(control, &apply, nodes.len(), &mut plan)?;
+
+        let Plan { record, lines, refusals } = plan;
+        if !refusals.is_empty() {
+            return Err(Error::from(refusals).into());
+        }
+
+        // Whatever the apply would refuse is found while the old containers still run.
+        let taking_over = Some(TakingOver { record: Arc::new(record.clone()), revision: 0 });
+        let preview = ApplyRequest { dry_run: true, taking_over, ..apply.clone() };
+        let warnings = control.apply_request(preview, &actor).await?.warnings;
+
+        let view = TakeOverView { plan: lines, warnings, ..record.view() };
+        if !query.dry_run {
+            let release = Release { apply, timeout: Duration::from_secs(request.timeout_seconds) };
+            self.start(record, actor, Some(release)).await?;
+        }
+        Ok(view)
+    }
+
+    async fn hand_back(
+        &self,
+        name: &str,
+        dry_run: bool,
+        actor: Actor,
+    ) -> Result<TakeOverView, ApiError> {
+        let control = self.control();
+        control.barrier().await?;
+        let (mut record, plan) = planning::back_to_swarm(control, name).await?;
+
+        record.hand_back(control.node_id());
+        let view = TakeOverView { plan, ..record.view() };
+        if !dry_run {
+            self.start(record, actor, None).await?;
+        }
+        Ok(view)
+    }
+}

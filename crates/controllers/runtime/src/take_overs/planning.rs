@@ -1,0 +1,280 @@
+//! Collects what the plan of a take-over is made from. Nothing here changes anything.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use smr_control::{ApplyRequest, Control, Error};
+use smr_keyspace::OBJECTS;
+use smr_model::{Availability, Definition, Kind, Spec, project_group};
+use smr_takeover::{ComposeProject, Plan, Refusal, SwarmServices, TakeOver};
+use smr_wire::{ApiError, Code, NodeNeighbours, TakeOverPhase};
+
+use super::{
+    engine::{Engine, encoded, is_managed},
+    refuse,
+};
+
+/// Returns the node on which Compose has the project of an apply.
+pub(super) fn find_project<'n>(
+    control: &Control,
+    apply: &ApplyRequest,
+    nodes: &'n [NodeNeighbours],
+    is_client_on_this_node: bool,
+) -> Result<&'n NodeNeighbours, ApiError> {
+    let ([project], true) = (&apply.compose.projects[..], apply.compose.is_whole_project) else {
+        return Err(refuse(
+            "a take-over needs exactly one Compose project",
+            "give its directory or its files",
+        ));
+    };
+    if control.has_services(&project_group(project))? {
+        let hint = format!(
+            "apply it without `--take-over`, or run `smrctl remove {project} --wait` first, which keeps its volumes"
+        );
+        return Err(refuse(format!("`{project}` has services in the cluster already"), hint));
+    }
+
+    let with = |must_run: bool| -> Vec<&NodeNeighbours> {
+        let is_match = |it: &smr_model::Neighbour| {
+            ComposeProject::has(project, it) && (it.is_running || !must_run)
+        };
+        nodes.iter().filter(|node| node.containers.iter().any(is_match)).collect()
+    };
+    let found =
+        Some(with(true)).filter(|running| !running.is_empty()).unwrap_or_else(|| with(false));
+
+    let node = match found[..] {
+        [node] => node,
+        [] => return Err(not_found(project, nodes)),
+        [one, other, ..] => {
+            let message = format!(
+                "Compose has a project `{project}` on both `{}` and `{}`",
+                one.node, other.node
+            );
+            return Err(refuse(
+                message,
+                "a name means one project in a cluster, so stop the other one with `docker compose stop`",
+            ));
+        }
+    };
+
+    let name = &node.node;
+    if is_client_on_this_node && node.node_id != control.node_id() {
+        let hint = "run this command there, or on a computer that is no node";
+        return Err(refuse(
+            format!("`{project}` runs on `{name}`, which has other files than this node"),
+            hint,
+        ));
+    }
+    if control.node_view(name)?.availability != Availability::Active {
+        let hint = format!("run `smrctl node uncordon {name}` first");
+        return Err(refuse(
+            format!("`{project}` runs on `{name}`, which accepts no replicas"),
+            hint,
+        ));
+    }
+    Ok(node)
+}
+
+fn not_found(project: &str, nodes: &[NodeNeighbours]) -> ApiError {
+    let silent = nodes.iter().filter(|node| !node.error.is_empty());
+    let silent: Vec<_> = silent
+        .map(|node| format!("; `{}` was not asked, because {}", node.node, node.error))
+        .collect();
+
+    let others =
+        nodes.iter().flat_map(|node| &node.containers).filter_map(|it| it.creator.project());
+    let hint = match Vec::from_iter(others.collect::<BTreeSet<_>>()).join(", ") {
+        others if others.is_empty() => {
+            "to start it anew, apply it without `--take-over`".to_owned()
+        }
+        others => format!("if it has another name there, add `-p NAME`; the nodes have {others}"),
+    };
+    refuse(
+        format!("no node has a container of the Compose project `{project}`{}", silent.concat()),
+        hint,
+    )
+}
+
+/// Returns the networks of others that have the name of one in the definitions.
+async fn networks_in_the_way(
+    engine: Engine<'_>,
+    definitions: &[Definition],
+) -> Result<Vec<Value>, ApiError> {
+    let names: Vec<&str> = ComposeProject::network_names(definitions).collect();
+
+    let mut networks = Vec::new();
+    for name in names {
+        networks.extend(engine.network(name).await?.filter(|network| !is_managed(network)));
+    }
+    Ok(networks)
+}
+
+pub(super) async fn from_compose(
+    control: &Control,
+    node: &NodeNeighbours,
+    apply: &ApplyRequest,
+) -> Result<Plan, ApiError> {
+    let (name, engine) = (&apply.compose.projects[0], Engine::new(control, node.node_id));
+
+    let mut inspections = BTreeMap::new();
+    for container in &node.containers {
+        if ComposeProject::has(name, container) {
+            let found = engine.get(&format!("containers/{}/json", encoded(&container.id))).await?;
+            inspections.insert(container.id.clone(), found.unwrap_or_default());
+        }
+    }
+
+    let mut image_ids = BTreeMap::new();
+    for definition in &apply.definitions {
+        let Spec::Containers(spec, _) = &definition.spec else { continue };
+        let reference = spec.image_reference();
+        let found =
+            engine.get(&format!("images/{}/json", encoded(&reference))).await.ok().flatten();
+        image_ids
+            .extend(found.and_then(|image| Some((reference, image["Id"].as_str()?.to_owned()))));
+    }
+
+    let project = ComposeProject {
+        name,
+        definitions: &apply.definitions,
+        directories: &apply.compose.directories,
+        node,
+        inspections: &inspections,
+        networks: &networks_in_the_way(engine, &apply.definitions).await?,
+        image_ids: &image_ids,
+    };
+    let mut plan = project.plan();
+
+    // These are in the cluster, and in no registry.
+    let built: Vec<_> =
+        apply.compose.builds.iter().map(|build| smr_model::full_image_name(&build.image)).collect();
+    plan.record.new_images.retain(|image| {
+        !built.contains(&smr_model::full_image_name(image))
+            && !matches!(control.pushed_image(image), Ok(Some(_)))
+    });
+    Ok(plan)
+}
+
+pub(super) async fn from_swarm(
+    control: &Control,
+    request: &smr_wire::SwarmServices,
+    apply: &ApplyRequest,
+    nodes: &[NodeNeighbours],
+) -> Result<Plan, ApiError> {
+    let manager = Engine::new(control, request.manager);
+    if !manager.is_swarm_manager().await? {
+        return Err(refuse(
+            "that node's engine is not a Swarm manager",
+            "run this command on a manager",
+        ));
+    }
+    if let Some(NodeNeighbours { node, error, .. }) = nodes.iter().find(|it| !it.error.is_empty()) {
+        let hint =
+            "it may have tasks with data, so bring it back or remove it from the cluster first";
+        return Err(refuse(format!("the containers of `{node}` are unknown: {error}"), hint));
+    }
+
+    let networks = networks_in_the_way(manager, &apply.definitions).await?;
+    Ok(SwarmServices { request, nodes, networks: &networks }.plan())
+}
+
+/// Adds the objects that an undo must remove, and the ports that further nodes open.
+pub(super) fn add_cluster_facts(
+    control: &Control,
+    apply: &ApplyRequest,
+    node_count: usize,
+    plan: &mut Plan,
+) -> Result<(), Error> {
+    plan.record.runner = control.node_id();
+
+    for key in apply.definitions.iter().map(Definition::key) {
+        if !control.has_row(&OBJECTS.key(&key))? {
+            plan.record.objects.push(key);
+        } else if key.kind == Kind::Containers {
+            let hint = format!("run `smrctl remove {key} --wait` first, which keeps its volumes");
+            plan.refusals
+                .push(Refusal::new(format!("`{key}` exists in the cluster already"), hint));
+        }
+    }
+
+    // Swarm has published its ports on every node too.
+    let opens_ports = node_count > 1 && plan.record.services.is_empty();
+    for claim in control.claims(apply)?.ports.iter().filter(|it| opens_ports && it.is_on_every_node)
+    {
+        plan.lines.push(format!(
+            "{}: port {} will answer on every node, where this server's firewall rules do not apply; `mode: host` keeps it here",
+            claim.service.name,
+            claim.binding.host.unwrap_or_default()
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the record of a take-over whose services Swarm can run as they are now, and the lines of the plan.
+pub(super) async fn back_to_swarm(
+    control: &Control,
+    name: &str,
+) -> Result<(TakeOver, Vec<String>), ApiError> {
+    const BY_HAND: &str = "remove the services with `smrctl remove DIR --wait`, and run `docker stack deploy` against Swarm";
+
+    let stored = control.take_over(name)?.filter(|(record, _)| !record.services.is_empty());
+    let Some((record, _)) = stored.filter(|(record, _)| record.phase == TakeOverPhase::Done) else {
+        return Err(ApiError::new(
+            Code::NotFound,
+            format!("the cluster has no complete take-over `{name}`"),
+        )
+        .hint(BY_HAND));
+    };
+    if !Engine::new(control, record.node).is_swarm_manager().await? {
+        return Err(refuse(
+            "the Swarm that the services came from is gone",
+            format!("make a new one, {BY_HAND}"),
+        ));
+    }
+
+    let mut refusals = Vec::new();
+    for (key, generation) in &record.generations {
+        if control.object(key).await?.is_none_or(|object| object.generation != *generation) {
+            refusals.push(Refusal::new(
+                format!("`{}` has changed since the take-over", key.short()),
+                BY_HAND,
+            ));
+        }
+    }
+
+    let names = control.node_names()?;
+    for (replica, known) in
+        control.replica_volumes()?.iter().filter(|it| record.objects.contains(&it.0.object()))
+    {
+        for volume in &known.volumes {
+            let before = record.volume_nodes.get(&volume.source);
+            if before.map_or(record.task_nodes.contains(&volume.node), |node| *node == volume.node)
+            {
+                continue;
+            }
+            let node = before
+                .or(record.task_nodes.first())
+                .and_then(|id| names.get(id))
+                .cloned()
+                .unwrap_or_default();
+            refusals.push(Refusal::new(
+                format!("`{}` has moved to another node since the take-over", volume.source),
+                format!(
+                    "run `smrctl volume move {}/{} {node} --wait` first",
+                    replica.group,
+                    replica.generated_name()
+                ),
+            ));
+        }
+    }
+    if !refusals.is_empty() {
+        return Err(Error::from(refusals).into());
+    }
+
+    let returning = record.services.iter().filter(|service| service.spec.is_some());
+    let lines = returning
+        .map(|service| format!("{}: returns to Swarm with its volumes", service.name))
+        .collect();
+    Ok((record, lines))
+}

@@ -1,0 +1,262 @@
+//! Plans the take-over of a Compose project. The file defines the services, and the old containers say where the data is.
+
+mod mounts;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use smr_compose::{escape_template, service_object_name};
+use smr_model::{
+    Creator, Definition, DirectoryMount, Kind, Neighbour, Spec, full_image_name, project_group,
+    spec::{ContainersSpec, PullPolicy},
+};
+use smr_wire::NodeNeighbours;
+
+use crate::{OldContainer, OldNetwork, Plan, Refusal, TakeOver};
+
+/// The way out when the file is not the one that the containers were made from.
+const MATCH_FIRST: &str =
+    "use the file, variables and profiles that Compose runs, and make your changes afterwards";
+/// The engine's default for the seconds that a container gets to stop.
+const STOP_SECONDS: u64 = 10;
+
+/// A Compose project as its file and its engine show it.
+#[derive(Debug, Clone, Copy)]
+pub struct ComposeProject<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// The converted file.
+    pub definitions: &'a [Definition],
+    /// The relative directories that the file mounts.
+    pub directories: &'a [DirectoryMount],
+    /// The node that runs it, with all of its neighbours.
+    pub node: &'a NodeNeighbours,
+    /// By id, the engine's description of each of its containers.
+    pub inspections: &'a BTreeMap<String, Value>,
+    /// The engine's description of each network that has the name of one in the file.
+    pub networks: &'a [Value],
+    /// The id that each image reference of the file has on the node.
+    pub image_ids: &'a BTreeMap<String, String>,
+}
+
+/// An old container and the service that replaces it.
+struct Replacement<'a> {
+    old: &'a Neighbour,
+    object: &'a str,
+    spec: &'a ContainersSpec,
+    /// Whether the service has, or gets, further containers.
+    has_siblings: bool,
+}
+
+fn service_of(neighbour: &Neighbour) -> &str {
+    match &neighbour.creator {
+        Creator::Compose { service, .. } => service,
+        _ => "",
+    }
+}
+
+impl<'a> ComposeProject<'a> {
+    /// Returns whether a container belongs to the Compose project of this name.
+    pub fn has(name: &str, neighbour: &Neighbour) -> bool {
+        matches!(&neighbour.creator, Creator::Compose { project, .. } if project == name)
+    }
+
+    fn containers(self) -> impl Iterator<Item = &'a Neighbour> {
+        self.node.containers.iter().filter(move |it| Self::has(self.name, it))
+    }
+
+    fn others(self) -> impl Iterator<Item = &'a Neighbour> {
+        self.node.containers.iter().filter(move |it| !Self::has(self.name, it))
+    }
+
+    fn inspection(self, container: &Neighbour) -> &'a Value {
+        self.inspections.get(&container.id).unwrap_or(&Value::Null)
+    }
+
+    fn services(self) -> impl Iterator<Item = (&'a str, &'a ContainersSpec)> {
+        self.definitions.iter().filter_map(|definition| match &definition.spec {
+            Spec::Containers(spec, _) => Some((definition.meta.name.as_str(), &**spec)),
+            _ => None,
+        })
+    }
+
+    /// Matches the containers with the file.
+    pub fn plan(self) -> Plan {
+        let record = TakeOver {
+            name: project_group(self.name),
+            node: self.node.node_id,
+            ..TakeOver::default()
+        };
+        let mut plan = Plan { record, ..Plan::default() };
+
+        if let Some(Creator::Compose { directory, .. }) =
+            self.containers().next().map(|it| &it.creator)
+        {
+            plan.lines.push(format!(
+                "`{}` runs with Compose on `{}`, in {directory}",
+                self.name, self.node.node
+            ));
+        }
+        plan.record.networks = self.networks.iter().map(OldNetwork::from_inspection).collect();
+
+        for old in self.containers() {
+            let replacement = self.replacement_of(old);
+            let container = self.describe(old, replacement.is_some(), &plan.record.networks);
+
+            match replacement {
+                Some(replacement) => {
+                    self.match_mounts(&replacement, &mut plan);
+                    self.match_process(&replacement, &mut plan);
+                }
+                None if old.is_running => plan.refusals.push(Refusal::new(
+                    format!("container `{}` runs, and is no service of the file", old.name),
+                    format!("stop it, or {MATCH_FIRST}"),
+                )),
+                None => plan.lines.push(format!(
+                    "container `{}` is no service of the file, and stays stopped as `{}`",
+                    old.name,
+                    container.parked_name()
+                )),
+            }
+            plan.record.containers.push(container);
+        }
+
+        self.check_networks(&mut plan);
+        let references = self.services().map(|(_, spec)| spec.image_reference());
+        plan.record.new_images = references
+            .filter(|it| !self.image_ids.contains_key(it) && !it.contains("(("))
+            .collect();
+
+        // The containers of one service say the same.
+        let mut seen = BTreeSet::new();
+        plan.lines.retain(|line| seen.insert(line.clone()));
+        plan.refusals.retain(|refusal| seen.insert(refusal.message.clone()));
+        plan
+    }
+
+    fn replacement_of(self, old: &'a Neighbour) -> Option<Replacement<'a>> {
+        let wanted = service_object_name(&project_group(self.name), service_of(old));
+        let (object, spec) = self.services().find(|(name, _)| *name == wanted)?;
+
+        let count = self.containers().filter(|it| service_of(it) == service_of(old)).count();
+        Some(Replacement { old, object, spec, has_siblings: count > 1 || spec.replica_count() > 1 })
+    }
+
+    /// Returns the services that a container waits for, each with whether that must be healthy.
+    fn dependencies(
+        self,
+        container: &Neighbour,
+    ) -> impl Iterator<Item = (&'a str, bool)> + use<'a> {
+        let label =
+            &self.inspection(container)["Config"]["Labels"]["com.docker.compose.depends_on"];
+
+        label.as_str().unwrap_or_default().split(',').filter_map(|entry| {
+            let (service, condition) = entry.split_once(':')?;
+            Some((service, condition.starts_with("service_healthy")))
+        })
+    }
+
+    /// Returns the length of a container's longest chain of dependencies. Labels may have a cycle.
+    fn level(self, container: &Neighbour) -> usize {
+        let mut front: BTreeSet<&str> =
+            self.dependencies(container).map(|(name, _)| name).collect();
+        let mut level = 0;
+
+        while !front.is_empty() && level < self.inspections.len() {
+            let reached = self.containers().filter(|it| front.contains(service_of(it)));
+            let next = reached.flat_map(|it| self.dependencies(it)).map(|(name, _)| name).collect();
+            front = next;
+            level += 1;
+        }
+        level
+    }
+
+    fn describe(self, old: &Neighbour, is_replaced: bool, removed: &[OldNetwork]) -> OldContainer {
+        let inspection = self.inspection(old);
+        let mut awaited = self.containers().flat_map(|it| self.dependencies(it));
+
+        let endpoint = |network: &OldNetwork| {
+            let found = inspection["NetworkSettings"]["Networks"].get(&network.name)?;
+            let settings = json!({"Aliases": found["Aliases"], "IPAMConfig": found["IPAMConfig"],
+                "Links": found["Links"], "DriverOpts": found["DriverOpts"]});
+            Some((network.name.clone(), settings))
+        };
+
+        OldContainer {
+            id: old.id.clone(),
+            name: old.name.clone(),
+            was_running: old.is_running,
+            is_replaced,
+            level: self.level(old),
+            is_awaited: awaited.any(|dependency| dependency == (service_of(old), true)),
+            stop_seconds: inspection["Config"]["StopTimeout"].as_u64().unwrap_or(STOP_SECONDS),
+            restart_policy: inspection["HostConfig"]["RestartPolicy"].clone(),
+            endpoints: removed.iter().filter_map(endpoint).collect(),
+        }
+    }
+
+    /// Keeps the image that runs, and names what else would differ in the new container.
+    fn match_process(
+        self,
+        Replacement { old, object, spec, .. }: &Replacement<'_>,
+        plan: &mut Plan,
+    ) {
+        let config = &self.inspection(old)["Config"];
+        let (before, after) =
+            (config["Image"].as_str().unwrap_or_default(), spec.image_reference());
+        let kept = plan.record.kept.services.entry((*object).to_owned()).or_default();
+
+        if full_image_name(before) != full_image_name(&after) {
+            plan.lines.push(format!("{object}: its image changes from `{before}` to `{after}`"));
+        } else if !after.contains('@')
+            && (self.image_ids.get(&after) != Some(&old.image_id)
+                || spec.pull_policy == PullPolicy::Always)
+        {
+            kept.image_id = Some(old.image_id.clone());
+            plan.lines.push(format!(
+                "{object}: keeps the image that it runs, whatever `{after}` means by now"
+            ));
+        }
+
+        // A laptop often lacks the server's `.env`.
+        let variables = config["Env"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let variables: BTreeSet<String> = variables.map(escape_template).collect();
+        for variable in spec.envs.iter().filter(|it| !variables.contains(*it)) {
+            let name = variable.split('=').next().unwrap_or_default();
+            plan.lines.push(format!("{object}: `{name}` differs from the running container's"));
+        }
+    }
+
+    fn check_networks(self, Plan { record, lines, refusals }: &mut Plan) {
+        for network in &record.networks {
+            let name = &network.name;
+            lines.extend(network.address_change());
+
+            refusals.extend(self.others().find(|it| it.networks.contains(name)).map(|other| {
+                Refusal::new(
+                    format!(
+                        "the cluster needs the name of the network `{name}`, which {other} uses too"
+                    ),
+                    format!(
+                        "declare it with `name: {name}` and `external: true`, so that it stays"
+                    ),
+                )
+            }));
+        }
+    }
+
+    /// Returns the name on the engine of a `volume` object in the file.
+    fn engine_name(self, object: &str) -> Option<String> {
+        self.definitions.iter().find_map(|Definition { meta, spec, .. }| match spec {
+            Spec::Volume(volume) if meta.name == object => {
+                Some(volume.name_on_engine(&meta.group, object))
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns the names that the networks of these definitions get on the engines.
+    pub fn network_names(definitions: &[Definition]) -> impl Iterator<Item = &str> {
+        definitions.iter().filter(|it| it.kind() == Kind::Network).map(|it| it.meta.name.as_str())
+    }
+}

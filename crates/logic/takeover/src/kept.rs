@@ -1,0 +1,116 @@
+//! What a Compose file does not say about a project that was taken over, and each apply of it adds.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use smr_model::{
+    ProjectDirectories, is_same_path,
+    spec::{ContainersSpec, Volume, VolumeType},
+};
+
+use crate::Refusal;
+
+/// What the old containers of a project had.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Kept {
+    /// Where they had its relative directories. The first apply adds these to the project's own record.
+    pub directories: ProjectDirectories,
+    /// By the name of its object, each service that had a container.
+    pub services: BTreeMap<String, KeptService>,
+}
+
+/// What the old container of a service had.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct KeptService {
+    /// The ids of its anonymous volumes, by their paths in the container.
+    pub anonymous_volumes: BTreeMap<String, String>,
+    /// The id of its image, if the unchanged reference may mean another one by now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image_id: Option<String>,
+}
+
+/// Returns whether the conversion has made this mount of an anonymous volume of the file. Every other volume
+/// is external, or has a `volume` object.
+pub(crate) fn is_converted_anonymous(mount: &Volume, has_object: impl Fn(&str) -> bool) -> bool {
+    mount.kind == VolumeType::Volume && !mount.exact_name && !has_object(&mount.name)
+}
+
+impl KeptService {
+    /// Mounts the anonymous volumes by their ids, wherever the file mounts nothing else.
+    ///
+    /// # Errors
+    /// Refuses several replicas, which would all write to the same volume.
+    pub fn mount_volumes(
+        &self,
+        service: &str,
+        spec: &mut ContainersSpec,
+        has_object: impl Fn(&str) -> bool,
+    ) -> Result<(), Refusal> {
+        for (target, id) in &self.anonymous_volumes {
+            let position = spec.volumes.iter().position(|it| is_same_path(&it.mount_point, target));
+            let declared = position.map(|position| spec.volumes[position].clone());
+
+            let is_free = declared.as_ref().is_none_or(|mount| {
+                mount.name == *id || is_converted_anonymous(mount, &has_object)
+            });
+            if !is_free || spec.tmpfs.keys().any(|path| is_same_path(path, target)) {
+                continue;
+            }
+
+            if spec.replica_count() > 1 || spec.is_global() {
+                return Err(Refusal::new(
+                    format!(
+                        "`{service}` keeps an anonymous volume of Compose at `{target}`, which only one replica may use"
+                    ),
+                    format!(
+                        "mount a named volume or a tmpfs there; the data is in the volume `{id}`"
+                    ),
+                ));
+            }
+
+            let mount = Volume {
+                kind: VolumeType::Volume,
+                name: id.clone(),
+                mount_point: target.clone(),
+                exact_name: true,
+                external: true,
+                ..declared.unwrap_or_default()
+            };
+            match position {
+                Some(position) => spec.volumes[position] = mount,
+                None => spec.volumes.push(mount),
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a service to the node that its old container ran on.
+    ///
+    /// Any node can create a missing volume or directory, so during the take-over a service with such mounts must
+    /// run there. Afterwards its data holds it, and a requirement would only block moves and failovers.
+    pub fn keep_on_node(spec: &mut ContainersSpec, node: u64, is_home: bool, is_taking_over: bool) {
+        if spec.is_global() || (spec.placement.is_none() && is_home) {
+            return;
+        }
+        let (required, preferred) = (format!("node.id=={node}"), format!("node.id==~{node}"));
+        let has_data = spec.volumes.iter().any(|mount| spec.is_pinned_by(mount));
+        let is_single = spec.replica_count() == 1;
+
+        let mut constraints =
+            spec.placement.as_ref().map(|it| it.constraints.clone()).unwrap_or_default();
+        if is_taking_over {
+            constraints.retain(|rule| !rule.starts_with("node.id==~") && *rule != required);
+        }
+
+        if is_taking_over && has_data {
+            constraints.push(required);
+        } else if is_single && !constraints.iter().any(|rule| rule.starts_with("node.id==")) {
+            constraints.push(preferred);
+        } else {
+            return;
+        }
+        spec.placement.get_or_insert_default().constraints = constraints;
+    }
+}

@@ -1,0 +1,167 @@
+//! The phases of a take-over, and the commands of each.
+//!
+//! ```text
+//! Preparing -> Parking -> Starting -> Finishing -> Done
+//!     |           |          |                      | hand back to Swarm
+//!     +-----------+----------+-----> Removing <-----+
+//!                                       |
+//!                                   Restoring -> Undone
+//! ```
+//!
+//! The runner stores a phase before its first command. After a crash it goes on from [`TakeOver::interrupt`].
+
+use smr_wire::TakeOverPhase as Phase;
+
+use crate::{OldContainer, OldNetwork, OldService, TakeOver, VolumeHolder};
+
+/// One step of a take-over. It succeeds if what it does is done already.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Command<'a> {
+    /// Gets an image onto the node.
+    Pull(&'a str),
+    /// Creates a holder.
+    HoldVolumes(&'a VolumeHolder),
+
+    /// Takes a container's restart policy away, so that no reboot starts it.
+    DisableRestart(&'a OldContainer),
+    /// Stops a container, with its own signal and timeout.
+    Stop(&'a OldContainer),
+    /// Gives a container its parked name, because a replica may need its own.
+    Rename(&'a OldContainer),
+    /// Removes a service from its Swarm.
+    RemoveService(&'a OldService),
+    /// Waits until no engine has a container of those services.
+    AwaitTasksGone,
+    /// Removes a network, and waits until no engine has it.
+    RemoveNetwork(&'a OldNetwork),
+
+    /// Stores the definitions, unless the record has changed since this phase began.
+    Apply,
+    /// Waits for the leader's verdict on the services.
+    AwaitReady,
+
+    /// Removes a parked container, without its volumes.
+    RemoveContainer(&'a OldContainer),
+    /// Removes a holder, without its volumes.
+    ReleaseVolumes(&'a VolumeHolder),
+    /// Applies the definitions as any later apply would, which lets their replicas move again.
+    RelaxPlacement,
+
+    /// Fails if the old containers or their Swarm are gone. The replicas are then better than nothing.
+    CheckWayBack,
+    /// Removes the objects except volumes, and waits until no node has a container of them.
+    RemoveObjects,
+
+    /// Creates a network again.
+    CreateNetwork(&'a OldNetwork),
+    /// Gives a container back its name, networks and restart policy.
+    Restore(&'a OldContainer),
+    /// Starts a container, and waits a while for its health if others depend on that.
+    Start(&'a OldContainer),
+    /// Creates a service in its Swarm again.
+    CreateService(&'a OldService),
+}
+
+impl TakeOver {
+    /// Returns the commands of the present phase. Those of one batch run side by side, and the batches in order.
+    pub fn batches(&self) -> Vec<Vec<Command<'_>>> {
+        let containers = || self.containers.iter();
+        let top = containers().map(|container| container.level).max().unwrap_or_default();
+        let at_level = |level| containers().filter(move |container| container.level == level);
+
+        let mut batches: Vec<Vec<Command<'_>>> = Vec::new();
+        match self.phase {
+            Phase::Preparing => {
+                batches.push(self.new_images.iter().map(|image| Command::Pull(image)).collect());
+                batches.push(self.holders.iter().map(Command::HoldVolumes).collect());
+            }
+            Phase::Parking => {
+                batches.push(containers().map(Command::DisableRestart).collect());
+                batches.extend(
+                    (0..=top).rev().map(|level| at_level(level).map(Command::Stop).collect()),
+                );
+
+                batches.push(self.services.iter().map(Command::RemoveService).collect());
+                batches.push(
+                    self.services.first().map(|_| Command::AwaitTasksGone).into_iter().collect(),
+                );
+
+                batches.push(containers().map(Command::Rename).collect());
+                batches.push(self.networks.iter().map(Command::RemoveNetwork).collect());
+            }
+            Phase::Starting => batches.extend([vec![Command::Apply], vec![Command::AwaitReady]]),
+            Phase::Finishing => {
+                let replaced = containers().filter(|container| container.is_replaced);
+                batches.push(replaced.map(Command::RemoveContainer).collect());
+                batches.push(self.holders.iter().map(Command::ReleaseVolumes).collect());
+                batches.push(
+                    containers().next().map(|_| Command::RelaxPlacement).into_iter().collect(),
+                );
+            }
+            Phase::Removing => {
+                batches.extend([vec![Command::CheckWayBack], vec![Command::RemoveObjects]])
+            }
+            Phase::Restoring => {
+                batches.push(self.networks.iter().map(Command::CreateNetwork).collect());
+                batches.push(containers().map(Command::Restore).collect());
+
+                let running = |level| at_level(level).filter(|container| container.was_running);
+                batches.extend((0..=top).map(|level| running(level).map(Command::Start).collect()));
+
+                // A task that was never removed still has its volumes, and a new one mounts them by name.
+                batches.push(self.services.iter().map(Command::CreateService).collect());
+                batches.push(self.holders.iter().map(Command::ReleaseVolumes).collect());
+            }
+            Phase::Done | Phase::Undone | Phase::Failed => {}
+        }
+
+        batches.retain(|batch| !batch.is_empty());
+        batches
+    }
+
+    /// Returns whether the remaining commands of this phase run although one has failed.
+    pub fn continues_after_errors(&self) -> bool {
+        matches!(self.phase, Phase::Finishing | Phase::Restoring)
+    }
+
+    /// Returns whether a command waits for an engine that is away. The way back has no alternative.
+    pub fn waits_for_engines(&self) -> bool {
+        matches!(self.phase, Phase::Removing | Phase::Restoring)
+    }
+
+    /// Enters the phase that follows the present one, whose commands have had these errors.
+    pub fn advance(&mut self, errors: Vec<String>) {
+        let has_failed = !errors.is_empty();
+        self.errors.extend(errors);
+
+        self.phase = match (self.phase, has_failed) {
+            (Phase::Preparing, false) => Phase::Parking,
+            (Phase::Parking, false) => Phase::Starting,
+            (Phase::Starting, false) => Phase::Finishing,
+            (Phase::Finishing, _) => Phase::Done,
+
+            // Nothing was applied yet.
+            (Phase::Preparing | Phase::Parking, true) => Phase::Restoring,
+            (Phase::Starting, true) => Phase::Removing,
+            (Phase::Removing, false) => Phase::Restoring,
+            (Phase::Restoring, false) => Phase::Undone,
+
+            (Phase::Removing | Phase::Restoring, true) => Phase::Failed,
+            (ended @ (Phase::Done | Phase::Undone | Phase::Failed), _) => ended,
+        };
+    }
+
+    /// Continues after a restart of the runner. The definitions were only in its memory, so what has not
+    /// proven itself yet is undone.
+    pub fn interrupt(&mut self) {
+        if matches!(self.phase, Phase::Preparing | Phase::Parking | Phase::Starting) {
+            self.advance(vec!["the node that carried it out was restarted".to_owned()]);
+        }
+    }
+
+    /// Begins to return the services of a complete take-over to their Swarm.
+    pub fn hand_back(&mut self, runner: u64) {
+        (self.runner, self.phase) = (runner, Phase::Removing);
+        self.errors.clear();
+    }
+}
