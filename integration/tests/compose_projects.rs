@@ -13,7 +13,7 @@ use std::{
 };
 
 use serde_json::Value;
-use smr_integration::{Cluster, Lab, Node, Rig, compose, pace, wait};
+use smr_integration::{Cluster, Lab, Rig, compose, pace, wait};
 
 mod services;
 
@@ -267,48 +267,6 @@ fn compare(
     let removed = node.smrctl(&["remove", &path, "--set", "API_KEY=k3y", "--volumes", "--wait"]);
     found?;
     removed.map_err(|error| format!("{error:#}")).map(drop)
-}
-
-/// A project migrates from Compose to smr on the same machine with its data, and back.
-#[test]
-fn a_project_is_taken_over_with_its_data_and_handed_back_to_compose() {
-    let Some(lab) = Lab::require() else { return };
-    let program = compose::program().unwrap_or_else(|error| panic!("no Compose: {error:#}"));
-    let compose = Compose { program, lab: &lab };
-    let node = Node::start(&lab, "").unwrap();
-    let dir = lab.dir().join("diary");
-    fs::create_dir(&dir).unwrap();
-    let service = "image: busybox:latest\n    init: true\n    command: sleep 1000000\n";
-    let volumes = "    volumes: ['data:/data', './pages:/pages']\n";
-    let file = format!("services:\n  app:\n    {service}{volumes}volumes:\n  data:\n");
-    fs::write(dir.join("compose.yaml"), file).unwrap();
-    let path = dir.display().to_string();
-    let run = |line: &str| {
-        let all = lab.docker().containers(&serde_json::json!({"status": ["running"]})).unwrap();
-        let app = all.iter().find(|it| it.name == "diary-app-1").expect("it runs");
-        lab.docker().exec(&app.id, &["sh", "-c", line]).unwrap().output
-    };
-    compose.run(&dir, &["up", "--detach"]).unwrap();
-    run("echo one >/data/x; echo one >/pages/x");
-
-    // Containers of Compose and smr must never write to the same data concurrently.
-    node.ok(&["apply", &path]).unwrap();
-    let message = wait("smr to say who is in its way", LIMIT, || {
-        let replica = node.ok(&["inspect", "containers/diary/diary-app-1"]);
-        let replica = replica.map_err(|error| format!("{error:#}"))?;
-        if replica.contains("docker compose -p diary down") { Ok(()) } else { Err(replica) }
-    });
-    message.unwrap_or_else(|error| panic!("{error:#}"));
-    compose.run(&dir, &["down", "--timeout", "1"]).unwrap();
-    node.ok(&["apply", &path, "--wait"]).unwrap();
-    assert_eq!(run("cat /data/x /pages/x"), "one\none\n");
-    run("echo two >/data/x; echo two >/pages/x");
-
-    let removed = node.smrctl(&["remove", &path, "--wait"]).unwrap();
-    assert!(removed.stderr.contains("diary/data"), "the volume that stays is named: {removed:?}");
-    compose.run(&dir, &["up", "--detach"]).unwrap();
-    assert_eq!(run("cat /data/x /pages/x"), "two\ntwo\n");
-    compose.run(&dir, &["down", "--volumes", "--timeout", "1"]).unwrap();
 }
 
 #[test]

@@ -46,6 +46,7 @@ mod ingress;
 mod jobs;
 mod lab;
 mod moves;
+mod moving_in;
 mod network;
 mod nix;
 mod overlay;

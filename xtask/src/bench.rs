@@ -13,6 +13,7 @@ mod page;
 mod services;
 mod ship;
 mod swarm;
+mod take_over;
 mod traffic;
 mod volume_move;
 
@@ -35,6 +36,7 @@ const NAMES: &[&str] = &[
     "http",
     "overlay",
     "move",
+    "take-over",
     "workers",
     "idle-cluster",
     "apply",
@@ -51,6 +53,10 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "http" => http::http(rest),
         "overlay" => overlay::overlay(rest),
         "move" => volume_move::volume_move(&rig()?),
+        "take-over" => {
+            prepare()?;
+            take_over::take_over()
+        }
         "workers" => {
             prepare()?;
             run(program("bench-workers").arg(binary()?).args(rest))

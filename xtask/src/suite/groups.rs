@@ -36,6 +36,7 @@ const CI_AREAS: &[&str] = &[
     "images",
     "ingress",
     "lab",
+    "moving_in",
     "network",
     "nix",
     "project_files",

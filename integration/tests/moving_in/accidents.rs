@@ -1,0 +1,114 @@
+//! Whatever befalls a take-over, afterwards either the old or the new containers run.
+
+use std::process::Stdio;
+
+use anyhow::Result;
+use smr_integration::{Lab, Node};
+
+use super::{Shell, WEB, containers};
+
+const OLD: &str = "shop-db-1 running shop-web-1 running";
+const NEW: &str = "shop-db-1 running smr shop-web-1 running smr";
+const ROW: &str = "docker exec shop-web-1 wget -qO- db/row";
+
+/// The database is ready once it has the file `$AWAITED`, and takes its whole grace period to stop.
+fn start(shell: &Shell) -> Result<()> {
+    let file = format!(
+        "services:\n  db: {{image: 'busybox:latest', restart: always, command: '${{COMMAND:-httpd -f -h /data}}', stop_grace_period: 3s,\n    \
+         volumes: [/data], healthcheck: {{test: 'test -e /data/${{AWAITED:-.}}', interval: 1s, start_period: 5m}}}}\n  \
+         web: {{{WEB}, volumes: ['./pages:/data'], ports: ['8080:80'], depends_on: {{db: {{condition: service_healthy}}}}}}\n"
+    );
+    shell.write("shop", &file)?;
+    shell.run("shop", "docker compose up -d; docker exec shop-db-1 sh -c 'echo kept >/data/row; sync /data/row'").map(drop)
+}
+
+fn assert_old_runs(shell: &Shell) -> Result<()> {
+    shell.until(&containers("shop"), OLD)?;
+    shell.until(ROW, "kept")?;
+    shell.until(
+        "docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' shop-db-1 shop-web-1 | xargs",
+        "always always",
+    )?;
+
+    // The cluster has forgotten the services.
+    shell.until("smrctl apply shop --dry-run | grep -c 'already runs with Docker Compose'; smrctl ps -o name", "1")
+}
+
+#[test]
+fn a_service_that_fails_or_never_becomes_ready_brings_the_old_containers_back() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let shell = Shell::new(&lab, &node)?;
+    start(&shell)?;
+
+    for (flags, cause) in [
+        ("--set COMMAND=false", "shop/db"),
+        ("--set AWAITED=never --timeout 5s", "not ready after 5 s"),
+    ] {
+        let printed = shell.refused("shop", &format!("smrctl apply . --take-over {flags}"))?;
+        assert!(
+            printed.contains("the take-over was undone") && printed.contains(cause),
+            "{printed}"
+        );
+        assert_old_runs(&shell)?;
+    }
+
+    // Nothing stops for an image that does not exist.
+    let started = "docker inspect -f '{{.State.StartedAt}}' shop-db-1";
+    let before = shell.run(".", started)?;
+    let printed = shell.refused("shop", "sed 's/busybox:latest/localhost:1\\/none:1/' compose.yaml >new.yaml; smrctl apply new.yaml --take-over")?;
+    assert!(printed.contains("cannot pull"), "{printed}");
+    assert_eq!(shell.run(".", started)?, before);
+
+    shell.run("shop", "docker compose down; docker compose up -d").map(drop)
+}
+
+#[test]
+fn a_killed_node_and_a_power_cut_bring_the_old_containers_back_and_a_lost_client_changes_nothing()
+-> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let mut node = Node::start(&lab, "")?;
+    let shell = Shell::new(&lab, &node)?;
+    start(&shell)?;
+
+    let begin = || {
+        shell
+            .command("shop", "exec smrctl apply . --take-over --set AWAITED=go")
+            .stdout(Stdio::null())
+            .spawn()
+    };
+    let is_parking = (
+        "docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' shop-db-1 shop-db-1.before-smr 2>/dev/null | head -1",
+        "no",
+    );
+    let is_starting =
+        ("docker ps -q --filter label=managed=smr --filter name=shop-db-1 | wc -l", "1");
+
+    for (moment, cuts_power) in
+        [(is_parking, false), (is_starting, false), (is_parking, true), (is_starting, true)]
+    {
+        let mut client = begin()?;
+        shell.until(moment.0, moment.1)?;
+
+        node.kill()?;
+        client.kill()?;
+        client.wait()?;
+        if cuts_power {
+            lab.power_off()?;
+            lab.start_dockerd()?;
+        }
+        node.restart()?;
+        assert_old_runs(&shell)?;
+        shell.until("smrctl apply shop --take-over --dry-run >/dev/null && echo free", "free")?;
+    }
+
+    let mut client = begin()?;
+    shell.until(is_starting.0, is_starting.1)?;
+    client.kill()?;
+    client.wait()?;
+    assert!(shell.refused("shop", "smrctl apply .")?.contains("is in progress"));
+
+    shell.run(".", "docker exec shop-db-1 touch /data/go")?;
+    shell.until(&containers("shop"), NEW)?;
+    shell.until(ROW, "kept")
+}

@@ -1,0 +1,50 @@
+//! The containers of a node that are not the cluster's keep their ports, and never share data unnoticed.
+
+use anyhow::Result;
+use smr_integration::{Lab, Node};
+
+use super::{Shell, WEB};
+
+#[test]
+fn a_neighbours_port_is_refused_to_a_service_and_to_the_first_route() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let shell = Shell::new(&lab, &node)?;
+    shell.run(
+        ".",
+        "docker run -d --name proxy -p 80:80 -p 8137:80 --stop-signal KILL busybox:latest httpd -f",
+    )?;
+
+    for field in ["ports: ['8137:80']", "x-routes: ['http://shop.test']"] {
+        shell.write("shop", &format!("services: {{web: {{{WEB}, {field}}}}}\n"))?;
+        let printed = shell.refused("shop", "smrctl apply .")?;
+        assert!(printed.contains("container `proxy`"), "{printed}");
+    }
+    assert_eq!(node.ok(&["ps", "-o", "name"])?.trim(), "");
+    Ok(())
+}
+
+#[test]
+fn an_anonymous_volume_is_found_by_its_id_and_a_second_writer_is_awaited_or_reported() -> Result<()>
+{
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let shell = Shell::new(&lab, &node)?;
+
+    let id = shell.run(".", "docker volume create")?;
+    shell.run(".", &format!("docker run -d --name old -v {id}:/data --stop-signal KILL busybox:latest sh -c 'echo kept >/data/row; sleep 900'"))?;
+    shell.write("shop", &format!("services: {{web: {{{WEB}, container_name: orders, volumes: ['old:/data']}}}}\nvolumes: {{old: {{external: true, name: '{id}'}}}}\n"))?;
+
+    let printed = shell.run("shop", "smrctl apply .")?;
+    assert!(printed.contains("`shop-web-1` instead of `orders`"), "{printed}");
+    shell.until("smrctl inspect containers/shop/shop-web-1 | grep -qF 'is used by container `old`' && echo waits", "waits")?;
+
+    shell.run(".", "docker stop old")?;
+    shell.until("docker exec shop-web-1 cat /data/row", "kept")?;
+
+    let problems = "smrctl status | grep -c 'container `old` writes to the data of'";
+    shell.run(".", "docker start old")?;
+    shell.until(problems, "1")?;
+    shell.run(".", "docker stop old")?;
+    shell.until(problems, "0")
+}

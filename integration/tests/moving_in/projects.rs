@@ -1,0 +1,232 @@
+//! The guide's commands, on a server with several projects and from a laptop.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    thread,
+    time::Duration,
+};
+
+use anyhow::Result;
+use smr_integration::{Cluster, Lab, Node, Rig, pace};
+
+use super::{Shell, WEB, containers, guide};
+
+/// Each project with the mount of its database.
+const PROJECTS: [(&str, &str); 3] = [
+    ("shop", "/var/lib/postgresql/data"),
+    ("blog", "./data:/var/lib/postgresql/data"),
+    ("wiki", "data:/var/lib/postgresql/data"),
+];
+
+const PROXY: &str = r"services:
+  proxy:
+    image: smr-examples/nginx:1
+    ports: ['8080:80']
+    networks: [edge]
+    entrypoint: [nginx, -c, /proxy.conf, -g, 'daemon off;']
+    configs: [{source: proxy, target: /proxy.conf}]
+networks: {edge: {external: true}}
+configs:
+  proxy:
+    content: 'user root; events {} http { access_log off; resolver 127.0.0.11 valid=1s ipv6=off; server { location ~ ^/(\w+) { proxy_pass http://$$1-web/page; } } }'
+";
+
+fn project(name: &str, mount: &str) -> String {
+    format!(
+        "services:\n  db: {{image: 'smr-examples/postgres:1', container_name: {name}-orders, volumes: ['{mount}'], restart: always,\n    \
+         environment: {{POSTGRES_PASSWORD: secret}}, stop_signal: SIGINT,\n    healthcheck: {{test: 'pg_isready -h 127.0.0.1', interval: 2s, start_period: 3m}}}}\n  \
+         web: {{{WEB}, container_name: {name}-web, volumes: ['./pages:/data'], depends_on: [db], networks: [default, edge]}}\n\
+         volumes: {{data: {{}}}}\nnetworks: {{edge: {{external: true}}}}\n"
+    )
+}
+
+fn sql(name: &str, statement: &str) -> String {
+    format!("docker exec {name}-orders psql -U postgres -qtAc '{statement}'")
+}
+
+/// Runs a script in a project while its database is written to and the other projects are visited.
+/// Returns the rows that were acknowledged.
+fn under_load(
+    lab: &Lab,
+    shell: &Shell,
+    name: &str,
+    script: &str,
+    first_row: u32,
+) -> Result<Vec<u32>> {
+    let is_done = AtomicBool::new(false);
+    let insert = |row| {
+        shell
+            .attempt(".", &sql(name, &format!("insert into orders values ({row})")))
+            .is_ok_and(|it| it.0)
+    };
+
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let rows = (first_row..).take_while(|_| !is_done.load(Relaxed));
+            rows.inspect(|_| pace(Duration::from_millis(100))).filter(|row| insert(*row)).collect()
+        });
+        let visitor = scope.spawn(|| {
+            while !is_done.load(Relaxed) {
+                for (other, _) in PROJECTS.iter().filter(|(other, _)| *other != name) {
+                    let page = lab.curl(&[&format!("http://127.0.0.1:8080/{other}")]).unwrap();
+                    assert_eq!(page.trim(), *other, "during `{script}` of {name}");
+                }
+                pace(Duration::from_millis(100));
+            }
+        });
+
+        let outcome = shell.run(name, script);
+        is_done.store(true, Relaxed);
+        visitor.join().unwrap();
+        outcome.map(|_| writer.join().unwrap())
+    })
+}
+
+#[test]
+fn three_projects_move_in_and_back_with_every_row_while_the_others_serve() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    lab.image("postgres")?;
+    lab.image("nginx")?;
+    let node = Node::start(&lab, "")?;
+    let shell = Shell::new(&lab, &node)?;
+    let [plan, take_over, hand_back, ..] = guide();
+
+    shell.write("proxy", PROXY)?;
+    shell.run("proxy", "docker network create edge; docker compose up -d")?;
+    for (name, mount) in PROJECTS {
+        shell.write(name, &project(name, mount))?;
+        shell.run(
+            name,
+            &format!("mkdir pages; echo {name} >pages/page; docker compose up -d --wait"),
+        )?;
+        shell.run(name, &sql(name, "create table orders (n int)"))?;
+    }
+
+    let refusal = shell.refused("shop", "smrctl apply . --dry-run")?;
+    assert!(
+        refusal.contains("--take-over")
+            && refusal.contains(&*node.dir().join("shop").to_string_lossy()),
+        "{refusal}"
+    );
+    assert!(
+        shell
+            .run("shop", plan)?
+            .contains("db: /var/lib/postgresql/data keeps the anonymous volume")
+    );
+
+    let mut acknowledged = [const { Vec::new() }; 3];
+    for (first_row, script, owner) in [(0, take_over, " smr"), (100_000, hand_back, "")] {
+        for ((name, _), rows) in PROJECTS.into_iter().zip(&mut acknowledged) {
+            rows.extend(under_load(&lab, &shell, name, script, first_row)?);
+            assert_eq!(
+                shell.run(".", &containers(name))?,
+                format!("{name}-orders running{owner} {name}-web running{owner}")
+            );
+
+            shell.until(&format!("curl -s 127.0.0.1:8080/{name}"), name)?;
+            shell.until(&sql(name, "select 1"), "1")?;
+            let stored = shell.run(".", &sql(name, "select n from orders"))?;
+            assert!(
+                !rows.is_empty()
+                    && rows.iter().all(|row| stored.lines().any(|it| it == row.to_string())),
+                "{rows:?}\n{stored}"
+            );
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_laptop_takes_over_through_another_node_and_later_applies_keep_data_and_image() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let cluster = Cluster::form(&rig, "")?;
+    let (laptop, server) = (Shell::new(&rig[1], &cluster[1])?, Shell::new(&rig[2], &cluster[2])?);
+
+    let build = |version| {
+        format!(
+            "docker create --name base busybox:latest; docker commit -c 'VOLUME /own' -c 'ENV V={version}' base app:1; docker rm base"
+        )
+    };
+    let web = WEB.replace("busybox:latest", "app:1");
+    let file = format!(
+        "services:\n  web: {{{web}, ports: ['8080:80'], volumes: ['./data:/data', 'named:/named']}}\nvolumes: {{named: {{}}}}\n"
+    );
+    let (fill, read) = (
+        "for it in data own named; do echo $it >/$it/row; done",
+        "docker exec shop-web-1 sh -c 'cat /*/row; echo $V' | xargs",
+    );
+
+    server.write("shop", &file)?;
+    server.run(
+        "shop",
+        &format!(
+            "{}; docker compose up -d; docker exec shop-web-1 sh -c '{fill}'; {}",
+            build("old"),
+            build("new")
+        ),
+    )?;
+
+    // The laptop's node has an outdated volume of the same name.
+    laptop.write("shop", &file)?;
+    laptop.run(
+        ".",
+        "docker run --rm -v shop_named:/named busybox:latest sh -c 'echo outdated >/named/row'",
+    )?;
+    laptop.run(
+        ".",
+        &format!(
+            "smrctl context export --api {}:1443 | smrctl --home laptop context import -y",
+            rig[1].address()
+        ),
+    )?;
+
+    let printed = laptop.run("shop", "smrctl --home ../laptop apply . --take-over --timeout 2m")?;
+    assert!(printed.contains("port 8080 will answer on every node"), "{printed}");
+    assert_eq!(server.run(".", read)?, "data named own old");
+    laptop.until("curl -s 127.0.0.1:8080/row", "data")?;
+
+    let again = laptop.run("shop", "smrctl --home ../laptop apply . --wait")?;
+    assert!(again.contains("containers/shop/web: unchanged"), "{again}");
+    laptop.write("shop", &file.replace("init: true", "init: true, environment: {NEW: '1'}"))?;
+    laptop.run("shop", "smrctl --home ../laptop apply . --wait")?;
+    assert_eq!(server.run(".", read)?, "data named own old");
+    assert!(laptop.refused(".", "smrctl scale shop/web 2")?.contains("only one replica may use"));
+
+    assert!(laptop.refused("shop", "smrctl remove . --hand-back")?.contains("smrctl volume move"));
+    server.run("shop", "smrctl remove . --hand-back")?;
+    assert_eq!(
+        server.run(".", &format!("{}; {read}", containers("shop")))?,
+        "shop-web-1 running\ndata named own old"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_project_that_began_on_smr_is_handed_to_compose_or_stays() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let shell = Shell::new(&lab, &node)?;
+    let file = format!("services:\n  web: {{{WEB}, volumes: [/data, /empty]}}\n");
+
+    shell.write("notes", &file)?;
+    shell.run(
+        "notes",
+        "smrctl apply . --wait; docker exec notes-web-1 sh -c 'echo kept >/data/row'",
+    )?;
+
+    // Compose cannot have the name of its container.
+    shell.write("notes", &file.replace("init: true", "init: true, container_name: taken"))?;
+    let printed = shell.refused(
+        "notes",
+        "docker create --name taken busybox:latest; smrctl remove . --hand-back",
+    )?;
+    assert!(printed.contains("returns to the cluster"), "{printed}");
+    assert_eq!(
+        shell.run("notes", "ls; docker exec notes-web-1 cat /data/row")?,
+        "compose.yaml\nkept"
+    );
+
+    shell.run("notes", "docker rm taken; smrctl remove . --hand-back")?;
+    assert_eq!(shell.run("notes", "docker compose exec -T web cat /data/row")?, "kept");
+    Ok(())
+}
