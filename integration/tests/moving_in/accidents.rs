@@ -30,8 +30,8 @@ fn assert_old_runs(shell: &Shell) -> Result<()> {
         "always always",
     )?;
 
-    // The cluster has forgotten the services.
-    shell.until("smrctl apply shop --dry-run | grep -c 'already runs with Docker Compose'; smrctl ps -o name", "1")
+    // The take-over has ended, and the cluster has forgotten its services.
+    shell.until("smrctl apply shop --take-over --dry-run >/dev/null 2>&1 && echo free; smrctl ps -o name", "free")
 }
 
 #[test]
@@ -99,7 +99,6 @@ fn a_killed_node_and_a_power_cut_bring_the_old_containers_back_and_a_lost_client
         }
         node.restart()?;
         assert_old_runs(&shell)?;
-        shell.until("smrctl apply shop --take-over --dry-run >/dev/null && echo free", "free")?;
     }
 
     let mut client = begin()?;

@@ -15,7 +15,7 @@ fn a_neighbours_port_is_refused_to_a_service_and_to_the_first_route() -> Result<
         "docker run -d --name proxy -p 80:80 -p 8137:80 --stop-signal KILL busybox:latest httpd -f",
     )?;
 
-    for field in ["ports: ['8137:80']", "x-routes: ['http://shop.test']"] {
+    for field in ["ports: ['8137:80']", "x-routes: [shop.test]"] {
         shell.write("shop", &format!("services: {{web: {{{WEB}, {field}}}}}\n"))?;
         let printed = shell.refused("shop", "smrctl apply .")?;
         assert!(printed.contains("container `proxy`"), "{printed}");
