@@ -90,10 +90,25 @@ impl LocalReplicas {
     ) -> Result<BoxStream<'static, Result<smr_engine::Chunk, smr_engine::Error>>, ApiError> {
         // Only the name of a stored run may become a path.
         let is_known = self.control.has_row(&run.row_key())?;
-        if is_known && let Ok(id) = self.container(&run.container_name()).await {
-            return self.engine.logs(&id, request).await.map_err(|e| engine_error(&e));
-        }
         let path = self.past_logs.run_path(&run.container_name()).filter(|_| is_known);
+
+        if is_known && let Ok(id) = self.container(&run.container_name()).await {
+            let live = self.engine.logs(&id, request).await;
+            let mut live = live.unwrap_or_else(|error| stream::iter([Err(error)]).boxed()).fuse();
+
+            // The container of a run that has just ended can go at any moment. Its log is saved before that.
+            let chunks = async move {
+                let first = live.next().await;
+                if matches!(first, Some(Err(_)))
+                    && let Ok(Some(saved)) = crate::past_logs::read(path, &request).await
+                {
+                    return stream::iter(saved.into_iter().map(Ok)).boxed();
+                }
+                stream::iter(first).chain(live).boxed()
+            };
+            return Ok(stream::once(chunks).flatten().boxed());
+        }
+
         let saved = crate::past_logs::read(path, &request).await;
         let saved = saved.map_err(|error| {
             ApiError::new(Code::Internal, format!("cannot read the log: {error}"))
