@@ -40,12 +40,17 @@ impl ClusterView {
                 TroubleSubject::Port { services, .. } => {
                     add_port(evaluation, reporter, trouble, services)
                 }
-                TroubleSubject::SecondWriter { service } => {
-                    evaluation
-                        .conditions
-                        .extend(second_writer_condition(reporter, trouble, service));
-                }
-                TroubleSubject::Route { .. } | TroubleSubject::Unknown => {}
+                TroubleSubject::SecondWriter { .. }
+                | TroubleSubject::Route { .. }
+                | TroubleSubject::Unknown => {}
+            }
+        }
+
+        // Neither a node's recent return nor its maintenance explains a second writer.
+        let running = self.nodes.iter().filter(|it| !is_down(it)).map(|it| (it.status.id, it));
+        for (reporter, trouble) in self.troubles_of(&running.collect()) {
+            if let TroubleSubject::SecondWriter { service } = &trouble.subject {
+                evaluation.conditions.extend(second_writer_condition(reporter, trouble, service));
             }
         }
 

@@ -56,6 +56,10 @@ impl Tracker {
         now: Timestamp,
     ) -> NodeTroubles {
         for (subject, message) in seen {
+            // A second writer is no passing fault, and every second of it can damage data.
+            let is_urgent = matches!(subject, TroubleSubject::SecondWriter { .. });
+            let begins_after = if is_urgent { Duration::ZERO } else { BEGINS_AFTER };
+
             let tracked = self.0.entry(subject).or_insert(Tracked {
                 since: now,
                 message: String::new(),
@@ -67,7 +71,7 @@ impl Tracker {
 
             let due = tracked
                 .reported_at
-                .map_or(tracked.first_seen + BEGINS_AFTER, |at| at + MESSAGE_LIFETIME);
+                .map_or(tracked.first_seen + begins_after, |at| at + MESSAGE_LIFETIME);
             if elapsed >= due {
                 tracked.message = message.chars().take(NodeTroubles::MAX_MESSAGE_CHARS).collect();
                 tracked.reported_at = Some(elapsed);
