@@ -598,7 +598,8 @@ impl Error {
                  10m` to wait longer"
             }
             Self::WaitTimeout { missing, .. } if !missing.is_empty() => {
-                "`smrctl trace REPLICA` shows what the node did; use `--timeout 10m` to wait longer"
+                "fix the cause above; `smrctl trace REPLICA` shows what the node did. If a replica is only slow to \
+                 start, use `--timeout 10m`"
             }
             Self::DataKeyTimeout { .. } => {
                 "the rotation continues once every manager has the key: start those that are down, or remove lost \
