@@ -31,7 +31,10 @@ fn assert_old_runs(shell: &Shell) -> Result<()> {
     )?;
 
     // The take-over has ended, and the cluster has forgotten its services.
-    shell.until("smrctl apply shop --take-over --dry-run >/dev/null 2>&1 && echo free; smrctl ps -o name", "free")
+    shell.until(
+        "smrctl apply shop --take-over --dry-run >/dev/null 2>&1 && echo free; smrctl ps -o name",
+        "free",
+    )
 }
 
 #[test]

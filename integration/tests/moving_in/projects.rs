@@ -230,3 +230,55 @@ fn a_project_that_began_on_smr_is_handed_to_compose_or_stays() -> Result<()> {
     assert_eq!(shell.run("notes", "docker compose exec -T web cat /data/row")?, "kept");
     Ok(())
 }
+
+#[test]
+fn a_shared_network_stack_moves_in_and_what_would_be_lost_is_refused() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let shell = Shell::new(&lab, &node)?;
+
+    let idle = "image: 'busybox:latest', init: true, command: sleep 900";
+    let file = format!(
+        "services:\n  vpn: {{{idle}, container_name: tunnel, ports: ['8080:80'], networks: [front, lan]}}\n  \
+         web: {{{WEB}, network_mode: 'service:vpn', volumes: ['./pages:/data']}}\n\
+         networks: {{front: {{name: front}}, lan: {{external: true}}}}\n"
+    );
+    let more = "services: {vpn: {user: '7', read_only: true, ports: ['127.0.0.1:8081:81'], \
+                networks: {lan: {ipv4_address: 192.168.77.53}}}}";
+    shell.write("shop", &file)?;
+    shell.write("blog", &format!("services: {{web: {{{idle}, networks: [front]}}}}\nnetworks: {{front: {{external: true}}}}\n"))?;
+    shell.run(
+        "shop",
+        &format!(
+            "mkdir pages; echo kept >pages/row; echo \"{more}\" >more.yaml; docker network create --subnet 192.168.77.0/24 lan; \
+             docker compose -f compose.yaml -f more.yaml up -d; smrctl apply ../blog --wait; \
+             docker run -d --name guest --init --network container:tunnel busybox:latest sleep 900"
+        ),
+    )?;
+
+    let printed = shell.refused("shop", "smrctl apply . --take-over")?;
+    for expected in [
+        "has the port 8081 on 127.0.0.1 only and the user `7` and `read_only`",
+        "more.yaml",
+        "would lose its address 192.168.77.53",
+        "which container `blog-web-1` uses too",
+        "`guest` shares a namespace with `tunnel`",
+    ] {
+        assert!(printed.contains(expected), "{expected}: {printed}");
+    }
+
+    shell.run(
+        "shop",
+        "docker rm -f guest; smrctl remove ../blog --wait; docker compose up -d --force-recreate",
+    )?;
+    let printed = shell.run("shop", "smrctl apply . --take-over")?;
+    assert!(!printed.contains("differs") && !printed.contains("not in the file"), "{printed}");
+    shell.until("curl -s 127.0.0.1:8080/row", "kept")?;
+
+    // A container outside the cluster asks only the engine for the service's name.
+    assert_eq!(
+        shell.run(".", "docker run --rm --network lan busybox:latest wget -qO- vpn/row")?,
+        "kept"
+    );
+    Ok(())
+}

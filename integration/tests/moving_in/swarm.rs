@@ -81,3 +81,43 @@ fn a_stack_moves_in_and_back_with_its_rows_and_a_secret_that_only_the_worker_use
     );
     Ok(())
 }
+
+#[test]
+fn a_crash_is_undone_a_pruned_network_is_named_and_a_deploy_keeps_an_anonymous_volume() -> Result<()>
+{
+    let Some(rig) = Rig::require(1) else { return Ok(()) };
+    let cluster = Cluster::form(&rig, "")?;
+    let shell = Shell::new(&rig[1], &cluster[1])?;
+    let in_task = |script: &str| {
+        format!("docker exec $(docker ps -q --filter ancestor=busybox:latest) sh -c '{script}'")
+    };
+
+    // The file `crash` ends a task that starts from now on.
+    let command = "[sh, -c, 'test -e /flags/crash && sleep 0.5 || exec sleep 900; exit 2']";
+    let service = format!(
+        "image: 'busybox:latest', stop_signal: SIGKILL, command: {command}, volumes: [/data, 'flags:/flags']"
+    );
+    shell.write("shop", &format!("services: {{db: {{{service}}}}}\nvolumes: {{flags: {{}}}}\n"))?;
+
+    let deploy = "docker stack deploy --resolve-image never -c compose.yaml Shop";
+    shell.run(
+        "shop",
+        &format!("docker swarm init --advertise-addr {}; {deploy}", rig[1].address()),
+    )?;
+    shell.until(&in_task("echo kept >/data/row; touch /flags/crash; echo up"), "up")?;
+
+    let printed = shell.refused(".", "smrctl import swarm moved --take-over --timeout 10s")?;
+    assert!(printed.contains("the take-over was undone"), "{printed}");
+
+    shell.run(".", "docker run --rm -v Shop_flags:/flags busybox:latest rm /flags/crash")?;
+    shell.until(&in_task("sleep 1; cat /data/row"), "kept")?;
+    shell.run(".", "smrctl import swarm moved --take-over; docker network rm Shop_default")?;
+
+    let printed = shell.refused(".", "smrctl remove moved --hand-back")?;
+    assert!(printed.contains("no longer has the network `Shop_default`"), "{printed}");
+
+    shell
+        .run("shop", &format!("eval $(smrctl env); docker swarm init; {deploy} --detach=false"))?;
+    assert_eq!(shell.run(".", &in_task("cat /data/row"))?, "kept");
+    Ok(())
+}

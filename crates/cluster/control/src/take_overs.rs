@@ -119,19 +119,33 @@ impl Control {
         taken_over: &TakenOver,
     ) -> Result<Vec<Warning>, Error> {
         let mut unused = Vec::new();
+        let mut renamed = BTreeMap::new();
 
-        for definition in definitions {
+        for definition in &mut *definitions {
             let Some(name) = definition.meta.annotations.remove(CONTAINER_NAME) else { continue };
             let key = definition.key();
+            let generated = ReplicaKey::new(&key.group, &key.name, 1).generated_name();
 
             match &mut definition.spec {
                 Spec::Containers(spec, _) if taken_over.records.contains_key(&key.group) => {
-                    spec.engine_name = name
+                    renamed.insert(format!("container:{generated}"), format!("container:{name}"));
+                    spec.engine_name = name;
                 }
                 _ if self.has_row(&smr_keyspace::OBJECTS.key(&key))? => {}
-                _ => {
-                    let generated = ReplicaKey::new(&key.group, &key.name, 1).generated_name();
-                    unused.push(format!("`{generated}` instead of `{name}`"));
+                _ => unused.push(format!("`{generated}` instead of `{name}`")),
+            }
+        }
+
+        // A service that shares the namespaces of another refers to that one's container.
+        for definition in definitions {
+            let Spec::Containers(spec, _) = &mut definition.spec else { continue };
+            let spec = &mut **spec;
+
+            for mode in
+                [&mut spec.network_mode, &mut spec.engine.pid_mode, &mut spec.engine.ipc_mode]
+            {
+                if let Some(new) = renamed.get(mode) {
+                    mode.clone_from(new);
                 }
             }
         }
@@ -212,8 +226,8 @@ impl TakenOver {
         self.records.get(group).filter(|_| self.is_first).map(|record| &record.kept.directories)
     }
 
-    /// Mounts the anonymous volumes of the old containers. `has_object` knows the stored `volume` objects.
-    pub(crate) fn mount_volumes(
+    /// Gives services the anonymous volumes and the aliases of their old containers. `has_object` knows the stored `volume` objects.
+    pub(crate) fn add_kept(
         &self,
         definitions: &mut [Definition],
         has_object: impl Fn(&ObjectKey) -> bool,
@@ -232,6 +246,7 @@ impl TakenOver {
                 let key = ObjectKey::new(Kind::Volume, &meta.group, name);
                 defined.contains(&key) || has_object(&key)
             };
+            kept.keep_aliases(&meta.name, spec);
             kept.mount_volumes(&meta.name, spec, is_object).map_err(|refusal| vec![refusal])?;
         }
         Ok(())

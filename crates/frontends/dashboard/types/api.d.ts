@@ -1301,6 +1301,7 @@ declare namespace Api {
     beforeRestore?: boolean;
     bytes?: number;
     doubted?: boolean;
+    foreign?: boolean;
     id?: string;
     mode?: BackupMode;
     origin?: string;

@@ -65,7 +65,7 @@ impl Network {
         Some(Self {
             id: docker_id(definition).map_or_else(|| derived_id(&object.uid), str::to_owned),
             name: docker_name(definition),
-            reference: NetworkRef { group, name, aliases: Vec::new() },
+            reference: NetworkRef { group, name, ..NetworkRef::default() },
             details,
             object: Some(Arc::clone(object)),
         })

@@ -499,13 +499,12 @@ fn networks(
     for reference in spec.networks.iter().filter(|n| n.name != "bridge") {
         needs.extend(scope.network(reference));
         let network = &reference.name;
-        networks.push(NetworkAttachment {
-            network: network.clone(),
-            aliases: vec![
-                format!("{network}.{}.private", key.generated_name()),
-                format!("{network}.{}.{}.private", key.group, key.name),
-            ],
-        });
+        let mut aliases = vec![
+            format!("{network}.{}.private", key.generated_name()),
+            format!("{network}.{}.{}.private", key.group, key.name),
+        ];
+        aliases.extend_from_slice(&reference.engine_aliases);
+        networks.push(NetworkAttachment { network: network.clone(), aliases });
     }
     networks
 }

@@ -16,8 +16,9 @@ use serde_json::Value;
 use smr_docker_spec::{InvalidRequest, network, resource::string_map, volume};
 use smr_model::{
     Definition, Kind, ObjectKey, Spec,
-    annotations::DOCKER_REQUEST,
+    annotations::{DOCKER_REQUEST, KEEPS_VOLUMES},
     docker_names::{GROUP, network_key, swarm_id},
+    is_anonymous_volume,
     spec::NetworkRef,
     to_yaml,
 };
@@ -114,7 +115,7 @@ impl Names for Swarm {
         };
         Some((
             name.to_owned(),
-            NetworkRef { group: key.group, name: key.name, aliases: Vec::new() },
+            NetworkRef { group: key.group, name: key.name, ..NetworkRef::default() },
         ))
     }
 
@@ -279,6 +280,13 @@ impl Imported {
         if ["Mounts", "Secrets", "Configs"].iter().all(|it| items(&container[it]).is_empty()) {
             drop_plain_request(&mut definition);
         }
+        if items(&container["Mounts"])
+            .iter()
+            .any(|mount| is_anonymous_volume(text(&mount["Source"])))
+        {
+            definition.meta.annotations.insert(KEEPS_VOLUMES.to_owned(), "true".to_owned());
+        }
+
         for object in &objects {
             self.append("volumes.yaml", object);
         }

@@ -1,14 +1,14 @@
 //! Plans the take-over of a Compose project. The file defines the services, and the old containers say where the data is.
 
 mod mounts;
+mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use smr_compose::{escape_template, service_object_name};
+use smr_compose::service_object_name;
 use smr_model::{
-    Creator, Definition, DirectoryMount, Kind, Neighbour, Spec, full_image_name, project_group,
-    spec::{ContainersSpec, PullPolicy},
+    Creator, Definition, DirectoryMount, Kind, Neighbour, Spec, project_group, spec::ContainersSpec,
 };
 use smr_wire::NodeNeighbours;
 
@@ -31,7 +31,7 @@ pub struct ComposeProject<'a> {
     pub directories: &'a [DirectoryMount],
     /// The node that runs it, with all of its neighbours.
     pub node: &'a NodeNeighbours,
-    /// By id, the engine's description of each of its containers.
+    /// By id, the engine's description of each of its containers, of their images, and of the other running containers.
     pub inspections: &'a BTreeMap<String, Value>,
     /// The engine's description of each network that has the name of one in the file.
     pub networks: &'a [Value],
@@ -107,21 +107,23 @@ impl<'a> ComposeProject<'a> {
                 Some(replacement) => {
                     self.match_mounts(&replacement, &mut plan);
                     self.match_process(&replacement, &mut plan);
+                    self.match_endpoints(&replacement, &mut plan);
                 }
                 None if old.is_running => plan.refusals.push(Refusal::new(
                     format!("container `{}` runs, and is no service of the file", old.name),
                     format!("stop it, or {MATCH_FIRST}"),
                 )),
-                None => plan.lines.push(format!(
-                    "container `{}` is no service of the file, and stays stopped as `{}`",
-                    old.name,
-                    container.parked_name()
-                )),
+                None => {
+                    let parked = container.parked_name();
+                    plan.lines.push(format!("container `{}` is no active service of the file, and stays stopped as `{parked}`", old.name));
+                    self.keep_for_later(old, &mut plan);
+                }
             }
             plan.record.containers.push(container);
         }
 
         self.check_networks(&mut plan);
+        self.check_namespaces(&mut plan);
         let references = self.services().map(|(_, spec)| spec.image_reference());
         plan.record.new_images = references
             .filter(|it| !self.image_ids.contains_key(it) && !it.contains("(("))
@@ -195,53 +197,76 @@ impl<'a> ComposeProject<'a> {
         }
     }
 
-    /// Keeps the image that runs, and names what else would differ in the new container.
-    fn match_process(
-        self,
-        Replacement { old, object, spec, .. }: &Replacement<'_>,
-        plan: &mut Plan,
-    ) {
-        let config = &self.inspection(old)["Config"];
-        let (before, after) =
-            (config["Image"].as_str().unwrap_or_default(), spec.image_reference());
-        let kept = plan.record.kept.services.entry((*object).to_owned()).or_default();
-
-        if full_image_name(before) != full_image_name(&after) {
-            plan.lines.push(format!("{object}: its image changes from `{before}` to `{after}`"));
-        } else if !after.contains('@')
-            && (self.image_ids.get(&after) != Some(&old.image_id)
-                || spec.pull_policy == PullPolicy::Always)
-        {
-            kept.image_id = Some(old.image_id.clone());
-            plan.lines.push(format!(
-                "{object}: keeps the image that it runs, whatever `{after}` means by now"
-            ));
-        }
-
-        // A laptop often lacks the server's `.env`.
-        let variables = config["Env"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let variables: BTreeSet<String> = variables.map(escape_template).collect();
-        for variable in spec.envs.iter().filter(|it| !variables.contains(*it)) {
-            let name = variable.split('=').next().unwrap_or_default();
-            plan.lines.push(format!("{object}: `{name}` differs from the running container's"));
-        }
-    }
-
     fn check_networks(self, Plan { record, lines, refusals }: &mut Plan) {
-        for network in &record.networks {
+        for (network, inspection) in record.networks.iter().zip(self.networks) {
             let name = &network.name;
             lines.extend(network.address_change());
 
-            refusals.extend(self.others().find(|it| it.networks.contains(name)).map(|other| {
+            // The replicas of a project that has moved already are no neighbours, but the engine lists them here.
+            let attached = inspection["Containers"].as_object().into_iter().flatten();
+            let mut attached = attached.filter(|(id, _)| self.containers().all(|it| it.id != **id));
+            let neighbour = self.others().find(|it| it.networks.contains(name));
+            let user = neighbour
+                .map(ToString::to_string)
+                .or_else(|| Some(format!("container `{}`", attached.next()?.1["Name"].as_str()?)));
+
+            refusals.extend(user.map(|user| {
                 Refusal::new(
                     format!(
-                        "the cluster needs the name of the network `{name}`, which {other} uses too"
+                        "the cluster needs the name of the network `{name}`, which {user} uses too"
                     ),
                     format!(
                         "declare it with `name: {name}` and `external: true`, so that it stays"
                     ),
                 )
             }));
+        }
+    }
+
+    /// Keeps what the other users of an external network know a container by.
+    fn match_endpoints(self, Replacement { old, object, .. }: &Replacement<'_>, plan: &mut Plan) {
+        let Plan { record, refusals, .. } = plan;
+        let endpoints = self.inspection(old)["NetworkSettings"]["Networks"].as_object();
+
+        for (network, endpoint) in endpoints.into_iter().flatten() {
+            if record.networks.iter().any(|removed| removed.name == *network) {
+                continue;
+            }
+
+            let aliases =
+                endpoint["Aliases"].as_array().into_iter().flatten().filter_map(Value::as_str);
+            let kept = record.kept.services.entry((*object).to_owned()).or_default();
+            kept.aliases.entry(network.clone()).or_default().extend(aliases.map(str::to_lowercase));
+
+            // Clients outside, such as those of a DNS server on a macvlan, know nothing but that address.
+            let address = endpoint["IPAMConfig"]["IPv4Address"].as_str().unwrap_or_default();
+            if !address.is_empty() {
+                refusals.push(Refusal::new(
+                    format!("container `{}` would lose its address {address} on the external network `{network}`", old.name),
+                    "leave this project to Compose, or remove `ipv4_address` and run `docker compose up -d` first",
+                ));
+            }
+        }
+    }
+
+    /// A container that has joined the namespace of another loses it for good when that one is replaced.
+    fn check_namespaces(self, plan: &mut Plan) {
+        for other in self.others() {
+            let settings = &self.inspection(other)["HostConfig"];
+            let modes = ["NetworkMode", "PidMode", "IpcMode"].map(|mode| settings[mode].as_str());
+
+            for joined in modes.into_iter().filter_map(|mode| mode?.strip_prefix("container:")) {
+                let owner = self.containers().find(|it| it.id == joined || it.name == joined);
+                plan.refusals.extend(owner.map(|owner| {
+                    Refusal::new(
+                        format!("{other} shares a namespace with `{}`, and would lose it", owner.name),
+                        format!(
+                            "make it a service of this project with `service:{}`, or stop it now and recreate it afterwards",
+                            service_of(owner)
+                        ),
+                    )
+                }));
+            }
         }
     }
 

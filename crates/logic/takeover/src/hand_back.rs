@@ -53,6 +53,39 @@ impl<'a> HandBack<'a> {
         )
     }
 
+    /// Returns a line for each variable that Compose would give another value than this container has.
+    ///
+    /// # Errors
+    /// Refuses one that would become empty, as when the apply had an `--env-file` that is now forgotten.
+    pub fn changed_variables(
+        self,
+        object: &str,
+        inspection: &Value,
+    ) -> Result<Vec<String>, Refusal> {
+        let running = inspection["Config"]["Env"].as_array().into_iter().flatten();
+        let mut lines = Vec::new();
+
+        for (name, before) in running.filter_map(|variable| variable.as_str()?.split_once('=')) {
+            let Some(after) = self.service(object).and_then(|it| it.1["environment"].get(name))
+            else {
+                continue;
+            };
+            let after = after.as_str().unwrap_or_default();
+
+            if after.is_empty() && !before.is_empty() {
+                return Err(Refusal::new(
+                    format!("Compose would start `{object}` with an empty `{name}`"),
+                    "put the project's variables into `.env`, or give the `--env-file` and `--set` of its apply",
+                ));
+            }
+            // Some versions of Compose print a `$` doubled.
+            if after != before && after.replace("$$", "$") != before {
+                lines.push(format!("{object}: `{name}` differs from the running container's"));
+            }
+        }
+        Ok(lines)
+    }
+
     /// Returns the volume or path that Compose would mount, unless that is a new anonymous volume.
     fn source(self, service: &'a Value, target: &str) -> Option<&'a str> {
         let is_here =

@@ -1,6 +1,6 @@
 //! What a Compose file does not say about a project that was taken over, and each apply of it adds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use smr_model::{
@@ -26,6 +26,9 @@ pub struct Kept {
 pub struct KeptService {
     /// The ids of its anonymous volumes, by their paths in the container.
     pub anonymous_volumes: BTreeMap<String, String>,
+    /// By external network, the names that it had there, in lower case.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub aliases: BTreeMap<String, BTreeSet<String>>,
     /// The id of its image, if the unchanged reference may mean another one by now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_id: Option<String>,
@@ -84,6 +87,18 @@ impl KeptService {
             }
         }
         Ok(())
+    }
+
+    /// Keeps the names that the file still gives a service on its external networks. A proxy that Compose runs
+    /// asks only the engine for them.
+    pub fn keep_aliases(&self, service: &str, spec: &mut ContainersSpec) {
+        for network in spec.networks.iter_mut().filter(|network| network.group.is_empty()) {
+            let is_in_file = |alias: &&String| {
+                *alias == service || spec.aliases.contains(alias) || network.aliases.contains(alias)
+            };
+            let before = self.aliases.get(&network.name).into_iter().flatten();
+            network.engine_aliases = before.filter(is_in_file).cloned().collect();
+        }
     }
 
     /// Sends a service to the node that its old container ran on.

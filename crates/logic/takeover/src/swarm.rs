@@ -76,6 +76,31 @@ impl TakeOver {
         matches!(&container.creator, Creator::Swarm { service, .. } if self.services.iter().any(|it| it.name == *service))
     }
 
+    /// Returns the kind, id and name of what Swarm must still have to create the services again.
+    pub fn needs_in_swarm(&self) -> BTreeSet<(&'static str, &str, &str)> {
+        let mut needs = BTreeSet::new();
+
+        for spec in self.services.iter().filter_map(|service| service.spec.as_ref()) {
+            let task = &spec["TaskTemplate"];
+            for (kind, list, id, name) in [
+                ("network", &task["Networks"], "Target", "Target"),
+                ("secret", &task["ContainerSpec"]["Secrets"], "SecretID", "SecretName"),
+                ("config", &task["ContainerSpec"]["Configs"], "ConfigID", "ConfigName"),
+            ] {
+                let items = list.as_array().into_iter().flatten();
+                needs.extend(
+                    items.filter_map(|it| Some((kind, it[id].as_str()?, it[name].as_str()?))),
+                );
+            }
+        }
+
+        // The way back creates those that the take-over has removed.
+        needs.retain(|(kind, _, name)| {
+            *kind != "network" || self.networks.iter().all(|it| it.name != *name)
+        });
+        needs
+    }
+
     /// Returns whether it stops a container, which then holds nothing against the new replicas.
     pub fn stops(&self, container: &Neighbour) -> bool {
         self.has_task(container) || self.containers.iter().any(|old| old.id == container.id)

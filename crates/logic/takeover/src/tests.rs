@@ -99,6 +99,7 @@ fn every_kind_of_data_is_kept_and_dependents_stop_first() {
     let kept = KeptService {
         anonymous_volumes: [("/of-image".into(), anonymous())].into(),
         image_id: Some("sha256:1".into()),
+        ..KeptService::default()
     };
     assert_eq!(record.kept.services["db"], kept);
     assert_eq!(record.volume_nodes, [("shop_named".to_owned(), 2)].into());
@@ -113,6 +114,16 @@ fn every_kind_of_data_is_kept_and_dependents_stop_first() {
     let [db, web] = &record.containers[..] else { panic!("{record:?}") };
     assert_eq!(record.batches()[1..3], [vec![Command::Stop(web)], vec![Command::Stop(db)]]);
     assert!(db.is_awaited && !web.is_awaited);
+}
+
+#[test]
+fn a_stopped_service_of_another_profile_keeps_its_anonymous_volume() {
+    let tools = Neighbour { is_running: false, ..container("tools", &[(&anonymous(), "/data")]) };
+    let record =
+        plan("services: {db: {image: 'app:1'}}", vec![container("db", &[]), tools], "sha256:1")
+            .record;
+
+    assert_eq!(record.kept.services["tools"].anonymous_volumes["/data"], anonymous());
 }
 
 #[test]
@@ -174,8 +185,10 @@ fn service(fields: &str) -> ContainersSpec {
 
 #[test]
 fn an_anonymous_volume_stays_until_the_file_mounts_something_else() {
-    let kept =
-        KeptService { anonymous_volumes: [("/data".into(), anonymous())].into(), image_id: None };
+    let kept = KeptService {
+        anonymous_volumes: [("/data".into(), anonymous())].into(),
+        ..KeptService::default()
+    };
     let sources = |fields| {
         let mut spec = service(fields);
         kept.mount_volumes("db", &mut spec, |name| name == "data").ok()?;
@@ -317,4 +330,15 @@ fn compose_is_told_only_of_data_that_it_would_not_find() {
         "{written}"
     );
     assert!(written.contains(r#"{type: bind, source: "/srv/$$x", target: "/y"}"#), "{written}");
+}
+
+#[test]
+fn a_hand_back_names_a_changed_variable_and_refuses_an_emptied_one() {
+    let running = json!({"Config": {"Env": ["PATH=/bin", "KEY=a$b"]}});
+    let changes = |value: &str| {
+        let config = json!({"name": "shop", "services": {"db": {"environment": {"KEY": value}}}});
+        HandBack { config: &config }.changed_variables("db", &running).map(|lines| lines.len()).ok()
+    };
+
+    assert_eq!(["a$$b", "other", ""].map(changes), [Some(0), Some(1), None]);
 }

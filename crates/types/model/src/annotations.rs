@@ -22,6 +22,9 @@ pub const JOB: &str = "io.smr.job";
 /// On a converted Compose service: its `container_name`. The node that applies it reads this; it is not stored.
 pub const CONTAINER_NAME: &str = "io.smr.container-name";
 
+/// On an imported Swarm service that mounts anonymous volumes by their ids. Updates of its stack keep those.
+pub const KEEPS_VOLUMES: &str = "io.smr.swarm.keeps-volumes";
+
 /// On a job that counts as completed without running. Nodes derive it from a rollback; it is not stored.
 pub const SKIPPED: &str = "io.smr.skipped";
 

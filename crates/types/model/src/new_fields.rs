@@ -62,6 +62,12 @@ impl Definition {
                     Feature::RouteGuards => spec.route_guard_fields(),
                     Feature::Failover => spec.failover_fields(),
                     Feature::JobOptions => job_option_fields(spec),
+                    Feature::TakeOver => {
+                        let networks = spec.networks.iter().enumerate();
+                        let used =
+                            networks.filter(|(_, network)| !network.engine_aliases.is_empty());
+                        used.map(|(index, _)| format!("networks[{index}].engineAliases")).collect()
+                    }
                     Feature::VolumeCopies if spec.standby.is_some() => vec!["standby".to_owned()],
                     Feature::Schedules => {
                         let used = [

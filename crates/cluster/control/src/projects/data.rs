@@ -125,8 +125,7 @@ impl Control {
         is_moving_here: bool,
         taken_over: &TakenOver,
     ) -> Result<ProjectData, Error> {
-        taken_over
-            .mount_volumes(definitions, |key| self.has_row(&OBJECTS.key(key)).unwrap_or(true))?;
+        taken_over.add_kept(definitions, |key| self.has_row(&OBJECTS.key(key)).unwrap_or(true))?;
 
         let has_mounts = |it: &Definition| matches!(&it.spec, Spec::Containers(spec, _) if !spec.volumes.is_empty());
         let with_directories: BTreeSet<_> = mounts.iter().map(|it| &it.group).collect();

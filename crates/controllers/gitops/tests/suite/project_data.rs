@@ -261,7 +261,8 @@ async fn replacing_the_source_of_a_mount_with_data_is_reported_once() {
     let Some(it) = Fixture::new().await else { return };
     let (project, other) = (Project::new(&it, "shop"), DB.replace("./data", "./other"));
     project.apply(Way::Laptop, &other).await.unwrap();
-    assert_eq!(project.apply(Way::Laptop, DB).await.unwrap(), "", "it had no data");
+    let said = project.apply(Way::Laptop, DB).await.unwrap();
+    assert!(!said.contains("now mounts"), "it had no data: {said}");
     project.start("db").await;
     let said = project.apply(Way::Laptop, &other).await.unwrap();
     assert!(said.contains("now mounts `db-other`") && said.contains("`shop-db-data`"), "{said}");

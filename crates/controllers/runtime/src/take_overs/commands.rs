@@ -17,6 +17,8 @@ use super::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the replicas must stay up. One without a health check is ready even if it exits a moment later.
+const STABLE_TIME: Duration = Duration::from_secs(5);
 const PULL_TIMEOUT: Duration = Duration::from_mins(30);
 /// How long the start of dependents waits for an old container to become healthy.
 const HEALTH_TIMEOUT: Duration = Duration::from_mins(1);
@@ -238,6 +240,7 @@ impl Runner {
             |key: &ObjectKey| AwaitedService { key: key.clone(), generation: 0, is_required: true };
         let services = self.services().into_iter().map(awaited).collect();
         let mut request = VerdictRequest { services, ..VerdictRequest::default() };
+        let mut up_since = None;
 
         loop {
             self.place_volumes().await;
@@ -246,7 +249,10 @@ impl Runner {
                 sleep(POLL_INTERVAL).await;
                 continue;
             };
-            request.after = Some(verdicts.revision);
+
+            let is_up = verdicts.items.iter().all(|verdict| verdict.status.state.is_up());
+            up_since = is_up.then(|| up_since.unwrap_or_else(Instant::now));
+            request.after = (!is_up).then_some(verdicts.revision);
 
             let mut unready = verdicts.items;
             unready.retain(|verdict| verdict.status.state != ReleaseState::Ready);
@@ -262,10 +268,14 @@ impl Runner {
                     status.message
                 )));
             }
-            if unready.is_empty() {
+            if unready.is_empty() && up_since.is_some_and(|since| since.elapsed() >= STABLE_TIME) {
                 return Ok(());
             }
-            if started.elapsed() > timeout {
+            if is_up {
+                sleep(POLL_INTERVAL).await;
+            }
+
+            if started.elapsed() > timeout && !unready.is_empty() {
                 let states = unready
                     .iter()
                     .flat_map(|it| self.control.remaining_replicas(&it.key).unwrap_or_default());

@@ -14,6 +14,8 @@ use super::{
     refuse,
 };
 
+const BY_HAND: &str = "remove the services with `smrctl remove DIR --wait`, and run `docker stack deploy` against Swarm";
+
 /// Returns the node on which Compose has the project of an apply.
 pub(super) fn find_project<'n>(
     control: &Control,
@@ -119,9 +121,16 @@ pub(super) async fn from_compose(
 
     let mut inspections = BTreeMap::new();
     for container in &node.containers {
-        if ComposeProject::has(name, container) {
+        let is_own = ComposeProject::has(name, container);
+        if is_own || container.is_running {
             let found = engine.get(&format!("containers/{}/json", encoded(&container.id))).await?;
             inspections.insert(container.id.clone(), found.unwrap_or_default());
+        }
+
+        let image = &container.image_id;
+        if is_own && !inspections.contains_key(image) {
+            let found = engine.get(&format!("images/{}/json", encoded(image))).await.ok().flatten();
+            inspections.extend(found.map(|found| (image.clone(), found)));
         }
     }
 
@@ -211,13 +220,32 @@ pub(super) fn add_cluster_facts(
     Ok(())
 }
 
+/// Refuses each network, secret and config that the old services need, and that Swarm has lost since, as to a prune.
+async fn missing_in_swarm(
+    manager: Engine<'_>,
+    record: &TakeOver,
+) -> Result<Vec<Refusal>, ApiError> {
+    let mut refusals = Vec::new();
+
+    for (kind, id, name) in record.needs_in_swarm() {
+        if manager.get(&format!("{kind}s/{}", encoded(id))).await?.is_none() {
+            let hint = match kind {
+                "network" => format!(
+                    "run `docker network create --driver overlay {name}` against Swarm first"
+                ),
+                _ => BY_HAND.to_owned(),
+            };
+            refusals.push(Refusal::new(format!("Swarm no longer has the {kind} `{name}`"), hint));
+        }
+    }
+    Ok(refusals)
+}
+
 /// Returns the record of a take-over whose services Swarm can run as they are now, and the lines of the plan.
 pub(super) async fn back_to_swarm(
     control: &Control,
     name: &str,
 ) -> Result<(TakeOver, Vec<String>), ApiError> {
-    const BY_HAND: &str = "remove the services with `smrctl remove DIR --wait`, and run `docker stack deploy` against Swarm";
-
     let stored = control.take_over(name)?.filter(|(record, _)| !record.services.is_empty());
     let Some((record, _)) = stored.filter(|(record, _)| record.phase == TakeOverPhase::Done) else {
         return Err(ApiError::new(
@@ -233,7 +261,7 @@ pub(super) async fn back_to_swarm(
         ));
     }
 
-    let mut refusals = Vec::new();
+    let mut refusals = missing_in_swarm(Engine::new(control, record.node), &record).await?;
     for (key, generation) in &record.generations {
         if control.object(key).await?.is_none_or(|object| object.generation != *generation) {
             refusals.push(Refusal::new(

@@ -53,10 +53,14 @@ pub(super) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
 
     let config = compose.config()?;
     let project = HandBack { config: &config };
-    let Some(stored) = crate::releases::find_project(settings, project.project()).await? else {
+    let stored = crate::releases::find_project(settings, project.project()).await?;
+
+    // The volumes of a project that was handed back are still objects.
+    let has_services = |it: &ProjectView| it.objects.iter().any(|key| key.kind == Kind::Containers);
+    let Some(stored) = stored.filter(has_services) else {
         let hint =
             "`smrctl ps` lists the services as PROJECT/NAME, and `-p NAME` selects a project";
-        return Err(refuse(format!("the cluster has no project `{}`", project.project()), hint));
+        return Err(refuse(format!("the cluster runs no project `{}`", project.project()), hint));
     };
 
     let plan = plan(&client, &engine, &compose, project, &stored).await?;
@@ -156,6 +160,13 @@ async fn plan(
     for replica in &replicas {
         plan.mounts.extend(used_mounts(replica, &volumes, &this_node)?);
         keep_image(engine, project, replica, &mut plan).await?;
+
+        // Only this node's engine can be asked.
+        if let Ok(running) = engine.get(&format!("containers/{}/json", replica.container_id)).await
+        {
+            let changes = project.changed_variables(&replica.key.name, &running);
+            plan.lines.extend(changes.map_err(|it| refuse(it.message, it.hint))?);
+        }
     }
 
     let text = project.override_file(&plan.mounts).map_err(|it| refuse(it.message, it.hint))?;

@@ -12,7 +12,7 @@ impl Names for Cluster {
     fn network(&self, reference: &str) -> Option<(String, NetworkRef)> {
         let name = reference.trim_start_matches("id-");
         let group = if name == "host" { "" } else { "docker" }.to_owned();
-        let network = NetworkRef { group, name: name.to_owned(), aliases: Vec::new() };
+        let network = NetworkRef { group, name: name.to_owned(), ..NetworkRef::default() };
         ["front", "back", "host"].contains(&name).then(|| (format!("id-{name}"), network))
     }
 

@@ -9,7 +9,10 @@ use std::borrow::Cow;
 use serde_json::Value;
 use smr_docker_spec::resource::string_map;
 use smr_model::{
-    Definition, Spec, annotations::DOCKER_REQUEST, is_scale_only, registry_of, spec::ContainersSpec,
+    Definition, Spec,
+    annotations::{DOCKER_REQUEST, KEEPS_VOLUMES},
+    is_anonymous_volume, is_scale_only, registry_of,
+    spec::ContainersSpec,
 };
 
 use super::{
@@ -51,6 +54,32 @@ pub fn forbidden_change(running: &Definition, spec: &Value) -> Option<&'static s
     (mode(&current) != mode(spec)).then_some("service mode change is not allowed")
 }
 
+/// Keeps the anonymous volumes that a take-over has mounted by their ids. No stack file names them, so its
+/// next deploy would start a database empty.
+fn keep_anonymous_volumes(sent: &mut Value, seen: &Value) {
+    const MOUNTS: &str = "/TaskTemplate/ContainerSpec/Mounts";
+    if sent["Labels"][STACK_LABEL].is_null()
+        || sent["Mode"]["Replicated"]["Replicas"].as_u64().is_none_or(|count| count > 1)
+    {
+        return;
+    }
+
+    let before = seen.pointer(MOUNTS).and_then(Value::as_array).into_iter().flatten();
+    for kept in before.filter(|mount| mount["Source"].as_str().is_some_and(is_anonymous_volume)) {
+        let mut mounts =
+            sent.pointer(MOUNTS).and_then(Value::as_array).cloned().unwrap_or_default();
+        let is_anonymous = |mount: &Value| {
+            mount["Type"] == "volume" && mount["Source"].as_str().is_none_or(str::is_empty)
+        };
+
+        mounts.retain(|mount| mount["Target"] != kept["Target"] || !is_anonymous(mount));
+        if mounts.iter().all(|mount| mount["Target"] != kept["Target"]) {
+            mounts.push(kept.clone());
+            sent["TaskTemplate"]["ContainerSpec"]["Mounts"] = mounts.into();
+        }
+    }
+}
+
 /// Applies a client's spec to the running definition. Returns the new definition and any warnings.
 /// `credentials`, if given, replaces `registryAuth`.
 pub fn updated(
@@ -63,6 +92,9 @@ pub fn updated(
     let plain = without_rollback(running);
     let Some(stored) = containers(&plain) else { return invalid("the object is not a service") };
     let (seen, mut sent) = (normalize(&current_spec(running), names)?, normalize(spec, names)?);
+    if running.meta.annotations.contains_key(KEEPS_VOLUMES) {
+        keep_anonymous_volumes(&mut sent, &seen);
+    }
     keep_mount_order(&mut sent, &seen);
     let (mut before, mut after) =
         (Conversion::run(&seen, id, names)?, Conversion::run(&sent, id, names)?);

@@ -1,13 +1,13 @@
 //! Matches the mounts of an old container with those of its service, by their paths in the container.
 
-use smr_compose::escape_template;
+use smr_compose::{escape_template, service_object_name};
 use smr_model::{
-    DirectoryMount, DirectorySource, NeighbourMount, is_anonymous_volume, is_same_path,
+    DirectoryMount, DirectorySource, Neighbour, NeighbourMount, is_anonymous_volume, is_same_path,
     is_system_path,
     spec::{Volume, VolumeType},
 };
 
-use super::{ComposeProject, MATCH_FIRST, Replacement};
+use super::{ComposeProject, MATCH_FIRST, Replacement, service_of};
 use crate::{Plan, Refusal, kept::is_converted_anonymous};
 
 /// What the file makes of an old mount.
@@ -79,6 +79,22 @@ impl<'a> ComposeProject<'a> {
                     "stop it during the take-over",
                 )
             }));
+        }
+    }
+
+    /// Keeps the anonymous volumes of a stopped container, whose service a later apply may start with `--profile`.
+    pub(super) fn keep_for_later(self, old: &Neighbour, plan: &mut Plan) {
+        let service = service_of(old);
+        if service.is_empty()
+            || self.containers().filter(|it| service_of(it) == service).count() > 1
+        {
+            return;
+        }
+
+        let object = service_object_name(&plan.record.name, service);
+        for mount in old.mounts.iter().filter(|mount| is_anonymous_volume(&mount.source)) {
+            let kept = plan.record.kept.services.entry(object.clone()).or_default();
+            kept.anonymous_volumes.insert(mount.target.clone(), mount.source.clone());
         }
     }
 

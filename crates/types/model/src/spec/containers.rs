@@ -453,6 +453,10 @@ pub struct NetworkRef {
     /// Additional DNS names of the replicas, visible to all containers on this network.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
+    /// Names that the engine itself resolves on this network, also for containers outside the cluster. They
+    /// lead only to replicas on the same node, whether those are ready or not.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub engine_aliases: Vec<String>,
 }
 
 /// A mount.

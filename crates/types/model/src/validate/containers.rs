@@ -176,12 +176,16 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             let message = format!("network `{}` is listed twice", network.name);
             problems.error(path, message, "networks are identified by name only");
         }
-        let path = format!("{root}.networks[{index}].aliases");
-        if network.aliases.len() > MAX_ALIASES {
-            problems.error(&path, format!("has {} entries", network.aliases.len()), "at most 256");
-        }
-        for (index, alias) in network.aliases.iter().enumerate().take(MAX_ALIASES) {
-            dns_name(alias, &format!("{path}[{index}]"), problems);
+        for (field, aliases) in
+            [("aliases", &network.aliases), ("engineAliases", &network.engine_aliases)]
+        {
+            let path = format!("{root}.networks[{index}].{field}");
+            if aliases.len() > MAX_ALIASES {
+                problems.error(&path, format!("has {} entries", aliases.len()), "at most 256");
+            }
+            for (index, alias) in aliases.iter().enumerate().take(MAX_ALIASES) {
+                dns_name(alias, &format!("{path}[{index}]"), problems);
+            }
         }
     }
     let mode = spec.network_mode.strip_prefix("container:").unwrap_or(&spec.network_mode);
