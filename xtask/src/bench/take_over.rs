@@ -23,7 +23,7 @@ const ROUNDS: u16 = 5;
 fn project(port: u16) -> String {
     format!(
         "services:\n  db: {{image: 'smr-examples/postgres:1', environment: {{POSTGRES_PASSWORD: secret}}, stop_signal: SIGINT,\n    \
-         volumes: ['data:/var/lib/postgresql/data'], healthcheck: {{test: 'pg_isready -h 127.0.0.1', interval: 1s, start_period: 1m}}}}\n  \
+         volumes: ['data:/var/lib/postgresql/data'], healthcheck: {{test: 'pg_isready -h 127.0.0.1', interval: 1s, retries: 60}}}}\n  \
          web: {{image: 'busybox:latest', init: true, command: httpd -f -h /etc, ports: ['{port}:80'],\n    \
          depends_on: {{db: {{condition: service_healthy}}}}}}\nvolumes: {{data: {{}}}}\n"
     )

@@ -224,6 +224,7 @@ declare namespace Api {
     state: string;
     takingOver?: boolean;
   }
+  type Creator = { directory: string; project: string; service: string; tool: "compose" } | { service: string; stack: string; tool: "swarm" } | { tool: "other" };
   interface DashboardLink {
     code: Secret;
     expires: string;
@@ -619,6 +620,25 @@ declare namespace Api {
     maxStop: Duration;
     to: number;
   }
+  interface Neighbour {
+    creator?: Creator;
+    id?: string;
+    image?: string;
+    imageId?: string;
+    mounts?: Array<NeighbourMount>;
+    name?: string;
+    networks?: Array<string>;
+    ports?: Array<PublishedPort>;
+    running?: boolean;
+  }
+  interface NeighbourList {
+    items?: Array<NodeNeighbours>;
+  }
+  interface NeighbourMount {
+    readOnly?: boolean;
+    source?: string;
+    target?: string;
+  }
   interface NetworkChange {
     dryRun?: boolean;
     to: NetworkRange;
@@ -729,6 +749,13 @@ declare namespace Api {
   }
   interface NodeList {
     items: Array<NodeView>;
+  }
+  interface NodeNeighbours {
+    containers?: Array<Neighbour>;
+    error?: string;
+    node?: string;
+    nodeId?: number;
+    swarmNodeId?: string;
   }
   interface NodePatch {
     availability?: Availability | null;
@@ -1332,6 +1359,26 @@ declare namespace Api {
     silent?: Array<string>;
   }
   type StreamItem = { event: Event } | { watch: WatchEvent } | { progress: number } | { error: ApiError };
+  interface SwarmServices {
+    jobs?: Array<string>;
+    manager?: number;
+    specs?: Array<any>;
+  }
+  type TakeOverPhase = "preparing" | "parking" | "starting" | "finishing" | "done" | "removing" | "restoring" | "undone" | "failed";
+  interface TakeOverRequest {
+    documents?: string;
+    onBehalfOf?: string;
+    swarm?: SwarmServices | null;
+    timeoutSeconds?: number;
+  }
+  interface TakeOverView {
+    errors?: Array<string>;
+    name?: string;
+    objects?: Array<ObjectKey>;
+    phase?: TakeOverPhase;
+    plan?: Array<string>;
+    warnings?: Array<Warning>;
+  }
   interface TokenCreate {
     description?: string;
     endpoints?: Array<string>;
