@@ -282,3 +282,39 @@ fn a_shared_network_stack_moves_in_and_what_would_be_lost_is_refused() -> Result
     );
     Ok(())
 }
+
+#[test]
+fn a_project_keeps_its_own_database_beside_one_of_the_same_name_on_a_shared_network() -> Result<()>
+{
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let shell = Shell::new(&lab, &node)?;
+
+    let (db, proxy) =
+        (format!("{WEB}, volumes: ['./pages:/data']"), "networks: {proxy: {external: true}}");
+    shell.write(
+        "blog",
+        &format!(
+            "services: {{db: {{{db}}}, web: {{{db}, networks: [default, proxy]}}}}\n{proxy}\n"
+        ),
+    )?;
+    shell.write("shop", &format!("services: {{db: {{{db}, networks: [proxy]}}}}\n{proxy}\n"))?;
+
+    shell.run(".", "docker network create proxy")?;
+    for project in ["shop", "blog"] {
+        shell.run(
+            project,
+            &format!("mkdir pages; echo {project} >pages/row; docker compose up -d"),
+        )?;
+    }
+
+    for project in ["shop", "blog"] {
+        shell.run(project, "smrctl apply . --take-over")?;
+        assert_eq!(shell.run(".", "docker exec blog-web-1 wget -qO- db/row")?, "blog");
+    }
+
+    let printed = shell.run(".", "mkdir -p news/pages; cd news; cp ../blog/compose.yaml .; echo news >pages/row; smrctl apply . --wait")?;
+    assert!(printed.contains("`db` is also the name of `containers/shop/db`"), "{printed}");
+    assert_eq!(shell.run(".", "docker exec news-web-1 wget -qO- db/row")?, "news");
+    Ok(())
+}

@@ -6,7 +6,9 @@ use std::{
 };
 
 use smr_keyspace::TAKE_OVERS;
-use smr_model::{Definition, Kind, ObjectKey, ReplicaKey, Spec, annotations::CONTAINER_NAME};
+use smr_model::{
+    Definition, Kind, ObjectKey, ReplicaKey, Spec, annotations::CONTAINER_NAME, spec::NetworkRef,
+};
 use smr_pki::ExposeSecret as _;
 use smr_placement::{RecordedImage, TagImages};
 use smr_scheduler::platform_arch;
@@ -157,6 +159,68 @@ impl Control {
         Ok((!unused.is_empty()).then_some(Warning { message }).into_iter().collect())
     }
 
+    /// Gives a service its name on the engine too, if a project that was taken over has that name on a network that
+    /// both projects use. The engine answers before the cluster does, and would otherwise know only the other one.
+    pub(crate) fn defend_own_names(
+        &self,
+        definitions: &mut [Definition],
+        is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
+    ) -> Result<Vec<Warning>, Error> {
+        let shared: BTreeSet<(String, String)> = definitions
+            .iter()
+            .flat_map(|it| {
+                external_networks(it).map(|network| (it.meta.group.clone(), network.name.clone()))
+            })
+            .collect();
+        if shared.is_empty() || self.keys(&TAKE_OVERS)?.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        // By group of this apply and name, the other project's service.
+        let stored = self.stored_objects()?;
+        let mut rivals = BTreeMap::new();
+        for other in stored.objects.iter().map(|object| &object.definition) {
+            for network in external_networks(other) {
+                let users = shared
+                    .iter()
+                    .filter(|(group, name)| *name == network.name && *group != other.meta.group);
+                for (group, _) in users {
+                    rivals.extend(
+                        network
+                            .engine_aliases
+                            .iter()
+                            .map(|alias| ((group.clone(), alias.clone()), other.key())),
+                    );
+                }
+            }
+        }
+
+        let mut warnings = Vec::new();
+        for definition in definitions.iter_mut().filter(|it| is_service(&it.key())) {
+            let key = definition.key();
+            let Spec::Containers(spec, _) = &mut definition.spec else { continue };
+
+            for name in spec.aliases.clone().into_iter().chain([key.name.clone()]) {
+                let Some(rival) = rivals.get(&(key.group.clone(), name.clone())) else { continue };
+
+                let own = spec
+                    .networks
+                    .iter_mut()
+                    .filter(|it| !it.group.is_empty() && !it.engine_aliases.contains(&name));
+                own.for_each(|network| network.engine_aliases.push(name.clone()));
+
+                let message = format!(
+                    "`{name}` is also the name of `{}` on a network that both projects use, so a client may reach either; \
+                     give `{}` an alias of its own",
+                    rival.short(),
+                    key.short()
+                );
+                warnings.push(Warning { message });
+            }
+        }
+        Ok(warnings)
+    }
+
     /// Sends the services that had old containers to the node of those.
     pub(crate) fn keep_on_old_nodes(
         &self,
@@ -251,6 +315,14 @@ impl TakenOver {
         }
         Ok(())
     }
+}
+
+fn external_networks(definition: &Definition) -> impl Iterator<Item = &NetworkRef> {
+    let networks = match &definition.spec {
+        Spec::Containers(spec, _) => &spec.networks[..],
+        _ => &[],
+    };
+    networks.iter().filter(|network| network.group.is_empty())
 }
 
 fn in_progress(name: &str) -> Error {

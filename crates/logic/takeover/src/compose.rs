@@ -31,7 +31,8 @@ pub struct ComposeProject<'a> {
     pub directories: &'a [DirectoryMount],
     /// The node that runs it, with all of its neighbours.
     pub node: &'a NodeNeighbours,
-    /// By id, the engine's description of each of its containers, of their images, and of the other running containers.
+    /// By id, the engine's description of each of its containers, of their images, and of the other running
+    /// containers, including replicas on its networks.
     pub inspections: &'a BTreeMap<String, Value>,
     /// The engine's description of each network that has the name of one in the file.
     pub networks: &'a [Value],
@@ -53,6 +54,20 @@ fn service_of(neighbour: &Neighbour) -> &str {
         Creator::Compose { service, .. } => service,
         _ => "",
     }
+}
+
+/// Returns the networks of a container, each with its settings there.
+fn endpoints(inspection: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    inspection["NetworkSettings"]["Networks"].as_object().into_iter().flatten()
+}
+
+fn aliases(endpoint: &Value) -> impl Iterator<Item = String> {
+    endpoint["Aliases"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .map(str::to_lowercase)
 }
 
 impl<'a> ComposeProject<'a> {
@@ -99,6 +114,7 @@ impl<'a> ComposeProject<'a> {
         }
         plan.record.networks = self.networks.iter().map(OldNetwork::from_inspection).collect();
 
+        let foreign_names = self.foreign_names();
         for old in self.containers() {
             let replacement = self.replacement_of(old);
             let container = self.describe(old, replacement.is_some(), &plan.record.networks);
@@ -107,7 +123,7 @@ impl<'a> ComposeProject<'a> {
                 Some(replacement) => {
                     self.match_mounts(&replacement, &mut plan);
                     self.match_process(&replacement, &mut plan);
-                    self.match_endpoints(&replacement, &mut plan);
+                    self.match_endpoints(&replacement, &foreign_names, &mut plan);
                 }
                 None if old.is_running => plan.refusals.push(Refusal::new(
                     format!("container `{}` runs, and is no service of the file", old.name),
@@ -223,24 +239,41 @@ impl<'a> ComposeProject<'a> {
         }
     }
 
-    /// Keeps what the other users of an external network know a container by.
-    fn match_endpoints(self, Replacement { old, object, .. }: &Replacement<'_>, plan: &mut Plan) {
+    /// Returns the names that the containers of others have on the networks of this project.
+    fn foreign_names(self) -> BTreeSet<String> {
+        let networks: BTreeSet<_> = self.containers().flat_map(|it| &it.networks).collect();
+        let others =
+            self.inspections.iter().filter(|(id, _)| self.containers().all(|it| it.id != **id));
+
+        let shared = others
+            .flat_map(|(_, other)| endpoints(other))
+            .filter(|(name, _)| networks.contains(name));
+        shared.flat_map(|(_, endpoint)| aliases(endpoint)).collect()
+    }
+
+    /// Keeps what the other users of a network know a container by.
+    fn match_endpoints(
+        self,
+        Replacement { old, object, .. }: &Replacement<'_>,
+        foreign_names: &BTreeSet<String>,
+        plan: &mut Plan,
+    ) {
         let Plan { record, refusals, .. } = plan;
-        let endpoints = self.inspection(old)["NetworkSettings"]["Networks"].as_object();
 
-        for (network, endpoint) in endpoints.into_iter().flatten() {
-            if record.networks.iter().any(|removed| removed.name == *network) {
-                continue;
-            }
+        for (network, endpoint) in endpoints(self.inspection(old)) {
+            let is_external = record.networks.iter().all(|removed| removed.name != *network);
 
-            let aliases =
-                endpoint["Aliases"].as_array().into_iter().flatten().filter_map(Value::as_str);
+            // The engine answers before the cluster does. Without its own `db` there, a project would get another's.
+            let needed =
+                aliases(endpoint).filter(|alias| is_external || foreign_names.contains(alias));
             let kept = record.kept.services.entry((*object).to_owned()).or_default();
-            kept.aliases.entry(network.clone()).or_default().extend(aliases.map(str::to_lowercase));
+            for alias in needed {
+                kept.aliases.entry(network.clone()).or_default().insert(alias);
+            }
 
             // Clients outside, such as those of a DNS server on a macvlan, know nothing but that address.
             let address = endpoint["IPAMConfig"]["IPv4Address"].as_str().unwrap_or_default();
-            if !address.is_empty() {
+            if is_external && !address.is_empty() {
                 refusals.push(Refusal::new(
                     format!("container `{}` would lose its address {address} on the external network `{network}`", old.name),
                     "leave this project to Compose, or remove `ipv4_address` and run `docker compose up -d` first",

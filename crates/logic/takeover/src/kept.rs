@@ -26,7 +26,7 @@ pub struct Kept {
 pub struct KeptService {
     /// The ids of its anonymous volumes, by their paths in the container.
     pub anonymous_volumes: BTreeMap<String, String>,
-    /// By external network, the names that it had there, in lower case.
+    /// By network, the names for which the engine must go on answering, in lower case.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub aliases: BTreeMap<String, BTreeSet<String>>,
     /// The id of its image, if the unchanged reference may mean another one by now.
@@ -89,10 +89,9 @@ impl KeptService {
         Ok(())
     }
 
-    /// Keeps the names that the file still gives a service on its external networks. A proxy that Compose runs
-    /// asks only the engine for them.
+    /// Keeps those of the names that the file still gives a service. A proxy that Compose runs asks only the engine.
     pub fn keep_aliases(&self, service: &str, spec: &mut ContainersSpec) {
-        for network in spec.networks.iter_mut().filter(|network| network.group.is_empty()) {
+        for network in &mut spec.networks {
             let is_in_file = |alias: &&String| {
                 *alias == service || spec.aliases.contains(alias) || network.aliases.contains(alias)
             };

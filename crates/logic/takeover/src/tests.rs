@@ -342,3 +342,14 @@ fn a_hand_back_names_a_changed_variable_and_refuses_an_emptied_one() {
 
     assert_eq!(["a$$b", "other", ""].map(changes), [Some(0), Some(1), None]);
 }
+
+#[test]
+fn an_anonymous_volume_that_an_override_file_names_is_kept_without_that_file() {
+    let id = anonymous();
+    let file = format!(
+        "services: {{db: {{image: 'app:1', volumes: ['old:/data']}}}}\nvolumes: {{old: {{external: true, name: {id}}}}}\n"
+    );
+    let record = plan(&file, vec![container("db", &[(&id, "/data")])], "sha256:1").record;
+
+    assert_eq!(record.kept.services["db"].anonymous_volumes["/data"], id);
+}

@@ -77,6 +77,7 @@ impl Control {
         data.warnings.extend(self.fit_to_hosts(definitions, is_service, is_moving_here)?);
 
         data.warnings.extend(self.name_containers(definitions, taken_over)?);
+        data.warnings.extend(self.defend_own_names(definitions, is_service)?);
         self.keep_on_old_nodes(definitions, taken_over, is_moving_here)?;
         Ok(data)
     }

@@ -14,7 +14,8 @@ use super::{
     refuse,
 };
 
-const BY_HAND: &str = "remove the services with `smrctl remove DIR --wait`, and run `docker stack deploy` against Swarm";
+const BY_HAND: &str = "remove the services with `smrctl remove DIR --wait`, and run `docker stack deploy` against Swarm, \
+    with a file that gives each service the node and the volumes that `smrctl volume ls` lists";
 
 /// Returns the node on which Compose has the project of an apply.
 pub(super) fn find_project<'n>(
@@ -131,6 +132,22 @@ pub(super) async fn from_compose(
         if is_own && !inspections.contains_key(image) {
             let found = engine.get(&format!("images/{}/json", encoded(image))).await.ok().flatten();
             inspections.extend(found.map(|found| (image.clone(), found)));
+        }
+    }
+
+    // The replicas of a project that has moved already are no neighbours.
+    let own = node.containers.iter().filter(|it| ComposeProject::has(name, it));
+    let networks: BTreeSet<&String> = own.flat_map(|it| &it.networks).collect();
+    for network in networks {
+        let network = engine.network(network).await?.unwrap_or_default();
+        let attached: Vec<&String> =
+            network["Containers"].as_object().into_iter().flatten().map(|it| it.0).collect();
+
+        for id in attached {
+            if !inspections.contains_key(id) {
+                let found = engine.get(&format!("containers/{}/json", encoded(id))).await?;
+                inspections.insert(id.clone(), found.unwrap_or_default());
+            }
         }
     }
 

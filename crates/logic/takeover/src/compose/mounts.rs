@@ -35,6 +35,13 @@ impl<'a> ComposeProject<'a> {
             let outcome = match self.counterpart(replacement, mount) {
                 Counterpart::Same if mount.is_volume() => {
                     plan.record.volume_nodes.insert(source.clone(), node);
+
+                    // The override file of an earlier hand-back names it, and a laptop lacks that file.
+                    if is_anonymous_volume(source) && !has_siblings && !mount.read_only {
+                        let kept =
+                            plan.record.kept.services.entry((*object).to_owned()).or_default();
+                        kept.anonymous_volumes.insert(target.clone(), source.clone());
+                    }
                     format!("keeps the volume `{source}`")
                 }
                 Counterpart::Same => format!("keeps {source}"),
@@ -54,9 +61,15 @@ impl<'a> ComposeProject<'a> {
                     keep_directory(directory, source, node, plan);
                     format!("keeps {source}")
                 }
-                Counterpart::Copy if mount.read_only => continue,
-                Counterpart::Copy => {
+                Counterpart::Copy if mount.read_only => {
                     format!("gets a copy of this machine's file, in place of {source}")
+                }
+                Counterpart::Copy => {
+                    plan.refusals.push(Refusal::new(
+                        format!("`{object}` may write to the file {source}, and would get a copy of this machine's"),
+                        "run this command on that server, or mount the file with `:ro` and run `docker compose up -d` first",
+                    ));
+                    continue;
                 }
                 Counterpart::Different if mount.read_only => format!("no longer has `{source}`"),
                 Counterpart::Different => {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use smr_compose::escape_template;
 use smr_model::{full_image_name, published_ports, spec::PullPolicy};
 
-use super::{ComposeProject, MATCH_FIRST, Replacement};
+use super::{ComposeProject, MATCH_FIRST, Replacement, service_of};
 use crate::{Plan, Refusal};
 
 /// Returns the texts of a list, spelled as in a definition.
@@ -71,7 +71,7 @@ impl ComposeProject<'_> {
         }
     }
 
-    /// Names the variables and the command that change. Their values may be secret.
+    /// Names what changes. The values of variables and commands may be secret.
     fn differences(self, Replacement { old, spec, .. }: &Replacement<'_>) -> Vec<String> {
         let config = &self.inspection(old)["Config"];
         let variables = texts(&config["Env"]);
@@ -80,6 +80,23 @@ impl ComposeProject<'_> {
         let mut found: Vec<_> = changed
             .map(|it| format!("`{}` differs from the running container's", variable_name(it)))
             .collect();
+
+        let count = self.containers().filter(|it| service_of(it) == service_of(old)).count();
+        if !spec.is_global() && count != spec.replica_count() as usize {
+            found.push(format!(
+                "has {count} containers now, and the file asks for {}",
+                spec.replica_count()
+            ));
+        }
+
+        if let Some(name) = config["Hostname"]
+            .as_str()
+            .filter(|_| spec.network_mode == "host" && spec.engine.hostname.is_empty())
+        {
+            found.push(format!(
+                "its host name is no longer the server's; `hostname: {name}` keeps it"
+            ));
+        }
 
         // A container's description also has what its image sets.
         let Some(image) = self.inspections.get(&old.image_id).map(|it| &it["Config"]) else {
