@@ -79,6 +79,11 @@ impl Control {
         Ok(ApplyResponse { warnings, ..response })
     }
 
+    /// Brings the local copy up to date. Without a quorum, a real apply fails as a change, and a dry run as a read.
+    pub(crate) async fn barrier_for(&self, request: &ApplyRequest) -> Result<(), Error> {
+        if request.dry_run { self.barrier().await } else { self.strict_barrier().await }
+    }
+
     /// Plans and commits a valid request, and starts over if something that it read has changed.
     ///
     /// The future is boxed, because an `async fn` is compiled again in each crate that awaits it.
@@ -106,11 +111,7 @@ impl Control {
         let mut contended = None;
 
         for _ in 0..MAX_ATTEMPTS {
-            if request.dry_run {
-                self.barrier().await?
-            } else {
-                self.strict_barrier().await?
-            }
+            self.barrier_for(request).await?;
 
             let missing_image = self.missing_successor_image(request, digests, actor).await?;
             let missing_image = missing_image.as_deref();

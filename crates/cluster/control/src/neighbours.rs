@@ -153,7 +153,7 @@ impl Control {
             return Ok(Vec::new());
         }
 
-        self.barrier().await?;
+        self.barrier_for(request).await?;
         let claims = self.claims(request)?;
         if claims.is_empty() {
             return Ok(Vec::new());
