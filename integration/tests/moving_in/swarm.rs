@@ -116,7 +116,7 @@ fn a_crash_is_undone_a_pruned_network_is_named_and_a_deploy_keeps_an_anonymous_v
     let printed = shell.refused(".", "smrctl remove moved --hand-back")?;
     assert!(printed.contains("no longer has the network `Shop_default`"), "{printed}");
 
-    shell.run("shop", &format!("eval $(smrctl env); {deploy} --detach=false"))?;
+    shell.run("shop", &format!("export DOCKER_HOST=unix://$PWD/../docker.sock; docker swarm init; {deploy} --detach=false"))?;
     assert_eq!(shell.run(".", &in_task("cat /data/row"))?, "kept");
     Ok(())
 }
