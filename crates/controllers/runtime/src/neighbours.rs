@@ -1,4 +1,4 @@
-//! Follows the running containers of this node's engine, whoever has started them.
+//! Watches all running containers of this node's engine, including those of other tools.
 
 use std::{sync::Arc, time::Duration};
 

@@ -35,7 +35,7 @@ pub trait Peers {
 pub enum DependencyState {
     /// Every dependency is ready.
     Solved,
-    /// A dependency is on its way up. Only a replica that comes back from an outage waits for it.
+    /// A dependency is starting. Only a replica that restarts after an outage waits for it.
     Starting {
         /// Human-readable description of the pending dependency.
         message: String,

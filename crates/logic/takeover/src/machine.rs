@@ -8,7 +8,7 @@
 //!                                   Restoring -> Undone
 //! ```
 //!
-//! The runner stores a phase before its first command. After a crash it goes on from [`TakeOver::interrupt`].
+//! The runner stores a phase before its first command. After a crash it resumes with [`TakeOver::interrupt`].
 
 use smr_wire::TakeOverPhase as Phase;
 

@@ -170,7 +170,7 @@ reason_codes! {
     BackupsMissing: Data,
     /// Another machine has written into the series of its backups.
     BackupsShared: Data,
-    /// Its directory was deleted, and it goes on without the files.
+    /// Its directory was deleted, and it runs without the files.
     DirectoryDeleted: Data,
     /// It has started on an empty volume in the place of its data.
     EmptyStart: Data,

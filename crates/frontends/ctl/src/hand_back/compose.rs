@@ -278,7 +278,7 @@ fn write_override(compose: &DockerCompose<'_>, plan: &Plan) -> Result<(), Error>
     let Some((path, text)) = &plan.override_file else { return Ok(()) };
     fs::write(path, text).map_err(|source| Error::Write { path: path.clone(), source })?;
 
-    // Whoever names the files would have to name this one too, in every later command.
+    // With `-f`, Compose ignores the override file, so every later command would have to name it.
     let is_read = compose.files.is_empty()
         && compose.config().is_ok_and(|config| {
             HandBack { config: &config }.override_file(&plan.mounts) == Ok(None)
