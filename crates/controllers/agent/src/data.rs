@@ -136,11 +136,15 @@ impl<'a> Backups<'a> {
         let mut snapshots = listing.views();
 
         let own_until = self.own_backups_until()?;
-        for snapshot in &mut snapshots {
+        let accepted = self.work.jobs.control.data_plan().accepted_doubts(self.work.replica)?;
+        let Series { replica, origin } = &self.series;
+
+        for snapshot in
+            snapshots.iter_mut().filter(|it| it.origin == *origin && it.replica == *replica)
+        {
             snapshot.foreign = own_until.is_some_and(|until| snapshot.time > until)
-                && snapshot.origin == self.series.origin
-                && snapshot.replica == self.series.replica
                 && !(snapshot.before_restore || snapshot.doubted);
+            snapshot.doubted &= !accepted.iter().any(|period| period.contains(&snapshot.time));
         }
 
         // A recreated container continues the series under the name of its predecessor.
@@ -148,6 +152,12 @@ impl<'a> Backups<'a> {
             snapshot.replica = self.work.replica.generated_name();
         }
         Ok(snapshots)
+    }
+
+    /// Returns the image that the replica runs. After a failed release, the definition has another one.
+    fn replica_image(&self) -> String {
+        let status = self.work.jobs.control.assigned_status(self.work.replica);
+        status.ok().flatten().map(|status| status.image).unwrap_or_default()
     }
 
     /// Returns what a snapshot of these mounts covers.

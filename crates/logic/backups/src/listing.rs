@@ -58,6 +58,7 @@ impl ListedSnapshot {
             replica: short(&self.hostname, 140),
             mode: mode.unwrap_or(BackupMode::Live),
             origin: short(self.tag_value("origin"), 32),
+            image: short(self.tag_value("image"), 300),
             before_restore: self.has_tag(BEFORE_RESTORE),
             doubted: self.has_tag(DOUBTED),
             foreign: false,

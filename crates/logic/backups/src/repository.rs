@@ -139,14 +139,18 @@ impl Series {
         ))
     }
 
-    /// Returns the arguments that give a `partial` snapshot its final tags.
-    pub fn tag_arguments(id: &str, kind: SnapshotKind) -> Vec<String> {
+    /// Returns the arguments that give a `partial` snapshot its final tags. `image` has written the data.
+    pub fn tag_arguments(id: &str, kind: SnapshotKind, image: &str) -> Vec<String> {
         let tags = match kind {
             SnapshotKind::Backup => COMPLETE,
             SnapshotKind::Doubted => &format!("{COMPLETE},{DOUBTED}"),
             SnapshotKind::BeforeRestore => BEFORE_RESTORE,
         };
-        words(&format!("tag --add {tags} --remove {PARTIAL} {id}"))
+        // restic splits tags at commas, and a restricted worker writes its own statuses.
+        let is_plain = image.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',');
+        let image = if is_plain { image } else { "" };
+
+        words(&format!("tag --add {tags},image={image} --remove {PARTIAL} {id}"))
     }
 
     /// Returns the arguments that remove the backups beyond `keep`, unless all are kept.

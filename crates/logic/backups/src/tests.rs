@@ -119,6 +119,15 @@ fn a_doubted_snapshot_is_restored_only_by_its_id() {
 }
 
 #[test]
+fn a_snapshot_names_the_image_that_wrote_its_data() {
+    let tags = |image| Series::tag_arguments("1", crate::SnapshotKind::Backup, image).remove(2);
+    assert_eq!(tags("a,doubted --remove"), "complete,image=");
+
+    let views = listing(&[&tags("postgres:15").replace(',', " "), "complete"]).views();
+    assert_eq!([&views[0].image, &views[1].image], ["postgres:15", ""]);
+}
+
+#[test]
 fn backups_count_as_vanished_until_an_earlier_one_is_back() {
     let series = Series { replica: "db-1".into(), origin: "a".into() };
     let original = listing(&["complete origin=a"]);

@@ -142,6 +142,9 @@ pub struct BackupSeries {
     /// The time of a snapshot that another machine has added to the previous series, which was left for that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub foreign: Option<Timestamp>,
+    /// From when to when the data was doubted, if a user has then accepted it. Its snapshots keep their tag.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accepted: Option<(Timestamp, Timestamp)>,
 }
 
 impl VolumeData {

@@ -59,16 +59,21 @@ impl Control {
             if state(DataJob::Backup).is_none() {
                 continue;
             }
-            let id = plan.volume_data(volume.node_id, &volume.source)?.unwrap_or_default().id;
+            let data = plan.volume_data(volume.node_id, &volume.source)?.unwrap_or_default();
+            let id = &data.id;
             let last = match plan.series_of(replica).ok().flatten() {
-                Some(series) => {
-                    let is_covered = |(path, covered): (&String, &String)| {
-                        *covered == id && (!id.is_empty() || *path == volume.mount_point)
-                    };
-                    series.ids.iter().any(is_covered).then_some(series.last)
-                }
                 // Older versions have not recorded what a backup covers.
-                None => success(DataJob::Backup).filter(|time| *time > volume.since),
+                None if data.series.is_empty() => {
+                    success(DataJob::Backup).filter(|time| *time > volume.since)
+                }
+                // A volume that the replica no longer mounts has only its own record.
+                current => {
+                    let is_covered = |(path, covered): (&String, &String)| {
+                        covered == id && (!id.is_empty() || *path == volume.mount_point)
+                    };
+                    let all = current.iter().chain(data.series.values());
+                    all.filter(|it| it.ids.iter().any(is_covered)).map(|it| it.last).max()
+                }
             };
             volume.backup = Some(BackupState { last, checked: last.and(success(DataJob::Check)) });
         }

@@ -47,7 +47,7 @@ impl Backups<'_> {
         let is_doubted =
             covered.values().chain(afterwards.values()).any(|it| it.suspect_since().is_some());
         let kind = if is_doubted { SnapshotKind::Doubted } else { SnapshotKind::Backup };
-        self.restic(&Series::tag_arguments(&id, kind)).await?;
+        self.restic(&Series::tag_arguments(&id, kind, &self.replica_image())).await?;
         let listing = self.open_repository(false).await?;
         let snapshot = listing.successor(&id).ok_or(Failure::NothingSaved)?.view();
         let after_snapshot = |cause| Failure::AfterSnapshot(snapshot.id.clone(), Box::new(cause));

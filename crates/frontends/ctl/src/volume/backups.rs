@@ -194,6 +194,9 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
             snapshot.id
         ));
     }
+    if args.into.is_none() {
+        note_other_image(settings, &client, name, snapshot).await;
+    }
     (request.action, request.snapshot, request.dry_run) =
         (DataAction::Restore, snapshot.id.clone(), true);
     (request.node, request.into) =
@@ -239,6 +242,22 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
         }
     }
     Ok(DONE)
+}
+
+/// A database may not open the files of another major version. A dump is meant for that.
+async fn note_other_image(settings: &Settings, client: &Client, name: &str, snapshot: &Snapshot) {
+    let Snapshot { id, image: then, mode, .. } = snapshot;
+    if then.is_empty() || *mode == BackupMode::Dump {
+        return;
+    }
+
+    let all = replicas(client, name).await.unwrap_or_default();
+    if let Some(now) = all.iter().map(|it| &it.image).find(|now| !now.is_empty() && *now != then) {
+        settings.printer.note(format_args!(
+            "warning: snapshot {id} has the files of `{then}`, but {name} runs `{now}`; if that cannot open \
+             them, deploy `{then}` first"
+        ));
+    }
 }
 
 /// Waits until a replica runs on the node that has its data now, and has stayed up there.

@@ -211,8 +211,9 @@ impl Plan<'_> {
                 &format!("what `{source}` has now was accepted as its data"),
             );
         }
-        if data.suspect_since().is_some() {
+        if let Some(since) = data.suspect_since() {
             data.accept();
+            data.series.values_mut().for_each(|series| series.accepted = Some((since, self.now)));
         }
         data.deleted_at = None;
         data.may_be_empty |= may_be_empty;

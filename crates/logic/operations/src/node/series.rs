@@ -1,6 +1,6 @@
 //! The series of a replica's backups. It is recorded with the data, so it outlives the object.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use jiff::Timestamp;
 use smr_model::{
@@ -36,6 +36,22 @@ impl Plan<'_> {
             );
         }
         Ok(all.into_iter().max_by_key(|it| it.last))
+    }
+
+    /// Returns the periods whose `doubted` snapshots have what a user has since accepted as the data.
+    pub fn accepted_doubts(&self, replica: &ReplicaKey) -> Result<Vec<RangeInclusive<Timestamp>>> {
+        let mut periods = Vec::new();
+
+        for volume in self.written_volumes(replica)? {
+            let data = self.volume_data(volume.node, &volume.source)?.unwrap_or_default();
+            // A snapshot has all volumes of the replica.
+            if data.suspect_since().is_some() {
+                return Ok(Vec::new());
+            }
+            let accepted = data.series.values().filter_map(|series| series.accepted);
+            periods.extend(accepted.map(|(since, until)| since..=until));
+        }
+        Ok(periods)
     }
 
     /// Returns the time after which a snapshot in a series is not of this data. A backup that has

@@ -193,6 +193,9 @@ pub struct Snapshot {
     pub mode: BackupMode,
     /// Identifies the cluster and the object that made it.
     pub origin: String,
+    /// The image that the replica ran; empty for the snapshots of earlier versions.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub image: String,
     /// Whether it has what a restore replaced. It is neither chosen nor removed automatically.
     #[serde(skip_serializing_if = "is_default")]
     pub before_restore: bool,

@@ -258,7 +258,8 @@ impl<'a> Execution<'a> {
     async fn save_dump(&self) -> Result {
         let backups = self.own_backups().await?;
         let (id, _) = backups.save_dump(&backups.work.ready_container().await?).await?;
-        backups.restic(&Series::tag_arguments(&id, SnapshotKind::BeforeRestore)).await?;
+        let image = backups.replica_image();
+        backups.restic(&Series::tag_arguments(&id, SnapshotKind::BeforeRestore, &image)).await?;
         let listing = backups.open_repository(false).await?;
         let Snapshot { id, .. } = listing.successor(&id).ok_or(Failure::NothingSaved)?.view();
         self.saved.get_or_init(|| id);
