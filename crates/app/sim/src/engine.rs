@@ -348,7 +348,7 @@ impl Engine {
                 Outcome::Removed(ids.clone())
             }
             EngineOp::Connect(ports) => {
-                Outcome::Connected(ports.iter().map(|port| (*port, true)).collect())
+                Outcome::Connected(ports.iter().map(|port| (*port, true)).collect(), [].into())
             }
             EngineOp::Check(id) => match self.containers.get_mut(id) {
                 None => not_found(),

@@ -100,15 +100,22 @@ pub(crate) async fn connect(
     ports: &BTreeSet<u16>,
     published: &BTreeSet<u16>,
 ) -> Outcome {
-    let mut answers = BTreeMap::new();
+    let (mut answers, mut on_loopback) = (BTreeMap::new(), BTreeSet::new());
     let Ok(container) = running_container(engine, id).await else {
-        return Outcome::Connected(answers);
+        return Outcome::Connected(answers, on_loopback);
     };
 
     if let Some(pid) = container.pid.filter(|_| !published.is_empty())
         && let Some(listening) = crate::sockets::listening_ports(pid, &container.id).await
     {
-        answers.extend(published.iter().map(|port| (*port, listening.contains(port))));
+        for &port in published {
+            let is_reachable = listening.contains(&(port, crate::sockets::Scope::Any));
+            answers.insert(port, is_reachable);
+            on_loopback.extend(
+                (!is_reachable && listening.contains(&(port, crate::sockets::Scope::Loopback)))
+                    .then_some(port),
+            );
+        }
     }
 
     for address in container.addresses.into_values() {
@@ -121,7 +128,7 @@ pub(crate) async fn connect(
                 .flatten(),
         );
     }
-    Outcome::Connected(answers)
+    Outcome::Connected(answers, on_loopback)
 }
 
 async fn try_port(address: IpAddr, port: u16) -> Option<(u16, bool)> {

@@ -328,8 +328,9 @@ pub enum Outcome {
     Removed(Vec<String>),
     /// The claims were persisted. Holds the replica's complete, updated volume locations.
     Claimed(ReplicaVolumes),
-    /// Holds whether each port that has answered accepts connections.
-    Connected(BTreeMap<u16, bool>),
+    /// Holds whether each port that has answered accepts connections, and the published ones that
+    /// are open only on the container's loopback address.
+    Connected(BTreeMap<u16, bool>, std::collections::BTreeSet<u16>),
     /// The action succeeded.
     Done,
     /// The action failed.

@@ -56,9 +56,11 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
         replica.status.reason.take_if(|reason| reason.code == ReasonCode::VolumeMissing);
     }
     match outcome {
-        Outcome::Connected(answers) => replica.memory.port_checks.record(now, answers),
+        Outcome::Connected(answers, on_loopback) => {
+            replica.memory.port_checks.record(now, answers, on_loopback)
+        }
         Outcome::Failed(_) if kind == ActionKind::Connect => {
-            replica.memory.port_checks.record(now, [].into())
+            replica.memory.port_checks.record(now, [].into(), [].into())
         }
         Outcome::Failed(problem) => record_failure(now, replica, kind, problem, hash),
         Outcome::Created(container) => {

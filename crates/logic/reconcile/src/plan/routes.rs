@@ -38,14 +38,22 @@ pub(crate) struct PortChecks {
     answers: BTreeMap<u16, bool>,
     /// How often in a row each port has refused since it accepted.
     refusals: BTreeMap<u16, u32>,
+    /// The published ports that no client can reach. They refuse, although they have never accepted.
+    on_loopback: BTreeSet<u16>,
 }
 
 impl PortChecks {
-    pub(super) fn record(&mut self, now: Timestamp, answers: BTreeMap<u16, bool>) {
+    pub(super) fn record(
+        &mut self,
+        now: Timestamp,
+        answers: BTreeMap<u16, bool>,
+        on_loopback: BTreeSet<u16>,
+    ) {
         self.last_at = Some(now);
+        self.on_loopback = on_loopback;
 
         for (port, has_accepted) in answers {
-            if self.is_open(port) && !has_accepted {
+            if !has_accepted && (self.is_open(port) || self.on_loopback.contains(&port)) {
                 let refusals = self.refusals.entry(port).or_default();
                 *refusals = REFUSALS_TO_CLOSE.min(*refusals + 1);
             } else {
@@ -164,7 +172,16 @@ impl Replica {
                 Some((route, port)) => format!("port {port} of the route `{route}`"),
                 None => {
                     let mut ports = published_ports(rendered).into_iter();
-                    format!("the published port {}", ports.find(|port| checks.has_closed(*port))?)
+                    let port = ports.find(|port| checks.has_closed(*port))?;
+
+                    if checks.on_loopback.contains(&port) {
+                        let message = format!(
+                            "the published port {port} accepts no connections from outside the container; listen on \
+                             0.0.0.0 instead of 127.0.0.1"
+                        );
+                        return Some(Reason::new(ReasonCode::PortClosed, message));
+                    }
+                    format!("the published port {port}")
                 }
             };
 

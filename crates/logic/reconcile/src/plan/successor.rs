@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use smr_model::{
-    EngineState, ImageState, Reason, ReasonCode, ReplicaState,
+    EngineState, ImageState, MountKind, Reason, ReasonCode, ReplicaState,
     spec::{PullPolicy, RestartPolicy, UpdateOrder},
 };
 
@@ -50,12 +50,13 @@ impl Planner<'_> {
         main: &ObservedContainer,
     ) {
         let memory = &self.replica.memory;
-        let serves = memory.serving_id.as_ref() == Some(&main.id)
+        let serves = memory.serving_id.as_ref() == Some(&main.id) && self.can_serve(main, target);
+        let stays = (serves || self.holds_volumes(main))
             && main.spec_hash != target.main_hash
             && memory.kill.is_none()
             && self.replica.previous.is_none();
 
-        if !serves || !self.can_serve(main, target) {
+        if !stays {
             self.enter(ReplicaState::Created, None);
             (self.replica.status.quick_deaths, self.replica.status.restart_attempts) = (0, None);
             return self.remove_all(true);
@@ -64,9 +65,18 @@ impl Planner<'_> {
         self.expect_replacement(target);
         self.create(desired, target);
 
-        if main.has_exited() && self.plan.action.is_none() {
+        if serves && main.has_exited() && self.plan.action.is_none() {
             self.restart_previous(main, target);
         }
+    }
+
+    /// Returns whether a container that has ended keeps its volumes from `docker volume prune`. If the engine
+    /// refuses the successor, nothing else would.
+    fn holds_volumes(&self, container: &ObservedContainer) -> bool {
+        self.replica.stops_first()
+            && self.replica.wanted.as_ref().is_some_and(|it| !it.runs_once)
+            && container.state == EngineState::Exited
+            && container.mounts.iter().any(|mount| mount.kind == MountKind::Volume)
     }
 
     /// Returns whether an outdated container runs, or can be restarted.
@@ -110,7 +120,7 @@ impl Planner<'_> {
         self.replica.stops_first()
             && !(target.rendered.is_scheduled || target.rendered.is_skipped)
             && previous.spec_hash != target.main_hash
-            && self.can_serve(previous, target)
+            && (self.can_serve(previous, target) || self.holds_volumes(previous))
             && !main.as_ref().is_some_and(has_taken_over)
     }
 

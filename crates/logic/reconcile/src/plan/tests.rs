@@ -153,9 +153,10 @@ impl Story {
             | Action::Readiness { .. }
             | Action::RemoveVolumes { .. }
             | Action::Liveness { .. } => Outcome::Done,
-            Action::Connect { ports, published, .. } => {
-                Outcome::Connected(ports.union(published).map(|port| (*port, true)).collect())
-            }
+            Action::Connect { ports, published, .. } => Outcome::Connected(
+                ports.union(published).map(|port| (*port, true)).collect(),
+                [].into(),
+            ),
             Action::Claim { claims } => {
                 let mut known = self.replica.locations.volumes.clone();
                 known.claim(claims).unwrap();

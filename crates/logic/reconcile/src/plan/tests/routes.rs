@@ -5,6 +5,7 @@ use smr_model::ReasonCode;
 use super::*;
 
 const EXPOSED: u16 = 8000;
+const ON_LOOPBACK: u16 = 5173;
 
 /// Returns a release with a route that has no port.
 fn site(image: &str) -> Rendered {
@@ -27,7 +28,8 @@ impl Story {
             while let Some(action) = self.plan().action {
                 let mut outcome = self.good_outcome(&action);
                 match &mut outcome {
-                    Outcome::Connected(answers) => {
+                    Outcome::Connected(answers, on_loopback) => {
+                        on_loopback.extend(answers.keys().filter(|port| **port == ON_LOOPBACK));
                         *answers =
                             answers.keys().map(|port| (*port, open.contains(port))).collect();
                     }
@@ -81,7 +83,7 @@ fn the_exposed_port_is_used_only_while_the_default_refuses() {
     story.replica.memory = PlannerState::default();
     let check = story.plan().action.unwrap();
     assert_eq!(story.replica.status.route_ports["a.test"], EXPOSED, "after a restart of smr");
-    story.record_outcome(&check, Outcome::Connected([(EXPOSED, true)].into()));
+    story.record_outcome(&check, Outcome::Connected([(EXPOSED, true)].into(), [].into()));
     story.release_first(site("b"));
     assert_eq!(story.listen_on(&[EXPOSED]), ("id2", EXPOSED));
     assert_eq!(story.listen_on(&[80, EXPOSED]), ("id2", 80));
@@ -116,4 +118,15 @@ fn a_published_port_that_has_closed_is_reported_and_one_that_never_opened_is_not
 
     story.listen_on(&[80, 3306]);
     assert_eq!(story.replica.status.reason, None);
+}
+
+#[test]
+fn a_published_port_that_is_open_only_on_loopback_is_reported() {
+    let number = ON_LOOPBACK.to_string();
+    let port = smr_model::PortMapping { container: number.clone(), host: number, mode: None };
+    let mut story = Story::new(Rendered { ports: vec![port], ..site("a") });
+
+    story.listen_on(&[80]);
+    let reason = story.replica.status.reason.clone().unwrap();
+    assert!(reason.message.ends_with("instead of 127.0.0.1"), "{reason:?}");
 }

@@ -147,6 +147,18 @@ fn a_container_that_restarts_on_failure_does_so_while_its_successor_cannot_start
 }
 
 #[test]
+fn a_container_that_has_ended_keeps_its_volumes_from_a_prune_until_its_successor_exists() {
+    let next = Rendered { restart: smr_model::spec::RestartPolicy::Never, ..rendered("b") };
+    let mut story =
+        changed_to(DesiredReplica { target: wanted(next).target, ..after_failed_migration() });
+
+    story.die(0);
+    let volume = smr_model::Mount { kind: smr_model::MountKind::Volume, ..Default::default() };
+    story.replica.main.as_mut().unwrap().mounts.push(volume);
+    assert_eq!(kinds(&mut story), []);
+}
+
+#[test]
 fn an_init_container_runs_before_the_stop_unless_it_writes_to_a_volume() {
     let order = |mounts| {
         let init = Some(EngineSpec { image: "i".to_owned(), mounts, ..EngineSpec::default() });
