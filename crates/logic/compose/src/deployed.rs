@@ -71,6 +71,8 @@ impl DeployedProject<'_> {
     ) -> ReusedDirectories {
         let mut result = ReusedDirectories::default();
         let mut services = self.services_in(definitions);
+        self.keep_written_files(&mut services, mounts);
+
         let converted = mounts.iter().filter_map(|it| {
             Some((*it, mount_at(services.get(&*it.service)?, &it.mount_point)?.clone()))
         });

@@ -51,8 +51,12 @@ impl Converter<'_> {
     /// Notes which directory a mount stands for.
     pub(super) fn track_directory(&mut self, name: &str, mount: &Located<Mount>, path: &FilePath) {
         let (at, service) = (&mount.location, service_object_name(&self.group, name));
-        self.warn_of_source_over_build(name, mount, path);
-        let ignored = self.ignore_rules(&path.path, at);
+        let mut ignored = Vec::new();
+        if !matches!(self.files.entry(&path.path), Entry::File { .. }) {
+            self.warn_of_source_over_build(name, mount, path);
+            ignored = self.ignore_rules(&path.path, at);
+        }
+
         self.directory_mounts.entry(service.clone()).or_default().push(DirectoryMount {
             group: self.group.clone(),
             service,

@@ -273,14 +273,17 @@ impl Converter<'_> {
                 let Some(path) = mount.path().cloned() else { return };
                 let local = self.convert_options.local;
                 let destination = destination(mount, local, self.files, &self.directories);
-                let is_directory = match destination {
+                // A file that the service may write to is data, as a directory is.
+                let is_tracked = match destination {
                     Destination::Files { .. } | Destination::Volume { .. } => true,
-                    Destination::Host { .. } if path.relative => {
-                        matches!(self.files.entry(&path.path), Entry::Directory(_) | Entry::Missing)
+                    Destination::Host { .. } | Destination::File { .. } if path.relative => {
+                        let entry = self.files.entry(&path.path);
+                        !mount.is_read_only()
+                            || matches!(entry, Entry::Directory(_) | Entry::Missing)
                     }
                     _ => false,
                 };
-                if is_directory {
+                if is_tracked {
                     self.track_directory(name, mount, &path);
                 }
                 match destination {

@@ -95,7 +95,8 @@ impl Converter<'_> {
         let limits = resources.and_then(|it| it.limits.as_ref());
         let reserved = resources.and_then(|it| it.reservations.as_ref());
         let cpus = limits.and_then(|it| it.cpus.as_ref()).or(service.cpus.as_ref());
-        match (cpus, &service.cpu_quota) {
+        // Zero means no limit.
+        match (cpus.filter(|cpus| cpus.0 != 0.0), &service.cpu_quota) {
             (Some(cpus), _) => spec.put("cpus", Yaml::Literal(cpus.0.to_string()), &cpus.location),
             (None, Some(quota)) if quota.0 > 0 => {
                 let period = service.cpu_period.as_ref().map_or(100_000, |it| it.0).max(1);

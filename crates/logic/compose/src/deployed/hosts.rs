@@ -105,6 +105,8 @@ impl DeployedProject<'_> {
             let bridge = external_networks(spec).find(|it| self.host_networks.contains_key(*it));
             if let Some(network) = bridge.or((!linked.is_empty()).then_some("bridge")) {
                 group.cause = Some(format!("each node has its own network `{network}`"));
+            } else if spec.networks.iter().any(|it| !it.engine_aliases.is_empty()) {
+                group.cause = Some(format!("the engine knows `{name}` only on its own node"));
             } else if has_loopback && spec.network_mode == "host" {
                 group.cause =
                     Some(format!("`{name}` reaches only the loopback ports of its own node"));

@@ -87,6 +87,43 @@ impl DeployedProject<'_> {
         sources
     }
 
+    /// Turns the copy of a file into a mount, if the service has so far written to a node's original.
+    /// The mount is then redirected like that of a directory.
+    pub(super) fn keep_written_files(
+        &self,
+        services: &mut Services<'_>,
+        mounts: &[&DirectoryMount],
+    ) {
+        let recorded = self.recorded();
+        let is_on_a_node =
+            |path: &String| matches!(recorded.get(path), Some(DirectorySource::Host { .. }));
+
+        for mount in mounts.iter().filter(|mount| is_on_a_node(&mount.path)) {
+            let Some(spec) = services.get_mut(&*mount.service) else { continue };
+            let position = spec.resources.iter().position(|it| it.mount_point == mount.mount_point);
+            let Some(copy) = position.map(|position| spec.resources.remove(position)) else {
+                continue;
+            };
+
+            let is_local = !copy.host_path.is_empty();
+            spec.volumes.push(Volume {
+                kind: if is_local { VolumeType::Bind } else { VolumeType::Volume },
+                host_path: copy.host_path,
+                mount_point: copy.mount_point,
+                selinux: copy.selinux,
+                ..Volume::default()
+            });
+
+            // The order is part of the definition, which must not depend on where it is applied.
+            let stored = self.services.get(&*mount.service).map(|(stored, _)| &stored.volumes);
+            let earlier =
+                stored.into_iter().flatten().position(|it| it.mount_point == mount.mount_point);
+            if let Some(later) = earlier.and_then(|position| spec.volumes.get_mut(position..)) {
+                later.rotate_right(later.len().min(1));
+            }
+        }
+    }
+
     /// Returns the recorded directories, except those whose volume or node has been removed.
     fn recorded(&self) -> ProjectDirectories {
         let all = self.directories.clone().into_iter().flatten();

@@ -141,6 +141,25 @@ fn a_directory_stays_what_it_first_became_even_without_a_record() {
 }
 
 #[test]
+fn a_file_that_a_service_writes_on_a_node_becomes_a_copy_only_with_ro() {
+    let web =
+        |option| format!("web: {{image: a, volumes: ['./acme.json:/a{option}', 'files:/b']}}");
+    let mut it = Cluster { files: vec![("acme.json", "")], ..Cluster::default() };
+    it.apply(NODE, &web(""));
+    let before = it.service("web").clone();
+
+    it.files = vec![("acme.json", "{}")];
+    for site in [LAPTOP, NODE] {
+        let warnings = it.apply(site, &web(""));
+        assert_eq!(warnings.contains("the data of `./acme.json` is in"), site == LAPTOP);
+        assert_eq!(*it.service("web"), before);
+    }
+
+    it.apply(LAPTOP, &web(":ro"));
+    assert_eq!(it.service("web").resources.len(), 1);
+}
+
+#[test]
 fn what_an_older_client_stored_is_not_replaced() {
     let mut it = Cluster::with(LAPTOP, DB);
     it.objects.extend(Cluster::with(NODE, DB).objects);
