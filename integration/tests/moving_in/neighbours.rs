@@ -48,3 +48,23 @@ fn an_anonymous_volume_is_found_by_its_id_and_a_second_writer_is_awaited_or_repo
     shell.run(".", "docker stop old")?;
     shell.until(problems, "0")
 }
+
+#[test]
+fn a_neighbour_that_takes_the_name_of_a_service_is_reported() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let shell = Shell::new(&lab, &node)?;
+
+    shell.run(".", "docker network create proxy")?;
+    shell.write("shop", &format!("services: {{db: {{{WEB}, tmpfs: /data}}, web: {{{WEB}, tmpfs: /data, networks: [default, proxy]}}}}\nnetworks: {{proxy: {{external: true}}}}\n"))?;
+    shell.run("shop", "smrctl apply . --wait")?;
+
+    let problems = "smrctl status | grep -c 'the name `db` leads to container `other`'";
+    shell.run(
+        ".",
+        "docker run -d --name other --network proxy --network-alias db busybox:latest sleep 900",
+    )?;
+    shell.until(problems, "1")?;
+    shell.run(".", "docker kill other")?;
+    shell.until(problems, "0")
+}

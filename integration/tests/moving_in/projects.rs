@@ -202,6 +202,29 @@ fn a_laptop_takes_over_through_another_node_and_later_applies_keep_data_and_imag
 }
 
 #[test]
+fn a_file_that_the_service_writes_stays_the_servers_and_a_moved_directory_is_refused() -> Result<()>
+{
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let node = Node::start(&lab, "")?;
+    let shell = Shell::new(&lab, &node)?;
+    let file = format!(
+        "name: shop\nservices:\n  web: {{{WEB}, volumes: ['./acme.json:/data/acme.json']}}\n"
+    );
+
+    shell.write("old", &file)?;
+    shell.run("old", "echo live >acme.json; docker compose up -d; mv ../old ../server")?;
+    let printed = shell.refused("server", "smrctl apply . --take-over")?;
+    assert!(printed.contains("may have been moved"), "{printed}");
+    shell.run("server", "docker compose up -d --force-recreate; smrctl apply . --take-over")?;
+
+    shell.write("checkout", &file.replace("init: true", "init: true, environment: {NEW: '1'}"))?;
+    shell.run("checkout", "echo stale >acme.json; smrctl apply . --wait")?;
+    shell.run(".", "docker exec shop-web-1 sh -c 'echo renewed >>/data/acme.json'")?;
+    assert_eq!(shell.run("server", "xargs <acme.json")?, "live renewed");
+    Ok(())
+}
+
+#[test]
 fn a_project_that_began_on_smr_is_handed_to_compose_or_stays() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
     let node = Node::start(&lab, "")?;

@@ -12,8 +12,8 @@ use http_body_util::{BodyExt as _, Full};
 use serde_json::Value;
 use smr_keyspace::OBJECTS;
 use smr_model::{
-    DEFAULT_PREFIX, Definition, Health, Kind, Neighbour, Spec, annotations::SWARM_NAME,
-    project_group, published_ports, spec::ContainersSpec,
+    DEFAULT_PREFIX, Definition, Health, Kind, Neighbour, Spec, TroubleSubject,
+    annotations::SWARM_NAME, project_group, published_ports, spec::ContainersSpec,
 };
 use smr_takeover::{Claims, PortClaim, Refusal};
 use smr_wire::{ErrorDetail, NodeNeighbours, NodeView, Warning};
@@ -171,6 +171,17 @@ impl Control {
             return Err(findings.refusals.into());
         }
         Ok(findings.warnings.into_iter().map(|message| Warning { message }).collect())
+    }
+
+    /// Finds the names of services that lead elsewhere, in an engine's list of running containers.
+    pub fn shadowed_names(&self, running: &Value) -> Result<Vec<(TroubleSubject, String)>, Error> {
+        let stored = self.stored_objects()?;
+        let definitions = stored.objects.iter().map(|object| &object.definition);
+        let services: Vec<_> = definitions
+            .filter_map(|it| Some((&*it.meta.group, &*it.meta.name, containers(it)?)))
+            .collect();
+
+        Ok(smr_takeover::shadowed_names(running, &services))
     }
 
     /// Returns whether a group has a `containers` object.

@@ -14,6 +14,8 @@ use crate::Plan;
 const WINDOW: Duration = Duration::from_mins(1);
 const MIN_REQUESTS: u64 = 10;
 const MIN_FAILED_PERCENT: u64 = 90;
+/// Each request that finds no backend waits long for one, so a single visitor never makes ten.
+const MIN_UNREACHABLE: u32 = 3;
 /// It works again when most requests in this time were served.
 const RECOVERY_WINDOW: Duration = Duration::from_secs(10);
 /// Without requests nothing shows that it still fails, or that it has recovered.
@@ -26,6 +28,8 @@ pub struct RequestCounts {
     pub served: u32,
     /// The others.
     pub failed: u32,
+    /// Those of them for which no backend accepted a connection.
+    pub unreachable: u32,
 }
 
 /// The recent requests of all routes that have not opted out of alerts.
@@ -44,6 +48,8 @@ struct History {
     failure: Option<(Duration, String)>,
     /// Whether it failed before it got a new backend, and no request has shown yet if that has helped.
     is_on_probation: bool,
+    /// By name, the same for each of several replicas. One of two that fails leaves the route half alive.
+    replicas: BTreeMap<String, History>,
 }
 
 impl FailingRoutes {
@@ -61,16 +67,16 @@ impl FailingRoutes {
             let history = routes.entry((format!("{group}/{name}"), it.route.key())).or_default();
             history.backends.extend(it.backends.iter().map(|backend| backend.address));
             history.is_external = !it.route.uses_replicas();
+
+            for backend in it.backends.iter().filter(|_| it.backends.len() > 1) {
+                let replica = history.replicas.entry(backend.replica.generated_name()).or_default();
+                replica.backends.insert(backend.address);
+            }
         }
 
         for (key, history) in &mut routes {
-            let Some(known) = self.routes.remove(key) else { continue };
-            if history.backends.is_subset(&known.backends) {
-                history.samples = known.samples;
-                history.failure = known.failure;
-                history.is_on_probation = known.is_on_probation;
-            } else {
-                history.is_on_probation = known.is_on_probation || known.failure.is_some();
+            if let Some(known) = self.routes.remove(key) {
+                history.inherit(known);
             }
         }
         self.routes = routes;
@@ -93,39 +99,99 @@ impl FailingRoutes {
         let Some(history) = self.routes.get_mut(&(service.to_owned(), route.to_owned())) else {
             return;
         };
-        history.samples.retain(|(time, _)| now < *time + WINDOW);
-        history.samples.push_back((now, counts));
+        history.record(counts, cause, now);
 
-        let (served, failed) = history.sum(WINDOW, now);
-        let total = served + failed;
-        let begins = total >= MIN_REQUESTS && failed * 100 >= total * MIN_FAILED_PERCENT;
-        let continues = std::mem::take(&mut history.is_on_probation) && counts.served == 0;
-        if counts.failed > 0 && (begins || continues || history.is_failing(now)) {
-            history.failure = Some((now, cause.to_owned()));
+        // The failure of the whole route says it all, and its replicas must not outlast it.
+        if history.is_failing(now) {
+            for replica in history.replicas.values_mut() {
+                *replica = History {
+                    backends: std::mem::take(&mut replica.backends),
+                    ..History::default()
+                };
+            }
         }
+    }
 
-        let (served, failed) = history.sum(RECOVERY_WINDOW, now);
-        if served > failed && history.failure.take().is_some() {
-            history.samples.clear();
+    /// Adds the latest responses of one replica, after those of its route.
+    pub fn record_replica(
+        &mut self,
+        service: &str,
+        (route, replica): (&str, &str),
+        counts: RequestCounts,
+        cause: &str,
+        now: Duration,
+    ) {
+        let route = self.routes.get_mut(&(service.to_owned(), route.to_owned()));
+        if let Some(history) =
+            route.filter(|it| !it.is_failing(now)).and_then(|it| it.replicas.get_mut(replica))
+        {
+            history.record(counts, cause, now);
         }
     }
 
     /// Returns the routes that fail, each with the cause.
     pub fn failing(&self, now: Duration) -> impl Iterator<Item = (TroubleSubject, String)> {
-        let failing = self.routes.iter().filter(move |(_, history)| history.is_failing(now));
+        let all = self.routes.iter().flat_map(|((service, route), history)| {
+            let replicas =
+                history.replicas.iter().map(move |(name, it)| (service, route, Some(name), it));
+            replicas.chain([(service, route, None, history)])
+        });
 
-        failing.filter_map(|((service, route), history)| {
-            let subject = TroubleSubject::Route {
-                service: service.clone(),
-                route: route.clone(),
-                is_external: history.is_external,
-            };
-            Some((subject, history.failure.as_ref()?.1.clone()))
-        })
+        all.filter(move |(.., history)| history.is_failing(now)).filter_map(
+            |(service, route, replica, history)| {
+                let subject = TroubleSubject::Route {
+                    service: service.clone(),
+                    route: replica.map_or_else(
+                        || route.clone(),
+                        |name| format!("{route} at the replica {name}"),
+                    ),
+                    is_external: history.is_external,
+                };
+                Some((subject, history.failure.as_ref()?.1.clone()))
+            },
+        )
     }
 }
 
 impl History {
+    /// Continues an earlier history, unless a backend is new.
+    fn inherit(&mut self, mut known: Self) {
+        for (name, replica) in &mut self.replicas {
+            if let Some(known) = known.replicas.remove(name) {
+                replica.inherit(known);
+            }
+        }
+
+        if self.backends.is_subset(&known.backends) {
+            self.samples = known.samples;
+            self.failure = known.failure;
+            self.is_on_probation = known.is_on_probation;
+        } else {
+            self.is_on_probation = known.is_on_probation || known.failure.is_some();
+        }
+    }
+
+    fn record(&mut self, counts: RequestCounts, cause: &str, now: Duration) {
+        self.samples.retain(|(time, _)| now < *time + WINDOW);
+        self.samples.push_back((now, counts));
+
+        let (served, failed) = self.sum(WINDOW, now);
+        let total = served + failed;
+        let unreachable =
+            self.samples.iter().map(|(_, counts)| counts.unreachable).fold(0, u32::saturating_add);
+        let begins = (total >= MIN_REQUESTS || unreachable >= MIN_UNREACHABLE)
+            && failed * 100 >= total * MIN_FAILED_PERCENT;
+        let continues = std::mem::take(&mut self.is_on_probation) && counts.served == 0;
+        if counts.failed > 0 && (begins || continues || self.is_failing(now)) {
+            self.failure = Some((now, cause.to_owned()));
+        }
+
+        let (served, failed) = self.sum(RECOVERY_WINDOW, now);
+        if served > failed && self.failure.take().is_some() {
+            self.samples.clear();
+        }
+    }
+
     fn is_failing(&self, now: Duration) -> bool {
         self.failure.as_ref().is_some_and(|(time, _)| now < *time + EVIDENCE_LIFETIME)
     }
@@ -177,7 +243,7 @@ mod tests {
                 routes.record(
                     "shop/web",
                     "shop.test",
-                    RequestCounts { served, failed },
+                    RequestCounts { served, failed, unreachable: 0 },
                     "why",
                     now,
                 );
@@ -201,6 +267,40 @@ mod tests {
             Some((5, 300)),
             "visitors stay away"
         );
+    }
+
+    #[test]
+    fn one_visitor_of_a_dead_target_and_one_failing_replica_of_two_are_enough() {
+        let at = Duration::from_secs;
+        let mut two = plan(&[80, 81], None);
+        two.routes[0].backends[1].replica = ReplicaKey::new("shop", "web", 2).into();
+        let mut routes = FailingRoutes::default();
+        routes.set_routes(&two);
+
+        let counts = |served, failed, unreachable| RequestCounts { served, failed, unreachable };
+        let failing = |routes: &FailingRoutes, now| {
+            let name = |(subject, _)| match subject {
+                TroubleSubject::Route { route, .. } => route,
+                other => panic!("{other:?}"),
+            };
+            routes.failing(now).map(name).collect::<Vec<_>>()
+        };
+
+        routes.record("shop/web", "shop.test", counts(10, 10, 0), "why", at(0));
+        routes.record_replica(
+            "shop/web",
+            ("shop.test", "shop-web-2"),
+            counts(0, 10, 0),
+            "why",
+            at(0),
+        );
+        routes.set_routes(&two);
+        assert_eq!(failing(&routes, at(0)), ["shop.test at the replica shop-web-2"]);
+
+        for second in [70, 80, 90] {
+            routes.record("shop/web", "shop.test", counts(0, 1, 1), "why", at(second));
+        }
+        assert_eq!(failing(&routes, at(90)), ["shop.test"]);
     }
 
     #[test]

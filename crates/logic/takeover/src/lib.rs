@@ -14,6 +14,7 @@ mod compose;
 mod hand_back;
 mod kept;
 mod machine;
+mod names;
 mod record;
 mod swarm;
 #[cfg(test)]
@@ -25,6 +26,7 @@ pub use crate::{
     hand_back::{HandBack, UsedMount},
     kept::{Kept, KeptService},
     machine::Command,
+    names::{NamedService, shadowed_names},
     record::{OldContainer, OldNetwork, OldService, Plan, Refusal, TakeOver, VolumeHolder},
     swarm::SwarmServices,
 };

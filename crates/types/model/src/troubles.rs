@@ -33,6 +33,11 @@ pub enum TroubleSubject {
         /// The services behind it, as `GROUP/NAME`.
         services: Vec<String>,
     },
+    /// The host has lost a setting that its containers or their clients need.
+    Host {
+        /// What it has lost, such as `forwarding`.
+        setting: String,
+    },
     /// Nearly all requests that the node's proxy got for a route have failed.
     Route {
         /// The service that has the route, as `GROUP/NAME`.
@@ -45,6 +50,11 @@ pub enum TroubleSubject {
     /// A container that is not the cluster's has the image of a replica, and writes to its data.
     SecondWriter {
         /// The replica's service, as `GROUP/NAME`.
+        service: String,
+    },
+    /// For a replica, the engine resolves the name of a service in its project to another project's container.
+    ShadowedName {
+        /// The service whose name it is, as `GROUP/NAME`.
         service: String,
     },
     /// The overlay has no path to another node, not even through a relay.
@@ -80,8 +90,10 @@ impl NodeTroubles {
     pub fn of_restricted_worker(mut self) -> Self {
         self.items.retain(|trouble| match trouble.subject {
             TroubleSubject::Port { .. }
+            | TroubleSubject::Host { .. }
             | TroubleSubject::Route { .. }
             | TroubleSubject::SecondWriter { .. }
+            | TroubleSubject::ShadowedName { .. }
             | TroubleSubject::Overlay { .. } => true,
             TroubleSubject::Connection { .. }
             | TroubleSubject::Lag { .. }

@@ -15,12 +15,14 @@ pub(super) fn report(
     peers: &Peers,
     workloads: &Workloads,
 ) -> BoxFuture<'static, ()> {
-    let (second_writers, found) = watch::channel(Vec::new());
+    let (engine_troubles, found) = watch::channel(Vec::new());
 
-    let network = workloads.network.shared();
+    let (network, objects) = (workloads.network.shared(), control.clone());
     let watching = smr_runtime::watch_neighbours(Arc::clone(&workloads.engine), move |running| {
         network.set_neighbours(Neighbour::list(running));
-        second_writers.send_replace(smr_takeover::second_writers(running));
+
+        let shadowed = objects.shadowed_names(running).unwrap_or_default();
+        engine_troubles.send_replace([smr_takeover::second_writers(running), shadowed].concat());
     });
 
     let network = workloads.network.shared();

@@ -74,10 +74,10 @@ impl Control {
     ) -> Result<ProjectData, Error> {
         let mut data =
             self.fit_mounts(definitions, mounts, is_service, is_moving_here, taken_over)?;
+        data.warnings.extend(self.defend_own_names(definitions, is_service)?);
         data.warnings.extend(self.fit_to_hosts(definitions, is_service, is_moving_here)?);
 
         data.warnings.extend(self.name_containers(definitions, taken_over)?);
-        data.warnings.extend(self.defend_own_names(definitions, is_service)?);
         self.keep_on_old_nodes(definitions, taken_over, is_moving_here)?;
         Ok(data)
     }
@@ -131,7 +131,7 @@ impl Control {
         let has_mounts = |it: &Definition| matches!(&it.spec, Spec::Containers(spec, _) if !spec.volumes.is_empty());
         let with_directories: BTreeSet<_> = mounts.iter().map(|it| &it.group).collect();
         let services = definitions.iter().filter(|it| {
-            has_mounts(it) && (with_directories.contains(&it.meta.group) || is_service(&it.key()))
+            with_directories.contains(&it.meta.group) || (has_mounts(it) && is_service(&it.key()))
         });
         let groups: BTreeSet<String> = services.map(|it| it.meta.group.clone()).collect();
         let mut data = ProjectData::default();

@@ -40,18 +40,18 @@ impl ClusterView {
                 TroubleSubject::Port { services, .. } => {
                     add_port(evaluation, reporter, trouble, services)
                 }
+                TroubleSubject::Host { .. } => add_host(evaluation, reporter, trouble),
                 TroubleSubject::SecondWriter { .. }
+                | TroubleSubject::ShadowedName { .. }
                 | TroubleSubject::Route { .. }
                 | TroubleSubject::Unknown => {}
             }
         }
 
-        // Neither a node's recent return nor its maintenance explains a second writer.
+        // Neither a node's recent return nor its maintenance explains what its neighbours do.
         let running = self.nodes.iter().filter(|it| !is_down(it)).map(|it| (it.status.id, it));
         for (reporter, trouble) in self.troubles_of(&running.collect()) {
-            if let TroubleSubject::SecondWriter { service } = &trouble.subject {
-                evaluation.conditions.extend(second_writer_condition(reporter, trouble, service));
-            }
+            evaluation.conditions.extend(neighbour_condition(reporter, trouble));
         }
 
         for (node, links) in by_culprit(overlay) {
@@ -169,17 +169,17 @@ fn connection_condition(node: &NodeView, links: &[BrokenLink<'_>]) -> Condition 
     Condition::new("unreachable", reason, help, earliest(links)).on(&node.status.name)
 }
 
-fn second_writer_condition(
-    node: &NodeView,
-    trouble: &Trouble,
-    service: &str,
-) -> Option<(String, Condition)> {
+fn neighbour_condition(node: &NodeView, trouble: &Trouble) -> Option<(String, Condition)> {
+    let (service, state, next) = match &trouble.subject {
+        TroubleSubject::SecondWriter { service } => (service, "second writer", "smrctl volume ls"),
+        TroubleSubject::ShadowedName { service } => (service, "shadowed name", "smrctl ps"),
+        _ => return None,
+    };
     let ((group, name), node) = (service.split_once('/')?, &node.status.name);
 
-    let condition =
-        Condition::new("second writer", &trouble.message, "smrctl volume ls", trouble.since);
+    let condition = Condition::new(state, &trouble.message, next, trouble.since);
     Some((
-        format!("data/{service}/{node}/second-writer"),
+        format!("data/{service}/{node}/{}", state.replace(' ', "-")),
         condition.on(node).of_service(group, name),
     ))
 }
@@ -192,6 +192,15 @@ fn lag_condition(node: &NodeView, trouble: &Trouble) -> (String, Condition) {
 }
 
 /// Adds a port to the one problem of all ports that a node cannot serve.
+fn add_host(evaluation: &mut Evaluation, node: &NodeView, trouble: &Trouble) {
+    let name = &node.status.name;
+    let (reason, help) =
+        (format!("on {name}, {}", trouble.message), format!("smrctl net status  # on {name}"));
+
+    let condition = Condition::new("misconfigured", reason, help, trouble.since).on(name);
+    evaluation.conditions.entry(format!("host/{name}")).or_insert(condition);
+}
+
 fn add_port(evaluation: &mut Evaluation, node: &NodeView, trouble: &Trouble, services: &[String]) {
     let name = &node.status.name;
     let condition = evaluation.conditions.entry(format!("port/{name}")).or_insert_with(|| {

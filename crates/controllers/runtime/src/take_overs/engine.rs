@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use http::{Method, Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value;
+use serde_json::{Value, json};
 use smr_control::{Control, EngineAnswer};
 use smr_wire::{ApiError, Code};
 
@@ -116,6 +116,22 @@ impl<'a> Engine<'a> {
     pub(super) async fn service(self, name: &str) -> Result<Option<Value>> {
         let found = self.get(&format!("services/{}", encoded(name))).await?;
         Ok(found.filter(|service| service["Spec"]["Name"] == name))
+    }
+
+    /// Returns why the engine would not mount a path of its host. It checks the mounts of a new container
+    /// before its image, so with an image that cannot exist, nothing is created.
+    pub(super) async fn why_unmountable(self, path: &str) -> Result<Option<String>> {
+        let mount = json!({"Type": "bind", "Source": path, "Target": "/probe"});
+        let probe =
+            json!({"Image": format!("sha256:{:064}", 0), "HostConfig": {"Mounts": [mount]}});
+
+        match self
+            .send(Request::builder().method(Method::POST), "containers/create", Some(&probe))
+            .await
+        {
+            Err(Failure::Refused(reason)) => Ok(Some(reason)),
+            other => other.map(|_| None),
+        }
     }
 
     pub(super) async fn is_swarm_manager(self) -> Result<bool> {

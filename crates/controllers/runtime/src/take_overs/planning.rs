@@ -172,6 +172,19 @@ pub(super) async fn from_compose(
     };
     let mut plan = project.plan();
 
+    // A running container keeps a directory that was moved. Its successor would get an empty one.
+    let running =
+        node.containers.iter().filter(|it| it.is_running && ComposeProject::has(name, it));
+    let mounts = running.flat_map(|it| &it.mounts).filter(|it| !it.is_volume());
+    for path in mounts.map(|mount| &mount.source).collect::<BTreeSet<_>>() {
+        plan.refusals.extend(engine.why_unmountable(path).await?.map(|reason| {
+            Refusal::new(
+                format!("the running containers have mounted {path}, which may have been moved since: {reason}"),
+                "run `docker compose up -d --force-recreate` in the project's present directory first",
+            )
+        }));
+    }
+
     // These are in the cluster, and in no registry.
     let built: Vec<_> =
         apply.compose.builds.iter().map(|build| smr_model::full_image_name(&build.image)).collect();

@@ -16,7 +16,7 @@ enum Counterpart<'a> {
     Same,
     /// Nothing, or an anonymous volume, where the old container has an anonymous one.
     Anonymous,
-    /// A relative directory, which may mean something else on the machine that has the file.
+    /// A relative directory or writable file, which may mean something else on the machine that has the file.
     Directory(&'a DirectoryMount),
     /// A copy of a file from that machine.
     Copy,
@@ -64,15 +64,8 @@ impl<'a> ComposeProject<'a> {
                 Counterpart::Copy if mount.read_only => {
                     format!("gets a copy of this machine's file, in place of {source}")
                 }
-                Counterpart::Copy => {
-                    plan.refusals.push(Refusal::new(
-                        format!("`{object}` may write to the file {source}, and would get a copy of this machine's"),
-                        "run this command on that server, or mount the file with `:ro` and run `docker compose up -d` first",
-                    ));
-                    continue;
-                }
                 Counterpart::Different if mount.read_only => format!("no longer has `{source}`"),
-                Counterpart::Different => {
+                Counterpart::Copy | Counterpart::Different => {
                     let message = format!(
                         "`{object}` writes to `{source}` at `{target}`, which the file does not mount there"
                     );
