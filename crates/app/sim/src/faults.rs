@@ -42,7 +42,7 @@ impl World {
             45..60 => {
                 self.network.loss = [20, 100, 300][self.random.below(3) as usize];
                 self.network.duplication = 50;
-                self.network.delay = [20, 100, 400][self.random.below(3) as usize];
+                self.network.delay = [20, 100, 400, 1500][self.random.below(4) as usize];
                 let (loss, delay) = (self.network.loss, self.network.delay);
                 self.log(|| {
                     format!("the network drops {loss}/1000 messages and adds up to {delay} ms")

@@ -1,4 +1,4 @@
-//! The election timer with pre-vote, and publication of the current leader.
+//! The election timer with pre-vote, the leader's heartbeats, and publication of the current leader.
 //!
 //! A partitioned or flapping node that kept raising its term would depose a healthy leader on its
 //! return. openraft's own timer is therefore disabled. A voter that hears from no leader first asks
@@ -182,8 +182,7 @@ impl Election {
                 let body = encode(&request);
                 async move {
                     let response = cluster.call(&voter, RpcKind::PreVote, body);
-                    let response =
-                        timeout(cluster.election_timeout / 2, response).await.ok()?.ok()?;
+                    let response = timeout(cluster.election_timeout, response).await.ok()?.ok()?;
                     decode::<bool>(&response).ok()?.then_some(voter.id)
                 }
             })
@@ -202,6 +201,25 @@ impl Election {
         let mut hasher = RandomState::new().build_hasher();
         hasher.write_u64(self.cluster.node_id);
         min + min.mul_f64((hasher.finish() % 1000) as f64 / 1000.0)
+    }
+}
+
+/// Sends the heartbeats of a leader, until consensus stops.
+///
+/// openraft's own interval is also its timeout for a response, which a far member would always miss.
+pub(crate) async fn send_heartbeats(cluster: Arc<Cluster>, raft: Raft) {
+    let mut metrics = raft.server_metrics();
+    let has_followers = |metrics: &RaftServerMetrics<NodeId, BasicNode>| {
+        metrics.state == ServerState::Leader && metrics.membership_config.nodes().nth(1).is_some()
+    };
+
+    while metrics.wait_for(has_followers).await.is_ok() {
+        tokio::time::sleep(cluster.heartbeat * 3 / 2).await;
+
+        // Heartbeats would renew the leader lease, during which voters reject the target of a transfer.
+        if !cluster.is_paused() && raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
     }
 }
 

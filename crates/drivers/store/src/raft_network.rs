@@ -1,7 +1,7 @@
 //! Adapts the caller's transport to openraft.
 
+mod appends;
 mod commits;
-mod long_append;
 mod sender;
 
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use openraft::{
 };
 
 use self::{
+    appends::Appends,
     commits::Commits,
-    long_append::LongAppends,
     sender::{RpcResult, Sender},
 };
 use crate::{
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     sender: Sender,
     snapshots: SharedSnapshots,
     commits: Commits,
-    long_appends: LongAppends,
+    appends: Appends,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -53,8 +53,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         let (cluster, wal) = (Arc::clone(&self.cluster), Arc::clone(&self.wal));
         let sender = Sender { cluster, wal, target };
         let snapshots = Arc::clone(&self.snapshots);
-        let (commits, unhurried) = (Commits::default(), LongAppends::default());
-        Connection { sender, snapshots, commits, long_appends: unhurried }
+        Connection { sender, snapshots, commits: Commits::default(), appends: Appends::default() }
     }
 }
 
@@ -77,13 +76,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         let Some(rpc) = self.commits.intercept(&self.sender, rpc) else {
             return Ok(AppendEntriesResponse::Success);
         };
-        self.commits.record_sent(&rpc);
-        if LongAppends::is_large(&rpc) {
-            return self.long_appends.append(&self.sender, rpc).await;
-        }
-        let answer = self.sender.append(&rpc).await?;
-        self.commits.record_response(&rpc, &answer);
-        Ok(answer)
+        self.appends.append(&self.sender, &self.commits, rpc).await
     }
 
     async fn install_snapshot(

@@ -74,9 +74,16 @@ async fn confirm_leadership(forwarder: &Forwarder) -> Result<Option<u64>, Error>
 async fn request_from_leader(forwarder: &Forwarder, leader: &Member) -> Result<Option<u64>, Error> {
     let cluster = &forwarder.cluster;
     let request = cluster.call(leader, RpcKind::ReadIndex, encode(&()));
-    let Ok(Ok(response)) = timeout(cluster.election_timeout, request).await else {
-        return Ok(None);
+    let mut leadership = cluster.leadership.subscribe();
+    let replaced = leadership.wait_for(|now| now.leader.is_some_and(|id| id != leader.id));
+
+    // The response takes a round trip from here, and up to two from the leader to its quorum.
+    let response = tokio::select! {
+        response = timeout(cluster.leader_timeout(), request) => response,
+        _ = replaced => return Ok(None),
     };
+    let Ok(Ok(response)) = response else { return Ok(None) };
+
     match decode::<Result<u64, Declined>>(&response)? {
         Ok(index) => Ok(Some(index)),
         Err(Declined::NoQuorum) => Err(Error::NoQuorum),

@@ -413,17 +413,18 @@ impl Store {
         let hub = Arc::new(Hub::new(applied.head().meta.revision));
         let lease_changes = Arc::new(Notify::new());
         let election = u64::try_from(options.election_timeout.as_millis())?;
-        let heartbeat = u64::try_from(options.heartbeat.as_millis())?.max(1);
         let applied_index = applied.head().marker.last_applied.map_or(0, |id| id.index);
         let cluster = Arc::new(Cluster::new(options, applied_index));
         let config = openraft::Config {
             cluster_name: "smr".to_owned(),
-            heartbeat_interval: heartbeat,
-            // The `election` module starts elections. These timeouts only bound how long a vote may
-            // take and how long votes are refused after a heartbeat.
+            // The `election` module starts elections and sends heartbeats. These times only bound
+            // how long a vote or the confirmation of a read may take, and how long votes are
+            // refused after a heartbeat. openraft wants them in this order.
             enable_elect: false,
-            election_timeout_min: (election / 2).max(heartbeat + 1),
-            election_timeout_max: (election / 2).max(heartbeat + 1) + 1,
+            enable_heartbeat: false,
+            heartbeat_interval: election.max(3) - 2,
+            election_timeout_min: election.max(3) - 1,
+            election_timeout_max: election.max(3),
             install_snapshot_timeout: 60_000,
             snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
             max_payload_entries: 64,
@@ -474,6 +475,7 @@ impl Store {
         let election =
             Election { cluster: Arc::clone(&cluster), raft: raft.clone(), wal: Arc::clone(&wal) };
         tasks.spawn(election.run());
+        tasks.spawn(crate::election::send_heartbeats(Arc::clone(&cluster), raft.clone()));
         tasks.spawn(leases::run(
             raft.server_metrics(),
             Arc::clone(&applied),

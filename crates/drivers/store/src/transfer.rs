@@ -19,24 +19,18 @@ use crate::{
 };
 
 /// A guard that pauses proposals and heartbeats until dropped.
-struct Pause<'a> {
-    paused: &'a watch::Sender<bool>,
-    raft: &'a Raft,
-}
+struct Pause<'a>(&'a watch::Sender<bool>);
 
 impl<'a> Pause<'a> {
-    fn begin(cluster: &'a Cluster, raft: &'a Raft) -> Self {
+    fn begin(cluster: &'a Cluster) -> Self {
         cluster.paused.send_replace(true);
-        // Heartbeats would renew the leader lease, during which voters reject other candidates.
-        raft.runtime_config().heartbeat(false);
-        Self { paused: &cluster.paused, raft }
+        Self(&cluster.paused)
     }
 }
 
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
-        self.raft.runtime_config().heartbeat(true);
-        self.paused.send_replace(false);
+        self.0.send_replace(false);
     }
 }
 
@@ -63,7 +57,7 @@ impl Store {
         let target = target.ok_or(Error::Membership)?;
 
         let deadline = Instant::now() + cluster.leader_timeout();
-        let paused = Pause::begin(cluster, raft);
+        let paused = Pause::begin(cluster);
         let mut writing = cluster.writes_in_flight.subscribe();
         let mut metrics = raft.metrics();
         let caught_up = async {
@@ -80,6 +74,9 @@ impl Store {
             Ok(Err(_)) => return Err(Error::Stopped),
             Err(_) => return Err(Error::Unreachable { id: to }),
         }
+
+        // The target has just answered, and its election takes three round trips.
+        let deadline = Instant::now() + cluster.leader_timeout() * 2;
         let request = cluster.call(&target, RpcKind::TimeoutNow, encode(&term));
         match timeout_at(deadline, request).await {
             Ok(Ok(response)) if decode::<bool>(&response)? => {}
@@ -186,7 +183,7 @@ async fn announce(cluster: &Cluster, membership: &StoredMembership, vote: Vote) 
         };
         async move {
             let sent = cluster.call(&voter, RpcKind::AppendEntries, encode(&message));
-            timeout(cluster.heartbeat, sent)
+            timeout(cluster.election_timeout, sent)
                 .await
                 .is_ok_and(|answer| answer.is_ok())
                 .then_some(voter.id)

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep_until, timeout},
@@ -56,14 +56,10 @@ impl Commits {
         }
     }
 
-    /// Records the entries that the follower acknowledged.
-    pub(super) fn record_response(
-        &self,
-        rpc: &AppendEntriesRequest<TypeConfig>,
-        response: &AppendEntriesResponse<u64>,
-    ) {
-        if let (Some(last), AppendEntriesResponse::Success) = (rpc.entries.last(), response) {
-            self.lock().acknowledged = Some(last.log_id);
+    /// Records the last entry of a message that the follower acknowledged, if it had any.
+    pub(super) fn record_acknowledged(&self, last: Option<LogId>) {
+        if last.is_some() {
+            self.lock().acknowledged = last;
         }
     }
 
@@ -192,10 +188,7 @@ mod tests {
         let commits = Commits::default();
         commits.record_sent(&message(4, 1, true));
         assert!(commits.intercept(&sender, message(5, 2, false)).is_some(), "sent is not answered");
-        let success = AppendEntriesResponse::Success;
-        commits.record_response(&message(4, 1, true), &AppendEntriesResponse::Conflict);
-        assert!(commits.intercept(&sender, message(5, 2, false)).is_some());
-        commits.record_response(&message(4, 1, true), &success);
+        commits.record_acknowledged(Some(id(5)));
         assert!(
             commits.intercept(&sender, message(9, 2, false)).is_some(),
             "another place in the log"
@@ -210,7 +203,7 @@ mod tests {
         let dead = Arc::new(Dead::default());
         let sender = sender(dir.path(), Arc::clone(&dead) as _);
         let commits = Commits::default();
-        commits.record_response(&message(4, 0, true), &AppendEntriesResponse::Success);
+        commits.record_acknowledged(Some(id(5)));
         assert!(commits.intercept(&sender, message(5, 1, false)).is_none());
         dead.1.notified().await;
         assert!(commits.intercept(&sender, message(5, 2, false)).is_none());

@@ -1,8 +1,41 @@
-//! Low-bandwidth links.
+//! Links with little bandwidth, or a long round trip.
 
 use std::time::Duration;
 
-use super::support::{Cluster, HEARTBEAT, within};
+use super::support::{Cluster, ELECTION, HEARTBEAT, within};
+
+fn set_round_trip(cluster: &Cluster, one: u64, other: u64, time: Duration) {
+    cluster.net.delay(one, other, time / 2);
+    cluster.net.delay(other, one, time / 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_member_whose_answers_come_after_every_timeout_catches_up() {
+    let cluster = Cluster::start(3).await;
+    set_round_trip(&cluster, 1, 3, ELECTION * 5 / 4);
+
+    // More entries than one message carries.
+    for number in 0..150 {
+        cluster.store(1).put(format!("/{number}"), "v").await.unwrap();
+    }
+    within(Duration::from_secs(30), cluster.converged()).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn two_voters_that_are_further_apart_than_a_heartbeat_elect_write_and_read() {
+    let cluster = Cluster::start(3).await;
+    set_round_trip(&cluster, 2, 3, HEARTBEAT * 8 / 5);
+    cluster.net.isolate(1);
+
+    let leader = cluster.leader_among(|id| id != 1).await;
+    cluster.store(leader).put("/far", "v").await.unwrap();
+
+    let follower = cluster.store(5 - leader);
+    follower.barrier().await.unwrap();
+    assert!(follower.get("/far").unwrap().is_some());
+    cluster.stop().await;
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_large_entry_arrives_over_a_slow_link_and_disturbs_no_leader() {
