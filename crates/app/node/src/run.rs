@@ -383,11 +383,12 @@ async fn serve(
     });
     control.set_engines(&(Arc::clone(&engines) as Arc<dyn smr_control::EngineRelay>));
     let network = &workloads.network;
+    peer_network.peers.set_overlay_addresses(network.shared().device_addresses());
     let apis = Apis::start(
         config,
         &control,
         &identity,
-        network,
+        (network, &peer_network.peers),
         runtime,
         engines,
         certificate,

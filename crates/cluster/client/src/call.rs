@@ -12,7 +12,10 @@ use smr_wire::{
     content::{Binary, Json, MergePatch, Tar, Yaml},
 };
 
-use crate::{Client, Error, upload::with_body};
+use crate::{
+    Client, Error,
+    upload::{upload_time, with_body},
+};
 
 /// A value that can be sent as a request body of the format `B`.
 pub trait Payload<B> {
@@ -112,9 +115,25 @@ impl Client {
     /// Sends a request, and returns its path and the complete body of the response.
     fn receive(&self, request: RequestBuilder) -> BoxFuture<'_, Result<(String, Bytes), Error>> {
         Box::pin(async move {
-            let response = self.send(request.timeout(self.options().response)).await?;
-            let path = response.url().path().to_owned();
-            Ok((path, response.bytes().await.map_err(|err| self.request_error(err))?))
+            // Nothing shows the progress of an upload, so it gets time by its size.
+            let (http, request) = request.build_split();
+            let request = request.map_err(|err| self.request_error(err))?;
+            let bytes = request.body().and_then(reqwest::Body::as_bytes).map_or(0, <[u8]>::len);
+            let after = self.options().response;
+            let patient = self.with_response_timeout(after + upload_time(bytes));
+
+            let mut response = patient.send(RequestBuilder::from_parts(http, request)).await?;
+            let (path, mut body) = (response.url().path().to_owned(), Vec::new());
+            loop {
+                let chunk = tokio::time::timeout(after, response.chunk()).await;
+                let chunk =
+                    chunk.map_err(|_| Error::Timeout { url: self.url().to_owned(), after })?;
+
+                match chunk.map_err(|err| self.request_error(err))? {
+                    Some(chunk) => body.extend_from_slice(&chunk),
+                    None => return Ok((path, body.into())),
+                }
+            }
         })
     }
 }

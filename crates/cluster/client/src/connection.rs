@@ -8,6 +8,7 @@ use smr_pki::{Alpn, Context, Credentials};
 use smr_wire::{ApiError, Code, ErrorBody};
 
 use crate::{
+    endpoints::{Endpoints, PROBE_TIMEOUT},
     error::{Error, transport_error},
     in_process::{self, Connect},
 };
@@ -17,7 +18,7 @@ use crate::{
 pub struct Options {
     /// Timeout for connecting, including the TLS handshake.
     pub connect: Duration,
-    /// Timeout for the complete response to a non-streaming request.
+    /// How long a response may take to begin, and a complete one to continue.
     pub response: Duration,
     /// Idle timeout for streams. The cluster sends something at least this often.
     pub stream_idle: Duration,
@@ -38,7 +39,7 @@ impl Default for Options {
 pub struct Client {
     http: reqwest::Client,
     transport: Transport,
-    url: Arc<str>,
+    endpoints: Arc<Endpoints>,
     options: Options,
     /// Whether reads are served from the node's local copy.
     stale: bool,
@@ -69,6 +70,25 @@ impl Client {
         Self::with_credentials(context.api_url(), &credentials, options)
     }
 
+    /// Like [`new`](Self::new), but turns to one of the `others` when its node accepts no connection.
+    /// `on_switch` is told both URLs.
+    ///
+    /// # Errors
+    /// As for [`new`](Self::new).
+    pub fn with_failover(
+        context: &Context,
+        others: Vec<String>,
+        on_switch: impl Fn(&str, &str) + Send + Sync + 'static,
+    ) -> Result<Self, Error> {
+        let mut options = Options::default();
+        if !others.is_empty() {
+            options.connect = PROBE_TIMEOUT;
+        }
+
+        let endpoints = Arc::new(Endpoints::new(context.api_url(), others, Box::new(on_switch)));
+        Ok(Self { endpoints, ..Self::new(context, options)? })
+    }
+
     /// Creates a client for the control API at `url` (`https://host:port`).
     ///
     /// # Errors
@@ -94,6 +114,18 @@ impl Client {
         Self::with_tls(url, smr_pki::worker_client_config(credentials, id), options)
     }
 
+    /// Creates a client for the node with this id, at an address that its certificate does not name.
+    ///
+    /// # Errors
+    /// [`Error::Credentials`] when the credentials cannot be used.
+    pub fn for_node(
+        (url, id): (&str, u64),
+        credentials: &Credentials,
+        options: Options,
+    ) -> Result<Self, Error> {
+        Self::with_tls(url, smr_pki::node_client_config(credentials, id), options)
+    }
+
     fn with_tls(
         url: &str,
         tls: Result<ClientConfig, smr_pki::PkiError>,
@@ -109,8 +141,14 @@ impl Client {
             .user_agent(concat!("smrctl/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(|err| transport_error(url, err.into(), true))?;
-        let url = url.trim_end_matches('/').into();
-        Ok(Self { http, transport: Transport::Network(Arc::new(tls)), url, options, stale: false })
+        let endpoints = Arc::new(Endpoints::single(url));
+        Ok(Self {
+            http,
+            transport: Transport::Network(Arc::new(tls)),
+            endpoints,
+            options,
+            stale: false,
+        })
     }
 
     /// Creates a client for a control API in this process. `connect` opens a plain HTTP connection
@@ -128,8 +166,14 @@ impl Client {
             .with_no_client_auth();
         let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().build();
         let http = http.map_err(|err| transport_error(url, err.into(), true))?;
-        let url = url.trim_end_matches('/').into();
-        Ok(Self { http, transport: Transport::InProcess(connect), url, options, stale: false })
+        let endpoints = Arc::new(Endpoints::single(url));
+        Ok(Self {
+            http,
+            transport: Transport::InProcess(connect),
+            endpoints,
+            options,
+            stale: false,
+        })
     }
 
     /// Returns a copy that, if `stale` is set, reads from the local copy of the node at
@@ -147,7 +191,26 @@ impl Client {
 
     /// Returns the address of the control API, `https://host:port`.
     pub fn url(&self) -> &str {
-        &self.url
+        self.endpoints.url()
+    }
+
+    /// Returns the address of a node that accepts connections, if there is one, for another program to use.
+    pub async fn responding_url(&self) -> &str {
+        self.endpoints.settle().await;
+        self.url()
+    }
+
+    /// Opens further connections in the background. A distant user would otherwise wait two round trips for
+    /// each when requests run side by side, or beside a stream.
+    pub fn open_spare_connections(&self, count: usize) {
+        for _ in 0..count {
+            let client = self.clone();
+            tokio::spawn(async move { client.connect().await });
+        }
+    }
+
+    pub(crate) fn endpoints(&self) -> &Endpoints {
+        &self.endpoints
     }
 
     pub(crate) fn options(&self) -> Options {
@@ -163,7 +226,7 @@ impl Client {
     }
 
     pub(crate) fn raw_request(&self, method: Method, path: &str) -> reqwest::RequestBuilder {
-        self.http.request(method, format!("{}{path}", self.url))
+        self.http.request(method, format!("{}{path}", self.url()))
     }
 
     /// Sends a request and waits for the response headers.
@@ -171,14 +234,33 @@ impl Client {
         &self,
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, Error> {
-        match &self.transport {
-            Transport::Network(_) => request.send().await.map_err(|err| self.request_error(err)),
-            Transport::InProcess(connect) => {
-                let request = request.build().map_err(|err| self.request_error(err))?;
-                let result = in_process::send(connect(), request).await;
-                result.map_err(|err| transport_error(&self.url, err, false))
-            }
+        let request = request.build().map_err(|err| self.request_error(err))?;
+        if let Transport::InProcess(connect) = &self.transport {
+            let result = in_process::send(connect(), request).await;
+            return result.map_err(|err| transport_error(self.url(), err, false));
         }
+
+        let copy = self.endpoints.has_others().then(|| request.try_clone()).flatten();
+        let url = if copy.is_some() { self.url() } else { self.responding_url().await };
+
+        match (self.execute_at(url, request).await, copy) {
+            // Nothing was sent.
+            (Err(Error::Unreachable { .. }), Some(copy)) if self.endpoints.replace(url).await => {
+                self.execute_at(self.url(), copy).await
+            }
+            (result, _) => result,
+        }
+    }
+
+    async fn execute_at(
+        &self,
+        base: &str,
+        mut request: reqwest::Request,
+    ) -> Result<reqwest::Response, Error> {
+        if self.endpoints.has_others() {
+            *request.url_mut() = rebased(request.url(), base);
+        }
+        self.http.execute(request).await.map_err(|err| self.request_error(err))
     }
 
     /// Sends a request and converts an error status to an `Error`. The timeout does not cover the
@@ -189,7 +271,7 @@ impl Client {
     ) -> Result<reqwest::Response, Error> {
         let sent = tokio::time::timeout(self.options.response, self.execute(request)).await;
         let response = sent.map_err(|_| Error::Timeout {
-            url: self.url.to_string(),
+            url: self.url().to_owned(),
             after: self.options.response,
         })??;
         if response.status().is_success() {
@@ -202,20 +284,30 @@ impl Client {
     async fn error_from_response(&self, response: reqwest::Response) -> Error {
         let status = response.status().as_u16();
         let url = response.url().path().to_owned();
-        let body = match response.bytes().await {
-            Ok(body) => body,
-            Err(err) => return self.request_error(err),
-        };
-        parse_error_body(&url, status, &body)
+        let after = self.options.response;
+
+        match tokio::time::timeout(after, response.bytes()).await {
+            Ok(Ok(body)) => parse_error_body(&url, status, &body),
+            Ok(Err(err)) => self.request_error(err),
+            Err(_) => Error::Timeout { url: self.url().to_owned(), after },
+        }
     }
 
     pub(crate) fn request_error(&self, err: reqwest::Error) -> Error {
         if err.is_timeout() && !err.is_connect() {
-            return Error::Timeout { url: self.url.to_string(), after: self.options.response };
+            return Error::Timeout { url: self.url().to_owned(), after: self.options.response };
         }
         let connecting = err.is_connect();
-        transport_error(&self.url, err.without_url().into(), connecting)
+        transport_error(self.url(), err.without_url().into(), connecting)
     }
+}
+
+/// Returns the same path and query at another node.
+pub(crate) fn rebased(url: &reqwest::Url, base: &str) -> reqwest::Url {
+    let Ok(mut moved) = reqwest::Url::parse(base) else { return url.clone() };
+    moved.set_path(url.path());
+    moved.set_query(url.query());
+    moved
 }
 
 /// Parses an error envelope. Any other body is a protocol error, except for the few statuses that

@@ -20,7 +20,7 @@ use tokio_tungstenite::{
 
 use crate::{
     Client, Error, LogSource,
-    connection::{Transport, parse_error_body},
+    connection::{Transport, parse_error_body, rebased},
     error::{Cause, transport_error},
 };
 
@@ -89,7 +89,17 @@ impl Client {
         let url = self.request(endpoint, names, query, ()).build();
         let url = url.map_err(|err| self.request_error(err))?.url().clone();
         let after = self.options().response;
-        tokio::time::timeout(after, self.connect_session(endpoint.route.path, url))
+
+        let (route, first) = (endpoint.route.path, self.url());
+        let connect = async {
+            match self.connect_session(route, url.clone()).await {
+                Err(Error::Unreachable { .. }) if self.endpoints().replace(first).await => {
+                    self.connect_session(route, rebased(&url, self.url())).await
+                }
+                result => result,
+            }
+        };
+        tokio::time::timeout(after, connect)
             .await
             .map_err(|_| Error::Timeout { url: self.url().to_owned(), after })?
     }

@@ -1,13 +1,14 @@
 //! A typed client for the control API, with one method per route, streams for open-ended responses,
 //! and errors that distinguish an unreachable cluster from a rejected request.
 //!
-//! Start reading at [`Client::call`]. This crate never retries, reads files or looks up contexts:
-//! the caller supplies credentials and handles failures.
+//! Start reading at [`Client::call`]. This crate never repeats a request that it has sent, reads files
+//! or looks up contexts: the caller supplies credentials and handles failures.
 
 mod api;
 mod call;
 mod cluster;
 mod connection;
+mod endpoints;
 mod error;
 mod exec;
 mod fetch;

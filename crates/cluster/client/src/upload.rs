@@ -14,6 +14,11 @@ const LARGE_BODY_BYTES: usize = 16 << 20;
 /// The delay for large bodies. It is fixed, because a node's acceptance cannot be observed here.
 const LARGE_BODY_DELAY: Duration = Duration::from_secs(1);
 
+/// Returns how long a body may take on the narrowest link that is supported, 256 kbit/s.
+pub(crate) fn upload_time(bytes: usize) -> Duration {
+    Duration::from_secs(bytes as u64 / 32_000)
+}
+
 /// Sets `text` as the request body.
 pub(crate) fn with_body(request: RequestBuilder, text: String) -> RequestBuilder {
     if text.len() <= LARGE_BODY_BYTES {

@@ -70,7 +70,7 @@ impl Profile {
         ping_timeout: Duration::from_secs(20),
         ..Self::RAFT
     };
-    /// For images.
+    /// For the requests of workers, and for images and files.
     pub(crate) const API: Self = Self { is_bulk: true, ..Self::SNAPSHOT };
     /// For proxied streams, whose users wait for the news that a node is lost.
     pub(crate) const PROXIED: Self = Self {
@@ -144,6 +144,14 @@ impl Connection {
             }
             is_retry = true;
         }
+    }
+
+    /// Opens the connection, and returns the peer's overlay address if it goes there.
+    pub(crate) async fn overlay_address(
+        self: &Arc<Self>,
+        target: &Target,
+    ) -> Result<Option<std::net::IpAddr>, PeerError> {
+        Ok(self.link(target).await?.info.overlay)
     }
 
     /// Returns whether the connection is open.
@@ -278,7 +286,7 @@ pub(crate) fn failure(info: &ConnectionInfo, target: u64, error: hyper::Error) -
 async fn open(target: &Target, serial: u64, owner: &Arc<Connection>) -> Result<Link, PeerError> {
     let protocols: &[&[u8]] = if owner.profile.is_bulk { &[H2_BULK, H2] } else { &[H2] };
     let (stream, info) = target.dial(protocols).await?;
-    let (sender, connection) = http(owner.profile)
+    let (sender, connection) = http(owner.profile, target.counters.allowance())
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| failure(&info, target.id, error))?;
@@ -305,7 +313,7 @@ async fn open(target: &Target, serial: u64, owner: &Arc<Connection>) -> Result<L
     Ok(link)
 }
 
-fn http(profile: Profile) -> Builder<TokioExecutor> {
+fn http(profile: Profile, allowance: Duration) -> Builder<TokioExecutor> {
     let mut http = Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
         .initial_stream_window_size(profile.stream_window)
@@ -313,7 +321,7 @@ fn http(profile: Profile) -> Builder<TokioExecutor> {
         .max_send_buf_size(if profile.is_bulk { BULK_SEND_BUFFER_BYTES } else { SEND_BUFFER_BYTES })
         .max_frame_size(FRAME_BYTES)
         .keep_alive_interval(profile.ping_interval)
-        .keep_alive_timeout(profile.ping_timeout)
+        .keep_alive_timeout(profile.ping_timeout + allowance)
         .keep_alive_while_idle(true);
     http
 }

@@ -1,7 +1,13 @@
 //! Dials a peer: TCP, TLS and verification of its node ID.
+//!
+//! A node behind NAT, or with an address that is private to another network, accepts no connection at
+//! that address. The overlay still leads to it, because the node keeps that path open from its side.
 
 use std::{
+    collections::BTreeMap,
     io,
+    net::{IpAddr, SocketAddr},
+    pin::pin,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -9,17 +15,30 @@ use std::{
 use rustls::{CertificateError, ClientConfig, OtherError, pki_types::ServerName};
 use smr_pki::{PeerRefusal, PkiError, RevocationList};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
+use tokio::{
+    net::{TcpStream, ToSocketAddrs},
+    sync::watch,
+    time::{Instant, timeout},
+};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{
     PeerError, caller,
     error::Alert,
     instrumented_stream::{ConnectionInfo, InstrumentedStream, Traffic},
+    stats::Counters,
 };
 
 /// TCP keep-alive interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// How long only the advertised address is tried.
+const HEAD_START: Duration = Duration::from_millis(300);
+/// The unsent data at which a socket takes no more. On a narrow link, the kernel would otherwise put
+/// megabytes of one stream ahead of pings and of all other streams.
+const UNSENT_BYTES: u32 = 256 << 10;
+
+/// By node, its address in the overlay.
+pub type OverlayAddresses = watch::Receiver<BTreeMap<u64, IpAddr>>;
 
 /// The stream of a connection.
 pub(crate) type Stream = InstrumentedStream<TlsStream<TcpStream>>;
@@ -34,6 +53,28 @@ pub(crate) struct Target {
     pub(crate) traffic: Arc<Traffic>,
     /// Revoked certificates, for checking open connections. Handshakes do their own check.
     pub(crate) revoked: Arc<OnceLock<RevocationList>>,
+    pub(crate) overlay: Arc<OnceLock<OverlayAddresses>>,
+    pub(crate) counters: Arc<Counters>,
+}
+
+/// A TCP connection to a peer, before the handshake.
+struct Socket {
+    stream: TcpStream,
+    /// The peer's overlay address, if the connection goes there.
+    overlay: Option<IpAddr>,
+    connect_time: Duration,
+}
+
+/// Sets the options that both ends of a connection between nodes have.
+pub(crate) fn configure(socket: &SockRef<'_>) {
+    // Detect peers that lose power without closing the connection.
+    let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
+    let _ = socket.set_tcp_keepalive(&keep_alive);
+    let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES);
+}
+
+fn timed_out(after: Duration) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("connection timed out after {after:?}"))
 }
 
 impl Target {
@@ -42,34 +83,85 @@ impl Target {
         &self,
         protocols: &[&[u8]],
     ) -> Result<(Stream, Arc<ConnectionInfo>), PeerError> {
-        match tokio::time::timeout(self.timeout, self.connect(protocols)).await {
-            Ok(connected) => connected,
-            Err(_) => Err(self.unreachable(io::Error::new(
-                io::ErrorKind::TimedOut,
-                format!("connection timed out after {:?}", self.timeout),
-            ))),
-        }
-    }
-
-    async fn connect(
-        &self,
-        protocols: &[&[u8]],
-    ) -> Result<(Stream, Arc<ConnectionInfo>), PeerError> {
         let name = server_name(&self.address).ok_or_else(|| PeerError::BadAddress {
             target: self.id,
             address: self.address.clone(),
         })?;
-        let stream = TcpStream::connect(&self.address).await.map_err(|e| self.unreachable(e))?;
+        let socket = self.connect().await.map_err(|error| self.unreachable(error))?;
+        let overlay = self.overlay_address().filter(|_| socket.overlay.is_none());
+
+        match (self.handshake(socket, name.clone(), protocols).await, overlay) {
+            // In this node's network, the peer's private address may be that of another machine.
+            (Err(error @ PeerError::WrongPeer { .. }), Some(address)) => {
+                let Ok(socket) = self.connect_overlay(address).await else { return Err(error) };
+                self.handshake(socket, name, protocols).await.map_err(|_| error)
+            }
+            (result, _) => result,
+        }
+    }
+
+    fn overlay_address(&self) -> Option<SocketAddr> {
+        let address = *self.overlay.get()?.borrow().get(&self.id)?;
+        Some(SocketAddr::new(address, self.address.rsplit_once(':')?.1.parse().ok()?))
+    }
+
+    /// Connects to the advertised address, or else through the overlay. An error is that of the former.
+    async fn connect(&self) -> io::Result<Socket> {
+        let mut direct = pin!(self.connect_to(&self.address));
+        let Some(address) = self.overlay_address() else { return direct.await };
+        let mut overlay = pin!(self.connect_overlay(address));
+
+        let first = match timeout(HEAD_START, &mut direct).await {
+            Ok(result) => result,
+            Err(_) => tokio::select! {
+                biased;
+                result = &mut direct => result,
+                result = &mut overlay => return if result.is_ok() { result } else { direct.await },
+            },
+        };
+
+        // A manager that refuses has stopped, and its overlay with it. Writes wait for that news.
+        let is_worker = self.revoked.get().is_some_and(|it| it.is_worker(self.id));
+        match first {
+            Err(error) if is_worker || error.kind() != io::ErrorKind::ConnectionRefused => {
+                overlay.await.map_err(|_| error)
+            }
+            result => result,
+        }
+    }
+
+    async fn connect_overlay(&self, address: SocketAddr) -> io::Result<Socket> {
+        Ok(Socket { overlay: Some(address.ip()), ..self.connect_to(address).await? })
+    }
+
+    async fn connect_to(&self, address: impl ToSocketAddrs) -> io::Result<Socket> {
+        let (started, limit) = (Instant::now(), self.timeout + self.counters.allowance());
+        let stream = timeout(limit, TcpStream::connect(address)).await;
+        let stream = stream.map_err(|_| timed_out(self.timeout))??;
+
         // Messages are small and latency-sensitive.
-        stream.set_nodelay(true).map_err(|error| self.unreachable(error))?;
-        let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
-        let _ = SockRef::from(&stream).set_tcp_keepalive(&keep_alive);
+        stream.set_nodelay(true)?;
+        configure(&SockRef::from(&stream));
+        Ok(Socket { stream, overlay: None, connect_time: started.elapsed() })
+    }
+
+    async fn handshake(
+        &self,
+        Socket { stream, overlay, connect_time }: Socket,
+        name: ServerName<'static>,
+        protocols: &[&[u8]],
+    ) -> Result<(Stream, Arc<ConnectionInfo>), PeerError> {
         let mut config = (self.tls)(self.id).map_err(|error| self.unreachable(error))?;
         config.alpn_protocols = protocols.iter().map(|it| it.to_vec()).collect();
-        let stream = TlsConnector::from(Arc::new(config))
-            .connect(name, stream)
+
+        // The host has answered, so a delay is likely to be that of a lost packet.
+        let (started, limit) = (Instant::now(), self.timeout * 2 + connect_time);
+        let stream = timeout(limit, TlsConnector::from(Arc::new(config)).connect(name, stream))
             .await
+            .map_err(|_| self.unreachable(timed_out(self.timeout * 2)))?
             .map_err(|error| self.handshake_error(error))?;
+        self.counters.record_round_trip(connect_time.min(started.elapsed()));
+
         let (_, session) = stream.get_ref();
         let found = caller::read(session.peer_certificates().and_then(<[_]>::first));
         let serial = match found {
@@ -81,7 +173,7 @@ impl Target {
                 );
             }
         };
-        let info = Arc::new(ConnectionInfo { serial, ..ConnectionInfo::default() });
+        let info = Arc::new(ConnectionInfo { serial, overlay, ..ConnectionInfo::default() });
         Ok((InstrumentedStream::new(stream, info.clone(), self.traffic.clone()), info))
     }
 

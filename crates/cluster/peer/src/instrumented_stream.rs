@@ -20,6 +20,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub(crate) struct ConnectionInfo {
     /// Serial number of the peer's certificate.
     pub(crate) serial: String,
+    /// The peer's overlay address, if the connection goes there.
+    pub(crate) overlay: Option<std::net::IpAddr>,
     /// The alert with which the peer closed the connection, if any.
     pub(crate) alert: OnceLock<rustls::AlertDescription>,
 }

@@ -29,14 +29,14 @@ mod tls;
 
 pub use body::{Body, BoxError, full};
 pub use caller::Caller;
-pub use dial::ClientTls;
+pub use dial::{ClientTls, OverlayAddresses};
 pub use error::{Alert, PeerError, Refusal};
 pub use listener::{Api, Limits, ListenError, Listener, ListenerConfig, ServerTls};
 pub use message::{
     Announcement, EnrolAnswer, EnrolRequest, OnBehalfOf, Ping, Pong, ProbeResult, RegisterRequest,
     Run,
 };
-pub use peers::{ImageStream, Peers, PeersConfig, RemovalClaim, Timeouts};
+pub use peers::{Download, ImageStream, Peers, PeersConfig, RemovalClaim, Timeouts};
 pub use protocol::PROTOCOL;
 pub use service::{Membership, Service, ServiceError};
 pub use stats::PeerStats;

@@ -1,6 +1,6 @@
 //! The client side: all calls from this node to others.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
@@ -9,10 +9,14 @@ use smr_pki::RevocationList;
 use smr_store::{Member, NotSent, Rpc, RpcKind, Transport, TransportError};
 use tokio::{runtime::Handle, sync::watch, time::Instant};
 
+pub use self::proxy::Download;
 pub use crate::body::ImageStream;
 use crate::{
     Body, EnrolAnswer, EnrolRequest, PeerError, PeerStats, Ping, Pong, ProbeResult, Refusal,
-    RegisterRequest, Run, body, connection::Connection, dial::ClientTls, protocol,
+    RegisterRequest, Run, body,
+    connection::Connection,
+    dial::{ClientTls, OverlayAddresses},
+    protocol,
 };
 
 mod address_book;
@@ -34,18 +38,18 @@ const LARGE_APPEND_BYTES: usize = 64 << 10;
 /// Assumed minimum throughput for large appends: 32 KB/s.
 const MIN_BYTES_PER_MILLI: u64 = 32;
 
-/// Timeouts by type of call.
+/// Timeouts by type of call. Each grows with the round trip to the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timeouts {
-    /// Connecting, from the first packet to the end of the TLS handshake.
+    /// Connecting over TCP. The TLS handshake then gets twice as long.
     pub connect: Duration,
-    /// Appends, votes and heartbeats: about one election timeout.
+    /// Votes: about one election timeout.
     pub raft: Duration,
-    /// Forwarded writes and read index requests.
+    /// Appends, forwarded writes and read index requests.
     pub forward: Duration,
     /// One chunk of a snapshot.
     pub snapshot: Duration,
-    /// Pings and [`Peers::reach`].
+    /// [`Peers::reach`]. A ping gets three times as long, since its caller judges by silence.
     pub ping: Duration,
     /// [`Peers::probe`], including the other node's own attempt.
     pub probe: Duration,
@@ -56,7 +60,8 @@ pub struct Timeouts {
 impl Default for Timeouts {
     fn default() -> Self {
         Self {
-            connect: Duration::from_secs(1),
+            // Long enough for one retransmitted SYN.
+            connect: Duration::from_secs(2),
             raft: Duration::from_secs(1),
             forward: Duration::from_secs(10),
             snapshot: Duration::from_secs(60),
@@ -171,6 +176,25 @@ impl Peers {
         let _ = self.inner.book.revoked.set(revoked);
     }
 
+    /// Sets the addresses that are tried if a node's own one does not answer. Only the first call has an effect.
+    pub fn set_overlay_addresses(&self, addresses: OverlayAddresses) {
+        let _ = self.inner.book.overlay.set(addresses);
+    }
+
+    /// Connects to a node, and returns its overlay address if only that has answered.
+    pub async fn overlay_route(&self, id: u64) -> Result<Option<IpAddr>, PeerError> {
+        let peer = self.inner.book.find(id)?;
+        if self.inner.book.overlay.get().is_none_or(|all| !all.borrow().contains_key(&id)) {
+            return Ok(None);
+        }
+        peer.proxied.overlay_address(&peer.target).await
+    }
+
+    /// Returns the time that a caller adds to a deadline of its own for a request to this node.
+    pub fn allowance(&self, id: u64) -> Duration {
+        self.inner.book.find(id).map(|peer| peer.counters.allowance()).unwrap_or_default()
+    }
+
     /// Returns the address at which a node is dialed.
     pub fn address(&self, id: u64) -> Option<String> {
         Some(self.inner.book.find(id).ok()?.target.address.clone())
@@ -181,7 +205,9 @@ impl Peers {
     pub fn heard_from(&self, id: u64) {
         if let Ok(peer) = self.inner.book.find(id) {
             peer.counters.record_contact();
-            for connection in [&peer.raft, &peer.snapshot, &peer.api, &peer.proxied] {
+            for connection in
+                [&peer.raft, &peer.snapshot, &peer.api, &peer.downloads, &peer.proxied]
+            {
                 connection.reset_backoff();
             }
         }
@@ -227,7 +253,7 @@ impl Peers {
     /// Sends the leader's health check to `target`.
     pub async fn ping(&self, target: u64, ping: &Ping) -> Result<Pong, PeerError> {
         let body = encode(ping);
-        let bytes = self.post(target, protocol::PING, body, self.inner.timeouts.ping).await?;
+        let bytes = self.post(target, protocol::PING, body, self.inner.timeouts.ping * 3).await?;
         decode(target, &bytes, "a pong")
     }
 
@@ -348,10 +374,11 @@ impl Inner {
                 let transfer_time = Duration::from_millis(bytes as u64 / MIN_BYTES_PER_MILLI);
                 self.timeouts.snapshot + transfer_time
             }
-            RpcKind::AppendEntries | RpcKind::Vote | RpcKind::PreVote | RpcKind::Probe => {
-                self.timeouts.raft
-            }
-            RpcKind::Propose | RpcKind::ReadIndex | RpcKind::TimeoutNow => self.timeouts.forward,
+            RpcKind::Vote | RpcKind::PreVote | RpcKind::Probe => self.timeouts.raft,
+            RpcKind::AppendEntries
+            | RpcKind::Propose
+            | RpcKind::ReadIndex
+            | RpcKind::TimeoutNow => self.timeouts.forward,
             RpcKind::InstallSnapshot => self.timeouts.snapshot,
         };
         deadline + Duration::from_micros(bytes as u64 / BYTES_PER_MICROSECOND)
@@ -367,19 +394,20 @@ impl Inner {
         deadline: Duration,
         measure_rtt: bool,
     ) -> Result<Vec<u8>, PeerError> {
-        let started = Instant::now();
+        let (started, was_open) = (Instant::now(), connection.is_open());
         let round_trip = async {
             let request = self.request(peer.target.id, uri, body::full(body));
             let response = connection.send(&peer.target, request).await?;
             self.receive(peer.target.id, response).await
         };
-        let result = match tokio::time::timeout(deadline, round_trip).await {
-            Ok(result) => result,
-            Err(_) => Err(PeerError::TimedOut { target: peer.target.id, after: deadline }),
-        };
+        let result =
+            match tokio::time::timeout(deadline + peer.counters.allowance(), round_trip).await {
+                Ok(result) => result,
+                Err(_) => Err(PeerError::TimedOut { target: peer.target.id, after: deadline }),
+            };
         match &result {
             Ok(_) => {
-                peer.counters.record_response(measure_rtt.then(|| started.elapsed()));
+                peer.counters.record_response((measure_rtt && was_open).then(|| started.elapsed()));
                 self.withdraw_removal(peer.target.id);
             }
             Err(error) => {

@@ -12,6 +12,8 @@ use tokio::time::Instant;
 
 use crate::PeerError;
 
+const MAX_ALLOWANCE: Duration = Duration::from_secs(4);
+
 /// Connection statistics of one peer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerStats {
@@ -57,7 +59,9 @@ impl Counters {
         self.record_contact();
         self.answered.fetch_add(1, Relaxed);
         *lock(&self.trouble) = None;
-        self.record_round_trip(round_trip);
+        if let Some(sample) = round_trip {
+            self.record_round_trip(sample);
+        }
     }
 
     pub(crate) fn record_failure(&self, error: &PeerError) {
@@ -65,8 +69,13 @@ impl Counters {
         *lock(&self.trouble) = Some(error.clone());
     }
 
-    fn record_round_trip(&self, sample: Option<Duration>) {
-        let Some(sample) = sample else { return };
+    /// Returns the time that is added to every deadline for this peer: a round trip, and the repair
+    /// of a lost packet. It is bounded, because the peer decides how fast it answers.
+    pub(crate) fn allowance(&self) -> Duration {
+        (Duration::from_nanos(self.round_trip.load(Relaxed)) * 3).min(MAX_ALLOWANCE)
+    }
+
+    pub(crate) fn record_round_trip(&self, sample: Duration) {
         let sample = u64::try_from(sample.as_nanos()).unwrap_or(u64::MAX).max(1);
         // A concurrent update may lose a sample, which is acceptable for an average.
         let average = match self.round_trip.load(Relaxed) {

@@ -43,8 +43,8 @@ impl Default for Settings {
         Self {
             membership: smr_membership::Settings::default(),
             ping_interval: Duration::from_secs(1),
-            ping_timeout: Duration::from_secs(1),
-            probe_timeout: Duration::from_secs(2),
+            ping_timeout: Duration::from_secs(5),
+            probe_timeout: Duration::from_secs(3),
             debounce: Duration::from_millis(10),
             voters_interval: Duration::from_secs(2),
             gc_interval: Duration::from_secs(300),

@@ -12,7 +12,7 @@ use smr_peer::Peers;
 
 use crate::{AppliedRevisions, error_chain::error_chain};
 
-/// The maximum time that a stop waits for other nodes.
+/// The maximum time that a stop waits for near nodes.
 const PEER_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The maximum time that a stop waits for busy connections.
 const IDLE_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,7 +113,8 @@ impl DrainBarrier {
 
         let requests = others.into_iter().map(|node| async move {
             let answer = self.peers.wait_for_dns_revision(node, revision);
-            let is_late = match tokio::time::timeout(PEER_TIMEOUT, answer).await {
+            let limit = PEER_TIMEOUT + self.peers.allowance(node);
+            let is_late = match tokio::time::timeout(limit, answer).await {
                 Ok(Ok(applied)) => applied < revision,
                 // An unreachable node will either be marked down or come back.
                 Ok(Err(error)) => {

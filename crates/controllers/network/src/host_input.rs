@@ -1,4 +1,5 @@
-//! Opens the host's firewall so that containers can reach DNS and the etcd API.
+//! Opens the host's firewall so that containers can reach DNS and the etcd API, and other nodes
+//! reach this one through the overlay.
 
 use std::{
     collections::BTreeSet,
@@ -22,7 +23,7 @@ pub(crate) async fn run(context: NetworkContext, mut networks: watch::Receiver<N
         let problems = match outcome {
             Ok(changes) => {
                 for change in changes {
-                    tracing::info!("updated the host firewall for container DNS queries: {change}");
+                    tracing::info!("updated the host firewall: {change}");
                 }
                 Vec::new()
             }
@@ -35,10 +36,15 @@ pub(crate) async fn run(context: NetworkContext, mut networks: watch::Receiver<N
     let tag = context.config.overlay.interface.clone();
     let keep = keep_input_rules(&tag, wanted_rx, report);
     let mut addresses = context.shared.dns_addresses();
+    let mut devices = context.shared.device_addresses();
     let follow = async {
         loop {
             let resolver = addresses.borrow_and_update().sockets.clone();
-            let all = required_rules(&context.config, &resolver, &networks.borrow_and_update());
+            let mut all = required_rules(&context.config, &resolver, &networks.borrow_and_update());
+            if devices.borrow_and_update().len() > 1 {
+                all.extend(rules_for_nodes(&context));
+            }
+
             wanted.send_if_modified(|current| {
                 let changed = *current != all;
                 *current = all;
@@ -47,6 +53,7 @@ pub(crate) async fn run(context: NetworkContext, mut networks: watch::Receiver<N
             let changed = tokio::select! {
                 changed = networks.changed() => changed,
                 changed = addresses.changed() => changed,
+                changed = devices.changed() => changed,
             };
             if changed.is_err() {
                 return;
@@ -60,6 +67,16 @@ pub(crate) async fn run(context: NetworkContext, mut networks: watch::Receiver<N
             context.shared.set_problems("firewall", vec![error_chain(&error)]);
         },
     }
+}
+
+/// Returns the ports at which other nodes reach this one if its own address accepts no connection.
+fn rules_for_nodes(context: &NetworkContext) -> BTreeSet<InputRule> {
+    let Some(own) = context.shared.node_subnet() else { return BTreeSet::new() };
+    let (from, to) = (own.network.network, own.subnet.v4.network());
+
+    let sockets = context.config.api.listen.iter().chain(&context.config.cluster.listen);
+    let ports = sockets.filter(|socket| socket.ip().is_unspecified()).map(SocketAddr::port);
+    ports.map(|port| InputRule { from, to, protocol: Protocol::Tcp, port }).collect()
 }
 
 /// Returns the host ports that containers on these networks need, given the resolver's sockets.

@@ -269,8 +269,14 @@ impl Status {
 fn count_requests(routes: &mut FailingRoutes, http: &HttpServer, now: Duration) {
     for it in http.proxy.take_outcomes() {
         let service = it.object.strip_prefix("containers/").unwrap_or_default();
-        let counts = RequestCounts { served: it.served, failed: it.failed };
-        routes.record(service, &it.route, counts, &it.cause, now);
+        let counts =
+            RequestCounts { served: it.served, failed: it.failed, unreachable: it.unreachable };
+        match &it.replica {
+            Some(replica) => {
+                routes.record_replica(service, (&it.route, replica), counts, &it.cause, now)
+            }
+            None => routes.record(service, &it.route, counts, &it.cause, now),
+        }
     }
 }
 

@@ -95,7 +95,8 @@ async fn resume(
     if state.leases.get(&subnet) != Some(&lease) || !network.network.contains(&subnet.v4) {
         return Ok(None);
     }
-    Ok(Some(NodeSubnet { network, subnet, public, mtu: overlay_mtu(config, host, public).await }))
+    let (mtu, max_segment) = packet_sizes(config, host, public).await;
+    Ok(Some(NodeSubnet { network, subnet, public, mtu, max_segment }))
 }
 
 /// Leases the subnet. If the network does not exist yet, creates it with this range.
@@ -118,7 +119,8 @@ pub(crate) async fn acquire(
             .with_context(|| format!("cannot write `{}`", file.display()))?;
         tracing::info!(%subnet, "this node leased subnet `{}`", subnet.v4);
     }
-    Ok(NodeSubnet { network, subnet, public, mtu: overlay_mtu(config, host, public).await })
+    let (mtu, max_segment) = packet_sizes(config, host, public).await;
+    Ok(NodeSubnet { network, subnet, public, mtu, max_segment })
 }
 
 /// Fails if this node's settings contradict the cluster's network.
@@ -217,10 +219,15 @@ async fn choose_range(
     }
 }
 
-async fn overlay_mtu(config: &Config, host: Option<&HostNet>, public: IpAddr) -> u16 {
+/// Returns the overlay's MTU, and the limit of TCP segments.
+async fn packet_sizes(
+    config: &Config,
+    host: Option<&HostNet>,
+    public: IpAddr,
+) -> (u16, Option<u16>) {
     const ETHERNET: u32 = 1500;
     if let Some(mtu) = config.overlay.mtu {
-        return mtu;
+        return (mtu, None);
     }
     let link = match host {
         // Behind NAT, no interface has the public address.
@@ -232,7 +239,8 @@ async fn overlay_mtu(config: &Config, host: Option<&HostNet>, public: IpAddr) ->
     };
     // Cap the MTU, because loopback's is larger than any real network's.
     let link = link.map_or(ETHERNET, |link| link.mtu).min(9216);
-    smr_mesh::mtu(link, backend::for_kind(config.overlay.backend).kind())
+    let backend = backend::for_kind(config.overlay.backend).kind();
+    (smr_mesh::mtu(link, backend), smr_mesh::max_segment(link, backend))
 }
 
 /// Chooses among the addresses of the machine's own name, which Debian and NixOS also resolve to loopback.

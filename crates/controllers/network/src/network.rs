@@ -198,7 +198,7 @@ impl Network {
             dns_listener::DnsListener::new(&self.config.overlay.interface).remove_leftovers();
         }
         self.tasks.push(tokio::spawn(host_input::run(context.clone(), agent.networks())));
-        self.tasks.push(tokio::spawn(crate::docker_rules::run(context.clone())));
+        self.tasks.push(tokio::spawn(crate::host_settings::run(context.clone())));
         if self.config.etcd.enabled {
             self.tasks.push(tokio::spawn(etcd_api::run(context, agent.networks(), false)));
         }

@@ -12,4 +12,6 @@ pub(crate) struct NodeSubnet {
     pub(crate) public: IpAddr,
     /// The MTU for containers.
     pub(crate) mtu: u16,
+    /// The limit of TCP segments, on a link that is too narrow for that MTU.
+    pub(crate) max_segment: Option<u16>,
 }

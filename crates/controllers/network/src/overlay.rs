@@ -408,6 +408,7 @@ impl Mesh {
             device: self.context.config.overlay.interface.clone(),
             addresses: self.node_subnet.subnet.device_addresses(),
             mtu: self.node_subnet.mtu,
+            max_segment: self.node_subnet.max_segment,
             routes: plan.routes.clone(),
             cidrs: routes,
             bridges,
@@ -424,6 +425,10 @@ impl Mesh {
         publish(&self.context.shared.lacks_overlay, lacks_device || has_old_range);
         let transit = backend::transit_path(backend, &self.node_subnet, &view, &host_plan);
         self.context.shared.set_transit_path(transit.filter(|_| !lacks_device));
+
+        // Only WireGuard passes NAT, and without its device these addresses would follow the default route.
+        let devices = self.tunnel.as_ref().map(|_| smr_mesh::device_addresses(&view));
+        publish(&self.context.shared.device_addresses, devices.unwrap_or_default());
         self.plans.send_if_modified(|current| {
             let changed = current.as_ref() != Some(&host_plan);
             *current = Some(host_plan);

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ipnet::Ipv4Net;
-use smr_client::Client;
 use smr_config::{Config, overlay_range};
 use smr_control::{Actor, Control};
 use smr_host_net::{HostError, HostNet};
@@ -101,7 +100,7 @@ pub(crate) async fn change(
     control: &Control,
     change: &NetworkChange,
     actor: &Actor,
-    client: impl Fn(u64) -> Result<(Client, String), ApiError>,
+    client: &crate::NodeClientFactory,
 ) -> Result<NetworkChanged, ApiError> {
     let (cidr, subnet_len) = parse_range(&change.to)?;
     let mut plan = control.network().plan_range_change(cidr, subnet_len).await?;
@@ -123,13 +122,14 @@ pub(crate) async fn change(
                      {}`)",
                     member.name
                 )),
-                Some(Err(error)) => Err(error.message),
-                Some(Ok((client, _))) => {
-                    let answer = tokio::time::timeout(CHECK_TIMEOUT, client.network_fit(to)).await;
-                    let answer = answer.map_err(|_| "it is not responding".to_owned());
-                    answer.and_then(|answer| {
+                Some(connecting) => {
+                    let check = async {
+                        let (client, _) = connecting.await.map_err(|error| error.message)?;
+                        let answer = client.network_fit(to).await;
                         answer.map_err(|error| format!("the request failed: {}", error_chain(&error)))
-                    })
+                    };
+                    let answer = tokio::time::timeout(CHECK_TIMEOUT, check).await;
+                    answer.unwrap_or_else(|_| Err("it is not responding".to_owned()))
                 }
             };
             (member.name, fit)

@@ -15,7 +15,11 @@ use tokio::sync::watch;
 use crate::{NetworkShared, range, trace::trace};
 
 /// A function that returns a control API client for a node, and the node's name.
-pub type NodeClientFactory = Arc<dyn Fn(u64) -> Result<(Client, String), ApiError> + Send + Sync>;
+pub type NodeClientFactory = Arc<
+    dyn Fn(u64) -> futures_util::future::BoxFuture<'static, Result<(Client, String), ApiError>>
+        + Send
+        + Sync,
+>;
 
 /// The implementation of `NetworkControl` for this node.
 pub(crate) struct NodeNetworkControl {
@@ -47,7 +51,6 @@ impl NetworkControl for NodeNetworkControl {
         change: &NetworkChange,
         actor: &Actor,
     ) -> Result<NetworkChanged, ApiError> {
-        let client = |node| (self.node_client)(node);
-        range::change(&self.config, &self.control, change, actor, client).await
+        range::change(&self.config, &self.control, change, actor, &self.node_client).await
     }
 }

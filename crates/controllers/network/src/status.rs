@@ -30,6 +30,8 @@ pub struct NetworkShared {
     routed_addresses: watch::Sender<Arc<BTreeSet<Ipv4Addr>>>,
     transit_path: watch::Sender<Option<TransitPath>>,
     unreachable_nodes: watch::Sender<BTreeSet<u64>>,
+    /// By node, the address of its overlay device. Empty while this node has no device.
+    pub(crate) device_addresses: watch::Sender<BTreeMap<u64, std::net::IpAddr>>,
     /// The subnets of the nodes whose connections will not resume.
     pub(crate) dead_subnets: watch::Sender<BTreeSet<Ipv4Net>>,
     /// Whether this node has IPv6 targets for published ports, but does not forward IPv6.
@@ -87,6 +89,7 @@ impl NetworkShared {
             routed_addresses: watch::Sender::default(),
             transit_path: watch::Sender::default(),
             unreachable_nodes: watch::Sender::default(),
+            device_addresses: watch::Sender::default(),
             dead_subnets: watch::Sender::default(),
             lacks_ipv6_forwarding: watch::Sender::default(),
             lacks_overlay: watch::Sender::default(),
@@ -242,8 +245,17 @@ impl NetworkShared {
         self.unreachable_nodes.subscribe()
     }
 
+    /// Subscribes to the addresses at which the overlay reaches the nodes themselves.
+    pub fn device_addresses(&self) -> smr_peer::OverlayAddresses {
+        self.device_addresses.subscribe()
+    }
+
     pub(crate) fn set_dns_server(&self, server: Option<Arc<smr_dns::Server>>) {
         self.state().dns_server = server;
+    }
+
+    pub(crate) fn ports(&self) -> Vec<NetworkPort> {
+        self.state().ports.clone()
     }
 
     pub(crate) fn set_ports(&self, ports: Vec<NetworkPort>) {

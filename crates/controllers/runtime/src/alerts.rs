@@ -44,7 +44,7 @@ impl AlertReceivers for LeadersReceivers {
                     .hint("`smrctl cluster status --stale` shows which voters are reachable"));
             }
         };
-        let (client, member) = self.others.client(leader)?;
+        let (client, member) = self.others.client(leader).await?;
         client.test_alerts().await.map_err(|error| match error {
             smr_client::Error::Api(error) => *error,
             error => {

@@ -12,7 +12,7 @@ use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
 use smr_control::{Actor, Control, EngineRelay, RelayBody, RelayError, TUNNEL};
 use smr_engine::ContainerEngine;
-use smr_peer::{OnBehalfOf, PeerError, Peers, Refusal};
+use smr_peer::{Download, OnBehalfOf, PeerError, Peers, Refusal};
 use smr_wire::{ApiError, Code};
 
 /// The prefix of relayed requests on the peer port.
@@ -25,6 +25,8 @@ const RELAY_ERROR: HeaderName = HeaderName::from_static("smr-relay-error");
 const MAX_STREAMS: usize = 1000;
 /// The lower limit for viewers, so that they cannot lock out operators.
 const MAX_VIEWER_STREAMS: usize = 800;
+/// While no more streams are open to a node, a download gets the large window that a far node needs.
+const MAX_STREAMS_FOR_DOWNLOAD: usize = 32;
 
 /// The open requests to each node, counted by the clones of an `Arc`.
 #[derive(Default)]
@@ -80,6 +82,13 @@ impl NodeEngines {
             self.unreachable(node, &format!("{limit} streams to it are open"))
                 .hint("close some `logs`, `stats` or `events` commands, or ask that node itself")
         })?;
+
+        let is_archive =
+            matches!(request.uri().path().rsplit('/').next(), Some("archive" | "export" | "get"));
+        if is_archive && Arc::strong_count(&token) <= MAX_STREAMS_FOR_DOWNLOAD {
+            request.extensions_mut().insert(Download);
+        }
+
         let user = OnBehalfOf { user: actor.name.clone(), role: actor.role };
         let response =
             self.peers.proxy(node, &user, request).await.map_err(|error| match error {

@@ -82,7 +82,7 @@ impl NodeHistory {
         } else if features.is_some_and(|it| !it.has(Feature::History)) {
             return Err("its version keeps no history".to_owned());
         }
-        let (client, _) = self.others.client(node).map_err(|it| it.message)?;
+        let (client, _) = self.others.client(node).await.map_err(|it| it.message)?;
         timeout(NODE_TIMEOUT, request(client))
             .await
             .map_err(|_| "it is not responding")?

@@ -1,10 +1,11 @@
 //! The control APIs of other nodes, called with this node's certificate.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use smr_client::{Client, Error as ClientError};
 use smr_control::Control;
 use smr_model::Member;
+use smr_peer::{PeerError, Peers};
 use smr_pki::Credentials;
 use smr_wire::{ApiError, Code, ReachRequest, ReachResponse};
 
@@ -12,6 +13,7 @@ use smr_wire::{ApiError, Code, ReachRequest, ReachResponse};
 #[derive(Clone)]
 pub struct OtherNodes {
     pub(crate) control: Control,
+    peers: Peers,
     credentials: Arc<dyn Fn() -> Credentials + Send + Sync>,
 }
 
@@ -19,16 +21,17 @@ impl OtherNodes {
     /// Creates the factory. `credentials` returns the node's current certificate.
     pub fn new(
         control: Control,
+        peers: Peers,
         credentials: impl Fn() -> Credentials + Send + Sync + 'static,
     ) -> Self {
-        Self { control, credentials: Arc::new(credentials) }
+        Self { control, peers, credentials: Arc::new(credentials) }
     }
 
     /// Returns a client for another node's control API.
     ///
     /// # Errors
-    /// Fails if the node or its address is unknown.
-    pub fn client(&self, node: u64) -> Result<(Client, Member), ApiError> {
+    /// Fails if the node or its address is unknown, or it accepts no connection.
+    pub async fn client(&self, node: u64) -> Result<(Client, Member), ApiError> {
         if self.control.is_restricted_worker() {
             let reason = "it cannot reach into other nodes; use a manager".to_owned();
             return Err(smr_control::Error::NotAManager { reason }.into());
@@ -40,12 +43,26 @@ impl OtherNodes {
             return Err(ApiError::new(Code::Unavailable, message)
                 .hint("`smrctl node ls` shows the status of the nodes"));
         };
-        let options = smr_client::Options::default();
-        let credentials = (self.credentials)();
-        let client = if member.restricted {
-            Client::for_worker((&member.api, node), &credentials, options)
-        } else {
-            Client::with_credentials(&member.api, &credentials, options)
+
+        let port = member.api.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        let overlay_url = match self.peers.overlay_route(node).await {
+            Ok(address) => address.zip(port).map(|it| format!("https://{}", SocketAddr::from(it))),
+            Err(error @ PeerError::Unreachable { .. }) => {
+                return Err(not_responding(&error.report()));
+            }
+            // The control API has its own rules for certificates, and its own messages.
+            Err(_) => None,
+        };
+
+        let (options, credentials) = (smr_client::Options::default(), (self.credentials)());
+        let client = match overlay_url {
+            url if member.restricted => Client::for_worker(
+                (url.as_ref().unwrap_or(&member.api), node),
+                &credentials,
+                options,
+            ),
+            Some(url) => Client::for_node((&url, node), &credentials, options),
+            None => Client::with_credentials(&member.api, &credentials, options),
         };
         let client = client.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
         Ok((client, member))
@@ -56,7 +73,7 @@ impl OtherNodes {
     /// # Errors
     /// Fails if that node is unreachable or refuses the request.
     pub async fn reach(self, node: u64, request: ReachRequest) -> Result<ReachResponse, ApiError> {
-        let (client, member) = self.client(node)?;
+        let (client, member) = self.client(node).await?;
         let request = ReachRequest { node: Some(member.name), ..request };
         client.reach(&request).await.map_err(forwarded_error)
     }
@@ -66,10 +83,11 @@ impl OtherNodes {
 pub(crate) fn forwarded_error(error: ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => *error,
-        other => {
-            let message = format!("the target node is not responding: {other}");
-            ApiError::new(Code::Unavailable, message)
-                .hint("`smrctl node ls` shows the status of the nodes")
-        }
+        other => not_responding(&other.to_string()),
     }
+}
+
+fn not_responding(cause: &str) -> ApiError {
+    ApiError::new(Code::Unavailable, format!("the target node is not responding: {cause}"))
+        .hint("`smrctl node ls` shows the status of the nodes")
 }

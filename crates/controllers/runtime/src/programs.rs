@@ -27,7 +27,7 @@ impl Programs for NodePrograms {
         if node == self.control.node_id() {
             return self.program.info(self.control.node_name()).await;
         }
-        let (client, member) = self.others.client(node)?;
+        let (client, member) = self.others.client(node).await?;
         client.program(&member.name).await.map_err(forwarded_error)
     }
 
@@ -40,7 +40,7 @@ impl Programs for NodePrograms {
         if node == self.control.node_id() {
             return self.program.upgrade(self.control.node_name(), query, body).await;
         }
-        let (client, member) = self.others.client(node)?;
+        let (client, member) = self.others.client(node).await?;
         client.put_program(&member.name, query, body).await.map_err(forwarded_error)
     }
 
@@ -48,7 +48,7 @@ impl Programs for NodePrograms {
         if node == self.control.node_id() {
             return self.program.end_trial(self.control.node_name(), end).await;
         }
-        let (client, member) = self.others.client(node)?;
+        let (client, member) = self.others.client(node).await?;
         client.end_trial(&member.name, end).await.map_err(forwarded_error)
     }
 }

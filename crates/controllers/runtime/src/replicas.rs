@@ -23,7 +23,7 @@ pub struct AllReplicas {
 
 impl AllReplicas {
     /// Returns the node to forward to, if any. A forwarded request is never forwarded again.
-    fn node_of(
+    async fn node_of(
         &self,
         replica: &ReplicaKey,
         need: Need,
@@ -32,7 +32,7 @@ impl AllReplicas {
         if is_forwarded {
             return Ok(None);
         }
-        node_of(&self.others, replica, need)
+        node_of(&self.others, replica, need).await
     }
 }
 
@@ -48,9 +48,11 @@ impl ReplicaStreams for AllReplicas {
         let control = &self.others.control;
         let node = match control.logged_run(replica, query)?.and_then(|run| run.progress.node_id) {
             // The replica may have moved since.
-            Some(id) if id != control.node_id() && !is_forwarded => Some(self.others.client(id)?.0),
+            Some(id) if id != control.node_id() && !is_forwarded => {
+                Some(self.others.client(id).await?.0)
+            }
             Some(_) => None,
-            None => self.node_of(replica, need, is_forwarded)?,
+            None => self.node_of(replica, need, is_forwarded).await?,
         };
         match node {
             Some(node) => logs(&node, replica, query).await,
@@ -64,7 +66,7 @@ impl ReplicaStreams for AllReplicas {
         query: &LogQuery,
         is_forwarded: bool,
     ) -> Result<BoxStream<'static, Bytes>, ApiError> {
-        match self.node_of(replica, Need::Container, is_forwarded)? {
+        match self.node_of(replica, Need::Container, is_forwarded).await? {
             Some(node) => debug_log(&node, replica, query).await,
             None => self.local.debug_log(replica, query, true).await,
         }
@@ -76,7 +78,7 @@ impl ReplicaStreams for AllReplicas {
         query: &ExecQuery,
         is_forwarded: bool,
     ) -> Result<ExecSession, ApiError> {
-        match self.node_of(replica, Need::Container, is_forwarded)? {
+        match self.node_of(replica, Need::Container, is_forwarded).await? {
             Some(node) => relay(node.exec(&replica.group, &replica.generated_name(), query).await),
             None => self.local.exec(replica, query, true).await,
         }
@@ -88,7 +90,7 @@ impl ReplicaStreams for AllReplicas {
         query: &ExecQuery,
         is_forwarded: bool,
     ) -> Result<ExecSession, ApiError> {
-        match self.node_of(replica, Need::Status, is_forwarded)? {
+        match self.node_of(replica, Need::Status, is_forwarded).await? {
             Some(node) => relay(node.run(&replica.group, &replica.generated_name(), query).await),
             None => self.local.run(replica, query, true).await,
         }
@@ -106,7 +108,7 @@ enum Need {
 
 /// Returns a client for the node that has a container of `replica`, or `None` if that is this node
 /// or no such node is known.
-fn node_of(
+async fn node_of(
     others: &OtherNodes,
     replica: &ReplicaKey,
     need: Need,
@@ -129,7 +131,7 @@ fn node_of(
     // A moving replica has two statuses; use the newer one.
     holders.sort_by_key(|status| status.since);
     let Some(holder) = holders.pop() else { return Ok(None) };
-    others.client(holder.node_id).map(|(client, _)| Some(client))
+    others.client(holder.node_id).await.map(|(client, _)| Some(client))
 }
 
 async fn logs(

@@ -78,7 +78,7 @@ impl RunningNode {
 
     /// Asks the leader to transfer leadership.
     async fn forward_transfer(&self, leader: u64, to: Option<u64>) -> Result<(), ApiError> {
-        let (client, member) = self.others.client(leader)?;
+        let (client, member) = self.others.client(leader).await?;
         // Send the name, because an ID could be mistaken for another node's numeric name.
         let to = match to {
             Some(to) => self.control.member(to)?.map(|to| to.name),

@@ -176,7 +176,7 @@ impl TakeOvers for NodeTakeOvers {
                     && is_manager
                     && request.on_behalf_of.is_empty()
                 {
-                    let (client, _) = self.others.client(node.node_id)?;
+                    let (client, _) = self.others.client(node.node_id).await?;
                     let request = TakeOverRequest { on_behalf_of: actor.name, ..request };
                     return client.take_over(&query, &request).await.map_err(forwarded_error);
                 }

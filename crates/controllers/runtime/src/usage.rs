@@ -218,7 +218,7 @@ impl UsageSampler {
             let message = format!("it is down: {}", health.message);
             return Err(ApiError::new(smr_wire::Code::Unavailable, message));
         }
-        let (client, _) = self.others.client(node.status.id)?;
+        let (client, _) = self.others.client(node.status.id).await?;
         let query = UsageQuery { local: true, ..query.clone() };
         let timed_out = || ApiError::new(smr_wire::Code::Unavailable, "it is not responding");
         timeout(NODE_TIMEOUT, client.usage(&query))

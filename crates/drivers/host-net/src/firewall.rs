@@ -215,6 +215,12 @@ fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
         let segments = Expressions::new().interface(side, device).tcp_syn().clamp_mss();
         rules.push(Rule("forward", segments, "segments fit the device"));
     }
+    // These hooks also see the host's own connections, such as those of the proxy.
+    for (chain, side) in [("prerouting", Side::From), ("guard", Side::To)] {
+        let segments =
+            |bytes| Expressions::new().interface(side, device).tcp_syn().limit_mss(bytes);
+        rules.extend(plan.max_segment.map(|it| Rule(chain, segments(it), "segments fit the link")));
+    }
     rules.extend(published_ports_rule(plan));
     for (bridge, set) in sets(plan) {
         let inward = Expressions::new().interface(Side::From, device).interface(Side::To, bridge);

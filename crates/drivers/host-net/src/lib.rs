@@ -58,6 +58,7 @@ pub use ports::PortRules;
 pub use redirect::{Fallback, Redirect, Redirects};
 pub use reset::reset_connections_to;
 pub use services::{Service, ServiceBridge, ServiceRouting, ServiceRules};
+pub use sysctl::is_forwarding;
 pub use uplink::Uplink;
 pub use vxlan::Vxlan;
 pub use wireguard::{KernelPeerStatus, KernelWireGuard, kernel_wireguard};
@@ -72,6 +73,8 @@ pub struct HostPlan {
     pub addresses: Vec<IpNet>,
     /// The MTU of the device, in bytes.
     pub mtu: u16,
+    /// The largest TCP segment through the device, if its MTU allows more than fits the link.
+    pub max_segment: Option<u16>,
     /// Networks that are routed into the device ([`Plan::routes`](smr_mesh::Plan::routes)).
     pub routes: Vec<IpNet>,
     /// The address ranges of the whole overlay.

@@ -7,6 +7,11 @@ use smr_host::Host;
 
 use crate::{EnsureOutcome, firewall::Warning};
 
+/// Returns whether IPv4 forwarding is on for the whole host, as Docker sets it when it starts.
+pub fn is_forwarding() -> bool {
+    !fs::read_to_string("/proc/sys/net/ipv4/ip_forward").is_ok_and(|value| value.trim() == "0")
+}
+
 /// Enables IPv4 forwarding on these interfaces only.
 pub(crate) fn enable_forwarding<'a>(
     interfaces: impl Iterator<Item = &'a String>,

@@ -42,6 +42,7 @@ fn plan() -> HostPlan {
         device: "smr0".into(),
         addresses: vec!["10.10.1.0/32".parse().unwrap()],
         mtu: 1420,
+        max_segment: None,
         routes: vec!["10.10.0.0/16".parse().unwrap()],
         cidrs: vec!["10.10.0.0/16".parse().unwrap()],
         bridges: vec![Bridge {

@@ -64,7 +64,7 @@ pub use serial::issuing_node;
 pub use subject::Subject;
 pub use tls::{
     Alpn, ExpectedPeer, ExpiredPeers, TlsMaterial, client_config, join_client_config,
-    server_config, worker_client_config,
+    node_client_config, server_config, worker_client_config,
 };
 pub use trust::TrustBundle;
 pub use validity::{Lifetimes, Validity, renew_at};

@@ -218,9 +218,14 @@ pub fn client_config(credentials: &Credentials, alpn: Alpn) -> Result<ClientConf
     TlsMaterial::new(credentials)?.client_config(alpn)
 }
 
+/// Returns the configuration for the control API of node `id`, at an address that its certificate does not name.
+pub fn node_client_config(credentials: &Credentials, id: u64) -> Result<ClientConfig, PkiError> {
+    TlsMaterial::new(credentials)?.client(Servers::Node(Some(id)), Alpn::Http1)
+}
+
 /// Returns the configuration with which a manager calls the control API of restricted worker `id`.
 pub fn worker_client_config(credentials: &Credentials, id: u64) -> Result<ClientConfig, PkiError> {
-    let mut config = TlsMaterial::new(credentials)?.client(Servers::Node(Some(id)), Alpn::Http1)?;
+    let mut config = node_client_config(credentials, id)?;
     config.alpn_protocols.push(WORKER_PROTOCOL.to_vec());
     Ok(config)
 }

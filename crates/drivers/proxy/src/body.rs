@@ -187,7 +187,10 @@ impl Body for ResponseBody {
         };
         self.has_ended |= match &frame {
             Some(Ok(frame)) => frame.is_trailers(),
-            Some(Err(_)) => false,
+            Some(Err(_)) => {
+                self.exchange.record_broken_body();
+                false
+            }
             None => true,
         };
         Poll::Ready(frame).map_ok(|frame| frame.map_data(|data| self.queue(data)))

@@ -103,6 +103,15 @@ impl Exchange {
         metrics.record(status, self.started.elapsed());
     }
 
+    /// Records that the backend has broken off the body of its response.
+    pub(crate) fn record_broken_body(&self) {
+        // An error status has counted already, and an upload may have broken on the visitor's side.
+        let was_served = self.status.is_some_and(|status| status < 500) && !self.has_body;
+        if let Some(route) = self.route.as_ref().filter(|_| was_served) {
+            route.outcomes.record_broken_body();
+        }
+    }
+
     fn record_abandonment(&mut self) {
         self.record(CLIENT_CLOSED);
 

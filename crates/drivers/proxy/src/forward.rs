@@ -149,11 +149,15 @@ impl<'a> Delivery<'a> {
         let mut last_error = None;
         loop {
             if let Some(upstream) = &chosen {
-                let connecting = Lease::connect(upstream, self.protocol);
+                let (started, connecting) =
+                    (Instant::now(), Lease::connect(upstream, self.protocol));
                 let result = timeout(limits.connect_timeout, connecting).await;
                 match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                     Ok(_) if upstream.is_retired() => {}
-                    Ok(lease) => return Ok(lease),
+                    Ok(lease) => {
+                        self.record_distance(upstream, started);
+                        return Ok(lease);
+                    }
                     Err(error) => {
                         tracing::debug!(backend = upstream.name(), %error, "cannot connect");
                         upstream.set_aside(Instant::now());
@@ -194,6 +198,16 @@ impl<'a> Delivery<'a> {
             balance::choose(self.route.backends(), self.cookies, &self.failed, now).ok_or(None)?;
         Lease::reuse(upstream, self.protocol, now, max_idle)
             .ok_or_else(|| Some(Arc::clone(upstream)))
+    }
+
+    /// Without a measurement, all backends count as equally near.
+    fn record_distance(&self, upstream: &Upstream, connecting_since: Instant) {
+        let has_choice = self.shared.options.prefers_near && self.route.backends().len() > 1;
+
+        if let Some(distance) = upstream.distance.as_ref().filter(|_| has_choice) {
+            let now = Instant::now();
+            distance.record_connection(now - connecting_since, now);
+        }
     }
 
     fn remember_failure(&mut self, upstream: &Arc<Upstream>) {

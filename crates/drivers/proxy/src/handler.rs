@@ -284,6 +284,8 @@ async fn forward(
     let host = origin.authority.to_str().ok().and_then(host::parse_authority).unwrap_or_default();
     let target = head.uri.path_and_query().cloned();
     let requested = (&*host, target.as_ref().map_or("/", PathAndQuery::path));
+    let is_get = head.method == http::Method::GET;
+    let requested_target = target.as_ref().map_or("/", PathAndQuery::as_str);
 
     if rewrite(&mut head, &body, route, origin, protocol).is_err() {
         return Ok(page::error(StatusCode::BAD_REQUEST, "The request target is invalid."));
@@ -300,7 +302,13 @@ async fn forward(
         Delivery::new(&client.shared, Arc::clone(route), requested, protocol, &cookies);
     let (response, lease) = delivery.send(Request::from_parts(head, body)).await?;
     exchange.set_backend(lease.upstream().name());
-    route.outcomes.record_response(response.status());
+    if is_get && headers::redirects_to(&response, origin, requested_target) {
+        route.outcomes.record_failure("the application redirects each request to itself");
+    } else {
+        route.outcomes.record_response(response.status());
+    }
+    lease.upstream().outcomes.record_response(response.status());
+
     let cookie = &lease.upstream().cookie;
     let set_cookie = (route.is_sticky && !cookies.contains(cookie))
         .then(|| headers::set_sticky_cookie(cookie, route.prefix.as_str(), origin.is_https));

@@ -45,6 +45,26 @@ pub(crate) struct Origin<'a> {
     pub(crate) options: &'a Options,
 }
 
+/// Returns whether a response sends the client to the URL that it has asked for, with no cookie that could
+/// change the next answer. An application that believes it is served without TLS does that for ever.
+pub(crate) fn redirects_to<B>(
+    response: &http::Response<B>,
+    origin: &Origin<'_>,
+    target: &str,
+) -> bool {
+    if !response.status().is_redirection()
+        || response.headers().contains_key(http::header::SET_COOKIE)
+    {
+        return false;
+    }
+    let Some(location) = response.headers().get(http::header::LOCATION) else { return false };
+
+    let scheme: &[u8] = if origin.is_https { b"https://" } else { b"http://" };
+    let absolute = location.as_bytes().strip_prefix(scheme);
+    let local = absolute.and_then(|rest| rest.strip_prefix(origin.authority.as_bytes()));
+    local.unwrap_or(location.as_bytes()) == target.as_bytes()
+}
+
 /// Turns the headers of a client's request into those for the backend, with `Host`.
 pub(crate) fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) {
     let accepts_trailers = has_token(headers, &TE, "trailers");

@@ -44,6 +44,7 @@ mod body;
 mod challenge;
 mod compress;
 mod connection;
+mod distance;
 mod exchange;
 mod external;
 mod forward;

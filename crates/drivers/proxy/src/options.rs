@@ -15,6 +15,8 @@ pub struct Options {
     pub access_log: AccessLog,
     /// The port that redirects to HTTPS name.
     pub https_port: u16,
+    /// Whether requests go to the nearest replicas, unless those fail or are busy.
+    pub prefers_near: bool,
     /// Limits of size, count and time.
     pub limits: Limits,
 }
@@ -31,6 +33,7 @@ impl Default for Options {
             trusted: Vec::new(),
             access_log: AccessLog::Off,
             https_port: 443,
+            prefers_near: false,
             limits: Limits::default(),
         }
     }

@@ -18,17 +18,22 @@ pub struct RouteOutcomes {
     pub object: String,
     /// [`Route::host`](crate::Route::host) followed by [`Route::path`](crate::Route::path).
     pub route: String,
+    /// As in [`Backend::id`](crate::Backend::id), if these are only the responses of one of several replicas.
+    pub replica: Option<String>,
     /// The application's responses with a status below 500.
     pub served: u32,
     /// The requests that got a 5xx status, or no response.
     pub failed: u32,
-    /// Why the last of those failed.
+    /// Those of them that waited in vain for a backend to accept a connection.
+    pub unreachable: u32,
+    /// Why the last one failed.
     pub cause: String,
 }
 
 #[derive(Default)]
 pub(crate) struct Outcomes {
     served: AtomicU32,
+    unreachable: AtomicU32,
     failures: Mutex<(u32, Cow<'static, str>)>,
 }
 
@@ -42,6 +47,16 @@ impl Outcomes {
         } else {
             self.served.fetch_add(1, Relaxed);
         }
+    }
+
+    /// Corrects the count of a response whose body has broken off.
+    pub(crate) fn record_broken_body(&self) {
+        let _ = self.served.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1));
+        self.record_failure("the application ends its responses before they are complete");
+    }
+
+    pub(crate) fn record_unreachable(&self) {
+        self.unreachable.fetch_add(1, Relaxed);
     }
 
     pub(crate) fn record_failure(&self, cause: impl Into<Cow<'static, str>>) {
@@ -58,8 +73,10 @@ impl Outcomes {
         (served > 0 || failed > 0).then(|| RouteOutcomes {
             object: object.to_owned(),
             route: route.to_owned(),
+            replica: None,
             served,
             failed,
+            unreachable: self.unreachable.swap(0, Relaxed),
             cause: cause.into_owned(),
         })
     }

@@ -38,6 +38,9 @@ impl Problems {
     pub(crate) fn record(&self, route: &Entry, failure: &Failure) {
         let Some(cause) = cause(failure) else { return };
         route.outcomes.record_failure(cause.to_owned());
+        if matches!(failure, Failure::Unreachable(_)) {
+            route.outcomes.record_unreachable();
+        }
 
         let message =
             format!("requests to `{}{}` fail: {cause}", route.host, route.prefix.as_str());

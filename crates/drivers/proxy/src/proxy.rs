@@ -145,10 +145,13 @@ impl Proxy {
             .collect()
     }
 
-    /// Returns how the requests since the last call have ended, for each route that had any.
+    /// Returns how the requests since the last call have ended, for each route that had any, and then
+    /// for each of several replicas.
     pub fn take_outcomes(&self) -> Vec<RouteOutcomes> {
         let table = self.shared.table.load();
-        table.outcomes.iter().filter_map(|((object, route), it)| it.take(object, route)).collect()
+        let of_routes =
+            table.outcomes.iter().filter_map(|((object, route), it)| it.take(object, route));
+        of_routes.chain(table.take_replica_outcomes()).collect()
     }
 
     /// Sets the answer to health checks.

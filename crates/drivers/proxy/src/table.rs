@@ -30,6 +30,8 @@ pub(crate) struct Table {
     pub(crate) counts: HashMap<String, Arc<ResponseCounts>>,
     /// By object, and by host and path.
     pub(crate) outcomes: HashMap<(String, String), Arc<Outcomes>>,
+    /// The object, the host and path, and each backend of the routes that have several.
+    balanced: Vec<(String, String, Arc<Upstream>)>,
 }
 
 /// A route, prepared for serving.
@@ -82,6 +84,15 @@ impl Entry {
 }
 
 impl Table {
+    /// Returns the responses of each replica that shares a route with others, for the first of its routes.
+    pub(crate) fn take_replica_outcomes(&self) -> Vec<crate::RouteOutcomes> {
+        let of_replica = |(object, route, upstream): &(String, String, Arc<Upstream>)| {
+            let outcomes = upstream.outcomes.take(object, route)?;
+            Some(crate::RouteOutcomes { replica: Some(upstream.name().to_owned()), ..outcomes })
+        };
+        self.balanced.iter().filter_map(of_replica).collect()
+    }
+
     /// Builds a table that keeps the pools and metrics of `previous` where they still apply.
     pub(crate) fn build(routes: Vec<Route>, previous: &Self) -> Self {
         let mut table = Self::default();
@@ -102,6 +113,15 @@ impl Table {
                 .map_or_else(|| Arc::new(HostMetrics::new(&host)), |it| Arc::clone(&it.metrics));
             let tls_host = (route.protocol == BackendProtocol::Https).then(|| host.clone());
             let key = (route.object.clone(), format!("{}{}", route.host, route.path));
+            let action = table.add_target(route.target, tls_host, previous);
+            if let Action::Forward(upstreams) = &action
+                && upstreams.len() > 1
+            {
+                table.balanced.extend(
+                    upstreams.iter().map(|it| (key.0.clone(), key.1.clone(), Arc::clone(it))),
+                );
+            }
+
             let outcomes = table
                 .outcomes
                 .entry(key)
@@ -128,7 +148,7 @@ impl Table {
                     }),
                 ),
                 object: route.object,
-                action: table.add_target(route.target, tls_host, previous),
+                action,
                 metrics,
             }));
         }

@@ -35,7 +35,9 @@ use crate::{
     atomic_instant::AtomicInstant,
     backend_tls,
     body::RequestBody,
+    distance::Distance,
     external,
+    outcomes::Outcomes,
     pacing::{LARGE_READ, LARGE_WINDOW, SMALL_READ},
     socket::{LimitedReads, Socket},
 };
@@ -99,6 +101,9 @@ pub(crate) struct Upstream {
     endpoint: Endpoint,
     /// The value of the sticky cookie: a digest, which does not reveal the replica's name.
     pub(crate) cookie: String,
+    /// For a replica, how far it is.
+    pub(crate) distance: Option<Arc<Distance>>,
+    pub(crate) outcomes: Outcomes,
     in_flight: AtomicUsize,
     /// The requests in flight that are expected to end, unlike WebSockets and other streams.
     finite_requests: AtomicUsize,
@@ -146,8 +151,15 @@ impl Upstream {
     pub(crate) fn new(endpoint: Endpoint) -> Self {
         let hash = digest(&SHA256, endpoint.name().as_bytes());
         let number = hash.as_ref()[..8].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+        let distance = match &endpoint.server {
+            Server::Replica(backend) => Some(Arc::new(Distance::new(backend.address))),
+            Server::External(_) => None,
+        };
+
         Self {
             endpoint,
+            distance,
+            outcomes: Outcomes::default(),
             cookie: format!("{number:016x}"),
             in_flight: AtomicUsize::new(0),
             finite_requests: AtomicUsize::new(0),
@@ -168,6 +180,14 @@ impl Upstream {
 
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.load(Relaxed)
+    }
+
+    pub(crate) fn finite_requests(&self) -> usize {
+        self.finite_requests.load(Relaxed)
+    }
+
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.distance.as_ref().map(|distance| distance.round_trip()).unwrap_or_default()
     }
 
     pub(crate) fn replica_address(&self) -> Option<SocketAddr> {
@@ -344,7 +364,7 @@ impl Load {
         Self { upstream: Arc::clone(upstream), is_finite: false }
     }
 
-    fn set_finite(&mut self, is_finite: bool) {
+    pub(crate) fn set_finite(&mut self, is_finite: bool) {
         if std::mem::replace(&mut self.is_finite, is_finite) == is_finite {
             return;
         }

@@ -6,6 +6,8 @@ use std::{
     io::IsTerminal as _,
     path::{Path, PathBuf},
     str::FromStr,
+    sync::{Mutex, PoisonError},
+    thread::{self, ThreadId},
     time::Duration,
 };
 
@@ -13,7 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 use smr_client::{Client, Options};
 use smr_pki::{Context, ContextStore};
 
-use crate::{args::Global, error::Error, failover, output::Printer};
+use crate::{args::Global, error::Error, output::Printer};
 
 /// The name the binary was invoked as, which selects the commands and their wording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +69,11 @@ pub struct Settings {
     pub stale: bool,
     /// The printer for all output.
     pub printer: Printer,
+    client: Mutex<Option<(ClientKey, Client)>>,
 }
+
+/// The URL, the certificate's serial number and the thread that a client was made for.
+type ClientKey = (String, String, ThreadId);
 
 impl Settings {
     /// Builds the settings from the global flags and the environment.
@@ -83,7 +89,14 @@ impl Settings {
             only_group: global.group.clone(),
             stale: global.stale,
             printer: Printer::new(global.color),
+            client: Mutex::default(),
         }
+    }
+
+    /// Returns the settings of a binary that can, or cannot, also run a node.
+    #[must_use]
+    pub fn with_node(self, includes_node: bool) -> Self {
+        Self { includes_node, ..self }
     }
 
     /// Returns the selected context, or else the active one.
@@ -94,16 +107,35 @@ impl Settings {
         })
     }
 
-    /// Creates a client for the context's cluster. If the context's node is down, it connects to
-    /// another one.
+    /// Returns a client for the context's cluster. If the context's node is down, it connects to
+    /// another one. The parts of a command share its connections.
     pub fn client(&self) -> Result<Client, Error> {
-        let mut context = self.context()?;
-        let own = context.api_url();
-        if let Some(other) = failover::substitute(own, self.contexts.other_nodes(&context)) {
-            self.printer.note(format_args!("note: {own} is not responding; using {other}"));
-            context = context.with_api(&other)?;
-        }
-        Ok(Client::new(&context, Options::default())?.with_stale_reads(self.stale))
+        let context = self.context()?;
+        // A command may renew its certificate, and each thread has a runtime of its own.
+        let serial = context.credentials()?.identity().serial.clone();
+        let key = (context.api_url().to_owned(), serial, thread::current().id());
+
+        let mut shared = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let client = match shared.take().filter(|(known, _)| *known == key) {
+            Some((_, client)) => client,
+            None => {
+                let printer = self.printer;
+                Client::with_failover(
+                    &context,
+                    self.contexts.other_nodes(&context),
+                    move |own, other| {
+                        printer.note(format_args!("note: {own} is not responding; using {other}"));
+                    },
+                )?
+            }
+        };
+        Ok(shared.insert((key, client)).1.with_stale_reads(self.stale))
+    }
+
+    /// Returns the URL of the context's node, or of another one if that is down. It blocks.
+    pub fn responding_url(&self) -> Result<String, Error> {
+        let client = self.client()?;
+        crate::outcome::block_on(async { Ok(client.responding_url().await.to_owned()) })
     }
 
     /// Creates a client for exactly the context's node, for commands that act on that node.
@@ -130,6 +162,7 @@ impl Settings {
             only_group: self.only_group.clone(),
             stale: self.stale,
             printer: self.printer,
+            client: Mutex::default(),
         }
     }
 

@@ -64,8 +64,7 @@ fn command(persona: Persona) -> Command {
 }
 
 fn run(persona: Persona, matches: &ArgMatches, hooks: Hooks) -> Result<Outcome, clap::Error> {
-    let settings =
-        |global: &Global| Settings { includes_node: true, ..Settings::new(persona, global) };
+    let settings = |global: &Global| Settings::new(persona, global).with_node(true);
     Ok(match persona {
         Persona::Smr => {
             let Smr { global, command } = Smr::from_arg_matches(matches)?;

@@ -10,7 +10,7 @@ use serde::Serialize;
 use smr_cli_runtime::{
     args::{ContextArgs, ContextCommand, ExportArgs, ImportArgs, Output},
     error::Error,
-    failover::{is_loopback, remember_nodes, substitute},
+    failover::{is_loopback, remember_nodes},
     output::{CellColour, Table},
     prompt::{self, read_input},
     settings::{Persona, Settings},
@@ -273,9 +273,7 @@ fn confirm_overwrite(settings: &Settings, name: &str) -> Result<(), Error> {
 /// Checks that the cluster accepts the context, retrying while it is unreachable. Returns the
 /// cluster's nodes, or none if they cannot be listed.
 async fn check_connection(settings: &Settings, context: &Context) -> Result<Vec<NodeView>, Error> {
-    let other = substitute(context.api_url(), context.other_nodes());
-    let reachable = context.clone().with_api(other.as_deref().unwrap_or(context.api_url()))?;
-    let client = Client::new(&reachable, Options::default())?;
+    let client = Client::with_failover(context, context.other_nodes(), |_, _| {})?;
     let deadline = Instant::now() + CHECK_TIMEOUT;
     let mut notified = false;
     loop {

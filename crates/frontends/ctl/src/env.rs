@@ -126,7 +126,7 @@ fn endpoint(settings: &Settings, args: &EnvArgs) -> Result<Endpoint, Error> {
         }
     }
     // `docker` takes one address, so give it that of a node that responds.
-    let context = context?.with_api(settings.client()?.url())?;
+    let context = context?.with_api(&settings.responding_url()?)?;
     Ok(Endpoint {
         host: context.api_url().replacen("https://", "tcp://", 1),
         context: Some(context),

@@ -175,14 +175,21 @@ pub(super) async fn wait_until_created(
     if applied.is_empty() {
         return Ok(());
     }
-    let mut objects = Vec::new();
-    for kind in [Kind::Network, Kind::Volume] {
-        let kind = Some(kind.as_str().to_owned());
-        let query = ObjectQuery { kind, names: true, ..ObjectQuery::default() };
-        let stored = client.objects(&query).await?.items.into_iter();
-        let stored = stored.filter(|object| applied.contains(&&object.key));
-        objects.extend(stored.map(|object| (object.key, object.revision)));
-    }
+    let [networks, volumes] = [Kind::Network, Kind::Volume].map(|kind| ObjectQuery {
+        kind: Some(kind.as_str().to_owned()),
+        names: true,
+        ..ObjectQuery::default()
+    });
+    let (networks, volumes) =
+        tokio::try_join!(client.objects(&networks), client.objects(&volumes))?;
+
+    let stored = networks
+        .items
+        .into_iter()
+        .chain(volumes.items)
+        .filter(|object| applied.contains(&&object.key));
+    let objects: Vec<_> = stored.map(|object| (object.key, object.revision)).collect();
+
     let started = Instant::now();
     let (mut failing, mut now) = (None, Progress::default());
     loop {

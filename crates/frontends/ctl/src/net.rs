@@ -195,18 +195,25 @@ async fn peers(settings: &Settings, output: Output) -> Outcome {
         Output::Name => printer.lines(status.peers.iter().map(|peer| &peer.name))?,
         Output::Table | Output::Wide => {
             let wide = output == Output::Wide;
-            printer.table(&peer_table(&status.peers, wide, Timestamp::now()))?;
+            printer.table(&peer_table(
+                &status.peers,
+                wide,
+                printer.is_terminal(),
+                Timestamp::now(),
+            ))?;
         }
     }
     Ok(DONE)
 }
 
-fn peer_table(peers: &[NetworkPeer], wide: bool, now: Timestamp) -> Table {
+fn peer_table(peers: &[NetworkPeer], wide: bool, is_terminal: bool, now: Timestamp) -> Table {
     let mut header =
         vec!["PEER", "STATE", "ENDPOINT", "HANDSHAKE", "RECEIVED", "SENT", "LOSS", "NETWORKS"];
-    if wide {
-        header.extend(["ROUND TRIP", "KEY"]);
-    }
+    // Scripts rely on the columns in a pipe.
+    let shows_round_trip = wide || is_terminal;
+    header.extend(shows_round_trip.then_some("ROUND TRIP"));
+    header.extend(wide.then_some("KEY"));
+
     let mut table = Table::new(header);
     for peer in peers {
         let state = match peer.alive {
@@ -225,11 +232,11 @@ fn peer_table(peers: &[NetworkPeer], wide: bool, now: Timestamp) -> Table {
             plain(format!("{:.1} %", peer.loss_percent)),
             plain(peer.allowed_ips.join(",")),
         ];
-        if wide {
+        if shows_round_trip {
             let trip = |micros: u64| format!("{:.1} ms", micros as f64 / 1000.0);
             cells.push(plain(peer.round_trip_micros.map_or_else(|| "-".to_owned(), trip)));
-            cells.push(plain(peer.public_key.clone()));
         }
+        cells.extend(wide.then(|| plain(peer.public_key.clone())));
         table.row(cells);
     }
     table
@@ -326,7 +333,7 @@ mod tests {
             alive: Some(false),
             ..NetworkPeer::default()
         };
-        let text = peer_table(&[peer], false, Timestamp::UNIX_EPOCH).render(false);
+        let text = peer_table(&[peer], false, false, Timestamp::UNIX_EPOCH).render(false);
         assert!(text.contains("silent") && text.contains("10.10.2.0/24"), "{text}");
         let status = NetworkStatus {
             enabled: true,

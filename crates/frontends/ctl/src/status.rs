@@ -25,12 +25,13 @@ const SECTION_LINES: usize = 12;
 pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
     let (client, now) = (settings.client()?, Timestamp::now());
     let project = args.project.as_deref().or(settings.only_group.as_deref());
-    // This read brings the node's copy up to date for the others.
-    let outage = match client.with_stale_reads(false).alerts().await {
-        Err(error) if is_leaderless(&error) => Some(error.to_string()),
-        other => other.map(|_| None)?,
+    let since = args.since.seconds(now);
+    let (facts, outage) = match read(&client.with_stale_reads(false), since).await {
+        Err(Error::Client(error)) if is_leaderless(&error) => {
+            (read(&client.with_stale_reads(true), since).await?, Some(error.to_string()))
+        }
+        facts => (facts?, None),
     };
-    let facts = read(&client.with_stale_reads(true), args.since.seconds(now)).await?;
     let selection = project
         .map(|text| Selection::new(settings, text, &facts.projects, &facts.replicas))
         .transpose()?;
@@ -62,7 +63,6 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
 }
 
 async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
-    let problems = with_history(client, "status", client.problems()).await?;
     let objects =
         ObjectQuery { kind: Some("containers".to_owned()), names: true, ..ObjectQuery::default() };
     let events = EventQuery { since: Some(since), brief: true, ..EventQuery::default() };
@@ -70,16 +70,24 @@ async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
         PastUsageQuery { since, errors: true, ..PastUsageQuery::default() },
         ReplicaQuery::default(),
     );
-    let (objects, replicas, nodes, routes, volumes, events, errors) = tokio::try_join!(
-        client.objects(&objects),
-        client.replicas(&replicas),
-        client.nodes(),
-        client.routes(),
-        client.volumes(),
-        client.events(&events),
-        client.past_usage(&errors),
-    )?;
-    let projects = Projects::read(client).await?;
+
+    // Each request that waited for another would cost a distant user a round trip.
+    let lists = async {
+        tokio::try_join!(
+            client.objects(&objects),
+            client.replicas(&replicas),
+            client.nodes(),
+            client.routes(),
+            client.volumes(),
+            client.events(&events),
+            client.past_usage(&errors),
+        )
+    };
+    let problems = with_history(client, "status", client.problems());
+    let (problems, projects, lists) = tokio::join!(problems, Projects::read(client), lists);
+
+    let (problems, projects) = (problems?, projects?);
+    let (objects, replicas, nodes, routes, volumes, events, errors) = lists?;
     Ok(Facts {
         now: Timestamp::now(),
         problems: problems.items,

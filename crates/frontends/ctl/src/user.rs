@@ -23,8 +23,8 @@ pub async fn run(settings: &Settings, command: ClientUserCommand) -> Outcome {
     if api.is_none() && is_loopback(own.host()) && !args.save {
         api = manager_urls(&client.nodes().await?.items).into_iter().next();
     }
-    let context =
-        issue(&client, &args, api.as_deref().unwrap_or(client.url()), lifetime(&args)).await?;
+    let own_url = client.responding_url().await;
+    let context = issue(&client, &args, api.as_deref().unwrap_or(own_url), lifetime(&args)).await?;
     hand_over(settings, &args, &context)
 }
 

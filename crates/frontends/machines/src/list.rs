@@ -185,7 +185,7 @@ fn collect(settings: &Settings, needs_state: bool, timeout: Duration) -> Result<
     drop(sender);
     if settings.context.is_some() || settings.contexts.current_name()?.is_some() {
         let api = Api(settings.context()?);
-        match settings.client().and_then(|client| api.at(client.url())?.nodes()) {
+        match settings.responding_url().and_then(|url| api.at(&url)?.nodes()) {
             Ok(nodes) => {
                 for node in &nodes {
                     let name = &node.status.name;

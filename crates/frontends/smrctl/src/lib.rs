@@ -47,7 +47,7 @@ pub fn command() -> Command {
 /// Runs a command of `smrctl`. `includes_node` is whether this binary can also run a node.
 pub fn run(matches: &ArgMatches, includes_node: bool) -> Result<Outcome, clap::Error> {
     let Smrctl { global, command } = Smrctl::from_arg_matches(matches)?;
-    let settings = Settings { includes_node, ..Settings::new(Persona::Smrctl, &global) };
+    let settings = Settings::new(Persona::Smrctl, &global).with_node(includes_node);
     Ok(match command {
         SmrctlCommand::Client(command) => smr_ctl::client(&settings, command),
         SmrctlCommand::Status(args) => block_on(smr_ctl::status::run(&settings, &args)),

@@ -46,10 +46,10 @@ pub use isolated::{
 };
 pub use key::{PresharedKey, PublicKey};
 pub use lease::{BackendData, Lease};
-pub use mtu::{MINIMUM_MTU, mtu};
+pub use mtu::{MINIMUM_MTU, max_segment, mtu};
 pub use plan::{
-    NextHops, Peer, Plan, PlanInput, Problem, VxlanPeer, gateways, peers_keep_client_address, plan,
-    trace, transit_peers, vxlan_peers,
+    NextHops, Peer, Plan, PlanInput, Problem, VxlanPeer, device_addresses, gateways,
+    peers_keep_client_address, plan, trace, transit_peers, vxlan_peers,
 };
 pub use ports::{
     HostPort, PortForwarding, PortRouting, PortTarget, PortTargets, TransitPath, TransitPeer,

@@ -11,16 +11,40 @@ pub const MINIMUM_MTU: u16 = 1280;
 /// unchanged.
 pub fn mtu(link_mtu: u32, backend: &str) -> u16 {
     let link = u16::try_from(link_mtu).unwrap_or(u16::MAX);
+    overhead(backend).map_or(link, |bytes| link.saturating_sub(bytes).max(MINIMUM_MTU))
+}
+
+/// Returns the largest TCP segment that crosses the link in one piece, if that is less than [`mtu`] allows.
+///
+/// Larger packets become IP fragments, which many firewalls drop.
+pub fn max_segment(link_mtu: u32, backend: &str) -> Option<u16> {
+    /// IPv6 and TCP.
+    const HEADERS: u16 = 60;
+    /// What every IPv4 host must accept.
+    const LEAST_SEGMENT: u16 = 536;
+
+    let fitting = u16::try_from(link_mtu).ok()?.saturating_sub(overhead(backend)?);
+    (fitting < MINIMUM_MTU).then(|| fitting.saturating_sub(HEADERS).max(LEAST_SEGMENT))
+}
+
+fn overhead(backend: &str) -> Option<u16> {
     match backend {
-        "wireguard" | "wireguard-kernel" => link.saturating_sub(80).max(MINIMUM_MTU),
-        "vxlan" => link.saturating_sub(70).max(MINIMUM_MTU),
-        _ => link,
+        "wireguard" | "wireguard-kernel" => Some(80),
+        "vxlan" => Some(70),
+        _ => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn segments_are_limited_only_where_the_minimum_exceeds_the_link() {
+        let limits = [1280, 1359, 1360, 65536].map(|link| max_segment(link, "wireguard"));
+        assert_eq!(limits, [Some(1140), Some(1219), None, None]);
+        assert_eq!(max_segment(1280, "none"), None);
+    }
 
     #[test]
     fn overhead_is_taken_off() {

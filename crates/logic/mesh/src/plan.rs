@@ -128,6 +128,12 @@ fn usable_leases<'a>(view: &PlanInput<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<
     (used, problems)
 }
 
+/// Returns the IPv4 address of each node's overlay device.
+pub fn device_addresses(view: &PlanInput<'_>) -> BTreeMap<u64, IpAddr> {
+    let own = usable_leases(view).0.into_iter().filter(|(_, it)| it.backend_data.network.is_none());
+    own.filter_map(|(subnet, lease)| Some((lease.node()?, subnet.v4.network().into()))).collect()
+}
+
 /// Computes the plan of one node.
 ///
 /// Every other lease with a WireGuard key is a peer. If either of two nodes reports the other as

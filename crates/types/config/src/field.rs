@@ -243,7 +243,7 @@ pub(crate) const FIELDS: &[Field] = &[
         key: "overlay.mtu",
         kind: Kind::Integer { min: 576, max: 65_535 },
         default: Default::Unset,
-        doc: "MTU for containers. Defaults to the MTU of the interface towards the other nodes, minus the encryption overhead.",
+        doc: "MTU for containers. Defaults to the MTU of the interface towards the other nodes, minus the encryption overhead, and at least 1280. Set it if a router on the way has a smaller MTU than that interface.",
         example: "1420",
     },
     Field {
@@ -329,6 +329,13 @@ pub(crate) const FIELDS: &[Field] = &[
         default: Default::Literal("\"off\""),
         doc: "Whether and how each request is written to the node's log. Query strings are left out.",
         example: "\"json\"",
+    },
+    Field {
+        key: "http.prefer_near",
+        kind: Kind::Bool,
+        default: Default::Literal("true"),
+        doc: "Whether routes prefer the replicas whose round trip is within 10 ms of the nearest one. The others get requests when those fail or are busy.",
+        example: "false",
     },
     Field {
         key: "etcd.enabled",

@@ -17,6 +17,8 @@ pub struct Http {
     pub trusted: Vec<IpNet>,
     /// Whether and how requests are logged.
     pub access_log: AccessLog,
+    /// Whether requests go to the nearest replicas.
+    pub prefers_near: bool,
 }
 
 /// The format of the access log.
@@ -37,6 +39,7 @@ impl Http {
             listen: settings.addresses("http.listen").to_vec(),
             listen_tls: settings.addresses("http.listen_tls").to_vec(),
             trusted: trusted.filter_map(|text| parse_network(text)).collect(),
+            prefers_near: settings.bool("http.prefer_near"),
             access_log: match settings.text("http.access_log") {
                 "text" => AccessLog::Text,
                 "json" => AccessLog::Json,

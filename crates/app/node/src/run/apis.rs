@@ -39,7 +39,7 @@ impl Apis {
         config: &Config,
         control: &Control,
         identity: &Arc<Identity>,
-        network: &Network,
+        (network, peers): (&Network, &smr_peer::Peers),
         runtime: Runtime,
         engines: Arc<dyn EngineRelay>,
         certificate: Option<Arc<CertificateFiles>>,
@@ -54,7 +54,8 @@ impl Apis {
         let docker = config.docker_api.enabled.then(docker);
         let on_port = |api| Arc::new(OnControlPort(api)) as Arc<dyn DockerHandler>;
         let own = Arc::clone(identity);
-        let others = smr_runtime::OtherNodes::new(control.clone(), move || own.credentials());
+        let others =
+            smr_runtime::OtherNodes::new(control.clone(), peers.clone(), move || own.credentials());
         let relays = Relays {
             engines: Some(engines),
             docker: docker.clone().map(on_port),

@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use anyhow::Context as _;
+use futures_util::FutureExt as _;
 use smr_agent::LocalReplicas;
 use smr_config::Config;
 use smr_control::{Control, Runtime};
@@ -31,9 +32,14 @@ pub(super) fn assemble(
     let scratch = config.data.dir.join("backup");
     prepare_scratch(&scratch)?;
     let own = Arc::clone(identity);
-    let others = OtherNodes::new(control.clone(), move || own.credentials());
+    let others =
+        OtherNodes::new(control.clone(), peer_network.peers.clone(), move || own.credentials());
     let clients = others.clone();
-    let clients = move |node| clients.client(node).map(|(client, member)| (client, member.name));
+    let clients = move |node| {
+        let clients = clients.clone();
+        async move { clients.client(node).await.map(|(client, member)| (client, member.name)) }
+            .boxed()
+    };
     let network_state = network.shared();
     let local = LocalReplicas {
         control: control.clone(),

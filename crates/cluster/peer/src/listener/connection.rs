@@ -14,7 +14,7 @@ use hyper_util::{
     server::conn::auto,
 };
 use smr_listener::{Abortable, ClientId, Connection, Priority, ShutdownSignals, Stream, Tls, run};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -29,8 +29,6 @@ use crate::{
     protocol::{H1, H2, H2_BULK},
 };
 
-/// TCP keep-alive interval.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// HTTP/2 ping interval and timeout.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -59,9 +57,7 @@ pub(super) fn with_protocols(tls: Tls) -> Tls {
 
 /// Serves one connection from the end of its handshake until it closes.
 pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
-    // Detect peers that lose power without closing the connection.
-    let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
-    let _ = SockRef::from(connection.socket()).set_tcp_keepalive(&keep_alive);
+    crate::dial::configure(&SockRef::from(connection.socket()));
     let caller = caller::read(connection.certificate());
     let shutdown = match &caller {
         Ok(caller) => shared.shutdown_signals(caller.id, &connection.signals),

@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use crate::{
     PeerError, PeerStats,
     connection::{Connection, Profile},
-    dial::{ClientTls, Target},
+    dial::{ClientTls, OverlayAddresses, Target},
     instrumented_stream::Traffic,
     stats::Counters,
 };
@@ -26,6 +26,7 @@ pub(super) struct AddressBook {
     pub(super) consensus: Option<Handle>,
     peers: RwLock<BTreeMap<u64, Arc<Peer>>>,
     pub(super) revoked: Arc<OnceLock<RevocationList>>,
+    pub(super) overlay: Arc<OnceLock<OverlayAddresses>>,
 }
 
 /// Another node at one address. An address change creates a new instance.
@@ -39,13 +40,16 @@ pub(super) struct Peer {
     pub(super) raft: Arc<Connection>,
     pub(super) snapshot: Arc<Connection>,
     pub(super) api: Arc<Connection>,
+    /// For images and files, so that a worker's heartbeats never wait behind them.
+    pub(super) downloads: Arc<Connection>,
     /// For requests of users, so that their streams never delay those of the node.
     pub(super) proxied: Arc<Connection>,
 }
 
 impl AddressBook {
     pub(super) fn new(tls: ClientTls, timeout: Duration, consensus: Option<Handle>) -> Self {
-        Self { tls, timeout, consensus, peers: RwLock::default(), revoked: Arc::default() }
+        let (peers, revoked, overlay) = Default::default();
+        Self { tls, timeout, consensus, peers, revoked, overlay }
     }
 
     /// Returns the node with this ID.
@@ -128,29 +132,32 @@ impl AddressBook {
             Some(known) => (known.counters.clone(), known.target.traffic.clone()),
             None => (Arc::<Counters>::default(), Arc::<Traffic>::default()),
         };
-        let connection = |profile| Arc::new(Connection::new(profile, self.consensus.as_ref()));
-        let (raft, snapshot, api, proxied) = match known {
-            Some(it) if it.target.address == address => {
-                (it.raft.clone(), it.snapshot.clone(), it.api.clone(), it.proxied.clone())
-            }
-            _ => (
-                connection(Profile::RAFT),
-                connection(Profile::SNAPSHOT),
-                connection(Profile::API),
-                connection(Profile::PROXIED),
-            ),
+        let same = known.filter(|it| it.target.address == address);
+        let connection = |kept: fn(&Peer) -> &Arc<Connection>, profile| match same {
+            Some(peer) => kept(peer).clone(),
+            None => Arc::new(Connection::new(profile, self.consensus.as_ref())),
         };
-        let (timeout, tls, revoked) = (self.timeout, self.tls.clone(), self.revoked.clone());
-        let target = Target { id, address, timeout, tls, traffic, revoked };
+
+        let target = Target {
+            id,
+            address,
+            timeout: self.timeout,
+            tls: self.tls.clone(),
+            traffic,
+            revoked: self.revoked.clone(),
+            overlay: self.overlay.clone(),
+            counters: counters.clone(),
+        };
         Arc::new(Peer {
             target,
             recorded_address: recorded,
             store_address: from_store,
             counters,
-            raft,
-            snapshot,
-            api,
-            proxied,
+            raft: connection(|it| &it.raft, Profile::RAFT),
+            snapshot: connection(|it| &it.snapshot, Profile::SNAPSHOT),
+            api: connection(|it| &it.api, Profile::API),
+            downloads: connection(|it| &it.downloads, Profile::API),
+            proxied: connection(|it| &it.proxied, Profile::PROXIED),
         })
     }
 }

@@ -32,8 +32,7 @@ impl Peers {
         decode(target, &bytes, "a list of images")
     }
 
-    /// Streams an image from node `target` as an archive. Uses the connection for user requests, so
-    /// that it does not delay heartbeats.
+    /// Streams an image from node `target` as an archive.
     pub async fn image(
         &self,
         target: u64,
@@ -52,7 +51,10 @@ impl Peers {
     ) -> Result<ImageStream, PeerError> {
         let peer = self.inner.book.find(target)?;
         let request = self.inner.request(target, uri(path), body::full(body));
-        let sent = tokio::time::timeout(limit, peer.api.send(&peer.target, request)).await;
+        let connection = if path == protocol::IMAGE { &peer.downloads } else { &peer.api };
+
+        let sending = connection.send(&peer.target, request);
+        let sent = tokio::time::timeout(limit + peer.counters.allowance(), sending).await;
         let response = match sent {
             Ok(response) => response,
             Err(_) => Err(PeerError::TimedOut { target, after: limit }),

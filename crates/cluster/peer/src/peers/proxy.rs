@@ -20,6 +20,11 @@ const HOP_BY_HOP_HEADERS: [HeaderName; 5] = [
     header::PROXY_AUTHORIZATION,
 ];
 
+/// A request extension for a download that is read as fast as it arrives. It gets a large window, which a
+/// far node needs to fill its link. The caller limits their number.
+#[derive(Debug, Clone, Copy)]
+pub struct Download;
+
 impl Peers {
     /// Proxies a user's request to node `target`. The path and query (`/api/...`) and the response,
     /// including API errors, pass through unchanged. There is no timeout other than the
@@ -59,13 +64,16 @@ impl Peers {
         }
         parts.headers.remove(header::HOST);
         self.add_user_headers(peer, user, &mut parts.headers);
+        let is_download = parts.extensions.get::<Download>().is_some();
         parts.extensions.clear();
         parts.version = Version::HTTP_2;
         let mut uri = parts.uri.into_parts();
         uri.scheme = Some(http::uri::Scheme::HTTPS);
         uri.authority = Some(http::uri::Authority::from_static("node"));
         parts.uri = Uri::from_parts(uri).unwrap_or_default();
-        let response = peer.proxied.send(&peer.target, Request::from_parts(parts, body)).await?;
+
+        let connection = if is_download { &peer.downloads } else { &peer.proxied };
+        let response = connection.send(&peer.target, Request::from_parts(parts, body)).await?;
         self.relay_response(peer, response).await
     }
 

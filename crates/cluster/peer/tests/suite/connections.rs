@@ -14,14 +14,14 @@ async fn a_slow_answer_times_out_and_the_connection_stays() {
     let node = cluster.node_with(Plan::new(2), |_, rpc| {
         Box::pin(async move {
             match rpc.kind {
-                RpcKind::AppendEntries => std::future::pending().await,
+                RpcKind::Vote => std::future::pending().await,
                 _ => Ok(rpc.body),
             }
         })
     });
     let deadlines = Timeouts { raft: Duration::from_millis(200), ..Timeouts::default() };
     let peers = peers(1, &cluster.member(1), CLUSTER, deadlines);
-    let error = call(&peers, 2, node.address(), RpcKind::AppendEntries, "").await.unwrap_err();
+    let error = call(&peers, 2, node.address(), RpcKind::Vote, "").await.unwrap_err();
     assert!(matches!(error, PeerError::TimedOut { target: 2, .. }));
     assert_eq!(error.to_string(), "node `2` did not respond within 200ms");
     assert_eq!(call(&peers, 2, node.address(), RpcKind::Propose, "x").await.unwrap(), b"x");

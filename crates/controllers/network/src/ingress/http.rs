@@ -57,6 +57,7 @@ impl HttpServer {
                 AccessLog::Text => smr_proxy::AccessLog::Text,
                 AccessLog::Json => smr_proxy::AccessLog::Json,
             },
+            prefers_near: config.prefers_near,
             limits: Limits { shutdown_grace: SHUTDOWN_GRACE, ..Limits::default() },
             ..Options::default()
         };

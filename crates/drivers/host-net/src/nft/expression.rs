@@ -262,7 +262,6 @@ impl Expressions {
     pub(in super::super) fn clamp_mss(self) -> Self {
         const TCP_MSS: u32 = 3;
         const HOST_TO_NETWORK: u32 = 1;
-        const TCP_OPTION: u32 = 1;
         let route = Attributes::new().number(1, REGISTER).number(2, TCP_MSS);
         let order = Attributes::new()
             .number(1, REGISTER)
@@ -270,13 +269,25 @@ impl Expressions {
             .number(3, HOST_TO_NETWORK)
             .number(4, 2)
             .number(5, 2);
+        self.push("rt", route).push("byteorder", order).set_mss()
+    }
+
+    /// Lowers the TCP MSS to a fixed size.
+    pub(in super::super) fn limit_mss(self, bytes: u16) -> Self {
+        let value = Attributes::new().bytes(1, &bytes.to_be_bytes());
+        self.push("immediate", Attributes::new().number(1, REGISTER).nested(2, value)).set_mss()
+    }
+
+    /// Sets the TCP MSS from the register. The kernel never raises it.
+    fn set_mss(self) -> Self {
+        const TCP_OPTION: u32 = 1;
         let option = Attributes::new()
             .bytes(2, &[2])
             .number(3, 2)
             .number(4, 2)
             .number(7, REGISTER)
             .number(6, TCP_OPTION);
-        self.push("rt", route).push("byteorder", order).push("exthdr", option)
+        self.push("exthdr", option)
     }
 
     /// Translates the source to the address of the outgoing interface.

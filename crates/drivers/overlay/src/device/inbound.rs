@@ -3,7 +3,7 @@
 use std::{
     net::{IpAddr, SocketAddr},
     sync::Arc,
-    time::{Instant, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use boringtun::noise::{
@@ -181,6 +181,13 @@ impl Inbound {
                 peer.traffic.sent(1, reply.len() as u64);
                 out.send(from, reply, reply.len());
                 let established = kind == HandshakeKind::Response;
+                match session.tunn.stats() {
+                    (.., Some(millis)) if established => {
+                        state.liveness.set_round_trip(Duration::from_millis(millis.into()));
+                    }
+                    _ => state.liveness.responded(now),
+                }
+
                 let current = state.current.index == index;
                 state.handshake = Some(SystemTime::now());
                 state.liveness.sent_other(now);
@@ -253,11 +260,22 @@ struct DataBatch<'a> {
     source: Option<IpAddr>,
     packets: u64,
     bytes: u64,
+    /// Whether it has the first message after a handshake.
+    begins_session: bool,
 }
 
 impl<'a> DataBatch<'a> {
     fn new(plane: &'a DataPlane, table: &'a Table, peer: &'a Arc<Peer>, index: u32) -> Self {
-        Self { plane, table, peer, index, source: None, packets: 0, bytes: 0 }
+        Self {
+            plane,
+            table,
+            peer,
+            index,
+            source: None,
+            packets: 0,
+            bytes: 0,
+            begins_session: false,
+        }
     }
 
     fn handle_datagram(
@@ -349,6 +367,8 @@ impl<'a> DataBatch<'a> {
     fn record_datagram(&mut self, datagram: &[u8]) {
         self.packets += 1;
         self.bytes += datagram.len() as u64;
+        // These bytes are the session's counter.
+        self.begins_session |= datagram.get(8..16) == Some(&[0; 8]);
     }
 
     fn record_drop(&self, reason: DropReason) {
@@ -369,6 +389,9 @@ impl<'a> DataBatch<'a> {
         self.peer.traffic.received(self.packets, self.bytes);
         let current = state.current.index == self.index;
         self.plane.record_received(self.peer, state, from, now, current);
+        if self.begins_session {
+            state.liveness.confirmed(now);
+        }
         if state.has_queue() {
             state.flush_queue(now, &self.peer.traffic, |to, datagram| {
                 out.send(to, datagram, datagram.len());

@@ -11,7 +11,7 @@
 
 use std::time::{Duration, Instant};
 
-/// How long sent data may go unanswered before the session is suspect.
+/// How long the answer to sent data may be overdue before the session is suspect.
 const SUSPECT_AFTER: Duration = Duration::from_millis(500);
 /// The minimum interval between handshakes for a suspect session. A peer that only receives sends
 /// just a keepalive every 10 seconds, and is probed in between.
@@ -63,8 +63,10 @@ pub(super) struct Liveness {
     /// Whether a handshake was requested.
     handshake_requested: bool,
     alive: Option<bool>,
-    /// The peer's round-trip time.
-    round_trip: Duration,
+    /// The time that the last handshake took, once one has.
+    round_trip: Option<Duration>,
+    /// When the peer's handshake was answered, until it uses the new session.
+    responded_at: Option<Instant>,
     /// A per-peer offset that staggers the retries of many peers.
     retry_offset: Duration,
 }
@@ -96,7 +98,8 @@ impl Liveness {
             received_since_probe: false,
             handshake_requested: true,
             alive: None,
-            round_trip: Duration::ZERO,
+            round_trip: None,
+            responded_at: None,
             retry_offset: Duration::from_millis(u64::from(index % 16) * 12),
         }
     }
@@ -125,7 +128,24 @@ impl Liveness {
 
     /// Records the round-trip time.
     pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
-        self.round_trip = round_trip;
+        self.round_trip = Some(round_trip);
+        self.responded_at = None;
+    }
+
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.round_trip
+    }
+
+    /// Records the answer to the peer's handshake. The peer confirms it at once, which gives the round trip.
+    pub(super) fn responded(&mut self, now: Instant) {
+        self.responded_at = Some(now);
+    }
+
+    /// Records the first packet of the session that the last handshake has made.
+    pub(super) fn confirmed(&mut self, now: Instant) {
+        if let Some(at) = self.responded_at.take() {
+            self.round_trip = Some(now.saturating_duration_since(at));
+        }
     }
 
     /// Requests a handshake at the next opportunity.
@@ -195,7 +215,8 @@ impl Liveness {
     }
 
     fn is_suspect(&self, now: Instant) -> bool {
-        self.unanswered_since.is_some_and(|at| now.saturating_duration_since(at) >= SUSPECT_AFTER)
+        let limit = SUSPECT_AFTER + self.round_trip.unwrap_or_default().min(RETRY_INTERVAL);
+        self.unanswered_since.is_some_and(|at| now.saturating_duration_since(at) >= limit)
     }
 
     /// Returns the action that is due. `ready` is whether a session exists, `has_queue` whether packets
@@ -213,7 +234,7 @@ impl Liveness {
         // While a handshake is unanswered, retry it on schedule or give up.
         if let Some(tried) = self.last_attempt_at {
             let delay = if self.alive == Some(true) && self.attempts <= SILENT_FAST_TRIES {
-                (self.round_trip * 2).clamp(RETRY_FAST, RETRY_INTERVAL)
+                (self.round_trip.unwrap_or_default() * 2).clamp(RETRY_FAST, RETRY_INTERVAL)
             } else if self.attempts < FAST_TRIES {
                 RETRY_INTERVAL + self.retry_offset
             } else {

@@ -7,7 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, Instant, SystemTime},
+    time::{Instant, SystemTime},
 };
 
 use boringtun::noise::TunnResult;
@@ -100,7 +100,7 @@ impl Peer {
     pub(super) fn status(&self, now: Instant) -> PeerStatus {
         let state = self.state.lock();
         let session = state.send_session().unwrap_or(&state.current);
-        let (_, _, _, lost, round_trip) = session.tunn.stats();
+        let (_, _, _, lost, _) = session.tunn.stats();
         let networks = state.config.allowed_ips.iter();
         PeerStatus {
             key: self.key,
@@ -116,7 +116,7 @@ impl Peer {
             rx_packets: self.traffic.rx_packets.load(Relaxed),
             tx_packets: self.traffic.tx_packets.load(Relaxed),
             loss: lost.clamp(0.0, 1.0),
-            round_trip: round_trip.map(|millis| Duration::from_millis(millis.into())),
+            round_trip: state.liveness.round_trip(),
             queued: state.queue.len(),
             dropped: self.traffic.dropped.load(Relaxed),
         }

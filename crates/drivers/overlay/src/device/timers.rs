@@ -1,9 +1,6 @@
 //! Timers: handshakes, keepalives and the expiry of the previous key.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use boringtun::noise::TunnResult;
 
@@ -70,11 +67,6 @@ fn tick_peer(
         }
     }
     let ready = state.send_session().is_some();
-    if state.liveness.is_handshaking()
-        && let (.., Some(millis)) = state.current.tunn.stats()
-    {
-        state.liveness.set_round_trip(Duration::from_millis(millis.into()));
-    }
     match state.liveness.due(now, ready, state.has_queue(), state.config.keepalive) {
         Due::Nothing => {}
         Due::Handshake => {

@@ -79,17 +79,22 @@ async fn until_served(
     }
 
     let unchanged = all().filter(|it| it.action == ApplyAction::Unchanged).map(|it| &it.key);
-    refuse_broken(client, unchanged.collect()).await?;
+    let ((), addresses) = tokio::try_join!(
+        refuse_broken(client, unchanged.collect()),
+        published_addresses(client, &applied, body.is_project),
+    )?;
 
     print_replica_warnings(settings, client, written().collect()).await?;
-    for line in published_addresses(client, &applied, body.is_project).await? {
+    for line in addresses {
         settings.printer.note(line);
     }
-    routes::wait_and_print(settings, client, &applied, remaining()).await?;
 
     let is_applied = |group: &str| applied.iter().any(|key| key.group == group);
-    image::wait_for_keepers(settings, client, &is_applied, remaining()).await;
-    Ok(())
+    let (routes, ()) = tokio::join!(
+        routes::wait_and_print(settings, client, &applied, remaining()),
+        image::wait_for_keepers(settings, client, &is_applied, remaining()),
+    );
+    routes
 }
 
 /// Fails if one of these services keeps crashing or has stopped listening. Its release was ready once, and

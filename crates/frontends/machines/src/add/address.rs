@@ -10,6 +10,9 @@ use crate::ssh::printable;
 /// The most addresses that one request may probe.
 const MAX_CANDIDATES: usize = 16;
 
+const BEHIND_NAT: &str = "behind a home router, forward those ports, or run `smrctl cluster settings workers=restricted` \
+    and add the host with `--role worker`, which needs none";
+
 /// Orders a host's addresses by preference. Those of the same kind as a member's address (IPv4 or
 /// IPv6, private or public) come first, so that a cluster on a private network stays on it. Within
 /// each group, the addresses that `ssh` connects to come first.
@@ -87,7 +90,11 @@ pub(super) fn ports_closed(name: &str, probes: &[ReachResponse], firewall: &[Str
         }
     }
     let message = format!("the cluster cannot reach `{name}`, so it has not joined");
-    Error::Machine { message, lines, hint: Some(firewall_hint(firewall)) }
+    Error::Machine {
+        message,
+        lines,
+        hint: Some(format!("{}\n{BEHIND_NAT}", firewall_hint(firewall))),
+    }
 }
 
 pub(super) fn firewall_hint(commands: &[String]) -> String {
@@ -173,14 +180,14 @@ mod tests {
             ports_closed("n", &probes, &[]).report(),
             format!(
                 "{head}hint: open 1443 and 9212 (TCP) and 51820 (UDP) in the provider's firewall, or specify another \
-                 address with `--address IP`; then run the same command again\n"
+                 address with `--address IP`; then run the same command again\n{BEHIND_NAT}\n"
             )
         );
         assert_eq!(
             ports_closed("n", &probes, &["ufw allow 9212/tcp".into()]).report(),
             format!(
                 "{head}hint: open the ports in the host's firewall, then run the same command again:\n  \
-                 ufw allow 9212/tcp\n"
+                 ufw allow 9212/tcp\n{BEHIND_NAT}\n"
             )
         );
     }

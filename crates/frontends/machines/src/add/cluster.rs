@@ -17,6 +17,7 @@ use smr_model::{Health, NodeRole};
 use smr_pki::Context;
 use smr_wire::{
     Code, NodePatch, NodeView, ReachRequest, ReachResponse, TokenCreate, TokenCreated, TokenState,
+    WorkerTrust,
 };
 
 use crate::ssh::Connection;
@@ -71,7 +72,7 @@ impl Cluster {
         if !exists {
             return Ok(None);
         }
-        let context = settings.context()?.with_api(settings.client()?.url())?;
+        let context = settings.context()?.with_api(&settings.responding_url()?)?;
         Self::new(settings, context).map(Some)
     }
 
@@ -165,6 +166,12 @@ impl Cluster {
         Some(LeaderAddress::new(&requirements, self.context.api_url()))
     }
 
+    /// Returns whether a host that joins as a worker is a restricted one.
+    pub(super) fn restricts_workers(&self) -> bool {
+        let requirements = block_on(async { Ok(self.client()?.join_requirements().await?) });
+        requirements.is_ok_and(|it| it.workers == WorkerTrust::Restricted)
+    }
+
     /// Asks two ready members, preferably including the leader, to probe the host. Skips a member
     /// whose version does not support probes.
     pub(super) fn probe(
@@ -175,6 +182,8 @@ impl Cluster {
     ) -> Result<Vec<ReachResponse>, Error> {
         let mut nodes = self.nodes()?;
         nodes.retain(|node| is_ready(node) && node.status.name != connection.machine().name);
+        // Only managers dial a node, and a worker may be in a network of its own.
+        nodes.retain(|node| node.member.as_ref().is_none_or(|member| !member.restricted));
         let leader = nodes.iter().filter(|node| node.leader);
         let mut responses = Vec::new();
         for node in leader.chain(nodes.iter().filter(|node| !node.leader)).take(2) {

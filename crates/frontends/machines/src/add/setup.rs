@@ -341,8 +341,21 @@ impl<'a> Setup<'a> {
         if probes.is_empty() {
             return Ok(guess);
         }
-        let address = address::choose(&candidates, &probes)
-            .ok_or_else(|| address::ports_closed(&plan.name, &probes, &facts.firewall_commands))?;
+        let Some(address) = address::choose(&candidates, &probes) else {
+            // Other members are dialed before they have an overlay, in order to get the cluster's state.
+            let is_restricted =
+                self.request.role == NodeRole::Worker && cluster.restricts_workers();
+            if !is_restricted || plan.address.is_some() {
+                return Err(address::ports_closed(&plan.name, &probes, &facts.firewall_commands));
+            }
+
+            self.connection.note(
+                "it accepts no connections, so the managers will reach it through the overlay",
+            );
+            // The address that SSH has used may be that of a router, which several workers share.
+            let own = candidates.iter().find(|address| facts.addresses.contains(address));
+            return Ok(own.copied().or(guess));
+        };
         self.connection.note(&format!("the cluster reaches it at {address}"));
         if let Some(warning) = address::udp_warning(address, &probes) {
             self.connection.note(&warning);

@@ -36,7 +36,7 @@ pub(super) fn add_absent(
             return true;
         }
     }
-    let current = || Api(settings.context().ok()?).at(settings.client().ok()?.url()).ok();
+    let current = || Api(settings.context().ok()?).at(&settings.responding_url().ok()?).ok();
     let others = Machines::open(settings).list().unwrap_or_default();
     let saved = others.iter().filter(|it| it.name != machine.name);
     let saved = saved.flat_map(|other| saved_credentials(settings, other));
