@@ -68,7 +68,7 @@ pub use random::Random;
 pub use ready::ReadySocket;
 pub use registry::Registry;
 pub use released::{RELEASES, ReleasedCommit, released_binary};
-pub use rig::Rig;
+pub use rig::{Link, Rig};
 pub use servers::prepare_servers;
 pub use sops::{SOPS_KEY, sops_encrypt};
 pub use vm::Vm;

@@ -4,7 +4,10 @@
 //! the traffic. Faults are injected at the switch, without any cooperation from or signal to the
 //! hosts.
 
+mod link;
+
 use std::{
+    collections::BTreeMap,
     fs,
     num::NonZeroU32,
     ops::{Deref, Index},
@@ -12,7 +15,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command},
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU32, Ordering},
         mpsc,
     },
@@ -26,6 +29,7 @@ use rustix::{
     thread::{LinkNameSpaceType, move_into_link_name_space},
 };
 
+pub use self::link::Link;
 use crate::{
     Lab,
     lab::{ROOT, in_namespace, remove, start_namespace},
@@ -58,11 +62,13 @@ pub struct Rig {
     hosts: Vec<Host>,
     /// Namespace holders of machines without an engine, with their host or port number.
     routers: Vec<(u32, Child)>,
+    links: Mutex<BTreeMap<u32, Arc<Mutex<Link>>>>,
     switch: Switch,
 }
 
 impl Drop for Rig {
     fn drop(&mut self) {
+        self.remove_links();
         for (_, holder) in &mut self.routers {
             let _ = holder.kill();
             let _ = holder.wait();
@@ -127,7 +133,7 @@ impl Rig {
             Ok(Host { number, lab })
         };
         let hosts = (1..=hosts).map(host).collect::<Result<_>>()?;
-        Ok(Self { hosts, routers: Vec::new(), switch })
+        Ok(Self { hosts, routers: Vec::new(), links: Mutex::default(), switch })
     }
 
     /// Like [`require`](Self::require), with [engines in memory](crate::memory). Use it where no
@@ -149,7 +155,7 @@ impl Rig {
             Ok(Host { number, lab })
         };
         let hosts = (1..=hosts).map(host).collect::<Result<_>>()?;
-        Ok(Self { hosts, routers: Vec::new(), switch })
+        Ok(Self { hosts, routers: Vec::new(), links: Mutex::default(), switch })
     }
 
     /// Like [`require`](Self::require), with one host for each of these Docker versions.
@@ -164,7 +170,7 @@ impl Rig {
                 Ok(Host { number, lab })
             };
             let hosts = (1..).zip(versions).map(host).collect::<Result<_>>()?;
-            Ok(Self { hosts, routers: Vec::new(), switch })
+            Ok(Self { hosts, routers: Vec::new(), links: Mutex::default(), switch })
         };
         let start = || start().unwrap_or_else(|error| panic!("cannot start a rig: {error:#}"));
         Lab::is_supported(PROGRAMS).then(start)
@@ -214,7 +220,8 @@ impl Rig {
         ip(holder, "link set eth0 up")?;
         ip(holder, "route add default via 192.168.78.1")?;
         run(in_namespace(id, "sh").args(["-c", "echo 1 > /proc/sys/net/ipv4/ip_forward"]))?;
-        let ports: Vec<String> = tcp_ports.iter().map(u16::to_string).collect();
+        // A set must not be empty, and nothing connects to port 0.
+        let ports: Vec<String> = tcp_ports.iter().chain(&[0]).map(u16::to_string).collect();
         let rules = self.switch.dir.join(format!("nat{host}.nft"));
         let text = format!(
             "table ip nat {{
@@ -249,6 +256,21 @@ impl Rig {
         let ip = |line: &str| run(in_namespace(router.id(), "ip").args(line.split_whitespace()));
         ip("link set wan down")?;
         ip("link set wan up")
+    }
+
+    /// Gives the host's router the address of this number instead, as a provider does to a home.
+    pub fn change_nat_address(&self, host: u32, number: u32) -> Result<()> {
+        let router = self.routers.iter().find(|(known, _)| *known == host);
+        let (_, router) = router.context("the host is not behind NAT")?;
+
+        let ip = |line: &str| run(in_namespace(router.id(), "ip").args(line.split_whitespace()));
+        ip("addr flush dev wan")?;
+        ip(&format!("addr add {NET}.{number}/24 dev wan"))
+    }
+
+    /// Silently drops IP fragments, as many firewalls do.
+    pub fn drop_fragments(&self) -> Result<()> {
+        self.switch.nft("add rule bridge rig pairs ip frag-off & 0x3fff != 0 drop")
     }
 
     /// Adds a machine without an engine to the switch: a network namespace with this number's

@@ -26,6 +26,7 @@ mod data;
 mod database;
 mod dependencies;
 mod disk_space;
+mod distance;
 mod dns_queries;
 mod docker;
 mod engine;

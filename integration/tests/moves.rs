@@ -24,7 +24,7 @@ use crate::backups::{operate, sh, wait_output};
 const LIMIT: Duration = Duration::from_secs(240);
 
 /// Returns `shop/NAME`, which has a volume at `/data` and these fields.
-fn files(name: &str, volume: &str, fields: &str) -> String {
+pub(crate) fn files(name: &str, volume: &str, fields: &str) -> String {
     format!(
         "kind: containers\nmeta: {{group: shop, name: {name}}}\nspec:\n  image: busybox\n  tag: latest\n  args: [sleep, '3600']\n  \
         stopSignal: SIGKILL\n  volumes: [{{type: volume, name: {volume}, mountPoint: /data}}]\n  {fields}\n---\n"

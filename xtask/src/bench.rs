@@ -3,6 +3,7 @@
 
 mod all;
 mod apply;
+mod distance;
 mod failover;
 mod headlines;
 mod hosts;
@@ -37,6 +38,7 @@ const NAMES: &[&str] = &[
     "overlay",
     "move",
     "take-over",
+    "distance",
     "workers",
     "idle-cluster",
     "apply",
@@ -53,6 +55,7 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "http" => http::http(rest),
         "overlay" => overlay::overlay(rest),
         "move" => volume_move::volume_move(&rig()?),
+        "distance" => distance::distance(&rig()?),
         "take-over" => {
             prepare()?;
             take_over::take_over()

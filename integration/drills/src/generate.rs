@@ -84,7 +84,9 @@ impl Sequence {
             !self.setup.is_empty() || self.projects.iter().any(|it| it.way == Way::ComposeUp);
         let is_possible =
             |it: &Setup| *it != Setup::Workers && !(*it == Setup::TwoServers && needs_three);
-        self.setup.extend(Setup::ALL.into_iter().filter(is_possible).filter(|_| random.chance(45)));
+        // Distance makes every step slower, so only a written sequence has it.
+        let all = Setup::ALL.into_iter().filter(|it| *it != Setup::Distant);
+        self.setup.extend(all.filter(is_possible).filter(|_| random.chance(45)));
         // Chance alone would rarely leave a failed release for a step on a node.
         let mut projects = self.projects.iter().filter(|it| it.way.is_native());
         let target = projects.find_map(|it| {

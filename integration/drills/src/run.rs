@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Error, Result, anyhow, ensure};
 use jiff::Timestamp;
-use smr_integration::{ReleasedCommit, Rig, pace};
+use smr_integration::{Link, ReleasedCommit, Rig, pace};
 
 use crate::{
     applications::{Replicas, Storage},
@@ -80,7 +80,7 @@ fn run_once(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Result<Rec
             script: String::new(),
         });
     }
-    let result = with_hosts(campaign, |hosts, drill| {
+    let result = with_hosts(campaign, &sequence.setup, |hosts, drill| {
         let (operator, judge) = (drill.operator, drill.judge);
         let result = thread::scope(|scope| {
             let ((_containers, first), (_traffic, second)) = (mpsc::channel(), mpsc::channel());
@@ -113,9 +113,10 @@ fn run_once(sequence: &Sequence, campaign: &Campaign, logs: &Path) -> Result<Rec
 
 fn with_hosts(
     campaign: &Campaign,
+    setup: &[Setup],
     work: impl FnOnce(&mut Hosts, &mut Drill) -> Result<()>,
 ) -> Result<()> {
-    let (rig, registry, outside) = match campaign.engines {
+    let (mut rig, registry, outside) = match campaign.engines {
         Engines::Memory => {
             let catalog = Arc::default();
             (Rig::start_in_memory(HOSTS, &catalog)?, Registry::Memory(catalog), None)
@@ -127,6 +128,10 @@ fn with_hosts(
             (rig, Registry::Real(server), (campaign.engines == Engines::Real).then_some(outside))
         }
     };
+    if setup.contains(&Setup::Distant) {
+        add_distance(&mut rig, setup.contains(&Setup::Workers))?;
+    }
+
     let operator = Operator::new(&rig, campaign.engines)?;
     let judge = Judge::new(&rig, &operator, outside)?;
     let mut drill = Drill {
@@ -143,6 +148,16 @@ fn with_hosts(
         with_failed_release: Vec::new(),
     };
     work(&mut Hosts::new(&rig, &operator, &registry, &campaign.binary)?, &mut drill)
+}
+
+fn add_distance(rig: &mut Rig, has_workers: bool) -> Result<()> {
+    if has_workers {
+        // The judge visits routes and published ports on every node.
+        let ports = (1..10_000).filter(|port| ![1443, 9212].contains(port));
+        rig.put_behind_nat(3, &ports.collect::<Vec<_>>())?;
+    }
+    rig.set_link(2, Link::far(300))?;
+    rig.drop_packets(2, 1)
 }
 
 fn keep_logs(hosts: &Hosts, dir: &Path) -> Result<()> {

@@ -19,10 +19,12 @@ pub(crate) enum Setup {
     NoRestart,
     /// No `port` in routes.
     NoPort,
+    /// The second host is 300 ms away and loses 1 % of its packets. With workers, the third is behind NAT.
+    Distant,
 }
 
 impl Setup {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Workers,
         Self::TwoServers,
         Self::Laptop,
@@ -31,6 +33,7 @@ impl Setup {
         Self::NoReplicas,
         Self::NoRestart,
         Self::NoPort,
+        Self::Distant,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -43,6 +46,7 @@ impl Setup {
             Self::NoReplicas => "no-replicas",
             Self::NoRestart => "no-restart",
             Self::NoPort => "no-port",
+            Self::Distant => "distant",
         }
     }
 }

@@ -25,6 +25,7 @@ const CI_AREAS: &[&str] = &[
     "cluster",
     "compose",
     "dependencies",
+    "distance",
     "dns_queries",
     "etcd",
     "examples",
