@@ -235,12 +235,12 @@ impl World {
             if !members.contains(&id) {
                 return fail(format!("{key} is assigned to n{id}, which is not a member"));
             }
-            let Some(wanted) = mirror.object_at(&key.object(), &it.uid, it.generation) else {
+            let Some(object) = mirror.object_at(&key.object(), &it.uid, it.generation) else {
                 return fail(format!("the definition of {key} is not known: {it:?}"));
             };
-            let Some(wanted) = wanted.spec().filter(|it| it.image == "app") else { continue };
+            let Some(wanted) = object.spec().filter(|it| it.image == "app") else { continue };
             let Some(node) = self.nodes.get(&id) else { continue };
-            if it.reason.is_some() && waits_for_data(key, id, wanted, mirror) {
+            if it.reason.is_some() && waits_for_data(key, id, &object.definition, mirror) {
                 continue;
             }
             let running: Vec<&str> = node.engine.running(key).map(|it| it.image.as_str()).collect();
@@ -320,10 +320,15 @@ fn unfinished_operation(leader: &Node, now: Ms) -> Option<Failure> {
 }
 
 /// Returns whether a replica's data is on another node that cannot take the replica now.
-fn waits_for_data(key: &ReplicaKey, id: u64, spec: &ContainersSpec, mirror: &Mirror) -> bool {
+fn waits_for_data(
+    key: &ReplicaKey,
+    id: u64,
+    definition: &smr_model::Definition,
+    mirror: &Mirror,
+) -> bool {
     let unused = mirror.assignments.get(key).map(|(it, _)| &it.unused_volumes);
     let mut claimed = mirror.locations.values().flat_map(|(it, _)| &it.volumes);
-    pinning_volume(&mirror.volumes(key), spec, None).is_some_and(|volume| volume.node != id)
+    pinning_volume(&mirror.volumes(key), definition).is_some_and(|volume| volume.node != id)
         || claimed.any(|it| it.node != id && unused.is_some_and(|all| all.contains(&it.source)))
 }
 

@@ -60,8 +60,14 @@ impl Control {
         let is_applied_here = request.home != Home::Kept;
         let policy =
             if is_applied_here { ResolvePolicy::OnApply } else { ResolvePolicy::IfChanged };
-        let (mut digests, image_warnings) =
-            self.resolve_digests(&request.definitions, request.owner.as_ref(), policy).await?;
+        let (mut digests, image_warnings) = self
+            .resolve_digests(
+                &request.definitions,
+                request.owner.as_ref(),
+                policy,
+                &request.compose.builds,
+            )
+            .await?;
         if is_applied_here {
             self.resolve_builds(&request.definitions, &request.compose, &mut digests)?;
         }

@@ -99,9 +99,11 @@ impl Control {
         definitions: &'a [Definition],
         owner: Option<&'a Owner>,
         ask: ResolvePolicy,
+        builds: &'a [smr_wire::BuiltImage],
     ) -> BoxFuture<'a, Result<Resolution, Error>> {
         Box::pin(async move {
-            let (mut found, mut warnings) = self.resolve_pins(definitions, owner, ask).await?;
+            let (mut found, mut warnings) =
+                self.resolve_pins(definitions, owner, ask, builds).await?;
             let skips_unchanged = ask != ResolvePolicy::OnApply;
             warnings
                 .extend(self.check_rebuilt_tags(definitions, skips_unchanged, &mut found).await?);
@@ -114,6 +116,7 @@ impl Control {
         definitions: &[Definition],
         owner: Option<&Owner>,
         ask: ResolvePolicy,
+        builds: &[smr_wire::BuiltImage],
     ) -> Result<Resolution, Error> {
         let registries = self.inner.registries.get();
         let pushed = self.pushed_images()?;
@@ -195,7 +198,12 @@ impl Control {
                 let is_asked = queries.last().is_some_and(|it| it.key == key && it.image == image);
                 let is_built = policy != PullPolicy::Always
                     && own.is_some_and(|it| it.built.contains_key(&image));
-                if is_asked || is_built || resolved.digests.contains_key(&image) {
+                let is_new_build = builds.iter().any(|it| {
+                    it.group == key.group
+                        && smr_model::full_image_name(&it.image)
+                            == smr_model::full_image_name(&image)
+                });
+                if is_asked || is_built || is_new_build || resolved.digests.contains_key(&image) {
                     continue;
                 }
                 let inputs = inputs.get(&key);

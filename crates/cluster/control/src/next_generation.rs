@@ -92,7 +92,7 @@ impl Control {
         let definitions: Vec<_> =
             [stored].into_iter().chain(steps).map(|it| it.definition).collect();
         let (digests, warnings) =
-            self.resolve_digests(&definitions, owner.as_ref(), ResolvePolicy::Forced).await?;
+            self.resolve_digests(&definitions, owner.as_ref(), ResolvePolicy::Forced, &[]).await?;
         let replicas = self.replicas_of(&key, &definitions[0].spec)?;
         let request = ApplyRequest { owner, ..ApplyRequest::new(definitions) };
         let done = self.propose(request, digests, actor).await?;

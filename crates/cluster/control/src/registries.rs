@@ -13,8 +13,13 @@ pub trait Registries: Send + Sync {
         auth: Option<RegistryAuth>,
     ) -> BoxFuture<'static, Result<(String, Vec<String>), String>>;
 
-    /// Returns the images on a node; none if it does not respond.
-    fn node_images(&self, _node: u64) -> BoxFuture<'static, Vec<ImageOffer>> {
-        Box::pin(async { Vec::new() })
+    /// Returns at least those images on a node that one of `references` names, or `None` if the
+    /// node does not respond.
+    fn node_images(
+        &self,
+        _node: u64,
+        _references: Vec<String>,
+    ) -> BoxFuture<'static, Option<Vec<ImageOffer>>> {
+        Box::pin(async { Some(Vec::new()) })
     }
 }

@@ -12,44 +12,33 @@ use smr_engine::{Container, ContainerEngine};
 pub(crate) struct ImageDigestCache(Mutex<BTreeMap<String, Vec<String>>>);
 
 impl ImageDigestCache {
-    /// Fetches the digests from the engine if any container's image is not cached yet.
+    /// Fetches the digests of those images of `containers` that are not cached yet.
     pub(crate) async fn fetch_digests(
         &self,
         engine: &dyn ContainerEngine,
         containers: &[Container],
     ) {
-        let is_new =
-            |it: &Container| !it.image_id.is_empty() && self.digests(&it.image_id).is_none();
-        if containers.iter().any(is_new) {
-            self.refresh(engine, containers).await;
+        for container in containers.iter().filter(|it| !it.image_id.is_empty()) {
+            self.fetch(engine, &container.image_id).await;
         }
     }
 
     /// Returns an image's digests, fetching them if they are not cached.
     pub(crate) async fn fetch(&self, engine: &dyn ContainerEngine, id: &str) -> Vec<String> {
-        if self.digests(id).is_none() {
-            self.refresh(engine, &[]).await;
+        if let Some(known) = self.digests(id) {
+            return known;
         }
-        self.digests(id).unwrap_or_default()
-    }
-
-    async fn refresh(&self, engine: &dyn ContainerEngine, containers: &[Container]) {
         // On failure, the next call retries.
-        let Ok(images) = engine.images().await else { return };
-        let images = images.into_iter().map(|image| {
-            let mut digests = image.digests;
-            // An image that did not come from a registry is identified by its id.
-            if image.id.starts_with("sha256:") {
-                digests.push(format!("@{}", image.id));
-            }
-            (image.id, digests)
-        });
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.extend(images);
-        for container in containers {
-            // The container's image may have been deleted; cache an empty entry.
-            known.entry(container.image_id.clone()).or_default();
-        }
+        let Ok(image) = engine.image(id).await else { return Vec::new() };
+
+        // An image that did not come from a registry is identified by its id. A deleted one has none.
+        let by_id = (image.is_some() && id.starts_with("sha256:")).then(|| format!("@{id}"));
+        let digests: Vec<_> = image.into_iter().flat_map(|it| it.digests).chain(by_id).collect();
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(id.to_owned(), digests.clone());
+        digests
     }
 
     /// Returns an image's digests, or `None` if they have not been fetched yet.

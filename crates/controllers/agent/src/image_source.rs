@@ -250,8 +250,12 @@ impl ImageSource {
             return Ok(CopyOutcome::Copied);
         }
         let ReplicaKey { group, name, .. } = needed.replica;
-        let query =
-            ImageQuery { image: image.to_owned(), group: group.clone(), name: name.clone() };
+        let query = ImageQuery {
+            image: image.to_owned(),
+            group: group.clone(),
+            name: name.clone(),
+            among: Vec::new(),
+        };
         let mut found = peers.find(&query).await;
         if let Some(pushed) = pushed {
             fill_in(&mut found, &pushed.digest, &pushed.arch);

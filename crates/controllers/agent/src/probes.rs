@@ -1,5 +1,7 @@
 //! Readiness and liveness probes, run from the node.
 
+mod first_check;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -13,6 +15,7 @@ use smr_model::{ReasonCode, spec::HttpMethod};
 use smr_reconcile::{ActionError, ActionErrorKind, Outcome, Probe, ProbeCheck, Rendered};
 use tokio::{net::TcpStream, time::Instant};
 
+use self::first_check::FirstCheck;
 use crate::convert::{action_error, error_chain};
 
 /// Initial and maximum delay between attempts.
@@ -29,6 +32,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 enum ProbeError {
     /// The replica is not ready; try again.
     Retry(String),
+    /// The engine's health check has not passed yet.
+    Starting(Box<Container>),
     /// The engine's health check is failing, with this output.
     Unhealthy(String),
     /// The engine runs no health check for the container.
@@ -52,6 +57,7 @@ pub(crate) async fn readiness(
         let deadline = Instant::now() + probe.timeout.min(MAX_TIMEOUT);
         let mut delay = MIN_RETRY_DELAY;
         let mut last_error = "no response".to_owned();
+        let mut first_check = FirstCheck::new();
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             if remaining.is_zero() {
@@ -66,6 +72,13 @@ pub(crate) async fn readiness(
                     let why = "neither the definition nor the image has a `healthcheck`".to_owned();
                     return failed(engine, ReasonCode::ReadinessFailed, "readiness", probe, why)
                         .await;
+                }
+                Err(ProbeError::Starting(container)) => {
+                    if first_check.passes(engine, &container, replica).await {
+                        break;
+                    }
+                    "the engine has not reported the container as healthy yet"
+                        .clone_into(&mut last_error);
                 }
                 Err(ProbeError::Retry(why)) => last_error = why,
                 Err(ProbeError::Unhealthy(output)) => {
@@ -144,7 +157,7 @@ pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[P
         match attempt(engine, id, probe, probe.timeout).await {
             Ok(()) | Err(ProbeError::NoHealthcheck) => {}
             // The engine starts its check over when it restarts.
-            Err(ProbeError::Retry(_)) if probe.check == ProbeCheck::Healthcheck => {}
+            Err(ProbeError::Starting(_)) => {}
             Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
             Err(ProbeError::Unhealthy(_)) => {
                 let why = "the engine reports the container as unhealthy".to_owned();
@@ -234,9 +247,7 @@ async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), ProbeError
     let container = running_container(engine, id).await?;
     match container.health {
         Health::Healthy => Ok(()),
-        Health::Starting => Err(ProbeError::Retry(
-            "the engine has not reported the container as healthy yet".to_owned(),
-        )),
+        Health::Starting => Err(ProbeError::Starting(Box::new(container))),
         Health::Unhealthy => Err(ProbeError::Unhealthy(container.health_output)),
         Health::None => Err(ProbeError::NoHealthcheck),
     }

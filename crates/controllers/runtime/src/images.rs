@@ -153,9 +153,16 @@ pub struct NodeImages {
 }
 
 impl NodeImages {
-    /// Finds an image by its id on the user's engine, which may have another image store.
-    async fn find(&self, name: &str, id: &str) -> Result<Option<ImageContent>, ApiError> {
-        let names = [Some(id.to_owned()), copy_name(&format!("{name}@{id}"))];
+    /// Finds an image by the digest of its build, or by its id on the user's engine, which may have
+    /// another image store.
+    async fn find(
+        &self,
+        name: &str,
+        id: &str,
+        build: Option<&str>,
+    ) -> Result<Option<ImageContent>, ApiError> {
+        let copy = |digest: &str| copy_name(&format!("{name}@{digest}"));
+        let names = [build.and_then(copy), Some(id.to_owned()), copy(id)];
         for name in names.iter().flatten().filter(|it| !it.is_empty()) {
             if let Some(found) = self.engine.image_content(name).await.map_err(unavailable)? {
                 return Ok(Some(found));
@@ -190,7 +197,13 @@ impl Images for NodeImages {
             );
             return Err(ApiError::new(Code::TooLarge, message).hint("push it to a registry"));
         }
-        let existing = self.find(&push.image, &push.id).await?;
+
+        // Earlier versions released a build by its id, and another digest would restart its containers.
+        let build = match &push.build {
+            Some(_) if self.control.is_released_build(&push.id)? => Some(push.id.clone()),
+            digest => digest.clone(),
+        };
+        let existing = self.find(&push.image, &push.id, build.as_deref()).await?;
         let layers = match existing {
             Some(_) => PresentLayers { lowest: push.layers.len(), blobs: Vec::new() },
             None => self.engine.layers_present(&push.layers).await.map_err(unavailable)?,
@@ -203,6 +216,7 @@ impl Images for NodeImages {
             present: existing.is_some(),
             layers: u32::try_from(layers.lowest).unwrap_or(0),
             blobs: layers.blobs,
+            build,
             warning: arch_warning(
                 &push.image,
                 &push.arch,
@@ -221,7 +235,7 @@ impl Images for NodeImages {
         check_name(&query.image)?;
         let id = match &query.present {
             Some(id) => {
-                let found = self.find(&query.image, id).await?;
+                let found = self.find(&query.image, id, query.build.as_deref()).await?;
                 let missing = || {
                     let message = format!("`{id}` is no longer on this node");
                     ApiError::new(Code::Conflict, message).hint("push it again")

@@ -32,18 +32,22 @@ impl Registries for EngineRegistries {
         })
     }
 
-    fn node_images(&self, node: u64) -> BoxFuture<'static, Vec<ImageOffer>> {
+    fn node_images(
+        &self,
+        node: u64,
+        references: Vec<String>,
+    ) -> BoxFuture<'static, Option<Vec<ImageOffer>>> {
         let (engine, peers) = (Arc::clone(&self.engine), self.peers.clone());
         let is_own = node == self.node;
         Box::pin(async move {
-            let all = ImageQuery::default();
+            let query = ImageQuery { among: references, ..ImageQuery::default() };
             if is_own {
-                image_offers(&*engine, &all).await.unwrap_or_default()
+                image_offers(&*engine, &query).await.ok()
             } else if peers.is_worker(node) {
                 // What it has under a tag must not become the image of other nodes.
-                Vec::new()
+                Some(Vec::new())
             } else {
-                peers.images(node, &all).await.unwrap_or_default()
+                peers.images(node, &query).await.ok()
             }
         })
     }

@@ -17,6 +17,7 @@ mod exec;
 mod failure;
 mod file_volume;
 mod files;
+mod health_check;
 mod image_volumes;
 mod images;
 mod log_limit;

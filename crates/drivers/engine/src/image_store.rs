@@ -5,6 +5,7 @@ use std::io;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use sha2::{Digest as _, Sha256};
 use smr_model::DiskSpace;
 
 use crate::{error::Error, types::Image};
@@ -20,6 +21,17 @@ pub struct ImageContent {
     pub size: u64,
     /// The architecture in Docker's notation, such as `amd64`.
     pub arch: String,
+    /// What containers inherit from it, as JSON without empty fields.
+    pub configuration: String,
+}
+
+impl ImageContent {
+    /// Returns a digest of everything that a container gets from the image. Unlike the id, it does
+    /// not depend on the time of the build or on the image store.
+    pub fn content_digest(&self) -> String {
+        let content = serde_json::json!([self.arch, self.layers, self.configuration]);
+        format!("sha256:{:x}", Sha256::digest(content.to_string()))
+    }
 }
 
 /// The layers that an archive for an engine may omit.
@@ -38,7 +50,7 @@ impl PresentLayers {
     }
 }
 
-/// An archive of an image, as `docker save` writes it.
+/// An archive of an image, as `docker load` reads it. It may be compressed.
 pub type Archive<E> = BoxStream<'static, Result<Bytes, E>>;
 
 /// Export, import and removal of an engine's images.
@@ -46,6 +58,9 @@ pub type Archive<E> = BoxStream<'static, Result<Bytes, E>>;
 pub trait ImageStore: Send + Sync {
     /// Returns an image by reference or id, or `None` if it does not exist.
     async fn image_content(&self, reference: &str) -> Result<Option<ImageContent>, Error>;
+
+    /// Returns the names of an image by reference or id, or `None` if it does not exist.
+    async fn image(&self, reference: &str) -> Result<Option<Image>, Error>;
 
     /// Returns which of an image's `layers` this engine has.
     async fn layers_present(&self, layers: &[String]) -> Result<PresentLayers, Error>;

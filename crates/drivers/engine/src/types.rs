@@ -116,6 +116,8 @@ pub struct Container {
     pub health: Health,
     /// Output of the last run of that check; only from `inspect`. It may contain secrets.
     pub health_output: String,
+    /// That check, if it has one; only from `inspect`.
+    pub health_check: Option<HealthCheck>,
     /// Its volume and bind mounts.
     pub mounts: Vec<Mount>,
     /// Its exposed ports, with the host ports that they are bound to. Set only while running.
@@ -135,6 +137,17 @@ impl Container {
     pub fn is_running(&self) -> bool {
         matches!(self.state, EngineState::Running | EngineState::Paused | EngineState::Restarting)
     }
+}
+
+/// The health check that the engine runs in a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HealthCheck {
+    /// The program and its arguments. They may contain secrets.
+    pub command: Vec<String>,
+    /// How long one run may take.
+    pub timeout: std::time::Duration,
+    /// Whether the definition or the image sets the interval of the first runs.
+    pub has_start_interval: bool,
 }
 
 /// An image on the node.

@@ -137,11 +137,12 @@ fn project(
     } else {
         convert(&project, target, files, &mut report)
     };
-    let is_built = compose.builds && !compose.is_untrusted;
+    let selection =
+        if compose.is_untrusted { &smr_compose::BuildSelection::None } else { &compose.builds };
     let builds = if compose.is_removal {
         Vec::new()
     } else {
-        smr_compose::builds(&project, is_built, files, &mut report)
+        smr_compose::builds(&project, selection, files, &mut report)
     };
     if report.has_errors() {
         let issues = report.issues.iter().filter(|issue| issue.is_error());

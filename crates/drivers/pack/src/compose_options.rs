@@ -20,8 +20,8 @@ pub struct ComposeOptions {
     pub environment: BTreeMap<String, String>,
     /// The files that have taken the place of `.env`; see [`Self::read_env_files`].
     pub env_files: Vec<PathBuf>,
-    /// Whether the caller will build the images.
-    pub builds: bool,
+    /// The services whose images the caller will build.
+    pub builds: smr_compose::BuildSelection,
     /// Whether the project is read to remove it, so that its images do not matter.
     pub is_removal: bool,
     /// Whether the target node is on this machine.

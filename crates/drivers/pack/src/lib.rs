@@ -35,6 +35,7 @@ pub use loaded::{Decrypt, LoadedSources};
 pub use memory::{MemoryDir, PathConflict};
 pub use project_files::{continues_project, is_compose, is_compose_file};
 pub use smr_compose::{
-    Budget, BuildPlan, DEFAULT_FILE_NAMES as COMPOSE_FILES, resolve as resolve_path,
+    BakeFile, BakeOutput, Budget, BuildPlan, BuildSelection, DEFAULT_FILE_NAMES as COMPOSE_FILES,
+    resolve as resolve_path,
 };
 pub use source_text::{SourceText, origin};

@@ -13,6 +13,7 @@ use smr_cli_runtime::{
 };
 use smr_client::Client;
 use smr_model::{Kind, MASK, ObjectKey, PortMapping, ReplicaKey};
+use smr_pack::BuildSelection;
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, FieldChange, PackApply, ReplicaQuery};
 
 use super::{DONE, Outcome, compat, image, pack};
@@ -20,7 +21,7 @@ use crate::source::{self, Body, ReadOptions, Source};
 
 /// Runs `apply`.
 pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
-    let input = ApplyInput::read(settings, &args.source, args.build).await?;
+    let input = ApplyInput::read(settings, &args.source, args.build.as_deref()).await?;
     let client = settings.client()?;
     let mut query = ApplyQuery {
         dry_run: args.dry_run,
@@ -45,7 +46,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
 
     let can_ask = std::io::stdin().is_terminal() && smr_cli_runtime::settings::stderr_is_terminal();
     // A mistake in the file should not take a whole build to show.
-    if (args.build || can_ask) && !args.dry_run {
+    if (args.build.is_some() || can_ask) && !args.dry_run {
         let preview =
             request(&client, &input, ApplyQuery { dry_run: true, settle: false, ..query.clone() })
                 .await?;
@@ -56,13 +57,13 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             smr_cli_runtime::prompt::confirm(settings.printer, &question)?;
         }
     }
-    if args.build && builds.is_empty() {
+    if args.build.is_some() && builds.is_empty() {
         settings.printer.note("note: no service has `build`, so nothing is built");
-    } else if args.build && args.dry_run {
+    } else if args.build.is_some() && args.dry_run {
         settings
             .printer
             .note("note: a dry run builds nothing, so changes to the source are not shown");
-    } else if args.build {
+    } else if args.build.is_some() {
         query.builds =
             serde_json::json!(image::build::ship(settings, &client, builds).await?).to_string();
     }
@@ -284,7 +285,7 @@ fn addresses(name: &str, node: &str, ports: &[PortMapping]) -> Vec<String> {
 
 /// Runs `diff`, which shows field by field what an apply would change.
 pub(crate) async fn diff(settings: &Settings, args: DiffArgs) -> Outcome {
-    let input = ApplyInput::read(settings, &args.source, false).await?;
+    let input = ApplyInput::read(settings, &args.source, None).await?;
     let query = ApplyQuery { dry_run: true, ..ApplyQuery::default() };
     let response = send(settings, &settings.client()?, &input, query).await?;
     let text = diff_text(&response, args.reveal || settings.printer.is_terminal());
@@ -304,7 +305,36 @@ struct ApplyInput {
 }
 
 impl ApplyInput {
-    async fn read(settings: &Settings, args: &SourceArgs, builds: bool) -> Result<Self, Error> {
+    /// Reads the sources. `build` has the services after `--build`; all are built if it is empty.
+    async fn read(
+        settings: &Settings,
+        args: &SourceArgs,
+        build: Option<&[String]>,
+    ) -> Result<Self, Error> {
+        let selection = match build {
+            None => BuildSelection::None,
+            Some([]) => BuildSelection::All,
+            Some(names) => BuildSelection::Named(names.to_vec()),
+        };
+        let input = Self::read_with(settings, args, selection).await?;
+
+        let plans = input.body.builds();
+        let is_unknown = |name: &&String| plans.iter().all(|plan| plan.name != **name);
+        match build.unwrap_or_default().iter().find(is_unknown) {
+            None => Ok(input),
+            Some(name) => Err(Error::usage(
+                format!("`--build` names `{name}`, which is no active service with `build`"),
+                "write the names as in the Compose file, or `--build` alone for all services",
+            )),
+        }
+    }
+
+    async fn read_with(
+        settings: &Settings,
+        args: &SourceArgs,
+        selection: BuildSelection,
+    ) -> Result<Self, Error> {
+        let builds = selection != BuildSelection::None;
         let is_remote =
             |name: &&String| *name == "-" || name.contains("://") || source::is_archive(name);
         if let Some(name) = args.sources.iter().find(is_remote).filter(|_| builds) {
@@ -314,7 +344,7 @@ impl ApplyInput {
             ));
         }
         let mut options = ReadOptions::new(settings, &args.variables)?;
-        options.compose.builds = builds;
+        options.compose.builds = selection;
         if builds {
             options.refuse_empty_project()?;
         }

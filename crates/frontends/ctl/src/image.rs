@@ -56,7 +56,7 @@ async fn push(settings: &Settings, args: ImagePushArgs) -> Outcome {
     }
     let mut pushed = Vec::new();
     for (name, image) in images {
-        let done = push_one(settings, &client, &docker, name, &image, None).await?;
+        let done = push_one(settings, &client, &docker, name, &image, PushKind::Tag).await?;
         for object in &done.outdated {
             settings.printer.note(format_args!(
                 "{object} keeps running its current image; apply its file to release the new one, with its migrations"
@@ -83,20 +83,34 @@ fn not_found_error(name: &str) -> Error {
     ApiError::new(Code::NotFound, message).hint("`docker images` lists the local images").into()
 }
 
+/// How a pushed image gets to its services.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PushKind {
+    /// Its tag moves.
+    Tag,
+    /// An apply names its digest.
+    Build,
+}
+
 async fn push_one(
     settings: &Settings,
     client: &Client,
     docker: &DockerEngine,
     name: &str,
     image: &ImageContent,
-    build: Option<String>,
+    kind: PushKind,
 ) -> Result<ImagePushed, Error> {
-    let ImageContent { id, layers, size, arch } = image.clone();
-    let request = ImagePush { image: name.to_owned(), id, layers, size, arch };
+    let is_build = kind == PushKind::Build;
+    let ImageContent { id, layers, size, arch, .. } = image.clone();
+    let build = is_build.then(|| image.content_digest());
+    let request = ImagePush { image: name.to_owned(), id, layers, size, arch, build };
     let plan = client.plan_image_push(&request).await?;
     if let Some(warning) = &plan.warning {
         settings.printer.note(format_args!("warning: {warning}"));
     }
+
+    // An older node knows a build by its id.
+    let build = is_build.then(|| plan.build.clone().unwrap_or_else(|| image.id.clone()));
     let mut query = ImagePushQuery { image: name.to_owned(), present: None, build };
     if plan.present {
         settings.printer.note(format_args!("{name}: already present on node `{}`", plan.node));

@@ -39,7 +39,7 @@ mod step;
 mod variables;
 
 pub use budget::{Budget, MAX_DEPTH, MAX_SERVICES};
-pub use build::{BuildPlan, builds};
+pub use build::{BakeFile, BakeOutput, BuildPlan, BuildSelection, builds};
 pub use collection::{Labels, List, Pairs, RawValue, Table};
 pub use command::Command;
 pub use convert::{ConvertOptions, Definition, convert, escape_template, service_object_name};

@@ -238,6 +238,10 @@ pub struct Project {
     pub services: Table<Service>,
     /// Object names of the services whose profiles are all inactive.
     pub inactive: Vec<String>,
+    /// Those of them that have `build`, because other images may start from theirs.
+    pub(crate) inactive_builds: Table<Service>,
+    /// The secrets that builds use, also those of `inactive_builds`.
+    pub(crate) build_secrets: Table<FileObject>,
     /// The networks that services use.
     pub networks: Table<Network>,
     /// The volumes that services use.

@@ -1,6 +1,6 @@
 //! Normalization: makes implicit values explicit and drops unused resources.
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{collections::BTreeSet, path::Path};
 
 use smr_model::{field_path, tree::nearest};
 
@@ -52,7 +52,8 @@ pub(crate) fn project(
             }
         }
     }
-    let inactive = take_inactive(&mut project.services, profiles);
+    project.variables.extend(variables.get("HOME").map(|it| ("HOME".to_owned(), it.to_owned())));
+    let mut inactive = take_inactive(&mut project.services, profiles);
     let group = object_name(&project.name);
     project.inactive = inactive.names().map(|name| service_object_name(&group, name)).collect();
     for (name, service) in &mut project.services.entries {
@@ -81,6 +82,10 @@ pub(crate) fn project(
         );
     }
     check::all(&project, &inactive, &mut loader.report);
+
+    inactive.entries.retain(|_, service| service.build.is_some());
+    inactive.entries.values_mut().for_each(apply_defaults);
+    project.inactive_builds = inactive;
     remove_unused(&mut project);
     project
 }
@@ -261,8 +266,9 @@ fn apply_defaults(service: &mut Located<Service>) {
         });
     }
     if let Some(build) = &mut service.value.build {
+        // With `extends`, the section may come from another directory than the service.
         let location = build.location.clone();
-        build_defaults(&location, &mut build.value);
+        build_defaults(&location, &service.location.source.dir, &mut build.value);
     }
     if let Some(policy) = &mut service.value.pull_policy
         && policy.value == "if_not_present"
@@ -275,9 +281,9 @@ fn empty_table<T>(location: &crate::location::SourceLocation) -> Located<Table<T
     Located { location: location.clone(), value: Table::default() }
 }
 
-fn build_defaults(location: &crate::location::SourceLocation, build: &mut Build) {
+fn build_defaults(location: &crate::location::SourceLocation, dir: &Path, build: &mut Build) {
     build.context.get_or_insert_with(|| {
-        let path: PathBuf = resolve(&location.source.dir, ".");
+        let path = resolve(dir, ".");
         let value = FilePath { path, written: ".".to_owned(), relative: true };
         Located { location: location.clone(), value }
     });
@@ -358,6 +364,16 @@ fn remove_unused(project: &mut Project) {
             secrets.extend(grants(&build.secrets));
         }
     }
+
+    let services =
+        project.services.entries.values().chain(project.inactive_builds.entries.values());
+    let grants = services.flat_map(|it| &it.build).flat_map(|it| &it.secrets).flat_map(|it| &it.0);
+    for name in grants.filter_map(|grant| grant.source.as_ref()) {
+        if let Some(secret) = project.secrets.get(name) {
+            project.build_secrets.entries.insert(name.value.clone(), secret.clone());
+        }
+    }
+
     project.networks.entries.retain(|name, _| networks.contains(name));
     project.volumes.entries.retain(|name, _| volumes.contains(name));
     project.configs.entries.retain(|name, _| configs.contains(name));

@@ -173,6 +173,12 @@ impl Read for Service {
     }
 }
 
+impl Service {
+    pub(crate) fn always_pulls(&self) -> bool {
+        self.pull_policy.as_ref().is_some_and(|policy| policy.value == "always")
+    }
+}
+
 fields! {
     /// The build settings for a service's image.
     Build {

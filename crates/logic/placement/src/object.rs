@@ -258,10 +258,7 @@ impl Object {
         let codes = [ReasonCode::NodeUnavailable, ReasonCode::NodeDrained, ReasonCode::NodeStopped];
         let pin = || {
             let known = self.locations.get(&index).filter(|_| codes.contains(&reason.code))?;
-            let Spec::Containers(spec, init) = &self.definition(generation)?.spec else {
-                return None;
-            };
-            smr_reconcile::pinning_volume(known, spec, init.as_deref())
+            smr_reconcile::pinning_volume(known, self.definition(generation)?)
         };
         let Some(pin) = pin() else { return reason.clone() };
         let why = if pin.facts.is_held {

@@ -1,7 +1,7 @@
 //! The desired state of one replica on one node: present, unchanged or absent.
 
 use smr_model::{
-    Assignment, Definition, Reason, ReasonCode, ReplicaKey, ReplicaVolumes, Spec,
+    Assignment, Definition, Reason, ReasonCode, ReplicaKey, ReplicaVolumes,
     annotations::SWARM_ID,
     spec::{ContainersSpec, UpdateOrder},
 };
@@ -110,10 +110,7 @@ impl VolumeLocations {
         definition: Option<&Definition>,
         name: impl Fn(u64) -> String,
     ) -> Self {
-        let pinning = definition.and_then(|definition| match &definition.spec {
-            Spec::Containers(spec, init) => pinning_volume(&volumes, spec, init.as_deref()),
-            _ => None,
-        });
+        let pinning = definition.and_then(|definition| pinning_volume(&volumes, definition));
         let elsewhere = pinning.filter(|volume| volume.node != me).map(|volume| {
             let message = format!("its data (`{}`) is on {}", volume.source, name(volume.node));
             Reason::new(ReasonCode::DataElsewhere, message)

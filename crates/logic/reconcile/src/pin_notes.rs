@@ -146,8 +146,9 @@ pub fn claim_note(
     after: &ReplicaVolumes,
 ) -> Option<String> {
     // Docker's API inspects the image, and has warned already.
-    let spec = expecting_failover(definition)
-        .filter(|_| !definition.meta.annotations.contains_key(DOCKER_ID))?;
+    let spec = expecting_failover(definition).filter(|_| {
+        !definition.meta.annotations.contains_key(DOCKER_ID) && definition.step_of().is_none()
+    })?;
     let is_new_pin = |it: &smr_model::LocatedVolume| {
         let is_of_image = it.kind == VolumeOrigin::Image
             && !spec.engine.anonymous_volumes.contains(&it.mount_point)

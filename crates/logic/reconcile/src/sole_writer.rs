@@ -33,7 +33,7 @@ pub fn written_shares<'v>(
     let init = init.as_deref();
     if spec.replica_count() > 1
         || !may_fail_over(spec)
-        || pinning_volume(known, spec, init).is_some()
+        || pinning_volume(known, definition).is_some()
     {
         return Vec::new();
     }

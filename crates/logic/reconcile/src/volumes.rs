@@ -64,9 +64,10 @@ impl MovableMounts {
                 == Mobility::Shared
         };
         let shares = declared(spec, init.as_deref()).filter(is_share);
-        let recorded = known.volumes.iter().filter(|it| {
-            mobility(it, spec, init.as_deref()).is_some_and(|it| it != Mobility::Pinned)
-        });
+        let recorded = known
+            .volumes
+            .iter()
+            .filter(|it| mobility(it, definition).is_some_and(|it| it != Mobility::Pinned));
         Self {
             recorded: recorded.cloned().collect(),
             shares: shares.map(|it| it.mount_point.clone()).collect(),
@@ -126,13 +127,15 @@ pub(crate) fn is_left_to_image(
 }
 
 /// Returns what a recorded volume means for a move, or `None` if the definition does not use it.
-fn mobility(
-    known: &LocatedVolume,
-    spec: &ContainersSpec,
-    init: Option<&ContainersSpec>,
-) -> Option<Mobility> {
-    let path = known.mount_point.as_str();
+fn mobility(known: &LocatedVolume, definition: &Definition) -> Option<Mobility> {
+    let Spec::Containers(spec, init) = &definition.spec else { return None };
+    let (path, init) = (known.mount_point.as_str(), init.as_deref());
     let is_of_image = known.kind == VolumeOrigin::Image && is_left_to_image(path, spec, init);
+    // A step often uses the image of a database only for its client.
+    if is_of_image && definition.step_of().is_some() {
+        return Some(Mobility::NoData);
+    }
+
     let mounts = declared(spec, init).filter(|it| is_record_of(known, it)).map(DataMount::Declared);
     let mounts = mounts.chain(is_of_image.then_some(DataMount::Image(path)));
     mounts.map(|mount| spec.mobility(mount, known.facts)).max()
@@ -141,10 +144,9 @@ fn mobility(
 /// Returns the volume that pins a replica of this definition to a node, if any.
 pub fn pinning_volume<'v>(
     known: &'v ReplicaVolumes,
-    spec: &ContainersSpec,
-    init: Option<&ContainersSpec>,
+    definition: &Definition,
 ) -> Option<&'v LocatedVolume> {
-    let pins = |known: &&LocatedVolume| mobility(known, spec, init) == Some(Mobility::Pinned);
+    let pins = |known: &&LocatedVolume| mobility(known, definition) == Some(Mobility::Pinned);
     known.volumes.iter().filter(pins).max_by_key(|volume| volume.since)
 }
 
@@ -154,7 +156,7 @@ pub fn pinning_volumes<'v>(
     definition: &Definition,
 ) -> Vec<(&'v LocatedVolume, bool)> {
     let Spec::Containers(spec, init) = &definition.spec else { return Vec::new() };
-    let pins = |it: &&LocatedVolume| mobility(it, spec, init.as_deref()) == Some(Mobility::Pinned);
+    let pins = |it: &&LocatedVolume| mobility(it, definition) == Some(Mobility::Pinned);
     let is_written = |known: &LocatedVolume| {
         known.kind == VolumeOrigin::Image
             || declared(spec, init.as_deref()).any(|it| !it.read_only && is_record_of(known, it))
@@ -164,7 +166,7 @@ pub fn pinning_volumes<'v>(
 
 /// Returns whether a definition mounts a recorded volume.
 pub fn is_mounted_by(known: &LocatedVolume, definition: &Definition) -> bool {
-    matches!(&definition.spec, Spec::Containers(spec, init) if mobility(known, spec, init.as_deref()).is_some())
+    mobility(known, definition).is_some()
 }
 
 /// Returns the earlier volumes of a replica whose place a new one takes. A volume that is still mounted
@@ -174,7 +176,7 @@ pub fn displaced_volumes<'v>(
     new: &LocatedVolume,
     definition: &Definition,
 ) -> Vec<&'v LocatedVolume> {
-    let Spec::Containers(spec, init) = &definition.spec else { return Vec::new() };
+    let Spec::Containers(spec, _) = &definition.spec else { return Vec::new() };
     let path = Path::new(&new.mount_point);
     let is_asked_for = new.kind != VolumeOrigin::Image
         || spec.engine.anonymous_volumes.iter().any(|it| is_same_path(it, &new.mount_point));
@@ -182,7 +184,7 @@ pub fn displaced_volumes<'v>(
     let is_displaced = |old: &&LocatedVolume| {
         let overlaps =
             path.starts_with(&old.mount_point) || Path::new(&old.mount_point).starts_with(path);
-        let is_mounted = mobility(old, spec, init.as_deref()).is_some();
+        let is_mounted = mobility(old, definition).is_some();
         // A Swarm service that is created again is meant to start fresh.
         let is_of_former_service = new.kind == VolumeOrigin::Image
             && !service_of(&new.source).is_empty()
@@ -231,8 +233,8 @@ pub fn data_on(
     definition: &Definition,
     container_on: impl FnOnce() -> Option<u64>,
 ) -> Option<u64> {
-    let Spec::Containers(spec, init) = &definition.spec else { return None };
-    if let Some(volume) = known.and_then(|known| pinning_volume(known, spec, init.as_deref())) {
+    let Spec::Containers(spec, _) = &definition.spec else { return None };
+    if let Some(volume) = known.and_then(|known| pinning_volume(known, definition)) {
         return Some(volume.node);
     }
     let pins = |volume: &Volume| {

@@ -120,6 +120,10 @@ pub struct ImageQuery {
     pub group: String,
     /// Name of that object.
     pub name: String,
+    /// Without `image`: the references that matter, so that the node need not list all its images.
+    /// An older node lists all the same.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub among: Vec<String>,
 }
 
 /// An image that a node has.

@@ -18,6 +18,9 @@ pub struct ImagePush {
     pub size: u64,
     /// CPU architecture as Docker names it, such as `amd64`.
     pub arch: String,
+    /// For a build: a digest of its layers and configuration, which is the same on every builder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<String>,
 }
 
 /// The parts of an image that a node already has.
@@ -33,6 +36,9 @@ pub struct ImagePushPlan {
     /// Paths of further entries that it may omit, for the containerd image store.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blobs: Vec<String>,
+    /// For a build: the digest under which to push and release it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<String>,
     /// A warning to show before the upload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
@@ -47,7 +53,7 @@ pub struct ImagePushQuery {
     /// Id of the image if the node already has it; the body is then empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub present: Option<String>,
-    /// For a build: its id on the source engine. No tag moves, and an apply releases it by that id.
+    /// For a build: the digest from the plan. No tag moves, and an apply releases it by that digest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build: Option<String>,
 }

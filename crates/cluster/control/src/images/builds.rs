@@ -79,6 +79,7 @@ impl Control {
                 let new = builds.get(&(group, full_image_name(&image)));
                 let latest =
                     with_builds[group].iter().filter_map(|it| it.inputs.build_of(&image)).max();
+                let latest = latest.or_else(|| self.earlier_build(definition, &image));
                 if new.is_none() && latest.is_none() {
                     continue;
                 }
@@ -127,6 +128,17 @@ impl Control {
         Ok(())
     }
 
+    /// Returns the latest build of `image` in the history of a service, or of a step's service. A tag
+    /// for each commit is in no current generation after a rollback.
+    fn earlier_build(&self, definition: &Definition, image: &str) -> Option<Build> {
+        let key = definition.step_of().unwrap_or_else(|| definition.key());
+        let current = self.stored_object(&key).ok()??;
+        if current.inputs.built.is_empty() {
+            return None;
+        }
+        self.generations(&key).ok()?.iter().filter_map(|it| it.inputs.build_of(image)).max()
+    }
+
     /// Returns the readable `containers` objects of one group or of all. Only those that `is_wanted` are decrypted.
     pub(crate) fn services_in(
         &self,
@@ -140,6 +152,12 @@ impl Control {
             .iter()
             .filter(|kv| StoredRecord::decode(kv).is_ok_and(|it| is_wanted(&it.inputs)));
         Ok(wanted.filter_map(|kv| self.decode(kv).ok()).collect())
+    }
+
+    /// Returns whether the current generation of a service has a build with this digest.
+    pub fn is_released_build(&self, digest: &str) -> Result<bool, Error> {
+        let services = self.services_in(None, |it| !it.built.is_empty())?;
+        Ok(services.iter().any(|it| it.inputs.images.values().any(|pinned| pinned == digest)))
     }
 
     /// Returns whether `image`, a reference with a digest, is a build of this object.

@@ -20,7 +20,7 @@ use crate::{
 };
 
 const KEEPERS: usize = 2;
-/// How long a node has to list its images.
+/// How long a node has to say which images it has.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An image of a current or last completed release that is in no registry.
@@ -99,26 +99,35 @@ impl Control {
     pub async fn kept_images(&self) -> Result<KeptImageList, Error> {
         self.barrier().await?;
         let (wanted, names) = (self.images_to_keep()?, self.node_names()?);
-        let mut present =
-            self.digests_on(wanted.iter().flat_map(|it| it.keepers.clone()).collect()).await;
-        let is_lost = |it: &ImageToKeep, present: &Digests| {
-            !present.values().any(|all| all.contains(digest_of(&it.image)))
+        let images: Vec<_> = wanted.iter().map(|it| it.image.clone()).collect();
+        let keepers = wanted.iter().flat_map(|it| it.keepers.clone()).collect();
+        let mut present = self.digests_on(keepers, &images).await;
+
+        let is_seen = |it: &ImageToKeep, present: &Digests| {
+            present.values().flatten().any(|all| all.contains(digest_of(&it.image)))
         };
-        if wanted.iter().any(|it| is_lost(it, &present)) {
+        if !wanted.iter().all(|it| is_seen(it, &present)) {
             let others =
                 self.live_managers()?.into_iter().filter(|id| !present.contains_key(id)).collect();
-            present.extend(self.digests_on(others).await);
+            present.extend(self.digests_on(others, &images).await);
         }
+        // A busy node that has not answered may well have the image.
+        let have_all_answered = present.values().all(Option::is_some);
+
         let item = |it: &ImageToKeep| {
-            let lacks =
-                |id: &&u64| present.get(id).is_none_or(|all| !all.contains(digest_of(&it.image)));
+            let lacks = |id: &&u64| {
+                present
+                    .get(id)
+                    .and_then(Option::as_ref)
+                    .is_none_or(|all| !all.contains(digest_of(&it.image)))
+            };
             let pending =
                 it.keepers.iter().filter(lacks).filter_map(|id| names.get(id).cloned()).collect();
             KeptImage {
                 group: it.object.group.clone(),
                 image: it.image.clone(),
                 pending,
-                lost: is_lost(it, &present),
+                lost: have_all_answered && !is_seen(it, &present),
             }
         };
         Ok(KeptImageList { items: wanted.iter().map(item).collect() })
@@ -135,13 +144,13 @@ impl Control {
         let Some(registries) = self.inner.registries.get().filter(|_| !needed.is_empty()) else {
             return Ok(());
         };
-        let present: BTreeSet<_> =
-            self.digests_on(self.live_managers()?).await.into_values().flatten().collect();
-        let key = original.key();
+        let answers = self.digests_on(self.live_managers()?, &needed).await;
         // Without any answer, nothing is known.
-        for image in
-            needed.into_iter().filter(|it| !present.is_empty() && !present.contains(digest_of(it)))
-        {
+        let is_known = answers.values().any(Option::is_some);
+        let present: BTreeSet<_> = answers.into_values().flatten().flatten().collect();
+
+        let key = original.key();
+        for image in needed.into_iter().filter(|it| is_known && !present.contains(digest_of(it))) {
             // The tag may have come from its registry until it was first pushed.
             if !self.is_build(&key, &image) {
                 let query = registries.digest(image.clone(), self.registry_auth(&image).await);
@@ -168,25 +177,24 @@ impl Control {
         Ok(managers.filter(|id| health.get(id).is_none_or(|it| it.state != Health::Down)).collect())
     }
 
-    async fn digests_on(&self, nodes: BTreeSet<u64>) -> Digests {
+    /// Asks `nodes` which of these images they have.
+    async fn digests_on(&self, nodes: BTreeSet<u64>, images: &[String]) -> Digests {
         let Some(registries) = self.inner.registries.get() else { return Digests::new() };
-        let answers =
-            join_all(nodes.iter().map(|id| timeout(LIST_TIMEOUT, registries.node_images(*id))))
-                .await;
-        let digests = answers.into_iter().map(|offers| {
-            let offers = offers.into_iter().flatten();
-            offers
-                .flat_map(|it| {
-                    it.references.into_iter().filter_map(|name| copied_digest(&name)).chain([it.id])
-                })
-                .collect()
-        });
-        nodes.into_iter().zip(digests).collect()
+        let ask = async |id: u64| {
+            let offers = timeout(LIST_TIMEOUT, registries.node_images(id, images.to_vec()));
+            let digests = offers.await.ok()??.into_iter().flat_map(|offer| {
+                let copies = offer.references.into_iter().filter_map(|name| copied_digest(&name));
+                copies.chain([offer.id])
+            });
+            Some(digests.collect())
+        };
+        let answers = join_all(nodes.iter().copied().map(ask)).await;
+        nodes.into_iter().zip(answers).collect()
     }
 }
 
-/// The digests of the images on each node.
-type Digests = BTreeMap<u64, BTreeSet<String>>;
+/// The digests of the images on each node; `None` for a node that did not respond.
+type Digests = BTreeMap<u64, Option<BTreeSet<String>>>;
 
 #[cfg(test)]
 mod tests {

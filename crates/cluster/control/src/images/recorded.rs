@@ -28,8 +28,14 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an apply waits for it, which needs it only for a warning.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The images of nodes by node id; `None` for a node that did not respond.
-type NodeImages = BTreeMap<u64, Option<Vec<ImageOffer>>>;
+/// What nodes have of the images of one apply. Each node is asked once.
+#[derive(Default)]
+struct NodeImages {
+    /// The references to ask for.
+    wanted: Vec<String>,
+    /// The answers by node id; `None` for a node that did not respond.
+    answers: BTreeMap<u64, Option<Vec<ImageOffer>>>,
+}
 
 impl DecryptedObject {
     /// Returns the image references that neither contain a digest nor are pinned to one.
@@ -130,8 +136,16 @@ impl Control {
         }
         let mut resolved =
             resolve_pushed(&stored.definition, Some(&stored.inputs), &self.pushed_images()?);
-        resolved.rebuilt =
-            self.rebuilt_tags(&stored, &mut NodeImages::new(), RESTART_TIMEOUT).await?;
+        resolved.rebuilt = self
+            .rebuilt_tags(
+                &stored,
+                &mut NodeImages {
+                    wanted: self.unbuilt_images(std::slice::from_ref(&stored.definition))?,
+                    ..NodeImages::default()
+                },
+                RESTART_TIMEOUT,
+            )
+            .await?;
         resolved.rebuilt.retain(|tag, _| !resolved.digests.contains_key(tag));
         self.allow_emulation(&stored.definition, Some(&stored.inputs), &mut resolved)?;
         Ok(resolved)
@@ -145,7 +159,9 @@ impl Control {
         skips_unchanged: bool,
         found: &mut BTreeMap<ObjectKey, Resolved>,
     ) -> Result<Vec<Warning>, Error> {
-        let (mut warnings, mut nodes) = (Vec::new(), NodeImages::new());
+        let mut nodes =
+            NodeImages { wanted: self.unbuilt_images(definitions)?, ..NodeImages::default() };
+        let mut warnings = Vec::new();
         for definition in definitions {
             let (key, Spec::Containers(spec, _)) = (definition.key(), &definition.spec) else {
                 continue;
@@ -189,6 +205,29 @@ impl Control {
         Ok(warnings)
     }
 
+    /// Returns the tags that these objects run, except builds, and the images recorded for those tags.
+    fn unbuilt_images(&self, definitions: &[Definition]) -> Result<Vec<String>, Error> {
+        let mut references = std::collections::BTreeSet::new();
+        for key in definitions
+            .iter()
+            .filter(|it| matches!(it.spec, Spec::Containers(..)))
+            .map(Definition::key)
+        {
+            let Ok(Some(stored)) = self.stored_object(&key) else { continue };
+            let current = self.generation(&key, stored.generation)?.unwrap_or(stored);
+
+            for tag in images(&current.definition) {
+                if !tag.contains('@') && !current.inputs.built.contains_key(&tag) {
+                    let recorded =
+                        current.inputs.recorded.0.get(&tag).into_iter().flat_map(|it| &it.0);
+                    references.extend(recorded.map(|image| format!("{tag}@{}", image.id)));
+                    references.insert(tag);
+                }
+            }
+        }
+        Ok(references.into_iter().collect())
+    }
+
     /// Returns the tags of an object that were rebuilt on the nodes of its replicas, each with the
     /// images to record. Nodes that are not in `nodes` yet are asked for their images and added.
     async fn rebuilt_tags(
@@ -206,10 +245,15 @@ impl Control {
         let (_, mut replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
         replicas.retain(|it| it.is_reported && !it.status.node_down);
         let mut new: Vec<u64> = replicas.iter().map(|it| it.status.node_id).collect();
-        new.retain(|id| !nodes.contains_key(id) && nodes.insert(*id, None).is_none());
-        let list =
-            async |id| (id, tokio::time::timeout(limit, registries.node_images(id)).await.ok());
-        nodes.extend(futures_util::future::join_all(new.into_iter().map(list)).await);
+        let NodeImages { wanted, answers: nodes } = nodes;
+        new.retain(|id| {
+            !wanted.is_empty() && !nodes.contains_key(id) && nodes.insert(*id, None).is_none()
+        });
+        let ask = async |id| {
+            let answer = tokio::time::timeout(limit, registries.node_images(id, wanted.clone()));
+            (id, answer.await.ok().flatten())
+        };
+        nodes.extend(futures_util::future::join_all(new.into_iter().map(ask)).await);
         let machines = self.node_machines()?;
         let replicas = replicas.iter().filter_map(|ReplicaView { status, .. }| {
             let (node, image_id) = (status.node_id, status.container.image_id.as_str());

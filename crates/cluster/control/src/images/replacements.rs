@@ -36,11 +36,13 @@ impl Control {
             new.retain(|it| !images(&object.definition).contains(it));
         }
         let nodes = self.node_names()?.into_keys().filter(|_| !new.is_empty());
-        let offers =
-            join_all(nodes.map(|it| timeout(REGISTRY_TIMEOUT, registries.node_images(it)))).await;
+        let offers = join_all(nodes.map(|it| {
+            timeout(REGISTRY_TIMEOUT, registries.node_images(it, Vec::from_iter(new.clone())))
+        }))
+        .await;
         let present: BTreeSet<_> = offers
             .into_iter()
-            .flatten()
+            .filter_map(|answer| answer.ok()?)
             .flatten()
             .flat_map(|it| it.references)
             .map(|it| full_image_name(&it))

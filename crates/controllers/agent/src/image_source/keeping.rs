@@ -77,6 +77,7 @@ impl ImageSource {
             image: image.to_owned(),
             group: object.group.clone(),
             name: object.name.clone(),
+            among: Vec::new(),
         };
         for (holder, offers) in peers.find(&query).await {
             let Some(offer) = offers.first() else { continue };

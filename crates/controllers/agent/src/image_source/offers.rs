@@ -1,7 +1,9 @@
 //! Answers other nodes' queries for images.
 
+use std::collections::BTreeSet;
+
 use smr_engine::{Container, ContainerEngine, Error, Image};
-use smr_model::{ImageOffer, ImageQuery, copied_digest, full_image_name};
+use smr_model::{ImageOffer, ImageQuery, copied_digest, copy_name, full_image_name};
 
 /// Returns the local images that match a query.
 ///
@@ -11,8 +13,8 @@ pub async fn image_offers(
     engine: &dyn ContainerEngine,
     query: &ImageQuery,
 ) -> Result<Vec<ImageOffer>, Error> {
-    let images = engine.images().await?;
     let containers = if query.name.is_empty() { Vec::new() } else { engine.list().await? };
+    let images = candidates(engine, query, &containers).await?;
     let mut offers = matching(query, &images, &containers);
     if !query.image.is_empty() {
         for offer in &mut offers {
@@ -23,13 +25,50 @@ pub async fn image_offers(
     Ok(offers)
 }
 
+/// Returns the images that may match. They are looked up by name where the query has names, because
+/// the containerd store takes about 50 ms for each image that it lists.
+async fn candidates(
+    engine: &dyn ContainerEngine,
+    query: &ImageQuery,
+    containers: &[Container],
+) -> Result<Vec<Image>, Error> {
+    let references = match query.image.as_str() {
+        "" => &query.among[..],
+        _ => std::slice::from_ref(&query.image),
+    };
+    // An image that is known only by its digest may be in any repository.
+    if references.is_empty()
+        || references.iter().any(|it| it.starts_with(super::UNNAMED_REPOSITORY))
+    {
+        return engine.images().await;
+    }
+
+    let mut names = BTreeSet::from_iter(references.iter().cloned());
+    for reference in references {
+        names.extend(copy_name(reference));
+        names.extend(reference.split_once('@').map(|(_, digest)| digest.to_owned()));
+    }
+    names.extend(
+        containers.iter().filter(|it| is_of_object(it, query)).map(|it| it.image_id.clone()),
+    );
+
+    let mut images = Vec::<Image>::new();
+    for name in names {
+        let found = engine.image(&name).await?;
+        images.extend(found.filter(|new| images.iter().all(|known| known.id != new.id)));
+    }
+    Ok(images)
+}
+
+fn is_of_object(container: &Container, query: &ImageQuery) -> bool {
+    let owner = container.ownership.as_ref().map(|owner| &owner.replica);
+    owner.is_some_and(|owner| owner.group == query.group && owner.name == query.name)
+}
+
 fn matching(query: &ImageQuery, images: &[Image], containers: &[Container]) -> Vec<ImageOffer> {
     let requested = &query.image;
     let count_replicas = |image: &Image| {
-        let of_object = containers.iter().filter(|container| {
-            let owner = container.ownership.as_ref().map(|owner| &owner.replica);
-            owner.is_some_and(|owner| owner.group == query.group && owner.name == query.name)
-        });
+        let of_object = containers.iter().filter(|it| is_of_object(it, query));
         // Count only containers created from the requested tag; the object may have used another.
         of_object
             .filter(|it| it.image_id == image.id)
@@ -83,7 +122,12 @@ mod tests {
     }
 
     fn found(asked: &str, images: &[Image], containers: &[Container]) -> Vec<(String, u32)> {
-        let query = ImageQuery { image: asked.into(), group: "shop".into(), name: "web".into() };
+        let query = ImageQuery {
+            image: asked.into(),
+            group: "shop".into(),
+            name: "web".into(),
+            among: Vec::new(),
+        };
         let offers = matching(&query, images, containers);
         offers.into_iter().map(|it| (it.id.replace("sha256:", ""), it.replicas)).collect()
     }

@@ -57,9 +57,14 @@ impl Registries for Engines {
         panic!("an apply asked the registry for `{image}`")
     }
 
-    fn node_images(&self, node: u64) -> BoxFuture<'static, Vec<ImageOffer>> {
+    fn node_images(
+        &self,
+        node: u64,
+        among: Vec<String>,
+    ) -> BoxFuture<'static, Option<Vec<ImageOffer>>> {
+        let query = ImageQuery { among, ..ImageQuery::default() };
         let engine = self.of_node(node).clone();
-        Box::pin(async move { image_offers(&engine, &ImageQuery::default()).await.unwrap() })
+        Box::pin(async move { image_offers(&engine, &query).await.ok() })
     }
 }
 

@@ -91,6 +91,21 @@ impl DockerEngine {
         Ok(images)
     }
 
+    pub(super) async fn image_by_name(&self, reference: &str) -> Result<Option<Image>, Error> {
+        if !is_image_reference(reference) {
+            return Ok(None);
+        }
+        Ok(self.connection.inspect_image(reference).await?.map(|image| Image {
+            id: image.id.unwrap_or_default(),
+            references: without_placeholders(image.repo_tags.unwrap_or_default()),
+            digests: without_placeholders(image.repo_digests.unwrap_or_default()),
+            size: image.size.and_then(|size| u64::try_from(size).ok()).unwrap_or(0),
+            // A listing has whole seconds, and nodes compare the times of both.
+            created_at: (image.created.and_then(|time| time.parse::<Timestamp>().ok()))
+                .and_then(|time| Timestamp::from_second(time.as_second()).ok()),
+        }))
+    }
+
     pub(super) async fn has_image(&self, reference: &str) -> Result<bool, Error> {
         Ok(self.connection.inspect_image(reference).await?.is_some())
     }

@@ -14,6 +14,7 @@ use std::{
 use async_trait::async_trait;
 use bollard::query_parameters::{ImportImageOptionsBuilder, TagImageOptionsBuilder};
 use futures_util::StreamExt;
+use serde_json::json;
 use smr_model::DiskSpace;
 
 use super::{
@@ -53,34 +54,36 @@ impl ImageStore for DockerEngine {
             layers: image.root_fs.and_then(|it| it.layers).unwrap_or_default(),
             size: image.size.and_then(|size| u64::try_from(size).ok()).unwrap_or(0),
             arch: image.architecture.unwrap_or_default(),
+            configuration: configuration(&image.config.unwrap_or_default()),
         };
         cache_put(&self.layer_cache.layers, &content.id, &content.layers);
+        self.layer_cache.note_image(&content.id);
         Ok(Some(content))
     }
 
+    async fn image(&self, reference: &str) -> Result<Option<Image>, Error> {
+        self.image_by_name(reference).await
+    }
+
     async fn layers_present(&self, layers: &[String]) -> Result<PresentLayers, Error> {
-        let mut images = self.list_images().await?;
-        // Of equally close images, the newest is most likely from the same builder.
-        images.sort_by_key(|it| std::cmp::Reverse(it.created_at));
+        let keeps_blobs = self.keeps_blobs().await?;
         let (mut present, mut closest) = (0, ImageContent::default());
-        for image in images {
-            let known = match cache_get(&self.layer_cache.layers, &image.id) {
+        for id in self.newest_images(keeps_blobs).await? {
+            let known = match cache_get(&self.layer_cache.layers, &id) {
                 Some(known) => known,
                 // An unrelated image that is gone or damaged must not prevent the transfer.
-                None => {
-                    self.image_content(&image.id).await.ok().flatten().unwrap_or_default().layers
-                }
+                None => self.image_content(&id).await.ok().flatten().unwrap_or_default().layers,
             };
             // A layer depends on those below it, so only a common prefix counts.
             let common = known.iter().zip(layers).take_while(|(a, b)| a == b).count();
-            if common > present {
-                (present, closest.id) = (common, image.id);
+            if common > present && self.has_image(&id).await.unwrap_or(false) {
+                (present, closest.id) = (common, id);
             }
             if present == layers.len() {
                 break;
             }
         }
-        if present == 0 || !self.keeps_blobs().await? {
+        if present == 0 || !keeps_blobs {
             return Ok(PresentLayers { lowest: present, blobs: Vec::new() });
         }
         let mut blobs = self.layer_paths(&closest).await?;
@@ -100,10 +103,7 @@ impl ImageStore for DockerEngine {
         };
         left_out.extend(skip.blobs.iter().cloned());
         let full_archive = self.export(&image.id).await?;
-        if left_out.is_empty() {
-            return Ok(full_archive);
-        }
-        Ok(archive::without_entries(full_archive, left_out, move |why| context.other(why)))
+        Ok(archive::for_transfer(full_archive, left_out, move |why| context.other(why)))
     }
 
     async fn load_image(&self, archive: Archive<io::Error>) -> Result<String, Error> {
@@ -176,6 +176,20 @@ impl ImageStore for DockerEngine {
 }
 
 impl DockerEngine {
+    /// Returns the ids of images, newest first: of equally close images, the newest is most likely
+    /// from the same builder. The containerd store is slow to list its images, so it is asked once.
+    /// If that leaves an image out, a layer may travel without need.
+    async fn newest_images(&self, keeps_blobs: bool) -> Result<Vec<String>, Error> {
+        if let Some(known) = self.layer_cache.known_images().filter(|_| keeps_blobs) {
+            return Ok(known);
+        }
+        let mut images = self.list_images().await?;
+        images.sort_by_key(|it| std::cmp::Reverse(it.created_at));
+        let ids: Vec<_> = images.into_iter().map(|image| image.id).collect();
+        self.layer_cache.set_known_images(ids.clone());
+        Ok(ids)
+    }
+
     /// Returns whether the engine uses the containerd image store, which keeps registry blobs.
     async fn keeps_blobs(&self) -> Result<bool, Error> {
         let context = OperationContext::engine("get system information");
@@ -212,6 +226,23 @@ impl DockerEngine {
         cache_put(&self.layer_cache.paths, &image.id, &paths);
         Ok(paths)
     }
+}
+
+/// Returns the configuration of an image in a form that is equal on all engines, which differ in the
+/// empty fields that they show.
+fn configuration(config: &bollard::models::ImageConfig) -> String {
+    let empty = [json!(null), json!(""), json!(false), json!([]), json!({})];
+    let mut config = json!(config);
+    if let Some(fields) = config.as_object_mut() {
+        fields.retain(|_, value| !empty.contains(value));
+    }
+    for set in ["ExposedPorts", "Volumes"] {
+        if let Some(items) = config.get_mut(set).and_then(|it| it.as_array_mut()) {
+            items.sort_by_key(ToString::to_string);
+        }
+    }
+    config.sort_all_objects();
+    config.to_string()
 }
 
 /// Returns the archive paths to omit when skipping the lowest `skip_layers` layers. A layer that also

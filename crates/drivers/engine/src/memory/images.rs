@@ -28,7 +28,32 @@ impl ImageStore for MemoryEngine {
             return Ok(None);
         };
         let arch = world.image_architectures.get(&id).cloned().unwrap_or_default();
-        Ok(Some(ImageContent { layers: vec![id.clone()], id, arch, size: 0 }))
+        Ok(Some(ImageContent { layers: vec![id.clone()], id, arch, ..ImageContent::default() }))
+    }
+
+    async fn image(&self, reference: &str) -> Result<Option<Image>, Error> {
+        self.begin_call(Operation::Images, reference).await?;
+        let world = self.world();
+        let is_named = |name: &&String| {
+            let id = world.image_id(name);
+            let digest = world.image_digests.get(&id).and_then(|it| it.split_once('@'));
+            smr_model::full_image_name(name) == smr_model::full_image_name(reference)
+                && !reference.contains('@')
+                || *name == reference
+                || id == reference
+                || digest.is_some_and(|(_, digest)| reference.ends_with(digest))
+        };
+        let Some(id) = world.images.iter().find(is_named).map(|name| world.image_id(name)) else {
+            return Ok(None);
+        };
+
+        let references = world.images.iter().filter(|name| world.image_id(name) == id);
+        Ok(Some(Image {
+            references: references.cloned().collect(),
+            digests: Vec::from_iter(world.image_digests.get(&id).cloned()),
+            id,
+            ..Image::default()
+        }))
     }
 
     async fn layers_present(&self, layers: &[String]) -> Result<PresentLayers, Error> {

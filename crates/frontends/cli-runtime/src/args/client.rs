@@ -209,9 +209,10 @@ pub struct FileFlag {
 pub struct ApplyArgs {
     #[command(flatten)]
     pub source: SourceArgs,
-    /// Build the Compose services that have `build` with `docker buildx`, and send their images first
-    #[arg(long)]
-    pub build: bool,
+    /// Build the Compose services that have `build` with `docker buildx`, and send their images first;
+    /// `--build=web,worker` builds only these
+    #[arg(long, value_name = "SERVICE", num_args = 0.., require_equals = true, value_delimiter = ',')]
+    pub build: Option<Vec<String>>,
     /// Validate and compare without changing anything
     #[arg(long)]
     pub dry_run: bool,

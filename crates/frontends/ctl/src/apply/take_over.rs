@@ -50,7 +50,7 @@ pub(super) async fn run(
     )?;
 
     let builds = input.body.builds();
-    if args.build && !builds.is_empty() {
+    if !builds.is_empty() {
         query.builds =
             serde_json::json!(image::build::ship(settings, client, builds).await?).to_string();
     }

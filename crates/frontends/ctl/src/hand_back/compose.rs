@@ -310,7 +310,7 @@ fn apply_again(args: RemoveArgs) -> ApplyArgs {
             variables: args.variables,
             flag: FileFlag { filename: 0 },
         },
-        build: false,
+        build: None,
         dry_run: false,
         here: false,
         remove_orphans: false,

@@ -6,37 +6,85 @@ use std::{collections::BTreeMap, io, process::Stdio};
 
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_client::Client;
-use smr_engine::{DockerEngine, ImageContent, ImageStore as _, Owner};
-use smr_model::{Feature, platform_arch};
-use smr_pack::BuildPlan;
+use smr_engine::{DockerEngine, ImageStore as _, Owner};
+use smr_model::{Feature, full_image_name, platform_arch};
+use smr_pack::{BakeFile, BakeOutput, BuildPlan};
 use smr_wire::{ApiError, BuiltImage, Code, NodeView, ReplicaQuery};
-use tokio::{io::AsyncWriteExt as _, process::Command};
+use tokio::{
+    io::AsyncWriteExt as _,
+    process::{Child, Command},
+};
 
-use super::{docker_host, push_one};
+use super::{
+    PushKind,
+    docker_host::{self, Endpoint},
+    push_one,
+};
 
 /// Builds all images and then sends them. Nothing runs them until an apply names the result.
 pub(crate) async fn ship(
     settings: &Settings,
     client: &Client,
-    mut plans: Vec<BuildPlan>,
+    plans: Vec<BuildPlan>,
 ) -> Result<Vec<BuiltImage>, Error> {
-    let nodes = client.nodes().await?.items;
+    let all_replicas = ReplicaQuery::default();
+    let (nodes, replicas) = tokio::try_join!(client.nodes(), client.replicas(&all_replicas))?;
+    let (nodes, replicas) = (nodes.items, replicas.items);
     // An older node would move the tag for all projects.
     crate::older_nodes::require(&nodes, Feature::Shipping, "--build")?;
-    let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
-    for plan in plans.iter_mut().filter(|it| it.platform.is_none()) {
+
+    let run = format!("{}-{}", std::process::id(), jiff::Timestamp::now().as_nanosecond());
+    let mut builds = Vec::<Build>::new();
+    for plan in plans {
         let own = replicas
             .iter()
             .filter(|it| it.ready && it.key.group == plan.group && it.key.name == plan.service);
         let running =
             own.filter_map(|replica| nodes.iter().find(|it| it.status.id == replica.node_id));
-        plan.platform = commonest_platform(running).or_else(|| commonest_platform(nodes.iter()));
+        let of_nodes = commonest_platform(running).or_else(|| commonest_platform(nodes.iter()));
+        let platform = choose_platform(plan.platforms(), of_nodes);
+
+        match builds
+            .iter_mut()
+            .find(|it| it.platform == platform && it.plans[0].is_same_build(&plan))
+        {
+            Some(same) => same.plans.push(plan),
+            None => {
+                let tag = format!("smr.invalid/build:{run}-{}", builds.len());
+                builds.push(Build { plans: vec![plan], platform, tag });
+            }
+        }
     }
-    let mut builder = Builder::find(settings).await?;
-    let shipped = builder.build_and_push(settings, client, &plans).await;
+
+    let builder = Builder::find(settings).await?;
+    let cleaner = builder.spawn_tag_cleaner(&builds);
+    let shipped = async {
+        builder.bake(settings, &builds).await?;
+        builder.push(settings, client, &builds).await
+    };
+    let shipped = shipped.await;
     // The build cache keeps the layers. If this fails, only disk space is at stake.
-    let _ = builder.docker().args(["image", "rm"]).args(&builder.tags).output().await;
+    if let Ok(mut cleaner) = cleaner {
+        let _ = cleaner.wait().await;
+    }
     shipped
+}
+
+/// One image, and the services that get it.
+struct Build {
+    plans: Vec<BuildPlan>,
+    platform: Option<String>,
+    /// A temporary tag, because the service's own may be in use on the user's engine.
+    tag: String,
+}
+
+/// Returns the platform of the nodes if the file allows it, and else the first that it lists.
+fn choose_platform(listed: &[String], of_nodes: Option<String>) -> Option<String> {
+    let is_of_nodes = |platform: &&String| {
+        let without_variant: Vec<_> = platform.split('/').take(2).collect();
+        Some(without_variant.join("/")) == of_nodes
+    };
+    listed.iter().find(is_of_nodes).or(listed.first()).cloned().or(of_nodes)
 }
 
 fn commonest_platform<'n>(nodes: impl Iterator<Item = &'n NodeView>) -> Option<String> {
@@ -57,20 +105,24 @@ fn failure(message: String, hint: &str) -> Error {
 
 /// The user's engine.
 struct Builder {
-    host: String,
+    endpoint: Endpoint,
     engine: DockerEngine,
-    /// The temporary tags of this command. The service's own tag may be in use on this engine.
-    tags: Vec<String>,
+    /// The major and minor version of buildx, if it can be told.
+    version: Option<(u32, u32)>,
 }
 
 impl Builder {
     async fn find(settings: &Settings) -> Result<Self, Error> {
-        let host = docker_host::find(&settings.home)?;
-        let engine =
-            DockerEngine::new(&host, Owner { cluster: String::new(), node: String::new() });
-        let builder = Self { host, engine, tags: Vec::new() };
-        match builder.docker().args(["buildx", "version"]).output().await {
-            Ok(output) if output.status.success() => Ok(builder),
+        let endpoint = docker_host::find_endpoint(&settings.home)?;
+        let owner = Owner { cluster: String::new(), node: String::new() };
+        let engine = DockerEngine::new(&endpoint.address, owner);
+        let builder = Self { endpoint, engine, version: None };
+
+        match builder.command("docker").args(["buildx", "version"]).output().await {
+            Ok(output) if output.status.success() => {
+                let version = buildx_version(&String::from_utf8_lossy(&output.stdout));
+                Ok(Self { version, ..builder })
+            }
             Ok(_) => Err(failure(
                 "`--build` needs `docker buildx`, which is not installed".to_owned(),
                 "install the package `docker-buildx-plugin`, or `docker-buildx` from your distribution",
@@ -82,108 +134,156 @@ impl Builder {
         }
     }
 
-    fn docker(&self) -> Command {
-        let mut command = Command::new("docker");
+    /// Returns a command in whose environment `docker` reaches this engine.
+    fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
         // After `smrctl env`, these would lead to the cluster.
-        command
-            .env("DOCKER_HOST", &self.host)
-            .env_remove("DOCKER_CONTEXT")
-            .env_remove("DOCKER_TLS_VERIFY")
-            .env_remove("DOCKER_CERT_PATH");
-        command.kill_on_drop(true);
+        for name in ["DOCKER_HOST", "DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"] {
+            command.env_remove(name);
+        }
+        // buildx remembers the selected builder for each context.
+        match &self.endpoint.context {
+            Some(name) => command.env("DOCKER_CONTEXT", name),
+            None => command.env("DOCKER_HOST", &self.endpoint.address),
+        };
         command
     }
 
-    async fn build_and_push(
-        &mut self,
-        settings: &Settings,
-        client: &Client,
-        plans: &[BuildPlan],
-    ) -> Result<Vec<BuiltImage>, Error> {
-        let mut images = Vec::<(&BuildPlan, ImageContent)>::new();
-        for plan in plans {
-            let image = match images.iter().find(|(it, _)| it.is_same_build(plan)) {
-                Some((_, image)) => image.clone(),
-                None => self.build(settings, plan).await?,
-            };
-            images.push((plan, image));
-        }
-        let mut built = Vec::new();
-        for (plan, image) in images {
-            let pushed = push_one(
-                settings,
-                client,
-                &self.engine,
-                &plan.image,
-                &image,
-                Some(image.id.clone()),
-            )
-            .await;
-            pushed.inspect_err(|_| {
-                settings.printer.note("note: nothing was changed; run the command again")
-            })?;
-            built.push(BuiltImage {
-                group: plan.group.clone(),
-                image: plan.image.clone(),
-                digest: image.id,
-                arch: image.arch,
-            });
-        }
-        Ok(built)
+    /// Starts a process that removes the temporary tags when its input closes: when it is awaited,
+    /// or when this process ends in any way. In its own group, it outlives Ctrl-C.
+    fn spawn_tag_cleaner(&self, builds: &[Build]) -> io::Result<Child> {
+        self.command("sh")
+            .args(["-c", r#"read -r _; exec docker image rm "$@""#, "sh"])
+            .args(builds.iter().map(|build| &build.tag))
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
     }
 
-    async fn build(
-        &mut self,
-        settings: &Settings,
-        plan: &BuildPlan,
-    ) -> Result<ImageContent, Error> {
-        let (name, platform) = (&plan.service, plan.platform.as_deref().unwrap_or("local"));
-        settings.printer.note(format_args!("{name}: building for {platform}"));
-        let tag = format!(
-            "smr.invalid/build:{}-{}",
-            std::process::id(),
-            jiff::Timestamp::now().as_nanosecond()
-        );
-        self.tags.push(tag.clone());
-        let mut command = self.docker();
-        // With the containerd store, provenance gives each build of the same source another id.
-        command.args([
-            "buildx",
-            "build",
-            "--load",
-            "--provenance=false",
-            "--platform",
-            platform,
-            "--tag",
-            &tag,
-        ]);
+    async fn bake(&self, settings: &Settings, builds: &[Build]) -> Result<(), Error> {
+        let mut outputs = Vec::new();
+        for Build { plans, platform, tag } in builds {
+            let platform = platform.as_deref();
+            outputs.push(BakeOutput { plan: &plans[0], platform, tag });
+        }
+        let file = BakeFile::new(&outputs);
+        if let Some((field, (major, minor))) = self.version.and_then(|it| file.field_unknown_to(it))
+        {
+            let field = field.replace('-', "_");
+            return Err(failure(
+                format!("`{field}` in `build` needs `docker buildx` {major}.{minor} or later"),
+                "upgrade buildx, or remove the field",
+            ));
+        }
+        for BakeOutput { plan, platform, .. } in &outputs {
+            let platform = platform.unwrap_or("this machine");
+            settings.printer.note(format_args!("{}: building for {platform}", plan.service));
+        }
+
+        let mut command = self.command("docker");
+        // Every user of a machine can read command lines, so the file is the input.
         command
-            .args(&plan.arguments)
-            .envs(&plan.environment)
+            .args(["buildx", "bake", "--file", "-"])
+            .args(file.entitlements.iter().map(|name| format!("--allow={name}")))
+            // Bake would ask before it reads a path outside the current directory.
+            .env("BUILDX_BAKE_ENTITLEMENTS_FS", "0")
+            .envs(&file.environment)
+            .kill_on_drop(true)
             .stdin(Stdio::piped())
             .stdout(io::stderr());
         let run = async {
             let mut child = command.spawn()?;
             if let Some(mut input) = child.stdin.take() {
                 // If it has exited early, its own message says why.
-                let _ = input.write_all(plan.input.as_bytes()).await;
+                let _ = input.write_all(file.text().as_bytes()).await;
             }
             child.wait().await
         };
-        let failed = |why: String| {
-            failure(
-                format!("the build of `{name}` failed: {why}"),
-                "correct the error above, and run the command again",
-            )
+
+        let why = match run.await {
+            Ok(status) if status.success() => return Ok(()),
+            Ok(status) => format!("`docker buildx` ended with {status}"),
+            Err(error) => error.to_string(),
         };
-        match run.await {
-            Ok(status) if status.success() => {}
-            Ok(status) => return Err(failed(format!("`docker buildx` ended with {status}"))),
-            Err(error) => return Err(failed(error.to_string())),
+        let what = match &outputs[..] {
+            [only] => format!("the build of `{}`", only.plan.service),
+            _ => "a build".to_owned(),
+        };
+        Err(failure(
+            format!("{what} failed: {why}"),
+            "correct the error above, and run the command again",
+        ))
+    }
+
+    async fn push(
+        &self,
+        settings: &Settings,
+        client: &Client,
+        builds: &[Build],
+    ) -> Result<Vec<BuiltImage>, Error> {
+        let mut built = Vec::<BuiltImage>::new();
+        for Build { plans, tag, .. } in builds {
+            let image = self.engine.image_content(tag).await?.ok_or_else(|| {
+                let (service, address) = (&plans[0].service, &self.endpoint.address);
+                failure(
+                    format!("the image of `{service}` was built, but is not on `{address}`"),
+                    "select a builder that can load images, with `docker buildx use`",
+                )
+            })?;
+
+            for plan in plans {
+                let is_it = |it: &BuiltImage| {
+                    it.group == plan.group
+                        && full_image_name(&it.image) == full_image_name(&plan.image)
+                };
+                if built.iter().any(is_it) {
+                    continue;
+                }
+                let pushed =
+                    push_one(settings, client, &self.engine, &plan.image, &image, PushKind::Build);
+                let pushed = pushed.await.inspect_err(|_| {
+                    settings.printer.note("note: nothing was changed; run the command again")
+                })?;
+                built.push(BuiltImage {
+                    group: plan.group.clone(),
+                    image: plan.image.clone(),
+                    digest: pushed.digest,
+                    arch: image.arch.clone(),
+                });
+            }
         }
-        self.engine
-            .image_content(&tag)
-            .await?
-            .ok_or_else(|| failed(format!("its image is not on `{}`", self.host)))
+        Ok(built)
+    }
+}
+
+/// Reads the output of `docker buildx version`.
+fn buildx_version(output: &str) -> Option<(u32, u32)> {
+    let mut numbers = output.split_whitespace().nth(1)?.trim_start_matches('v').split('.');
+    let version = (numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);
+    // A buildx that was compiled without a version calls itself 0.0.0.
+    (version != (0, 0)).then_some(version)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_of_docker_and_of_distributions_are_read() {
+        let version = |text: &str| buildx_version(&format!("github.com/docker/buildx {text} 1a2b"));
+        assert_eq!(version("v0.29.1-desktop.1"), Some((0, 29)));
+        assert_eq!(version("0.13.1+ds1"), Some((0, 13)));
+        assert_eq!(version("v0.0.0+unknown"), None);
+    }
+
+    #[test]
+    fn of_several_platforms_that_of_the_nodes_is_built() {
+        let listed = ["linux/amd64".to_owned(), "linux/arm64/v8".to_owned()];
+        let chosen = |listed, nodes: &str| choose_platform(listed, Some(nodes.to_owned())).unwrap();
+        assert_eq!(chosen(&listed, "linux/arm64"), "linux/arm64/v8");
+        assert_eq!(chosen(&listed, "linux/riscv64"), "linux/amd64");
+        assert_eq!(chosen(&[], "linux/arm64"), "linux/arm64");
     }
 }

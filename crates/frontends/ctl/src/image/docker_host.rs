@@ -19,35 +19,56 @@ const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 /// How long a socket has to say what it is.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the engine address from `DOCKER_HOST`, the current Docker context or the default socket,
-/// in that order. Those that lead to a cluster are skipped.
+/// How to reach an engine.
+#[derive(Debug)]
+pub(crate) struct Endpoint {
+    pub(crate) address: String,
+    /// The Docker context that has this address, if it came from one.
+    pub(crate) context: Option<String>,
+}
+
+impl Endpoint {
+    fn at(address: &str) -> Self {
+        Self { address: address.to_owned(), context: None }
+    }
+}
+
+/// Returns the address of [`find_endpoint`].
 pub(crate) fn find(home: &Path) -> Result<String, Error> {
-    let address = select(&variable, &|| DockerConfig::read(home), &is_cluster)?;
-    ensure_supported(address, original("DOCKER_TLS_VERIFY", &variable).is_some())
+    find_endpoint(home).map(|endpoint| endpoint.address)
+}
+
+/// Returns the engine from `DOCKER_HOST`, the current Docker context or the default socket, in that
+/// order. Those that lead to a cluster are skipped.
+pub(crate) fn find_endpoint(home: &Path) -> Result<Endpoint, Error> {
+    let Endpoint { address, context } =
+        select(&variable, &|| DockerConfig::read(home), &is_cluster)?;
+    let with_tls = original("DOCKER_TLS_VERIFY", &variable).is_some();
+    Ok(Endpoint { address: ensure_supported(address, with_tls)?, context })
 }
 
 fn select(
     lookup: Lookup<'_>,
     config: &dyn Fn() -> Result<DockerConfig, Error>,
     is_cluster: &dyn Fn(&str) -> bool,
-) -> Result<String, Error> {
+) -> Result<Endpoint, Error> {
     if let Some(host) = original("DOCKER_HOST", lookup).filter(|host| !is_cluster(host)) {
-        return Ok(host);
+        return Ok(Endpoint::at(&host));
     }
     // Like `docker`, continue without a file that cannot be read.
-    let Ok(config) = config() else { return Ok(DEFAULT_HOST.to_owned()) };
+    let Ok(config) = config() else { return Ok(Endpoint::at(DEFAULT_HOST)) };
     let name = original("DOCKER_CONTEXT", lookup).unwrap_or_else(|| config.current().to_owned());
     let name = config.replaced_by(&name)?.unwrap_or(name);
     if name == DEFAULT_CONTEXT {
-        return Ok(DEFAULT_HOST.to_owned());
+        return Ok(Endpoint::at(DEFAULT_HOST));
     }
     match config.context(&name)?["Endpoints"]["docker"]["Host"].as_str() {
         None | Some("") => Err(Error::usage(
             format!("Docker context `{name}` has no engine endpoint"),
             "choose another one with `docker context use`",
         )),
-        Some(host) if is_cluster(host) => Ok(DEFAULT_HOST.to_owned()),
-        Some(host) => Ok(host.to_owned()),
+        Some(host) if is_cluster(host) => Ok(Endpoint::at(DEFAULT_HOST)),
+        Some(host) => Ok(Endpoint { address: host.to_owned(), context: Some(name) }),
     }
 }
 
@@ -91,7 +112,7 @@ mod tests {
             let lookup =
                 |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
             let config = || DockerConfig::read_from(dir.path().to_owned());
-            select(&lookup, &config, &|host| host == "unix:///by-hand").ok()
+            select(&lookup, &config, &|host| host == "unix:///by-hand").ok().map(|it| it.address)
         };
         assert_eq!(engine(&[]).unwrap(), DEFAULT_HOST);
         let mut config = docker_config::with_own_context(dir.path(), "rootless", "unix:///mine");

@@ -61,7 +61,8 @@ impl Converter<'_> {
 
         spec.put("image", repository, location);
         spec.put("tag", tag, location);
-        if let Some(build) = built {
+        // Nodes get a build from each other, which `Never` would prevent.
+        if let Some(build) = built.filter(|_| !service.always_pulls()) {
             spec.put("pullPolicy", "IfNotPresent", &build.location);
             return;
         }

@@ -26,6 +26,7 @@ pub(super) fn expand<'p>(
 ) -> (Cow<'p, Project>, BTreeMap<String, &'p str>) {
     let (mut expanded, mut owners) = (Cow::Borrowed(project), BTreeMap::new());
     for (name, service) in &project.services.entries {
+        warn_of_unprepared_volumes(name, service, report);
         for (index, step) in service.pre_start.iter().flat_map(|it| &it.0).enumerate() {
             let job_name = format!("{name}-pre-{}", index + 1);
             if let Some((message, hint)) = problem(&expanded, step, index, &job_name) {
@@ -60,6 +61,32 @@ pub(super) fn expand<'p>(
         }
     }
     (expanded, owners)
+}
+
+/// A step runs once, in a container of its own, so it cannot prepare every volume of its service.
+fn warn_of_unprepared_volumes(name: &str, service: &Service, report: &mut Report) {
+    let Some(steps) = service.pre_start.as_ref().filter(|it| !it.0.is_empty()) else { return };
+    let path = format!("services.{name}.pre_start");
+    let mode = service.deploy.as_ref().and_then(|it| it.mode.as_ref());
+    let is_global = mode.is_some_and(|mode| mode.value == "global");
+
+    for mount in service.volumes.iter().flat_map(|it| &it.0).filter(|it| it.kind() == "volume") {
+        match mount.volume_name() {
+            Some(volume) if is_global => report.warning(
+                &steps.location,
+                &path,
+                &format!("a step runs on one node, but each node has its own volume `{volume}`"),
+                "prepare the volume at the start of the service's command",
+            ),
+            Some(_) => {}
+            None => report.note(
+                &steps.location,
+                &path,
+                "a step does not see the service's anonymous volumes, nor those of its image",
+                "name the volume if a step has to prepare it",
+            ),
+        }
+    }
 }
 
 fn problem(
@@ -104,17 +131,22 @@ fn job(project: &Project, name: &str, service: &Service, step: &Located<Step>) -
         ),
         ..Deploy::default()
     };
+    // Another image has its own user, who typically prepares what the service may not touch.
+    let has_same_image =
+        step.image.as_ref().is_none_or(|it| it.value == project.image_of(name, service));
+
     let mut job = Service {
+        cap_drop: service.cap_drop.clone().filter(|_| has_same_image),
         command: step.command.clone(),
         entrypoint: step.entrypoint.clone(),
         image: step.image.clone().or_else(|| text(&project.image_of(name, service))),
         privileged: step.privileged.clone().or_else(|| service.privileged.clone()),
-        user: step.user.clone().or_else(|| service.user.clone()),
+        user: step.user.clone().or_else(|| service.user.clone().filter(|_| has_same_image)),
         working_dir: step.working_dir.clone().or_else(|| service.working_dir.clone()),
         pull_policy: service
             .pull_policy
             .clone()
-            .filter(|_| step.image.is_none() && service.build.is_none())
+            .filter(|_| step.image.is_none() && (service.build.is_none() || service.always_pulls()))
             .or_else(|| text("missing")),
         deploy: Some(step.with(deploy)),
         healthcheck: Some(

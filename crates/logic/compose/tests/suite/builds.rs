@@ -1,50 +1,94 @@
-//! What `build` becomes.
+//! What `build` becomes. The integration tests compare it with what Compose makes of it.
 
-use smr_compose::{BuildPlan, MemoryFiles, Options, builds, load};
+use serde_json::{Value, json};
+use smr_compose::{
+    BakeFile, BakeOutput, BuildPlan, BuildSelection, MemoryFiles, Options, builds, load,
+};
 
-fn plans(services: &str, wanted: bool) -> (Vec<BuildPlan>, String) {
+fn plans(services: &str, selection: &BuildSelection) -> (Vec<BuildPlan>, String) {
     let text = format!(
-        "name: shop\nservices: {{{services}}}\nsecrets: {{token: {{environment: TOKEN}}, none: {{file: none}}}}"
+        "name: shop\nservices: {{{services}}}\n\
+         secrets: {{token: {{environment: TOKEN}}, unset: {{environment: UNSET}}, none: {{file: none}}}}"
     );
-    let files = [("/p/compose.yaml", &*text), ("/p/Dockerfile", ""), ("/p/.env", "TOKEN=s3cret")];
+    let files = [
+        ("/p/compose.yaml", &*text),
+        ("/p/Dockerfile", ""),
+        ("/p/.env", "TOKEN=s3cret\nHOME=/home/me"),
+        ("/p/common/compose.yaml", "services: {base: {build: {target: run}}}"),
+    ];
     let files = MemoryFiles(files.map(|(name, text)| (name.into(), text.into())).into());
     let (project, mut report) = load(&["/p/compose.yaml".into()], &Options::default(), &files);
-    (
-        builds(&project, wanted, &files, &mut report),
-        report.issues.iter().map(ToString::to_string).collect(),
-    )
+    let plans = builds(&project, selection, &files, &mut report);
+    (plans, report.issues.iter().map(ToString::to_string).collect())
+}
+
+fn bake(services: &str, selection: &BuildSelection) -> (BakeFile, Value) {
+    let (plans, issues) = plans(services, selection);
+    assert_eq!(issues, "");
+
+    let outputs = plans.iter().map(|plan| BakeOutput { plan, platform: None, tag: &plan.name });
+    let file = BakeFile::new(&Vec::from_iter(outputs));
+    let mut parsed: Value = serde_json::from_str(&file.text()).unwrap();
+    (file, parsed["target"].take())
 }
 
 #[test]
-fn values_stay_off_the_command_line() {
-    let (found, issues) = plans(
-        "web: {build: {args: [TOKEN, UNSET, HOME=/app], secrets: [token], target: run}}",
-        true,
+fn secrets_travel_in_the_environment_and_texts_are_no_templates() {
+    let (file, targets) = bake(
+        "web: {build: {args: [TOKEN, UNSET, 'A=$${B}%{'], secrets: [token, unset], ssh: [key=~/id]}}",
+        &BuildSelection::All,
     );
-    assert_eq!(issues, "");
-    assert_eq!(
-        found[0].arguments.join(" "),
-        "--build-arg=TOKEN --build-arg=HOME=/app --target=run --secret=\"id=token\",\"env=SMR_BUILD_SECRET_0\" --file=/p/Dockerfile -- /p"
-    );
-    assert_eq!(found[0].environment.values().collect::<Vec<_>>(), ["s3cret"; 2]);
-    assert_eq!(
-        plans("a: {build: ., image: app}, b: {build: ., image: 'app:latest'}", true).0.len(),
-        1
-    );
+    assert_eq!(targets["shop_web"]["args"], json!({"TOKEN": "s3cret", "A": "$${B}%%{"}));
+    assert_eq!(targets["shop_web"]["secret"][0], "id=token,type=env,env=SMR_BUILD_SECRET_0");
+    assert_eq!(targets["shop_web"]["ssh"], json!(["key=/home/me/id"]));
+    assert_eq!(Vec::from_iter(file.environment.values()), ["s3cret", ""]);
+}
+
+#[test]
+fn the_image_of_another_service_is_built_first_and_shipped_only_if_selected() {
+    let services = "base: {build: {secrets: [token]}, profiles: [tools]}, \
+        web: {build: {dockerfile_inline: FROM b, additional_contexts: {b: 'service:base'}}}, \
+        worker: {build: {dockerfile_inline: 'FROM docker.io/library/shop-web:latest'}}, \
+        proxy: {image: nginx, build: {dockerfile_inline: FROM nginx}}";
+
+    let (_, targets) = bake(services, &BuildSelection::Named(vec!["worker".to_owned()]));
+    assert_eq!(targets["shop_worker"]["contexts"], json!({"shop-web": "target:shop_web"}));
+    assert_eq!(targets["shop_web"]["contexts"], json!({"b": "target:shop_base"}));
+    let outputs =
+        ["shop_worker", "shop_web", "shop_base"].map(|it| targets[it]["output"][0].clone());
+    assert_eq!(outputs, ["type=docker", "type=cacheonly", "type=cacheonly"]);
+    assert_eq!(targets.get("shop_proxy"), None);
+
+    assert_eq!(bake(services, &BuildSelection::All).1["shop_proxy"].get("contexts"), None);
+}
+
+#[test]
+fn an_inherited_build_without_a_context_builds_the_project() {
+    let services = "web: {extends: {file: common/compose.yaml, service: base}}";
+    assert_eq!(bake(services, &BuildSelection::All).1["shop_web"]["context"], "/p");
+}
+
+#[test]
+fn a_field_that_buildx_would_ignore_is_named() {
+    let (file, _) = bake("web: {build: {network: host}}", &BuildSelection::All);
+    assert_eq!(file.field_unknown_to((0, 13)), Some(("network", (0, 17))));
+    assert_eq!(file.field_unknown_to((0, 17)), None);
+    assert_eq!(Vec::from_iter(file.entitlements), ["network.host"]);
 }
 
 #[test]
 fn what_cannot_be_built_is_an_error_only_in_a_build() {
+    let from = |image: &str| format!("{{build: {{dockerfile_inline: FROM {image}}}}}");
     for (services, expected) in [
-        ("a: {build: {privileged: true}}", "`privileged` is not supported"),
-        ("a: {build: {platforms: [linux/amd64, linux/arm64]}}", "needs a registry"),
-        ("a: {build: {additional_contexts: {base: 'service:b'}}}, b: {build: .}", "`service:b`"),
+        ("a: {build: {additional_contexts: {base: 'service:b'}}}, b: {image: b}", "`service:b`"),
         ("a: {build: {dockerfile: Other}}", "Other` does not exist"),
+        ("a: {build: {dockerfile: Dockerfile, dockerfile_inline: FROM x}}", "exclude each other"),
         ("a: {build: {secrets: [none]}}", "`none` has no value"),
         ("a: {build: ., image: app}, b: {build: {target: b}, image: app}", "differently"),
+        (&format!("a: {}, b: {}", from("shop-b"), from("shop-a")), "starts from itself"),
     ] {
-        let issues = plans(services, true).1;
+        let issues = plans(services, &BuildSelection::All).1;
         assert!(issues.contains(expected), "{issues}");
-        assert_eq!(plans(services, false), (Vec::new(), String::new()));
+        assert_eq!(plans(services, &BuildSelection::None), (Vec::new(), String::new()));
     }
 }

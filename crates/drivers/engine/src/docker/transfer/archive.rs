@@ -1,5 +1,5 @@
-//! Streaming operations on image archives: omitting entries and reading the layer list. Only a few
-//! chunks are buffered at a time.
+//! Streaming operations on image archives: omitting entries, compressing, and reading the layer
+//! list. Only a few chunks are buffered at a time.
 
 use std::{
     collections::BTreeSet,
@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::{Buf as _, Bytes};
+use flate2::{Compression, write::GzEncoder};
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use tokio::sync::mpsc;
@@ -20,18 +21,22 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum size of the manifest in bytes.
 const MAX_MANIFEST_BYTES: u64 = 4 << 20;
 
-/// Streams the archive without the named entries.
-pub(super) fn without_entries(
+/// Streams the archive without the named entries, in the format of gzip.
+pub(super) fn for_transfer(
     archive: Archive<Error>,
     names: BTreeSet<String>,
     failed: impl Fn(String) -> Error + Send + Sync + 'static,
 ) -> Archive<Error> {
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
-    let chunks = StreamReader::from_archive(archive);
+    let mut chunks = StreamReader::from_archive(archive);
     let end = sender.clone();
     tokio::task::spawn_blocking(move || {
-        let output = BufWriter::with_capacity(CHUNK_BYTES, StreamWriter(sender));
-        if let Err(error) = copy(chunks, output, &names) {
+        let mut output = BufWriter::with_capacity(CHUNK_BYTES, GzipWriter(sender));
+        let copied = match names.is_empty() {
+            true => io::copy(&mut chunks, &mut output).and_then(|_| output.flush()),
+            false => copy(chunks, output, &names),
+        };
+        if let Err(error) = copied {
             // Pass the error on. If the receiver is gone, it no longer matters.
             let _ = end.blocking_send(Err(error));
         }
@@ -132,12 +137,18 @@ impl Read for StreamReader {
     }
 }
 
-/// A blocking writer into an async stream.
-struct StreamWriter(mpsc::Sender<io::Result<Bytes>>);
+/// A blocking writer into an async stream. Each chunk is a gzip member of its own, and is compressed
+/// only while earlier ones still wait: on a fast link, compression would be the slowest step.
+struct GzipWriter(mpsc::Sender<io::Result<Bytes>>);
 
-impl Write for StreamWriter {
+impl Write for GzipWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
+        let is_link_busy = self.0.capacity() < self.0.max_capacity();
+        let level = if is_link_busy { Compression::fast() } else { Compression::none() };
+        let mut member = GzEncoder::new(Vec::with_capacity(bytes.len()), level);
+        member.write_all(bytes)?;
+
+        let sent = self.0.blocking_send(Ok(member.finish()?.into()));
         sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
         Ok(bytes.len())
     }
@@ -183,9 +194,27 @@ mod tests {
         let found = layers(archive()).await;
         assert_eq!(found, ["a/layer.tar", "b/layer.tar"]);
         let fail = |why| Error::Other { operation: "save".into(), source: String::into(why) };
-        let chunks = without_entries(archive(), [found[0].clone()].into(), fail);
+        let chunks = for_transfer(archive(), [found[0].clone()].into(), fail);
         let chunks: Vec<Bytes> = chunks.map(|chunk| chunk.unwrap()).collect().await;
-        assert_eq!(chunks.concat(), packed(&files[1..]));
+        assert_eq!(unpacked(&chunks.concat()), packed(&files[1..]));
+    }
+
+    fn unpacked(gzip: &[u8]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        flate2::read::MultiGzDecoder::new(gzip).read_to_end(&mut bytes).unwrap();
+        bytes
+    }
+
+    #[test]
+    fn only_chunks_that_wait_for_the_link_are_compressed() {
+        let (sender, mut receiver) = mpsc::channel(CHANNEL_CAPACITY);
+        let (mut writer, text) = (GzipWriter(sender), vec![b'x'; 100_000]);
+        writer.write_all(&text).unwrap();
+        writer.write_all(&text).unwrap();
+
+        let [first, second] = [(); 2].map(|()| receiver.try_recv().unwrap().unwrap());
+        assert!(first.len() > text.len() && second.len() < text.len() / 10);
+        assert_eq!(unpacked(&[first, second].concat()), text.repeat(2));
     }
 
     #[tokio::test]
@@ -194,7 +223,7 @@ mod tests {
         let broken: Archive<Error> =
             stream::iter([Ok(Bytes::from(whole[..2000].to_vec()))]).boxed();
         let fail = |why| Error::Other { operation: "save".into(), source: String::into(why) };
-        let chunks: Vec<_> = without_entries(broken, BTreeSet::new(), fail).collect().await;
+        let chunks: Vec<_> = for_transfer(broken, ["b".to_owned()].into(), fail).collect().await;
         assert!(chunks.last().unwrap().is_err());
     }
 }

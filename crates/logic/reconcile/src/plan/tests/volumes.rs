@@ -153,8 +153,13 @@ fn a_volume_keeps_its_replica_as_long_as_the_definition_has_it() {
         ..Volume::default()
     };
     let spec = |volume| ContainersSpec { volumes: vec![volume], ..ContainersSpec::default() };
+    let definition = |spec: &ContainersSpec| smr_model::Definition {
+        prefix: String::new(),
+        meta: smr_model::Meta::default(),
+        spec: smr_model::Spec::Containers(spec.clone().into(), None),
+    };
     let kept = |known: &ReplicaVolumes, spec: &ContainersSpec| {
-        pinning_volume(known, spec, None).map(|volume| volume.node)
+        pinning_volume(known, &definition(spec)).map(|volume| volume.node)
     };
     let known = located(VolumeOrigin::Volume, "data", 3);
     assert_eq!(kept(&known, &spec(volume(VolumeType::Volume, "data", false))), Some(3));
@@ -163,6 +168,9 @@ fn a_volume_keeps_its_replica_as_long_as_the_definition_has_it() {
     assert_eq!(kept(&known, &spec(volume(VolumeType::Bind, "data", false))), None);
     let declared = located(VolumeOrigin::Image, "x", 2);
     assert_eq!(kept(&declared, &ContainersSpec::default()), Some(2));
+    let mut step = definition(&ContainersSpec::default());
+    step.meta.annotations.insert(smr_model::annotations::STEP_OF.to_owned(), "web".to_owned());
+    assert_eq!(pinning_volume(&declared, &step), None);
     assert_eq!(kept(&declared, &spec(volume(VolumeType::Volume, "data", true))), None);
 }
 
