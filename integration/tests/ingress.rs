@@ -9,6 +9,7 @@ mod releases;
 mod routes;
 mod tls;
 mod traefik;
+mod traefik_labels;
 
 use std::{
     net::{SocketAddr, TcpListener, TcpStream},

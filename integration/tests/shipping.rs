@@ -1,5 +1,7 @@
 //! `apply --build` and `pre_start`, from a machine that has its own engine.
 
+mod builds;
+
 use std::{thread, time::Duration};
 
 use anyhow::Result;

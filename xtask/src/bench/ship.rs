@@ -1,4 +1,7 @@
-//! `bench ship`: from a changed line in an image of 200 MB until the new version answers.
+//! `bench ship`: from a changed line until the new version answers, in an image of 200 MB
+//! and in a project with several replicas.
+
+mod project;
 
 use std::{
     process::Stdio,
@@ -95,6 +98,8 @@ fn compare(rig: &Rig, registry: &str) -> Result<()> {
     let rows = [("until it answers, s", times), ("sent by the laptop, kB", bytes)];
     let rows = rows.map(|(name, figures)| comparison(name, figures, Target::None));
     table(&["", "smr", &Swarm::name(rig)?, "Ratio"], &rows);
+
+    project::compare(rig, developer, registry, &manager)?;
     say_load();
     Ok(())
 }

@@ -65,7 +65,7 @@ fn definitions(config: &Gitops) -> anyhow::Result<Vec<Definition>> {
     };
     if let (Some(user), Some(file)) = (&config.user, &config.password_file) {
         let password = read_credential(file)?.trim().to_owned();
-        let auth = HttpauthSpec { username: user.clone(), password };
+        let auth = HttpauthSpec { username: user.clone(), password, ..HttpauthSpec::default() };
         spec.http_auth_ref = Some(add("repository", Spec::Httpauth(auth)));
     }
     for (file, name, reference) in [

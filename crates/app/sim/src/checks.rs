@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::JOB_RUNS;
 use smr_model::{
-    Availability, CopyState, JobRunState, NodeRole, ReplicaKey, RolloutState,
-    spec::{ContainersSpec, UpdateOrder},
+    Availability, CopyState, JobRunState, NodeRole, ReplicaKey, RolloutState, spec::UpdateOrder,
 };
 use smr_operations::Records as _;
 use smr_reconcile::{handover_order, pinning_volume};

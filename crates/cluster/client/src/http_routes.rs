@@ -15,6 +15,11 @@ impl Client {
         self.call(&endpoints::RENEW_ROUTE, [host], &(), ()).await
     }
 
+    /// Asks the auth servers of a host's routes whether they admit a visitor without credentials.
+    pub async fn check_guards(&self, host: &str) -> Result<smr_wire::GuardCheck, Error> {
+        self.call(&endpoints::CHECK_GUARDS, [host], &(), ()).await
+    }
+
     /// Returns the root certificate of the CA for private host names.
     pub async fn web_root(&self) -> Result<WebRoot, Error> {
         self.call(&endpoints::GET_WEB_ROOT, [], &(), ()).await

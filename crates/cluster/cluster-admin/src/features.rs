@@ -64,6 +64,7 @@ impl ClusterAdmin<'_> {
             | Feature::JobOptions
             | Feature::Shipping
             | Feature::RouteGuards
+            | Feature::PasswordHashes
             | Feature::VolumeCopies
             | Feature::Ingress
             | Feature::DockerApi

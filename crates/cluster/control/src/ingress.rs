@@ -163,7 +163,7 @@ impl Control {
         }
         let mut warnings = certificates::check(request, &all, self.now())?;
         warnings.extend(self.terms_warning(request, objects.iter().map(|it| &it.definition))?);
-        let unchecked = smr_ingress::missing_auth_routes(&claimants, &all);
+        let unchecked = smr_ingress::guard_warnings(&claimants, &all);
         warnings.extend(unchecked.into_iter().map(|message| Warning { message }));
         let (shared, mut displaced): (Vec<_>, Vec<_>) =
             self.shared_port_warnings(request, &all)?.into_iter().unzip();

@@ -149,6 +149,9 @@ impl DecryptedObject {
         if self.definition.kind() == Kind::Containers {
             smr_model::stored_routes::set_locked(&mut record.definition, true);
         }
+        if self.definition.kind() == Kind::Httpauth {
+            smr_model::htpasswd::lock(&mut record.definition, smr_pki::random_code);
+        }
         record.encrypt(&self.key(), data_key)?;
         Ok(smr_keyspace::encode(&record))
     }
@@ -157,6 +160,7 @@ impl DecryptedObject {
     pub fn decode(kv: &KeyValue, data_key: &DataKey) -> Result<Self, Error> {
         let mut record = StoredRecord::decode(kv)?;
         record.decrypt(&kv.key, data_key)?;
+        smr_model::htpasswd::unlock(&mut record.definition);
         let definition = serde_json::from_value(record.definition)
             .map_err(|source| Error::Damaged { key: kv.key.clone(), source })?;
         let revision = if record.begun > 0 { record.begun } else { kv.mod_revision };
@@ -264,6 +268,7 @@ impl StoredRecord {
     ) -> Result<Object, Error> {
         if !(self.masked && disclosure == Disclosure::Viewer) {
             self.decrypt(&kv.key, data_key)?;
+            smr_model::htpasswd::unlock(&mut self.definition);
         }
         match disclosure {
             Disclosure::Viewer => mask_for_viewers(&mut self.definition, key.kind),

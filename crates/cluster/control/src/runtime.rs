@@ -169,6 +169,9 @@ pub trait NetworkControl: Send + Sync {
     /// Traces the route of a packet to `host`: a name, a node or an address.
     async fn trace(&self, host: &str) -> Result<NetworkTrace, ApiError>;
 
+    /// Asks the auth servers of a host's routes whether they admit a visitor without credentials.
+    async fn check_guards(&self, host: &str) -> Result<smr_wire::GuardCheck, ApiError>;
+
     /// Returns this node's conflicts with a new network range.
     async fn check_range(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError>;
 

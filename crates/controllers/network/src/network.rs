@@ -112,6 +112,7 @@ impl Network {
             shared: Arc::clone(&self.shared),
             local: agent.local_endpoints(),
             node_client: others,
+            applied: self.applied.clone(),
         })
     }
 

@@ -28,6 +28,7 @@ pub(crate) struct NodeNetworkControl {
     pub(crate) shared: Arc<NetworkShared>,
     pub(crate) local: watch::Receiver<Arc<LocalEndpoints>>,
     pub(crate) node_client: NodeClientFactory,
+    pub(crate) applied: crate::AppliedRevisions,
 }
 
 #[async_trait]
@@ -40,6 +41,14 @@ impl NetworkControl for NodeNetworkControl {
         let local = Arc::clone(&self.local.borrow());
         let domain = &self.config.dns.domain;
         trace(&self.shared, &self.control, &local, domain, host).map_err(ApiError::from)
+    }
+
+    async fn check_guards(&self, host: &str) -> Result<smr_wire::GuardCheck, ApiError> {
+        self.control.barrier().await?;
+        self.applied.wait_for_revision(self.control.revision()).await;
+
+        let Some(proxy) = self.applied.proxy.get() else { return Ok(Default::default()) };
+        Ok(smr_wire::GuardCheck { open_paths: proxy.paths_open_to_strangers(host).await })
     }
 
     async fn check_range(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError> {

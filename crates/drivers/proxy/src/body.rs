@@ -4,13 +4,14 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
-use http::Version;
+use http::{Request, StatusCode, Version};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     backlog::Chunk, compress::Gzip, exchange::Exchange, forward_auth::IdentityHeaders,
@@ -50,6 +51,8 @@ struct Streaming {
     allowance: u64,
     identity_headers: Option<Arc<IdentityHeaders>>,
     upload: Arc<Mutex<Upload>>,
+    /// Ends when the backend wants the body. Reading it makes hyper send `100 Continue` to the client.
+    permission: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 impl RequestBody {
@@ -60,7 +63,27 @@ impl RequestBody {
             allowance: route.max_body.unwrap_or(u64::MAX),
             identity_headers: route.identity_headers.clone(),
             upload: Arc::new(Mutex::new(Upload::AwaitingBackend(now))),
+            permission: None,
         }))
+    }
+
+    /// Holds the body of a request back until the backend sends `100 Continue`.
+    pub(crate) fn hold_until_continue(request: &mut Request<Self>) {
+        /// Some servers never send it. Clients wait about as long for them.
+        const MAX_WAIT: Duration = Duration::from_secs(1);
+
+        let wanted = Arc::new(Notify::new());
+        let signal = Arc::clone(&wanted);
+        hyper::ext::on_informational(request, move |response| {
+            if response.status() == StatusCode::CONTINUE {
+                signal.notify_one();
+            }
+        });
+        if let Some(streaming) = &mut request.body_mut().0 {
+            streaming.permission = Some(Box::pin(async move {
+                let _ = tokio::time::timeout(MAX_WAIT, wanted.notified()).await;
+            }));
+        }
     }
 
     /// Returns the progress, unless the body is empty.
@@ -78,6 +101,11 @@ impl Body for RequestBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
         let Some(this) = &mut self.0 else { return Poll::Ready(None) };
+        if let Some(permission) = &mut this.permission {
+            ready!(permission.as_mut().poll(context));
+            this.permission = None;
+        }
+
         let polled = Pin::new(&mut this.body).poll_frame(context);
         let mut upload = this.upload.lock();
         let Poll::Ready(frame) = polled else {

@@ -13,7 +13,7 @@ use http::{
     HeaderMap, HeaderValue, Method, Response, StatusCode,
     header::{
         ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG,
-        IF_NONE_MATCH, RANGE, VARY,
+        IF_MATCH, IF_NONE_MATCH, RANGE, VARY,
     },
     request::Parts,
 };
@@ -33,15 +33,24 @@ const LEVEL: Compression = Compression::new(4);
 const OUTDATED: [&str; 6] =
     ["accept-ranges", "content-digest", "content-length", "content-md5", "digest", "repr-digest"];
 
+/// The compressed bytes need an entity tag of their own. A weak one would fail every `If-Match`.
+const TAG_SUFFIX: &str = "-smr-gzip\"";
+
 /// What a request says about compression.
 #[derive(Clone, Copy)]
 pub(crate) struct Negotiation {
     wants_gzip: bool,
-    has_weak_tag: bool,
+    is_head: bool,
+    /// Whether the client asks if its compressed copy is current.
+    has_compressed_copy: bool,
 }
 
 impl Negotiation {
-    pub(crate) fn new(head: &Parts) -> Self {
+    /// Reads a request, and restores the backend's entity tags in its conditions.
+    pub(crate) fn begin(head: &mut Parts) -> Self {
+        let has_compressed_copy = restore_tags(&mut head.headers, IF_NONE_MATCH);
+        restore_tags(&mut head.headers, IF_MATCH);
+
         let headers = &head.headers;
         let accepts = |coding: &str| {
             tokens(headers, &ACCEPT_ENCODING).find_map(|token| {
@@ -51,12 +60,13 @@ impl Negotiation {
                 })
             })
         };
-        let is_whole = head.method != Method::HEAD && !headers.contains_key(RANGE);
+        let is_whole = !headers.contains_key(RANGE);
         Self {
             wants_gzip: is_whole
                 && accepts("gzip").or_else(|| accepts("*")) == Some(true)
                 && !has_token(headers, &CACHE_CONTROL, "no-transform"),
-            has_weak_tag: tokens(headers, &IF_NONE_MATCH).any(|it| it.starts_with(b"W/")),
+            is_head: head.method == Method::HEAD,
+            has_compressed_copy,
         }
     }
 
@@ -65,11 +75,12 @@ impl Negotiation {
         let (status, headers) = (response.status(), response.headers_mut());
         // The headers of a 304 replace those that the client has stored.
         let is_cached = status == StatusCode::NOT_MODIFIED;
-        if is_cached && self.has_weak_tag {
-            weaken_tag(headers);
+        if is_cached && self.has_compressed_copy {
+            mark_tag(headers);
         }
-        let is_suitable = status == StatusCode::OK && is_compressible(headers);
-        if (is_suitable || (is_cached && headers.contains_key(VARY)))
+        let is_suitable = status == StatusCode::OK && is_compressible(headers) && is_long(headers);
+        let is_part = status == StatusCode::PARTIAL_CONTENT && is_compressible(headers);
+        if (is_suitable || is_part || (is_cached && headers.contains_key(VARY)))
             && !has_token(headers, &VARY, "accept-encoding")
         {
             headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
@@ -82,9 +93,10 @@ impl Negotiation {
             headers.remove(name);
         }
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        weaken_tag(headers);
-        if let Content::Forwarded(body, lease) =
-            std::mem::replace(response.body_mut(), Content::EMPTY)
+        mark_tag(headers);
+        if !self.is_head
+            && let Content::Forwarded(body, lease) =
+                std::mem::replace(response.body_mut(), Content::EMPTY)
         {
             let encoder = Some((GzEncoder::new(Vec::new(), LEVEL), permit));
             *response.body_mut() = Content::Compressed(
@@ -104,17 +116,36 @@ fn is_compressible(headers: &HeaderMap) -> bool {
     is_text
         && media_type != "text/event-stream"
         && !media_type.starts_with("application/grpc")
-        && text(CONTENT_LENGTH).parse().unwrap_or(u64::MAX) >= MIN_LENGTH
         && !headers.contains_key(CONTENT_ENCODING)
         && !has_token(headers, &CACHE_CONTROL, "no-transform")
 }
 
-fn weaken_tag(headers: &mut HeaderMap) {
+fn is_long(headers: &HeaderMap) -> bool {
+    let length = headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse::<u64>().ok());
+    length.is_none_or(|length| length >= MIN_LENGTH)
+}
+
+fn mark_tag(headers: &mut HeaderMap) {
     if let Some(tag) = headers.get_mut(ETAG).filter(|it| !it.as_bytes().starts_with(b"W/"))
-        && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
+        && let Some(start) = tag.as_bytes().strip_suffix(b"\"")
+        && let Ok(marked) = HeaderValue::from_bytes(&[start, TAG_SUFFIX.as_bytes()].concat())
     {
-        *tag = weak;
+        *tag = marked;
     }
+}
+
+/// Removes the suffix from the tags in a condition, and returns whether any had it.
+fn restore_tags(headers: &mut HeaderMap, name: http::HeaderName) -> bool {
+    let http::header::Entry::Occupied(mut entry) = headers.entry(name) else { return false };
+    let mut has_suffix = false;
+    for value in entry.iter_mut() {
+        if let Some(text) = value.to_str().ok().filter(|it| it.contains(TAG_SUFFIX))
+            && let Ok(restored) = text.replace(TAG_SUFFIX, "\"").try_into()
+        {
+            (*value, has_suffix) = (restored, true);
+        }
+    }
+    has_suffix
 }
 
 /// A backend's body, compressed.

@@ -10,7 +10,7 @@ use std::{
 
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri,
-    header::{CONTENT_LENGTH, SET_COOKIE},
+    header::{ACCEPT, CONTENT_LENGTH, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION},
     request::Parts,
 };
 use hyper::body::{Body as _, Incoming};
@@ -26,6 +26,7 @@ use crate::{
     path::{self, Prefix},
     problems,
     proxy::Shared,
+    table::Entry,
     upstream::{Lease, Protocol},
 };
 
@@ -119,7 +120,11 @@ impl AuthServer {
         let (response, lease) =
             sent.map_err(|it| failed(problems::cause(&it).unwrap_or("it was stopped or changed")))?;
         let (mut answer, body) = response.into_parts();
+        // The auth server speaks for this proxy, so its challenge is meant for the visitor.
+        let mut challenges = HeaderMap::new();
+        copy(&PROXY_AUTHENTICATE, &answer.headers, &mut challenges);
         headers::rewrite_response(&mut answer.headers);
+        answer.headers.extend(challenges);
         answer.version = http::Version::HTTP_11;
         if answer.status.is_success() {
             let _ = timeout(BODY_WAIT, discard(body, lease)).await;
@@ -133,6 +138,22 @@ impl AuthServer {
             Content::Forwarded(body, lease)
         };
         Ok(Verdict::Denied(Response::from_parts(answer, body)))
+    }
+
+    /// Returns whether it admits a request to `route` that has no credentials, if it answers.
+    pub(crate) async fn admits_stranger(&self, shared: &Shared, route: &Entry) -> Option<bool> {
+        let request =
+            Request::get(format!("{}/", route.prefix.as_str())).header(ACCEPT, "text/html");
+        let (head, ()) = request.body(()).ok()?.into_parts();
+        let origin = Origin {
+            // Reserved for documentation, so that no rule for a local network applies.
+            address: &HeaderValue::from_static("203.0.113.1"),
+            authority: &route.host.replace('*', "any").try_into().ok()?,
+            is_https: route.uses_tls,
+            is_trusted: false,
+            options: &shared.options,
+        };
+        Some(matches!(self.ask(shared, &head, &origin).await.ok()?, Verdict::Admitted(_)))
     }
 
     async fn send(
@@ -161,6 +182,7 @@ impl AuthServer {
                 &Origin { authority: &host.as_str().try_into()?, ..*origin },
                 protocol,
             )?;
+            copy(&PROXY_AUTHORIZATION, &visit.headers, &mut head.headers);
             describe(&mut head.headers, visit, origin)
         };
         prepare()
@@ -177,11 +199,6 @@ impl AuthServer {
             copy(name, answer, request);
         }
     }
-}
-
-/// Passes a renewed session on to the visitor.
-pub(crate) fn copy_cookies(answer: &HeaderMap, response: &mut HeaderMap) {
-    copy(&SET_COOKIE, answer, response);
 }
 
 fn copy(name: &HeaderName, from: &HeaderMap, to: &mut HeaderMap) {

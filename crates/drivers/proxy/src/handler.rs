@@ -1,11 +1,12 @@
 //! Decides what happens to a request: challenge, route, redirect, guards, forwarding.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{borrow::Cow, convert::Infallible, net::IpAddr, sync::Arc};
 
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
     header::{
-        AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, SET_COOKIE, TRANSFER_ENCODING, UPGRADE,
+        AUTHORIZATION, CONNECTION, CONTENT_LENGTH, EXPECT, HOST, SET_COOKIE, TRANSFER_ENCODING,
+        UPGRADE,
     },
     request::Parts,
     uri::{PathAndQuery, Scheme},
@@ -16,13 +17,15 @@ use hyper::{
 };
 
 use crate::{
-    BackendProtocol, HEALTH_PATH,
+    BackendProtocol, BasicAuth, HEALTH_PATH,
+    auth::Login,
     body::{Content, RequestBody, ResponseBody},
     compress::Negotiation,
     connection::Client,
     exchange::Exchange,
+    finish::Finish,
     forward::{Delivery, Failure},
-    forward_auth::{self, AuthServer, Verdict},
+    forward_auth::{AuthServer, Verdict},
     headers::{self, Origin},
     host, page,
     path::AmbiguousPath,
@@ -43,9 +46,11 @@ pub(crate) async fn handle(
     let is_head = head.method == Method::HEAD;
     let has_body = !body.is_end_stream();
     let mut exchange = Exchange::begin(Arc::clone(&client), &head, has_body);
-    let mut response = match decide(&client, &head, &mut exchange).await {
-        Decision::Respond(response) => response,
-        Decision::Forward(route, authority) => {
+    let expects_continue = has_body && headers::expects_continue(&head);
+
+    let mut response = match find_route(&client, &head, &mut exchange).await {
+        Lookup::Answered(response) => response,
+        Lookup::Found(route, authority) => {
             let origin = Origin {
                 address: &client.forwarded_for,
                 authority: &authority,
@@ -53,25 +58,19 @@ pub(crate) async fn handle(
                 is_trusted: client.is_trusted,
                 options: &client.shared.options,
             };
-            let forwarded = match &route.auth_server {
-                None => forward(&client, &route, &origin, None, head, body, &mut exchange).await,
-                // Boxed, because the future of every request would otherwise have its size.
-                Some(server) => {
-                    Box::pin(ask_and_forward(
-                        &client,
-                        &route,
-                        &origin,
-                        server,
-                        head,
-                        body,
-                        &mut exchange,
-                    ))
-                    .await
-                }
-            };
-            forwarded.unwrap_or_else(|failure| fail(&client, &route, &failure))
+            let visit = Visit { client: &client, route: &route, origin };
+            let mut finish = Finish::default();
+
+            let served = visit.serve(head, body, &mut exchange, &mut finish).await;
+            let mut response = served.unwrap_or_else(|failure| {
+                client.shared.problems.record(&route, &failure);
+                page::failure(&failure)
+            });
+            finish.apply(&mut response, &route, &client.shared);
+            response
         }
     };
+
     // hyper omits the body only for HTTP/1.
     if is_head
         && !is_http1
@@ -83,7 +82,9 @@ pub(crate) async fn handle(
     // Behind a TCP load balancer, only a new connection leads to another node.
     let is_closing = client.is_draining()
         || client.shared.health.is_stopping()
-        || client.permit.pass.refusal().is_some();
+        || client.permit.pass.refusal().is_some()
+        // The client may or may not send the body, so the start of its next request is unknown.
+        || (expects_continue && !response.status().is_success());
     if is_http1 && is_closing && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
@@ -92,29 +93,24 @@ pub(crate) async fn handle(
     Ok(response.map(|content| ResponseBody::new(content, exchange)))
 }
 
-enum Decision {
-    /// The proxy responds itself.
-    Respond(Response<Content>),
-    /// The request for this authority goes to the auth server and the target of the route.
-    Forward(Arc<Entry>, HeaderValue),
+enum Lookup {
+    /// The proxy responds without a route.
+    Answered(Response<Content>),
+    /// The route of the request, and the requested authority.
+    Found(Arc<Entry>, HeaderValue),
 }
 
-fn fail(client: &Client, route: &Entry, failure: &Failure) -> Response<Content> {
-    client.shared.problems.record(route, failure);
-    page::failure(failure)
+fn reject(status: StatusCode, message: &str) -> Lookup {
+    Lookup::Answered(page::error(status, message))
 }
 
-fn reject(status: StatusCode, message: &str) -> Decision {
-    Decision::Respond(page::error(status, message))
-}
-
-async fn decide(client: &Client, head: &Parts, exchange: &mut Exchange) -> Decision {
+async fn find_route(client: &Client, head: &Parts, exchange: &mut Exchange) -> Lookup {
     let shared = &client.shared;
     if head.method == Method::CONNECT || headers::has_unknown_coding(&head.headers) {
         return reject(StatusCode::NOT_IMPLEMENTED, "The method or encoding is not supported.");
     }
     if head.uri.path() == HEALTH_PATH {
-        return Decision::Respond(
+        return Lookup::Answered(
             shared.health.answer(client.address, client.server_name.is_some()),
         );
     }
@@ -130,7 +126,7 @@ async fn decide(client: &Client, head: &Parts, exchange: &mut Exchange) -> Decis
         && let Some(token) = head.uri.path().strip_prefix(CHALLENGE_PATH)
         && let Some(answer) = Box::pin(shared.challenges.key_authorization(token)).await
     {
-        return Decision::Respond(page::local(StatusCode::OK, "text/plain", answer));
+        return Lookup::Answered(page::local(StatusCode::OK, "text/plain", answer));
     }
     // Challenges come first, so that certificates are renewed under overload too.
     if let Some(status) = exchange.overload() {
@@ -151,10 +147,15 @@ async fn decide(client: &Client, head: &Parts, exchange: &mut Exchange) -> Decis
         Err(AmbiguousPath) => return reject(StatusCode::BAD_REQUEST, "The path is ambiguous."),
     };
     exchange.set_route(&route);
-    match answer_locally(client, head, &host, &route) {
-        Some(response) => Decision::Respond(response),
-        None => Decision::Forward(route, authority.clone()),
+
+    let certificates = &shared.certificates;
+    if direct_server_name(client).is_some_and(|name| !certificates.are_same(name, &host)) {
+        return reject(
+            StatusCode::MISDIRECTED_REQUEST,
+            "This connection was made for another host.",
+        );
     }
+    Lookup::Found(route, authority.clone())
 }
 
 /// Returns the requested `HOST[:PORT]`. The request target overrides `Host` (RFC 9112, 3.2.2).
@@ -176,163 +177,205 @@ fn is_https(client: &Client, head: &Parts) -> bool {
     client.server_name.is_some() || (client.is_trusted && headers::was_https(&head.headers))
 }
 
-/// Returns the response to a request that its route does not forward.
-fn answer_locally(
-    client: &Client,
-    head: &Parts,
-    host: &str,
-    route: &Entry,
-) -> Option<Response<Content>> {
-    let certificates = &client.shared.certificates;
-    if direct_server_name(client).is_some_and(|name| !certificates.are_same(name, host)) {
-        let message = "This connection was made for another host.";
-        return Some(page::error(StatusCode::MISDIRECTED_REQUEST, message));
+/// A request whose route is known.
+struct Visit<'a> {
+    client: &'a Client,
+    route: &'a Arc<Entry>,
+    origin: Origin<'a>,
+}
+
+impl Visit<'_> {
+    /// Applies the guards of the route, and passes an admitted request on.
+    async fn serve(
+        &self,
+        head: Parts,
+        body: Incoming,
+        exchange: &mut Exchange,
+        finish: &mut Finish,
+    ) -> Result<Response<Content>, Failure> {
+        if let Some(response) = self.require_https(&head).or_else(|| self.check_address(&head)) {
+            return Ok(response);
+        }
+        // The checks are boxed, because the future of every request would otherwise have their size.
+        if let Some(users) = &self.route.credentials
+            && let Some(response) = Box::pin(self.check_password(users, &head)).await
+        {
+            return Ok(response);
+        }
+        if headers::is_looping(&head.headers) {
+            return Err(Failure::Loop);
+        }
+
+        let mut admission = None;
+        if let Some(server) = &self.route.auth_server {
+            let answer =
+                match Box::pin(server.ask(&self.client.shared, &head, &self.origin)).await? {
+                    Verdict::Admitted(answer) => answer,
+                    Verdict::Denied(response) => return Ok(response),
+                };
+            finish.cookies.extend(answer.get_all(SET_COOKIE).iter().cloned());
+            admission = Some(Box::new((&**server, answer)));
+        }
+
+        match &self.route.action {
+            Action::Forward(_)
+                if self.route.add_slash && head.uri.path() == self.route.prefix.as_str() =>
+            {
+                let query = head.uri.query().map(|it| format!("?{it}")).unwrap_or_default();
+                Ok(page::redirect(format!("{}/{query}", head.uri.path())))
+            }
+            Action::Forward(_) => {
+                self.forward(admission.as_deref(), head, body, exchange, finish).await
+            }
+            Action::Refuse(failure) => Err(failure.clone()),
+            Action::Redirect(target) => {
+                finish.is_from_target = true;
+                Ok(self.redirect(target, &head))
+            }
+        }
     }
-    let https_port = client.shared.options.https_port;
-    let path_and_query = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    let is_https = is_https(client, head);
-    if route.uses_tls && !is_https {
-        if !certificates.is_ready(host) {
+
+    fn host(&self) -> Cow<'_, str> {
+        self.origin.authority.to_str().ok().and_then(host::parse_authority).unwrap_or_default()
+    }
+
+    fn require_https(&self, head: &Parts) -> Option<Response<Content>> {
+        if !self.route.uses_tls || self.origin.is_https {
+            return None;
+        }
+        let host = self.host();
+        if !self.client.shared.certificates.is_ready(&host) {
             let message = format!("{host} has no certificate yet. Try again in a few minutes.");
             return Some(page::error(StatusCode::SERVICE_UNAVAILABLE, &message));
         }
-        let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-        let location = page::location(&host, Some(https_port), path_and_query);
-        return Some(page::redirect(location));
+
+        let host = if host.contains(':') { format!("[{host}]") } else { host.into_owned() };
+        let path_and_query = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
+        let https_port = Some(self.origin.options.https_port);
+        Some(page::redirect(page::location(&host, https_port, path_and_query)))
     }
-    if let Some(allowed) = &route.allow {
-        let visitor = if client.is_trusted {
-            headers::visitor(&head.headers, client.address, &client.shared.options)
+
+    /// Returns the visitor's address, unless a trusted proxy has named an invalid one.
+    fn visitor(&self, head: &Parts) -> Option<IpAddr> {
+        let Client { address, is_trusted, shared, .. } = self.client;
+        if *is_trusted {
+            headers::visitor(&head.headers, *address, &shared.options)
         } else {
-            Some(client.address)
+            Some(*address)
+        }
+    }
+
+    fn check_address(&self, head: &Parts) -> Option<Response<Content>> {
+        let allowed = self.route.allow.as_ref()?;
+        let is_allowed =
+            |address: IpAddr| allowed.iter().any(|it| it.contains(&address.to_canonical()));
+        let message = "This site is not available from your network.";
+        (!self.visitor(head).is_some_and(is_allowed))
+            .then(|| page::error(StatusCode::FORBIDDEN, message))
+    }
+
+    async fn check_password(&self, users: &BasicAuth, head: &Parts) -> Option<Response<Content>> {
+        let visitor = self.visitor(head).unwrap_or(self.client.address);
+        let (status, message) =
+            match self.client.shared.passwords.check(users, &head.headers, visitor).await {
+                Login::Accepted => return None,
+                Login::Refused => {
+                    (StatusCode::UNAUTHORIZED, "This site requires a user name and password.")
+                }
+                Login::Busy => {
+                    (StatusCode::TOO_MANY_REQUESTS, "Too many logins are waiting. Try again later.")
+                }
+            };
+        Some(page::error(status, message))
+    }
+
+    fn redirect(&self, target: &str, head: &Parts) -> Response<Content> {
+        let Self { route, origin, .. } = self;
+        let path_and_query = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
+        let stripped = route.strip_path.then(|| route.prefix.strip(path_and_query));
+        let rest = stripped.as_deref().unwrap_or(path_and_query);
+        let https_port = origin.is_https.then_some(origin.options.https_port);
+        page::redirect(page::location(target, https_port, rest))
+    }
+
+    /// Passes a request to a backend. `admission` is the auth server with the headers of its answer.
+    async fn forward(
+        &self,
+        admission: Option<&(&AuthServer, HeaderMap)>,
+        mut head: Parts,
+        body: Incoming,
+        exchange: &mut Exchange,
+        finish: &mut Finish,
+    ) -> Result<Response<Content>, Failure> {
+        let Self { client, route, origin } = self;
+        if route.max_body.is_some_and(|limit| body.size_hint().lower() > limit) {
+            return Err(Failure::BodyTooLarge);
+        }
+        let body = RequestBody::new(body, head.version, route, exchange.started());
+        let compression = route.compress.then(|| Negotiation::begin(&mut head));
+        let cookies =
+            if route.is_sticky { headers::sticky_cookies(&head.headers) } else { Vec::new() };
+        let upgrade = head.extensions.remove::<OnUpgrade>();
+        let upgrade = upgrade.and_then(|it| Some((it, headers::requested_upgrade(&head.headers)?)));
+        let uses_http2 = upgrade.is_none()
+            && (route.protocol == BackendProtocol::H2c || headers::is_grpc(&head.headers));
+        let protocol = if uses_http2 { Protocol::Http2 } else { Protocol::Http1 };
+        // hyper does not report the interim responses of HTTP/2, so there the proxy answers itself.
+        let passes_expectation =
+            !uses_http2 && !body.is_end_stream() && headers::expects_continue(&head);
+
+        let host = self.host();
+        let target = head.uri.path_and_query().cloned();
+        let requested = (&*host, target.as_ref().map_or("/", PathAndQuery::path));
+        let is_get = head.method == http::Method::GET;
+        let requested_target = target.as_ref().map_or("/", PathAndQuery::as_str);
+
+        if rewrite(&mut head, &body, route, origin, protocol).is_err() {
+            return Ok(page::error(StatusCode::BAD_REQUEST, "The request target is invalid."));
+        }
+        if let Some((server, answer)) = admission {
+            server.copy_identity(answer, &mut head.headers);
+        }
+        let upgrade = upgrade.map(|(upgrade, protocols)| {
+            headers::set_upgrade(&mut head.headers, protocols);
+            upgrade
+        });
+        let mut request = Request::from_parts(head, body);
+        if passes_expectation {
+            request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
+            RequestBody::hold_until_continue(&mut request);
+        }
+
+        let mut delivery =
+            Delivery::new(&client.shared, Arc::clone(route), requested, protocol, &cookies);
+        let (response, lease) = delivery.send(request).await?;
+        exchange.set_backend(lease.upstream().name());
+        if is_get && headers::redirects_to(&response, origin, requested_target) {
+            route.outcomes.record_failure("the application redirects each request to itself");
+        } else {
+            route.outcomes.record_response(response.status());
+        }
+        lease.upstream().outcomes.record_response(response.status());
+
+        let cookie = &lease.upstream().cookie;
+        if route.is_sticky && !cookies.contains(cookie) {
+            let path = route.prefix.as_str();
+            finish.cookies.extend(headers::set_sticky_cookie(cookie, path, origin.is_https));
+        }
+
+        let mut response = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            let upgrade = upgrade.ok_or(Failure::BadResponse)?;
+            Box::pin(switch_protocols(client, upgrade, response, lease)).await?
+        } else {
+            let mut response = response.map(|body| Content::Forwarded(body, lease));
+            headers::rewrite_response(response.headers_mut());
+            response
         };
-        if !visitor
-            .is_some_and(|address| allowed.iter().any(|it| it.contains(&address.to_canonical())))
-        {
-            return Some(page::error(
-                StatusCode::FORBIDDEN,
-                "This site is not available from your network.",
-            ));
-        }
+        // The backend's version says nothing about the client's connection; hyper adapts this one.
+        *response.version_mut() = Version::HTTP_11;
+        (finish.is_from_target, finish.compression) = (true, compression);
+        Ok(response)
     }
-    if route.credentials.is_some_and(|credentials| !credentials.are_in(&head.headers)) {
-        let message = "This site requires a user name and password.";
-        return Some(page::error(StatusCode::UNAUTHORIZED, message));
-    }
-    headers::is_looping(&head.headers).then(|| fail(client, route, &Failure::Loop))
-}
-
-fn redirect(route: &Entry, target: &str, head: &Parts, origin: &Origin<'_>) -> Response<Content> {
-    let path_and_query = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    let stripped = route.strip_path.then(|| route.prefix.strip(path_and_query));
-    let rest = stripped.as_deref().unwrap_or(path_and_query);
-    let mut response = page::redirect(page::location(
-        target,
-        origin.is_https.then_some(origin.options.https_port),
-        rest,
-    ));
-    headers::set_all(response.headers_mut(), &route.headers);
-    response
-}
-
-async fn ask_and_forward(
-    client: &Client,
-    route: &Arc<Entry>,
-    origin: &Origin<'_>,
-    server: &AuthServer,
-    head: Parts,
-    body: Incoming,
-    exchange: &mut Exchange,
-) -> Result<Response<Content>, Failure> {
-    let answer = match server.ask(&client.shared, &head, origin).await? {
-        Verdict::Admitted(answer) => answer,
-        Verdict::Denied(response) => return Ok(response),
-    };
-    let forwarded = forward(client, route, origin, Some(&answer), head, body, exchange).await;
-    let mut response = forwarded.unwrap_or_else(|failure| fail(client, route, &failure));
-    forward_auth::copy_cookies(&answer, response.headers_mut());
-    Ok(response)
-}
-
-/// Passes a request to the route's target. `admission` has the headers of the auth server's answer.
-async fn forward(
-    client: &Client,
-    route: &Arc<Entry>,
-    origin: &Origin<'_>,
-    admission: Option<&HeaderMap>,
-    mut head: Parts,
-    body: Incoming,
-    exchange: &mut Exchange,
-) -> Result<Response<Content>, Failure> {
-    match &route.action {
-        Action::Forward(_) => {}
-        Action::Refuse(failure) => return Err(failure.clone()),
-        Action::Redirect(target) => return Ok(redirect(route, target, &head, origin)),
-    }
-    if route.max_body.is_some_and(|limit| body.size_hint().lower() > limit) {
-        return Err(Failure::BodyTooLarge);
-    }
-    let body = RequestBody::new(body, head.version, route, exchange.started());
-    let compression = route.compress.then(|| Negotiation::new(&head));
-    let cookies = if route.is_sticky { headers::sticky_cookies(&head.headers) } else { Vec::new() };
-    let upgrade = head.extensions.remove::<OnUpgrade>();
-    let upgrade = upgrade.and_then(|it| Some((it, headers::requested_upgrade(&head.headers)?)));
-    let uses_http2 = upgrade.is_none()
-        && (route.protocol == BackendProtocol::H2c || headers::is_grpc(&head.headers));
-    let protocol = if uses_http2 { Protocol::Http2 } else { Protocol::Http1 };
-
-    let host = origin.authority.to_str().ok().and_then(host::parse_authority).unwrap_or_default();
-    let target = head.uri.path_and_query().cloned();
-    let requested = (&*host, target.as_ref().map_or("/", PathAndQuery::path));
-    let is_get = head.method == http::Method::GET;
-    let requested_target = target.as_ref().map_or("/", PathAndQuery::as_str);
-
-    if rewrite(&mut head, &body, route, origin, protocol).is_err() {
-        return Ok(page::error(StatusCode::BAD_REQUEST, "The request target is invalid."));
-    }
-    if let Some((server, answer)) = route.auth_server.as_ref().zip(admission) {
-        server.copy_identity(answer, &mut head.headers);
-    }
-    let upgrade = upgrade.map(|(upgrade, protocols)| {
-        headers::set_upgrade(&mut head.headers, protocols);
-        upgrade
-    });
-
-    let mut delivery =
-        Delivery::new(&client.shared, Arc::clone(route), requested, protocol, &cookies);
-    let (response, lease) = delivery.send(Request::from_parts(head, body)).await?;
-    exchange.set_backend(lease.upstream().name());
-    if is_get && headers::redirects_to(&response, origin, requested_target) {
-        route.outcomes.record_failure("the application redirects each request to itself");
-    } else {
-        route.outcomes.record_response(response.status());
-    }
-    lease.upstream().outcomes.record_response(response.status());
-
-    let cookie = &lease.upstream().cookie;
-    let set_cookie = (route.is_sticky && !cookies.contains(cookie))
-        .then(|| headers::set_sticky_cookie(cookie, route.prefix.as_str(), origin.is_https));
-
-    let mut response = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        let upgrade = upgrade.ok_or(Failure::BadResponse)?;
-        let mut response = Box::pin(switch_protocols(client, upgrade, response, lease)).await?;
-        headers::set_all(response.headers_mut(), &route.headers);
-        response
-    } else {
-        let mut response = response.map(|body| Content::Forwarded(body, lease));
-        headers::rewrite_response(response.headers_mut());
-        headers::set_all(response.headers_mut(), &route.headers);
-        if let Some(compression) = compression {
-            compression.apply(&mut response, &client.shared.compressors);
-        }
-        response
-    };
-    // The backend's version says nothing about the client's connection; hyper adapts this one.
-    *response.version_mut() = Version::HTTP_11;
-    if let Some(set_cookie) = set_cookie.flatten() {
-        response.headers_mut().append(SET_COOKIE, set_cookie);
-    }
-    Ok(response)
 }
 
 /// Turns the head of a client's request into that for the backend.

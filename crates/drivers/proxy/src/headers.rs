@@ -69,7 +69,7 @@ pub(crate) fn redirects_to<B>(
 pub(crate) fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) {
     let accepts_trailers = has_token(headers, &TE, "trailers");
     remove_hop_by_hop(headers, |name| {
-        // hyper answers `Expect` itself. CGI programs would take `Proxy` for `HTTP_PROXY`.
+        // `Expect` is added again if the backend is to answer it. CGI programs would take `Proxy` for `HTTP_PROXY`.
         matches!(name, "expect" | "proxy")
             || (describes_client(name) && !(origin.is_trusted && is_set_by_proxies(name)))
     });
@@ -124,15 +124,10 @@ pub(crate) fn visitor(headers: &HeaderMap, peer: IpAddr, options: &Options) -> O
     named.to_str().ok()?.parse().ok()
 }
 
-/// Applies the `headers` of a route.
-pub(crate) fn set_all(headers: &mut HeaderMap, wanted: &[(HeaderName, HeaderValue)]) {
-    for (name, value) in wanted {
-        if value.is_empty() {
-            headers.remove(name);
-        } else {
-            headers.insert(name, value.clone());
-        }
-    }
+/// Returns whether the client waits for `100 Continue` before it sends its body.
+pub(crate) fn expects_continue(head: &http::request::Parts) -> bool {
+    head.version == http::Version::HTTP_11
+        && has_token(&head.headers, &http::header::EXPECT, "100-continue")
 }
 
 /// Returns whether a request has been forwarded so often that it must be in a loop.

@@ -47,6 +47,7 @@ mod connection;
 mod distance;
 mod exchange;
 mod external;
+mod finish;
 mod forward;
 mod forward_auth;
 mod handler;

@@ -100,7 +100,10 @@ pub(crate) fn location(target: &str, https_port: Option<u16>, path_and_query: &s
         .split_once("://")
         .unwrap_or((if https_port.is_some() { "https" } else { "http" }, target));
     if rest.contains(['/', '?', '#']) {
-        return format!("{scheme}://{rest}");
+        let (address, fragment) = rest.split_at(rest.find('#').unwrap_or(rest.len()));
+        let query = path_and_query.find('?').filter(|_| !address.contains('?'));
+        let query = query.map_or("", |start| &path_and_query[start..]);
+        return format!("{scheme}://{address}{query}{fragment}");
     }
     let has_port = rest.contains(':') && !rest.ends_with(']');
     match https_port.filter(|port| *port != 443 && rest == target && !has_port) {

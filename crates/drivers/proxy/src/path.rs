@@ -58,13 +58,21 @@ impl Prefix {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AmbiguousPath;
 
-/// Returns the index of the longest prefix that matches `path`.
+/// Returns the longest prefix that matches the literal `path`, and its index.
+pub(crate) fn longest_match<'a>(
+    prefixes: impl Iterator<Item = &'a Prefix>,
+    path: &str,
+) -> Option<(usize, &'a Prefix)> {
+    let matching = prefixes.enumerate().filter(|(_, prefix)| prefix.matches(path));
+    matching.max_by_key(|(_, prefix)| prefix.literal.len())
+}
+
+/// Returns the index of the longest prefix that matches `path`, however a server reads it.
 pub(crate) fn select<'a>(
     prefixes: impl Iterator<Item = &'a Prefix> + Clone,
     path: &str,
 ) -> Result<Option<usize>, AmbiguousPath> {
-    let matching = prefixes.clone().enumerate().filter(|(_, prefix)| prefix.matches(path));
-    let selected = matching.max_by_key(|(_, prefix)| prefix.literal.len());
+    let selected = longest_match(prefixes.clone(), path);
     if prefixes.clone().all(|prefix| prefix.literal.is_empty()) {
         return Ok(selected.map(|(index, _)| index));
     }

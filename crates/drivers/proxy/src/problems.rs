@@ -77,7 +77,7 @@ pub(crate) fn cause(failure: &Failure) -> Option<&str> {
             "the name of a target must not resolve to a loopback or link-local address"
         }
         Failure::Unreachable(Some(ErrorKind::InvalidData)) => {
-            "the TLS handshake fails; the application may expect plain HTTP on this port, or support neither TLS 1.2 nor 1.3"
+            "the TLS handshake fails; the application may expect plain HTTP on this port, or offer neither TLS 1.3 nor TLS 1.2 with ECDHE and an AEAD cipher"
         }
         Failure::Unreachable(_) => "the application cannot be reached",
         Failure::Refused(reason) => reason,

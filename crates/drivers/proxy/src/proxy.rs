@@ -56,6 +56,7 @@ pub(crate) struct Shared {
     pub(crate) challenges: ChallengeStore,
     pub(crate) admission: Admission,
     pub(crate) compressors: Arc<Semaphore>,
+    pub(crate) passwords: crate::auth::PasswordChecker,
     pub(crate) problems: Problems,
     /// Counts requests without a route under one label, because clients choose their host names.
     pub(crate) unrouted: HostMetrics,
@@ -74,6 +75,7 @@ impl Proxy {
             challenges: ChallengeStore::new(options.limits.challenge_wait),
             admission: admission(&options.limits),
             compressors: Arc::new(Semaphore::new(compress::MAX_STREAMS)),
+            passwords: crate::auth::PasswordChecker::new(),
             problems: Problems::default(),
             unrouted: HostMetrics::new(""),
             options,
@@ -126,6 +128,25 @@ impl Proxy {
     /// header, but are not trusted otherwise.
     pub fn set_relays(&self, addresses: BTreeSet<IpAddr>) {
         self.shared.relays.store(Arc::new(addresses));
+    }
+
+    /// Asks the auth servers of the routes of `host` about a visitor without credentials. Returns the
+    /// paths of those that admit it within a few seconds.
+    pub async fn paths_open_to_strangers(&self, host: &str) -> Vec<String> {
+        const MAX_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
+        let (routes, mut open) = (self.shared.table.load().routes_of(host), Vec::new());
+        let ask_all = async {
+            for route in routes {
+                if let Some(server) = &route.auth_server
+                    && server.admits_stranger(&self.shared, &route).await == Some(true)
+                {
+                    open.push(route.prefix.as_str().to_owned());
+                }
+            }
+        };
+        let _ = timeout(MAX_WAIT, ask_all).await;
+        open
     }
 
     /// Waits for requests to fail for a new cause. Cancelling the wait loses nothing.

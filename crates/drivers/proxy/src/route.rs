@@ -13,6 +13,8 @@ pub struct Route {
     pub path: String,
     /// Removes `path` before forwarding, and sends it as `X-Forwarded-Prefix`.
     pub strip_path: bool,
+    /// Redirects a request for exactly `path` to `path` with a final slash.
+    pub add_slash: bool,
     /// How long to wait for the response to begin, counted from the last byte of the request; 60
     /// seconds when absent, but unlimited for gRPC.
     pub timeout: Option<Duration>,
@@ -47,6 +49,7 @@ impl Route {
             host: host.into(),
             path: String::new(),
             strip_path: false,
+            add_slash: false,
             timeout: None,
             max_body: None,
             protocol: BackendProtocol::Http,
@@ -80,7 +83,7 @@ pub enum Target {
     /// To one of the ready replicas. While there is none, requests wait.
     Replicas(Vec<Backend>),
     /// Nowhere: clients are redirected to this host name or URL. The path and query of the request
-    /// are appended, unless the URL has a path of its own.
+    /// are appended. A URL with a path of its own gets only the query, unless it has one too.
     Redirect(String),
     /// To this `HOST:PORT`. A name is resolved for each connection, and its
     /// loopback and link-local addresses are ignored. The caller validates a literal address.
@@ -113,12 +116,14 @@ pub struct ForwardAuth {
 }
 
 /// Credentials for HTTP basic authentication.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct BasicAuth {
-    /// The user name.
+    /// The user name; nobody when empty.
     pub user: String,
     /// The password.
     pub password: String,
+    /// Further users, each with a hash as in an htpasswd file. The caller limits the cost of bcrypt.
+    pub hashes: Vec<(String, String)>,
 }
 
 impl fmt::Debug for BasicAuth {

@@ -17,32 +17,62 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
-/// A stream whose reads have a maximum size that can change. hyper's own is fixed when a connection
-/// opens, but a pooled connection serves fast and slow clients in turn.
-pub(crate) struct LimitedReads<S> {
-    pub(crate) stream: S,
-    pub(crate) size: Arc<AtomicUsize>,
+/// The stream of an HTTP/1 connection to a backend.
+///
+/// Its reads have a maximum size that can change. hyper's own is fixed when a connection opens, but
+/// a pooled connection serves fast and slow clients in turn.
+///
+/// A backend that refuses an upload answers and closes, which makes the next write fail. hyper would
+/// then give up without reading that answer, so such writes are discarded until the reads end too.
+pub(crate) struct BackendStream<S> {
+    stream: S,
+    read_size: Arc<AtomicUsize>,
+    have_reads_ended: bool,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for LimitedReads<S> {
+impl<S> BackendStream<S> {
+    pub(crate) fn new(stream: S, read_size: Arc<AtomicUsize>) -> Self {
+        Self { stream, read_size, have_reads_ended: false }
+    }
+
+    fn unless_refused<T>(
+        &self,
+        written: io::Result<T>,
+        discarded: impl FnOnce() -> T,
+    ) -> Poll<io::Result<T>> {
+        let is_closed = |error: &io::Error| {
+            matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
+        };
+        Poll::Ready(match written {
+            Err(error) if is_closed(&error) && !self.have_reads_ended => Ok(discarded()),
+            other => other,
+        })
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for BackendStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let size = self.size.load(Relaxed);
+        let (size, space) = (self.read_size.load(Relaxed), buffer.remaining());
         let limited = tokio::io::AsyncReadExt::take(&mut self.stream, size as u64);
-        std::pin::pin!(limited).poll_read(context, buffer)
+        let read = ready!(std::pin::pin!(limited).poll_read(context, buffer));
+
+        self.have_reads_ended |= read.is_err() || (space > 0 && buffer.remaining() == space);
+        Poll::Ready(read)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for LimitedReads<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for BackendStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes));
+        self.unless_refused(written, || bytes.len())
     }
 
     fn poll_write_vectored(
@@ -50,7 +80,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for LimitedReads<S> {
         context: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, buffers)
+        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, buffers));
+        self.unless_refused(written, || buffers.iter().map(|it| it.len()).sum())
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -58,7 +89,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for LimitedReads<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+        let flushed = ready!(Pin::new(&mut self.stream).poll_flush(context));
+        self.unless_refused(flushed, || ())
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

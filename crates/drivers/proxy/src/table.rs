@@ -6,8 +6,7 @@ use http::{HeaderName, HeaderValue};
 use ipnet::IpNet;
 
 use crate::{
-    BackendProtocol, Route, Target,
-    auth::Credentials,
+    BackendProtocol, BasicAuth, Route, Target,
     forward::Failure,
     forward_auth::{AuthServer, IdentityHeaders},
     host::{self, HostMap},
@@ -39,12 +38,13 @@ pub(crate) struct Entry {
     pub(crate) host: String,
     pub(crate) prefix: Prefix,
     pub(crate) strip_path: bool,
+    pub(crate) add_slash: bool,
     timeout: Option<Duration>,
     pub(crate) max_body: Option<u64>,
     pub(crate) protocol: BackendProtocol,
     pub(crate) is_sticky: bool,
     pub(crate) uses_tls: bool,
-    pub(crate) credentials: Option<Credentials>,
+    pub(crate) credentials: Option<BasicAuth>,
     pub(crate) allow: Option<Vec<IpNet>>,
     pub(crate) auth_server: Option<Box<AuthServer>>,
     pub(crate) identity_headers: Option<Arc<IdentityHeaders>>,
@@ -73,6 +73,13 @@ impl Entry {
     pub(crate) fn timeout(&self, is_grpc: bool) -> Duration {
         let default = if is_grpc { MAX_TIMEOUT } else { DEFAULT_TIMEOUT };
         self.timeout.unwrap_or(default).min(MAX_TIMEOUT)
+    }
+
+    /// Returns whether it serves every visitor.
+    fn is_open(&self) -> bool {
+        let has_guard =
+            self.credentials.is_some() || self.allow.is_some() || self.auth_server.is_some();
+        !has_guard && matches!(self.action, Action::Forward(_))
     }
 
     pub(crate) fn backends(&self) -> &[Arc<Upstream>] {
@@ -130,13 +137,14 @@ impl Table {
                 outcomes: Arc::clone(outcomes),
                 host,
                 strip_path: route.strip_path && !prefix.as_str().is_empty(),
+                add_slash: route.add_slash && !prefix.as_str().is_empty(),
                 prefix,
                 timeout: route.timeout,
                 max_body: route.max_body,
                 protocol: route.protocol,
                 is_sticky: route.is_sticky,
                 uses_tls: route.tls,
-                credentials: route.auth.as_ref().map(Credentials::new),
+                credentials: route.auth,
                 allow: route.allow,
                 auth_server: route.forward_auth.map(|it| Box::new(AuthServer::new(&it))),
                 identity_headers: identity_headers.get(&route.object).cloned(),
@@ -188,9 +196,16 @@ impl Table {
         rank: impl Fn(&Entry) -> R,
     ) -> Result<Option<Arc<Entry>>, AmbiguousPath> {
         for entries in self.hosts.matches(host) {
-            let Some(index) = path::select(entries.iter().map(|entry| &entry.prefix), path)? else {
-                continue;
-            };
+            let prefixes = entries.iter().map(|entry| &entry.prefix);
+            let selected = path::select(prefixes.clone(), path).or_else(|ambiguous| {
+                // The route for `/` accepts any path, and here it can bypass no guard.
+                let is_root = |index: &usize| entries[*index].prefix.as_str().is_empty();
+                let root =
+                    path::longest_match(prefixes, path).map(|(index, _)| index).filter(is_root);
+                root.filter(|_| entries.iter().all(|it| it.is_open())).map(Some).ok_or(ambiguous)
+            });
+            let Some(index) = selected? else { continue };
+
             let routes = entries.iter().filter(|entry| entry.prefix == entries[index].prefix);
             if routes.clone().nth(1).is_none() {
                 return Ok(Some(Arc::clone(&entries[index])));
@@ -215,6 +230,11 @@ impl Table {
             |it: &Entry| (it.strip_path, it.protocol) == (route.strip_path, route.protocol);
         let found = self.find(host, path, |it| (is_authorized(it), is_alike(it)));
         found.ok()?.filter(|it| is_authorized(it))
+    }
+
+    /// Returns the routes with exactly this host name or wildcard.
+    pub(crate) fn routes_of(&self, host: &str) -> Vec<Arc<Entry>> {
+        self.hosts.get(&host::canonical(host)).cloned().unwrap_or_default()
     }
 
     pub(crate) fn upstreams(&self) -> impl Iterator<Item = &Arc<Upstream>> {

@@ -39,7 +39,7 @@ use crate::{
     external,
     outcomes::Outcomes,
     pacing::{LARGE_READ, LARGE_WINDOW, SMALL_READ},
-    socket::{LimitedReads, Socket},
+    socket::{BackendStream, Socket},
 };
 
 /// How long a backend gets no requests after a failed connection attempt.
@@ -298,7 +298,7 @@ impl Upstream {
     async fn connect_http1(&self) -> io::Result<Connection> {
         let stream = self.open_socket(Protocol::Http1).await?;
         let read_size = Arc::new(AtomicUsize::new(SMALL_READ));
-        let socket = TokioIo::new(LimitedReads { stream, size: Arc::clone(&read_size) });
+        let socket = TokioIo::new(BackendStream::new(stream, Arc::clone(&read_size)));
         let (sender, driver) = http1::Builder::new()
             .max_headers(MAX_RESPONSE_HEADERS)
             .max_buf_size(LARGE_READ)

@@ -113,6 +113,8 @@ pub(crate) async fn wait_and_print(
     };
     let routes = with_progress_note(settings, "waiting for the routes", waiting).await?;
     require_auth_servers(&routes)?;
+    warn_of_open_guards(settings, client, &routes).await;
+
     for route in &routes {
         let state =
             if route.maintenance.is_some() { " (in maintenance until `smrctl start`)" } else { "" };
@@ -125,6 +127,26 @@ pub(crate) async fn wait_and_print(
             .note("note: clients must trust the cluster's web CA; `smrctl cert root` prints it");
     }
     Ok(())
+}
+
+/// Warns of auth servers that admit everybody, as a login page does.
+async fn warn_of_open_guards(settings: &Settings, client: &Client, routes: &[RouteView]) {
+    let guarded = || routes.iter().filter(|it| it.guards.iter().any(|it| it == "forwardAuth"));
+    let hosts: BTreeSet<&str> = guarded().map(|route| route.host.as_str()).collect();
+    let checks =
+        futures_util::future::join_all(hosts.iter().map(|it| client.check_guards(it))).await;
+
+    // An older node has no such check.
+    for (host, check) in hosts.into_iter().zip(checks) {
+        let open_paths = check.unwrap_or_default().open_paths;
+        for route in guarded().filter(|it| it.host == host && open_paths.contains(&it.path)) {
+            settings.printer.note(format_args!(
+                "warning: {} is open to everybody: its auth server admits a request without \
+                 credentials; the `url` of `forwardAuth` must name its check, not its login page",
+                url(route)
+            ));
+        }
+    }
 }
 
 /// Returns whether a route lacks its auth server while one of these routes has yet to listen.

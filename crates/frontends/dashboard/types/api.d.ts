@@ -406,6 +406,9 @@ declare namespace Api {
     revision: string;
     status: GitopsStatus;
   }
+  interface GuardCheck {
+    openPaths?: Array<string>;
+  }
   type Health = "ready" | "down";
   interface Health2 {
     checks: Array<HealthCheck>;
@@ -443,6 +446,7 @@ declare namespace Api {
   }
   interface ImagePush {
     arch?: string;
+    build?: string | null;
     id?: string;
     image?: string;
     layers?: Array<string>;
@@ -450,6 +454,7 @@ declare namespace Api {
   }
   interface ImagePushPlan {
     blobs?: Array<string>;
+    build?: string | null;
     layers?: number;
     node?: string;
     present?: boolean;
@@ -1244,6 +1249,7 @@ declare namespace Api {
   }
   type RotationState = "stable" | "begun" | "switched";
   interface Route {
+    addSlash?: boolean;
     alerts?: boolean | null;
     allow?: Array<string>;
     auth?: ObjectNameRef | null;
@@ -1330,6 +1336,7 @@ declare namespace Api {
     doubted?: boolean;
     foreign?: boolean;
     id?: string;
+    image?: string;
     mode?: BackupMode;
     origin?: string;
     replica?: string;

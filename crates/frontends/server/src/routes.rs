@@ -127,6 +127,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::GET_HEALTH, node::health),
         bind(&endpoints::GET_NETWORK, node::network),
         bind(&endpoints::TRACE_NETWORK, node::trace),
+        bind(&endpoints::CHECK_GUARDS, node::check_guards),
         bind(&endpoints::FIT_NETWORK, network::fit),
         bind(&endpoints::CHANGE_NETWORK, network::change),
         bind(&endpoints::ROTATE_KEYS, network::rotate_keys),

@@ -14,6 +14,7 @@ mod placement;
 mod ports;
 mod process;
 mod proxies;
+mod proxy_routes;
 mod routes;
 mod schedules;
 mod steps;
@@ -105,6 +106,7 @@ pub fn convert(
         directory_owners: directories::owners(project),
         directory_mounts: BTreeMap::new(),
         retried_jobs: BTreeSet::new(),
+        traefik: proxies::TraefikProject::new(project),
         http_publisher: project
             .services
             .entries
@@ -160,6 +162,7 @@ struct Converter<'a> {
     directory_mounts: BTreeMap<String, Vec<DirectoryMount>>,
     /// The object names of the jobs that restart on failure.
     retried_jobs: BTreeSet<String>,
+    traefik: proxies::TraefikProject<'a>,
     /// A service that publishes port 80 or 443, which rules out routes.
     http_publisher: Option<&'a str>,
 }

@@ -97,17 +97,36 @@ pub fn find_conflict<'a>(
     })
 }
 
-/// Returns a warning for each route of `claimants` whose `forwardAuth` no route answers.
-pub fn missing_auth_routes(
+/// Returns a warning for each route of `claimants` whose login will not work as its user expects.
+pub fn guard_warnings(
     claimants: &BTreeSet<ObjectKey>,
     all: &BTreeMap<ObjectKey, &Definition>,
 ) -> Vec<String> {
+    let routes = || all.values().flat_map(|it| routes_of(it));
+    let has_no_password = |name: &smr_model::spec::ObjectNameRef| {
+        let key = ObjectKey::new(smr_model::Kind::Httpauth, &name.group, &name.name);
+        matches!(all.get(&key).map(|it| &it.spec), Some(Spec::Httpauth(auth)) if !auth.username.is_empty() && auth.password.is_empty())
+    };
+
+    let warning = |route: &Route| {
+        let key = route.key();
+        if let Some(problem) = route.missing_auth_route(routes()) {
+            Some(format!("route `{key}` answers 503: {problem}"))
+        } else if route.auth_routes(routes()).iter().any(|it| it.sticky) {
+            Some(format!(
+                "route `{key}` asks any replica of its auth server, whatever `sticky` says; run one \
+                 replica of it, or let the replicas share their sessions"
+            ))
+        } else {
+            let auth = route.auth.as_ref().filter(|it| has_no_password(it))?;
+            Some(format!(
+                "route `{key}` needs no password: `httpauth/{}/{}` has an empty one",
+                auth.group, auth.name
+            ))
+        }
+    };
     let own = claimants.iter().filter_map(|it| all.get(it)).flat_map(|it| routes_of(it));
-    own.filter_map(|route| {
-        let problem = route.missing_auth_route(all.values().flat_map(|it| routes_of(it)))?;
-        Some(format!("route `{}` answers 503: {problem}", route.key()))
-    })
-    .collect()
+    own.filter_map(warning).collect()
 }
 
 fn routes_of(definition: &Definition) -> &[Route] {

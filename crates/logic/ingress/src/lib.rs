@@ -26,7 +26,7 @@ mod replica;
 mod route_owners;
 mod slots;
 
-pub use claims::{Conflict, find_conflict, missing_auth_routes};
+pub use claims::{Conflict, find_conflict, guard_warnings};
 pub use exposures::{Exposures, ObjectName, ObjectRoute};
 pub use failing_routes::{FailingRoutes, RequestCounts};
 pub use hash::stable_hash;

@@ -56,6 +56,7 @@ features! {
     ProjectReleases: Level(21), "releases of whole projects";
     Monitoring: Level(22), "alert receivers in the cluster";
     TakeOver: Level(23), "taking over from Compose and Swarm";
+    PasswordHashes: Level(24), "`htpasswd`, and the `addSlash` of routes";
 }
 
 /// The feature level of this binary.

@@ -19,6 +19,7 @@ mod event_kinds;
 mod explain;
 mod feature;
 mod host_need;
+pub mod htpasswd;
 mod image;
 mod inventory;
 mod issue;

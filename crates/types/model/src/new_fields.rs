@@ -45,6 +45,9 @@ impl Definition {
             (Feature::NewFields, _) => self.new_fields(),
             (Feature::DockerApi, _) => self.docker_api_fields(),
             (Feature::Schedules, Spec::Backuptarget(_)) => vec!["kind".to_owned()],
+            (Feature::PasswordHashes, Spec::Httpauth(spec)) if !spec.htpasswd.is_empty() => {
+                vec!["spec.htpasswd".to_owned()]
+            }
             (Feature::Shipping, _) => {
                 self.step_of().map(|_| "pre_start".to_owned()).into_iter().collect()
             }
@@ -60,6 +63,10 @@ impl Definition {
                 let fields = match feature {
                     Feature::Ingress => spec.ingress_fields(),
                     Feature::RouteGuards => spec.route_guard_fields(),
+                    Feature::PasswordHashes => {
+                        let used = spec.routes.iter().enumerate().filter(|(_, it)| it.add_slash);
+                        used.map(|(index, _)| format!("routes[{index}].addSlash")).collect()
+                    }
                     Feature::Failover => spec.failover_fields(),
                     Feature::JobOptions => job_option_fields(spec),
                     Feature::TakeOver => {

@@ -14,7 +14,7 @@ impl Route {
         !self.allow.is_empty() || self.has_login()
     }
 
-    fn has_login(&self) -> bool {
+    pub(crate) fn has_login(&self) -> bool {
         self.auth.is_some() || self.forward_auth.is_some()
     }
 
@@ -115,6 +115,7 @@ pub fn keep_guards(routes: &mut Vec<Route>, current: &[Route]) -> Vec<String> {
             host: guarded.host.clone(),
             path: guarded.path.clone(),
             strip_path,
+            add_slash: wider.add_slash && wider.path == guarded.path,
             ..wider.clone()
         });
     }

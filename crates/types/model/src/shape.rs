@@ -269,7 +269,6 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("ResourceMount", &["group", "name", "key", "mountPoint"]),
     ("DeviceSpec", &["host"]),
     ("Logging", &["driver"]),
-    ("HttpauthSpec", &["username"]),
 ];
 
 fn mark_required(object: &mut ObjectShape) {

@@ -354,6 +354,11 @@ endpoints! {
         access: Operator, since: Ingress, stale: false, timeout: true,
         query: (), body: (), response: Json<RouteRenewal>;
 
+    /// Ask the auth servers of a host's routes whether they admit a visitor without credentials.
+    CHECK_GUARDS: Post "/api/v1/routes/{host}/check",
+        access: Operator, since: Ingress, stale: false, timeout: true,
+        query: (), body: (), response: Json<GuardCheck>;
+
     /// Get the root certificate of the CA for private host names.
     GET_WEB_ROOT: Get "/api/v1/cluster/web-root",
         access: Viewer, since: Ingress, stale: true, timeout: true,

@@ -124,6 +124,14 @@ pub enum CertificateProblemCode {
     Other,
 }
 
+/// What the auth servers of a host's routes answer to a visitor without credentials.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GuardCheck {
+    /// The paths of the routes whose auth server admits that visitor; empty text for the whole host.
+    pub open_paths: Vec<String>,
+}
+
 /// The response to a request to renew a host's certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RouteRenewal {

@@ -65,7 +65,7 @@ pub use history::{
 };
 pub use http_routes::{
     AcmeSettings, AcmeSettingsPatch, CertificateProblem, CertificateProblemCode, CertificateSource,
-    RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
+    GuardCheck, RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
 };
 pub use images::{
     BuiltImage, ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed,

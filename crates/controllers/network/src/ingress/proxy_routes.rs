@@ -59,6 +59,7 @@ fn proxy_route(
         host: route.host.clone(),
         path: route.path.clone(),
         strip_path: route.strip_path,
+        add_slash: route.add_slash,
         timeout: route.timeout.map(|timeout| timeout.0),
         max_body: route.max_body.map(|limit| limit.0),
         protocol: match route.protocol {
@@ -83,7 +84,14 @@ fn read_credentials(control: &Control, name: &ObjectNameRef) -> Option<BasicAuth
     let key = OBJECTS.key(ObjectKey::new(Kind::Httpauth, &name.group, &name.name));
     let stored = control.raw_row(&key).ok()??;
     match control.decode(&stored).ok()?.definition.spec {
-        Spec::Httpauth(auth) => Some(BasicAuth { user: auth.username, password: auth.password }),
+        Spec::Httpauth(auth) => {
+            // A restored or older record has not passed validation, and a slow hash would stall all logins.
+            let users = auth
+                .hashed_users()
+                .filter(|(_, hash)| smr_model::htpasswd::check_hash(hash).is_ok());
+            let hashes = users.map(|(name, hash)| (name.to_owned(), hash.to_owned())).collect();
+            Some(BasicAuth { user: auth.username, password: auth.password, hashes })
+        }
         _ => None,
     }
 }
@@ -146,7 +154,11 @@ mod tests {
             proxy_route(&plan, &Plan::default(), |_| None).target,
             Target::Unavailable(_)
         ));
-        let staff = BasicAuth { user: "staff".to_owned(), password: "secret".to_owned() };
+        let staff = BasicAuth {
+            user: "staff".to_owned(),
+            password: "secret".to_owned(),
+            ..BasicAuth::default()
+        };
         let route = proxy_route(&plan, &Plan::default(), |_| Some(staff.clone()));
         assert_eq!((route.auth, route.target), (Some(staff), Target::Replicas(Vec::new())));
     }

@@ -134,7 +134,8 @@ async fn a_request_waits_for_a_replica_and_for_it_to_listen() {
 async fn a_waiting_request_does_not_get_past_a_new_password() {
     let running = start(vec![route("shop.test", &[])]).await;
     let mut client = waiting_client(&running).await;
-    let auth = Some(BasicAuth { user: "ann".into(), password: "secret".into() });
+    let auth =
+        Some(BasicAuth { user: "ann".into(), password: "secret".into(), ..BasicAuth::default() });
     running.proxy.set_routes(vec![Route { auth, ..route("shop.test", &[echo("web").await]) }]);
     assert!(read_head(&mut client).await.starts_with("HTTP/1.1 503"));
 }
@@ -225,7 +226,7 @@ async fn a_sticky_cookie_works_on_every_node_until_its_replica_is_removed() {
 }
 
 fn staff() -> Option<BasicAuth> {
-    Some(BasicAuth { user: "ann".into(), password: "secret".into() })
+    Some(BasicAuth { user: "ann".into(), password: "secret".into(), ..BasicAuth::default() })
 }
 
 #[tokio::test]

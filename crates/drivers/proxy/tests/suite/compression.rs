@@ -33,7 +33,7 @@ async fn each_part_arrives_before_the_backend_sends_the_next() {
         begin(&[GZIP], &format!("{TEXT}\r\netag: \"a\"\r\ncontent-length: 40005")).await;
     assert_eq!(
         ["content-encoding", "vary", "etag"].map(|it| &response.headers()[it]),
-        ["gzip", "Accept-Encoding", "W/\"a\""]
+        ["gzip", "Accept-Encoding", "\"a-smr-gzip\""]
     );
     let (mut decoder, mut sent) = (GzDecoder::new(Vec::new()), String::new());
     for part in ["first".to_owned(), "more".repeat(10_000)] {
@@ -79,4 +79,33 @@ async fn streams_ranges_and_unsuitable_bodies_pass_unchanged() {
             "{head}"
         );
     }
+}
+
+#[tokio::test]
+async fn the_backend_gets_its_own_tags_in_conditions() {
+    let running =
+        start(vec![Route { compress: true, ..route("shop.test", &[echo("web").await]) }]).await;
+    for name in ["if-match", "if-none-match"] {
+        let page = running.ask(get("shop.test", "/").header(name, "\"a-smr-gzip\", \"b\"")).await;
+        assert_eq!(page.header(&format!("seen-{name}")), "\"a\", \"b\"");
+    }
+
+    let (cached, _backend) =
+        begin(&[GZIP, ("if-none-match", "\"a-smr-gzip\"")], "304 Same\r\netag: \"a\"").await;
+    assert_eq!(cached.headers()["etag"], "\"a-smr-gzip\"");
+}
+
+#[tokio::test]
+async fn head_and_ranges_have_the_headers_of_the_whole_response() {
+    let (part, _backend) =
+        begin(&[GZIP, ("range", "bytes=0-1")], "206 Part\r\ncontent-type: text/css").await;
+    assert_eq!(part.headers()["vary"], "Accept-Encoding");
+
+    let (listener, address) = listen().await;
+    serve(listener, async |_, _| {
+        Response::builder().header("content-type", "text/css").body(full("a".repeat(2000))).unwrap()
+    });
+    let running = start(vec![Route { compress: true, ..route("shop.test", &[address]) }]).await;
+    let head = running.ask(get("shop.test", "/").method("HEAD").header(GZIP.0, GZIP.1)).await;
+    assert_eq!(["content-encoding", "content-length"].map(|it| head.header(it)), ["gzip", ""]);
 }

@@ -133,3 +133,53 @@ async fn headers_are_added_replaced_and_removed() {
     let page = running.ask(get("shop.test", "/")).await;
     assert_eq!(["backend", "seen-host", "new"].map(|it| page.header(it)), ["", "a", "b"]);
 }
+
+#[tokio::test]
+async fn refusals_get_the_headers_of_the_route_but_are_not_cached_like_the_site() {
+    let headers = [
+        ("Access-Control-Allow-Origin", "*"),
+        ("Cache-Control", "max-age=9"),
+        ("Content-Type", ""),
+    ];
+    let headers = headers.map(|(name, it)| (name.into(), it.into())).into();
+    let site = Route { headers, ..guarded().await };
+    let closed = Route { host: "closed.test".into(), allow: Some(Vec::new()), ..site.clone() };
+    let running = start(vec![site, closed, auth_server().await]).await;
+
+    for (host, status, caching) in [("shop.test", 302, ""), ("closed.test", 403, "no-store")] {
+        let page = running.ask(get(host, "/")).await;
+        let seen = ["access-control-allow-origin", "cache-control"].map(|it| page.header(it));
+        assert_eq!((page.status, seen), (status, ["*", caching]));
+        assert_eq!(page.header("content-type").is_empty(), status == 302);
+    }
+}
+
+#[tokio::test]
+async fn only_the_auth_server_takes_part_in_proxy_authentication() {
+    let (listener, address) = listen().await;
+    serve(listener, async |request, _| {
+        let status = if request.headers().contains_key("proxy-authorization") { 200 } else { 407 };
+        Response::builder()
+            .status(status)
+            .header("proxy-authenticate", "Basic")
+            .body(full(""))
+            .unwrap()
+    });
+    let auth = Route { path: "/check".into(), ..route("auth.test", &[address]) };
+    let running = start(vec![guarded().await, auth]).await;
+
+    let denied = running.ask(get("shop.test", "/")).await;
+    assert_eq!((denied.status, denied.header("proxy-authenticate")), (407, "Basic"));
+    let admitted =
+        running.ask(get("shop.test", "/").header("proxy-authorization", "Basic YTpi")).await;
+    assert_eq!((admitted.status, admitted.header("seen-proxy-authorization")), (200, ""));
+}
+
+#[tokio::test]
+async fn a_login_page_in_place_of_the_check_is_found() {
+    let login_page = Route { path: "/check".into(), ..route("auth.test", &[echo("login").await]) };
+    for (auth, open) in [(auth_server().await, vec![]), (login_page, vec![""])] {
+        let running = start(vec![guarded().await, auth]).await;
+        assert_eq!(running.proxy.paths_open_to_strangers("shop.test").await, open);
+    }
+}

@@ -17,3 +17,4 @@ mod streams;
 mod support;
 mod telemetry;
 mod tls;
+mod uploads;

@@ -44,7 +44,8 @@ async fn the_path_is_forwarded_unchanged_unless_it_is_stripped() {
 #[tokio::test]
 async fn a_protected_path_needs_its_password_however_it_is_spelled() {
     let backend = [echo("web").await];
-    let auth = Some(BasicAuth { user: "ann".into(), password: "secret".into() });
+    let auth =
+        Some(BasicAuth { user: "ann".into(), password: "secret".into(), ..BasicAuth::default() });
     let admin = Route { path: "/admin".into(), auth, ..route("shop.test", &backend) };
     assert!(!format!("{admin:?}").contains("secret"));
     let running = start(vec![route("shop.test", &backend), admin]).await;
@@ -145,4 +146,28 @@ async fn an_external_name_does_not_lead_to_loopback() {
     let running = start_with(routes, |it| it.limits.backend_wait = SHORT).await;
     assert_eq!(running.ask(get("address.test", "/")).await.header("backend"), "nas");
     running.assert_unavailable("name.test", "loopback").await;
+}
+
+#[tokio::test]
+async fn a_host_without_guards_serves_other_spellings_from_its_root() {
+    let api =
+        Route { path: "/api".into(), add_slash: true, ..route("shop.test", &[echo("api").await]) };
+    let running = start(vec![route("shop.test", &[echo("web").await]), api]).await;
+    for path in ["/API", "//api/users"] {
+        assert_eq!(running.ask(get("shop.test", path)).await.header("backend"), "web", "{path}");
+    }
+    // Only `/api` of that backend is published.
+    running.ask(get("shop.test", "/api/../admin")).await.assert(400, "ambiguous");
+
+    assert_eq!(running.ask(get("shop.test", "/api?a")).await.header("location"), "/api/?a");
+    assert_eq!(running.ask(get("shop.test", "/api/")).await.header("backend"), "api");
+}
+
+#[tokio::test]
+async fn a_redirect_to_a_path_keeps_the_query_unless_it_has_one() {
+    for (target, location) in [("/b", "/b?q=1"), ("/b#c", "/b?q=1#c"), ("/b?own", "/b?own")] {
+        let redirect = route_to("shop.test", Target::Redirect(format!("https://new.test{target}")));
+        let page = start(vec![redirect]).await.ask(get("shop.test", "/a?q=1")).await;
+        assert_eq!(page.header("location"), format!("https://new.test{location}"));
+    }
 }

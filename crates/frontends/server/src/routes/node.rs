@@ -63,6 +63,13 @@ pub(super) async fn network(State(api): State<Api>) -> Result<Json<NetworkStatus
     Ok(Json(api.runtime.network.status().await?))
 }
 
+pub(super) async fn check_guards(
+    State(api): State<Api>,
+    Path(path): Path<HostPath>,
+) -> Result<Json<smr_wire::GuardCheck>, Failure> {
+    Ok(Json(api.runtime.network.check_guards(&path.host).await?))
+}
+
 pub(super) async fn trace(
     State(api): State<Api>,
     Path(path): Path<HostPath>,

@@ -86,6 +86,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/gitops/g/main/commits", CHANGE),
     ("GET", "/api/v1/routes", READ),
     ("POST", "/api/v1/routes/shop.test/renew", CHANGE),
+    ("POST", "/api/v1/routes/shop.test/check", CHANGE),
     ("GET", "/api/v1/cluster/web-root", READ),
     ("GET", "/api/v1/cluster/acme", "admin"),
     ("PATCH", "/api/v1/cluster/acme", "admin"),

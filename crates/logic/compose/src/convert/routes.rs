@@ -1,18 +1,17 @@
-//! The routes of a service: `x-routes`, the label `io.smr.routes`, uncloud's `x-ports`, and the
-//! settings of other proxies.
+//! The routes of a service: `x-routes`, the label `io.smr.routes`, and uncloud's `x-ports`.
 
 use serde_json::{Value, json};
 use smr_model::{
-    ROUTES_LABEL, SourceName, parse_value, routes_in_label,
-    spec::{Port as ListedPort, Route, RouteTls},
+    ROUTES_LABEL, routes_in_label,
+    spec::{Route, RouteTls},
 };
 
-use super::{Converter, proxies};
+use super::Converter;
 use crate::{
     collection::Item as _,
     document::{Map, Yaml},
     location::{Located, SourceLocation},
-    port::{Port, parse_range},
+    port::Port,
     service::Service,
 };
 
@@ -98,10 +97,10 @@ impl Converter<'_> {
         let labelled = self.routes_of_label(name, service);
         items.extend(labelled.iter().map(|it| item(&shortest_form(it), &it.location)));
         if service.x_smr.is_some() {
-            let requested = self.routes_of_traefik(name, service);
+            let requested = self.requested_proxy_routes(name, service);
             items.extend(requested.iter().map(|it| item(&shortest_form(it), &it.location)));
         } else if service.x_routes.is_none() && more.is_empty() && labelled.is_empty() {
-            let adopted = self.routes_of_other_proxies(name, service);
+            let adopted = self.suggest_proxy_routes(name, service);
             items.extend(adopted.iter().map(|it| item(&shortest_form(it), &it.location)));
         }
         let first = items.first().and_then(|(_, location)| location.clone());
@@ -149,72 +148,6 @@ impl Converter<'_> {
         let located = |value| Located { location: label.location.clone(), value };
         routes.into_iter().filter(|it| !is_written(it)).map(located).collect()
     }
-
-    /// Returns the routes in Traefik's labels, as requested by `x-smr: {labels: traefik}`.
-    fn routes_of_traefik(&mut self, name: &str, service: &Service) -> Vec<Located<Route>> {
-        let Some(option) = &service.x_smr else { return Vec::new() };
-        if option.0 != json!({"labels": "traefik"}) {
-            let hint = "the only setting is `x-smr: {labels: traefik}`";
-            self.error(name, "x-smr", &option.location, "unknown setting", hint);
-            return Vec::new();
-        }
-        // Like Traefik, ignore a service without routers: the option may come from a shared anchor.
-        let Some(mut found) = proxies::find_traefik(service) else { return Vec::new() };
-        // Leaving out a middleware could remove a password check.
-        if !found.untranslated.is_empty() {
-            let words: Vec<String> = found.untranslated.into_iter().collect();
-            let message = format!("`{}` cannot be translated", words.join("`, `"));
-            let hint = "write `x-routes` instead of `x-smr`; a route can have `forwardAuth`, `auth`, `allow`, `headers` and `compress`";
-            self.error(name, found.field, &found.location, &message, hint);
-            return Vec::new();
-        }
-        let listed = listed_ports(service);
-        for route in &mut found.routes {
-            choose_port(route, &listed);
-        }
-        let located = |value| Located { location: found.location.clone(), value };
-        found.routes.into_iter().map(located).collect()
-    }
-
-    /// Reports the routes that another proxy would read from the service, and returns the routes to
-    /// add to the definition. Returns none for an apply: the other proxy may still be running, and
-    /// applying an existing file must not start ordering certificates.
-    fn routes_of_other_proxies(&mut self, name: &str, service: &Service) -> Vec<Located<Route>> {
-        let Some(mut found) = proxies::find(service) else { return Vec::new() };
-        let (field, source, at) = (found.field, found.source, found.location.clone());
-        let listed = listed_ports(service);
-        for route in &mut found.routes {
-            choose_port(route, &listed);
-        }
-        if found.routes.is_empty() || !are_valid(&found.routes, service) {
-            let message =
-                format!("{source} are not read by the cluster, and have no equivalent route");
-            self.note(name, field, &at, &message, "keep that proxy, or write `x-routes`");
-            return Vec::new();
-        }
-        let forms: Vec<String> = found.routes.iter().map(|it| flow(&shortest_form(it))).collect();
-        let line = format!("`x-routes: [{}]`", forms.join(", "));
-        let untranslated: Vec<&str> = found.untranslated.iter().map(String::as_str).collect();
-        // Leaving out a middleware could remove a password check, so the user has to decide.
-        let hint = match (untranslated.as_slice(), &self.http_publisher) {
-            ([], None) if self.convert_options.is_standalone => {
-                let message = format!("{source} were converted to `routes`");
-                self.note(name, field, &at, &message, "");
-                let located = |value| Located { location: at.clone(), value };
-                return found.routes.into_iter().map(located).collect();
-            }
-            ([], None) => format!("{line} does the same without another proxy"),
-            ([], Some(proxy)) => {
-                format!("{line} does the same once `{proxy}` no longer publishes ports 80 and 443")
-            }
-            (words, _) => format!(
-                "{line} needs no other proxy, but does not replace `{}`; protect it with `forwardAuth`, `auth` or `allow`",
-                words.join("`, `")
-            ),
-        };
-        self.note(name, field, &at, &format!("{source} are not read by the cluster"), &hint);
-        Vec::new()
-    }
 }
 
 /// Returns whether a service publishes a port that routes need.
@@ -223,56 +156,10 @@ pub(super) fn publishes_http(service: &Service) -> bool {
     ports.any(|port| port.transport() == "tcp" && matches!(port.host(), "80" | "443"))
 }
 
-/// Returns the container ports of `ports` and `expose`.
-fn listed_ports(service: &Service) -> Vec<ListedPort> {
-    let published = service.ports.iter().flat_map(|it| &it.0);
-    let published = published.map(|it| format!("{}/{}", it.container(), it.transport()));
-    let exposed = service.expose.iter().flat_map(|it| &it.0).map(|it| it.value.clone());
-    published
-        .chain(exposed)
-        .map(|container| ListedPort { container, ..ListedPort::default() })
-        .collect()
-}
-
-/// Omits a route's port if it is the default. If the route has no port and several are listed,
-/// chooses the lowest, as the other proxies do.
-fn choose_port(route: &mut Route, listed: &[ListedPort]) {
-    match (Route { protocol: route.protocol, ..Route::default() }).container_port(listed) {
-        Some(default) if route.port == default.to_string() => route.port.clear(),
-        None if route.port.is_empty() => {
-            let ranges = listed.iter().map(|it| parse_range(it.container.trim_end_matches("/tcp")));
-            let lowest = ranges.flatten().map(|(first, _)| first).min();
-            route.port = lowest.map(|port| port.to_string()).unwrap_or_default();
-        }
-        _ => {}
-    }
-}
-
-/// Returns whether these routes would pass validation in the service's definition.
-fn are_valid(routes: &[Route], service: &Service) -> bool {
-    let mode = service.network_mode.as_ref().map(|it| it.replace("service:", "container:"));
-    let spec = json!({"image": "image", "network_mode": mode, "routes": routes});
-    let document = json!({"kind": "containers", "meta": {"group": "g", "name": "n"}, "spec": spec});
-    !parse_value(&document, &SourceName::new("")).has_errors()
-}
-
 /// Returns `HOST/PATH` for a route without options, otherwise its mapping.
-fn shortest_form(route: &Route) -> Value {
+pub(super) fn shortest_form(route: &Route) -> Value {
     let plain = Route { host: route.host.clone(), path: route.path.clone(), ..Route::default() };
     if *route == plain { route.key().into() } else { json!(route) }
-}
-
-/// Formats a route on one line, to be pasted into a Compose file.
-fn flow(value: &Value) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "./-_".contains(c);
-    match value {
-        Value::String(text) if text.chars().all(is_plain) => text.clone(),
-        Value::Object(fields) => {
-            let fields = fields.iter().map(|(name, value)| format!("{name}: {}", flow(value)));
-            format!("{{{}}}", fields.collect::<Vec<_>>().join(", "))
-        }
-        other => other.to_string(),
-    }
 }
 
 pub(super) fn yaml(value: &Value) -> Yaml {

@@ -138,7 +138,10 @@ fn apply_suggests_the_routes_that_convert_writes() {
     ] {
         let (spec, messages) = applied(fields);
         assert_eq!(spec.get("routes"), None);
-        assert!(messages.contains(&format!("`x-routes: {line}` does the same")), "{messages}");
+        assert!(
+            messages.contains(&format!("`x-routes: {line}` serves the site; `a.test")),
+            "{messages}"
+        );
         let (followed, messages) = applied(&format!("{fields}\nx-routes: {line}"));
         assert_eq!(messages, "");
         let (written, messages) = converted(&[&service(fields)], true);
@@ -179,7 +182,11 @@ fn convert_writes_no_route_that_is_incomplete_or_could_not_be_applied() {
 fn apply_follows_traefiks_labels_on_request_unless_a_setting_would_be_lost() {
     let request = "x-smr: {labels: traefik}\n";
     let (spec, messages) = applied(&format!("{request}{TRAEFIK}"));
-    assert_eq!((spec["routes"].as_array().map(Vec::len), messages.as_str()), (Some(2), ""));
+    assert_eq!(spec["routes"].as_array().map(Vec::len), Some(2));
+    assert!(
+        messages.contains("`a.test` are public, and the proxy's own configuration"),
+        "{messages}"
+    );
     assert_eq!(spec["routes"], converted(&[&service(TRAEFIK)], true).0["routes"]);
     assert_eq!(
         applied(&format!("{request}environment: [VIRTUAL_HOST=a.test]")).0.get("routes"),
@@ -190,7 +197,7 @@ fn apply_follows_traefiks_labels_on_request_unless_a_setting_would_be_lost() {
             format!("{request}{TRAEFIK}\n  traefik.http.routers.web.middlewares: sso@file"),
             "`sso@file`",
         ),
-        ("x-smr: {labels: caddy}".to_owned(), "unknown setting"),
+        ("x-smr: {labels: haproxy}".to_owned(), "unknown setting"),
     ] {
         let errors = try_convert(&[&service(&fields)], false).unwrap_err();
         assert!(errors.contains(message), "{errors}");
@@ -217,5 +224,166 @@ fn the_label_has_the_syntax_of_x_routes_and_yields_to_it() {
     {
         let message = try_convert(&[&service(&label(wrong))], false).unwrap_err();
         assert!(message.contains("the label `io.smr.routes`"), "{message}");
+    }
+}
+
+/// Returns the routes of a service with these labels of Traefik, one on each line, or the errors.
+fn translated(labels: &str, more: &str) -> Result<(Value, String), String> {
+    let line = |label: &str| format!("\n  - {}", json!(format!("traefik.http.{}", label.trim())));
+    let labels: String = labels.lines().map(line).collect();
+    let text = service(&format!("x-smr: {{labels: traefik}}\nlabels:{labels}")) + more;
+    try_convert(&[&text], false).map(|(mut spec, messages)| (spec["routes"].take(), messages))
+}
+
+const SITE: &str = "routers.site.rule=Host(`a.test`)";
+const OFFICE: &str = "middlewares.office.ipAllowList.sourceRange=192.0.2.0/24";
+
+#[test]
+fn middlewares_of_the_project_become_fields() {
+    let login = "  login:\n    image: login\n    labels:
+      traefik.http.routers.login.rule: Host(`login.test`)
+      traefik.http.middlewares.sso.forwardauth.address: http://login:9091/check
+      traefik.http.middlewares.sso.forwardauth.authResponseHeaders: Remote-User, Remote-Groups\n";
+    let labels = format!(
+        "{SITE}\n{OFFICE}
+        routers.site.middlewares=all,sso@docker
+        routers.site.observability.tracing=false
+        middlewares.all.chain.middlewares=office,safe,small,limit
+        middlewares.safe.headers.stsSeconds=600
+        middlewares.safe.headers.stsPreload=true
+        middlewares.safe.headers.frameDeny=true
+        middlewares.safe.headers.customResponseHeaders.Server=
+        middlewares.small.compress=true
+        middlewares.limit.buffering.maxRequestBodyBytes=1024
+        services.site.loadbalancer.sticky.cookie.name=s"
+    );
+    let (mut routes, messages) = translated(&labels, login).unwrap();
+
+    assert!(routes[0].as_object_mut().unwrap().remove("maxBody").is_some());
+    let expected = json!([{
+        "host": "a.test",
+        "sticky": true,
+        "forwardAuth": {"url": "https://login.test/check", "headers": ["Remote-User", "Remote-Groups"]},
+        "allow": ["192.0.2.0/24"],
+        "headers": {"Server": "", "Strict-Transport-Security": "max-age=600; preload", "X-Frame-Options": "DENY"},
+        "compress": true,
+    }]);
+    assert_eq!(routes, expected);
+    assert!(
+        messages.contains("no equivalent of `traefik.http.routers.site.observability.tracing`"),
+        "{messages}"
+    );
+}
+
+#[test]
+fn what_may_restrict_access_is_refused_until_it_is_ignored() {
+    for (labels, named) in [
+        ("routers.site.entrypoints=tailnet", "the entry point `tailnet` may be private"),
+        ("routers.site.tls.options=mtls@file", "client certificate"),
+        ("routers.site.service=nas@file", "another container"),
+        ("routers.site.somethingnew=1", "`traefik.http.routers.site.somethingnew`"),
+        ("routers.site.middlewares=a\nmiddlewares.a.plugin.geoblock.countries=CH", "geoblock"),
+        ("routers.site.middlewares=a\nmiddlewares.a.chain.middlewares=a,a", "at most 100"),
+        (
+            "routers.site.middlewares=a\nmiddlewares.a.forwardauth.address=http://sso:4181",
+            "needs a route",
+        ),
+        (
+            "routers.site.middlewares=office\nmiddlewares.office.ipAllowList.ipStrategy.depth=1",
+            "ipStrategy",
+        ),
+        ("routers.site.middlewares=office\nrouters.SITE.middlewares=", "set twice"),
+        (
+            "routers.admin.rule=Host(`a.test`) && PathPrefix(`/admin`)\nrouters.admin.middlewares=office",
+            "it guards `a.test/adminx`",
+        ),
+    ] {
+        let errors = translated(&format!("{SITE}\n{OFFICE}\n{labels}"), "").unwrap_err();
+        assert!(errors.contains(named), "{errors}");
+    }
+
+    let private = "labels: ['traefik.http.routers.a.rule=Host(`a.test`)', traefik.http.routers.a.entryPoints=vpn]";
+    let errors = try_convert(&[&service(&format!("x-smr: {{labels: traefik}}\n{private}"))], false)
+        .unwrap_err();
+    let advice = errors.split('`').rfind(|part| part.starts_with("x-smr: ")).unwrap();
+    assert_eq!(applied(&format!("{advice}\n{private}")).0["routes"], json!([{"host": "a.test"}]));
+}
+
+#[test]
+fn a_router_with_a_higher_priority_keeps_its_guard_on_longer_paths() {
+    let labels = format!(
+        "{SITE}\n{OFFICE}\nrouters.site.middlewares=office\nrouters.hook.rule=Host(`a.test`) && PathPrefix(`/hook`)"
+    );
+    let guarded = json!({"host": "a.test", "allow": ["192.0.2.0/24"]});
+    assert_eq!(
+        translated(&labels, "").unwrap().0,
+        json!([{"host": "a.test", "path": "/hook"}, guarded])
+    );
+    assert_eq!(
+        translated(&format!("{labels}\nrouters.site.priority=999"), "").unwrap().0,
+        json!([guarded])
+    );
+}
+
+#[test]
+fn caddy_and_nginx_proxy_are_translated_on_request() {
+    let hash = format!("$$2a$$05$${}", "a".repeat(53));
+    let caddy = format!(
+        "x-smr: {{labels: caddy}}\nlabels: {{caddy: a.test, caddy.reverse_proxy: '{{{{upstreams}}}}', \
+         caddy.encode: gzip, caddy.header.X-Robots-Tag: none, caddy.basic_auth.Ann: {hash}"
+    );
+    let auth = json!({"group": "shop", "name": "web-caddy"});
+    assert_eq!(
+        applied(&format!("{caddy}}}")).0["routes"],
+        json!([{"host": "a.test", "auth": auth, "headers": {"X-Robots-Tag": "none"}, "compress": true}])
+    );
+
+    let nginx =
+        "x-smr: {labels: nginx-proxy}\nenvironment: {VIRTUAL_HOST: a.test, HTTPS_METHOD: nohttps";
+    assert_eq!(
+        applied(&format!("{nginx}}}")).0["routes"],
+        json!([{"host": "a.test", "tls": "off"}])
+    );
+
+    for (fields, named) in [
+        (format!("{caddy}, caddy.basic_auth: /admin/*}}"), "`caddy.basic_auth`"),
+        (format!("{caddy}, caddy.import: private}}"), "`caddy.import`"),
+        (format!("{nginx}, NETWORK_ACCESS: internal}}"), "`NETWORK_ACCESS`"),
+        (
+            format!("{nginx}}}\nlabels: [com.github.nginx-proxy.nginx-proxy.ssl_verify_client=on]"),
+            "ssl_verify_client",
+        ),
+    ] {
+        let errors = try_convert(&[&service(&fields)], false).unwrap_err();
+        assert!(errors.contains(named), "{errors}");
+    }
+}
+
+#[test]
+fn a_redirect_to_the_final_slash_joins_the_route_of_that_path() {
+    let routes = "x-routes: [{host: a.test, path: /app/, stripPath: true}, {host: a.test, path: /app, redirect: 'https://a.test/app/'}]";
+    let expected = json!([{"host": "a.test", "path": "/app", "stripPath": true, "addSlash": true}]);
+    assert_eq!(applied(routes).0["routes"], expected);
+}
+
+#[test]
+fn a_guard_that_keeps_nobody_out_gets_a_warning() {
+    let warnings = |ports: &str, allow: &str| {
+        let spec = format!(
+            "{{image: web, ports: [{ports}], routes: [{{host: a.test, allow: [{allow}]}}]}}"
+        );
+        let text = format!("kind: containers\nmeta: {{group: g, name: n}}\nspec: {spec}");
+        parse(&text, &SourceName::new(""))
+            .issues
+            .iter()
+            .map(ToString::to_string)
+            .collect::<String>()
+    };
+    assert!(warnings("'8080:80'", "10.0.0.1").contains("`8080` bypasses the guard of `a.test`"));
+    assert!(warnings("", "0.0.0.0/0").contains("admits everybody"));
+
+    let limited = "{container: '80', host: '81', mode: ingress, allow: [10.0.0.1]}";
+    for ports in ["'127.0.0.1:8080:80'", "{container: '80'}", limited] {
+        assert_eq!(warnings(ports, "10.0.0.1"), "", "{ports}");
     }
 }

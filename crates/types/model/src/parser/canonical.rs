@@ -63,6 +63,36 @@ fn containers(spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
     variables(spec, root, walk);
     if let Some(Value::Array(routes)) = spec.get_mut("routes") {
         routes.iter_mut().for_each(route);
+        merge_slash_redirects(routes);
+    }
+}
+
+/// Turns a redirect from `/app` to `/app/` into the `addSlash` of the route for `/app/`. Both have
+/// the same prefix, which only one route can have.
+fn merge_slash_redirects(routes: &mut Vec<Value>) {
+    /// Validation refuses far fewer routes, and each redirect searches all of them.
+    const MAX_ROUTES: usize = 1000;
+    const REDIRECT_FIELDS: [&str; 5] = ["host", "path", "redirect", "tls", "certificate"];
+
+    let adds_slash = |route: &Value| {
+        let (host, path) = (route["host"].as_str()?, route["path"].as_str()?);
+        let (_, target) = route["redirect"].as_str()?.split_once("://")?;
+        let is_plain = route.as_object()?.keys().all(|it| REDIRECT_FIELDS.contains(&it.as_str()));
+        Some(is_plain && !path.is_empty() && target == format!("{host}{path}/"))
+    };
+
+    for index in (0..routes.len().min(MAX_ROUTES)).rev() {
+        let redirect = &routes[index];
+        let is_sibling = |it: &Value| {
+            it.get("redirect").is_none()
+                && ["host", "path"].iter().all(|name| it[name] == redirect[name])
+        };
+        if adds_slash(redirect) == Some(true)
+            && let Some(sibling) = routes.iter().position(is_sibling)
+        {
+            routes[sibling]["addSlash"] = Value::Bool(true);
+            routes.remove(index);
+        }
     }
 }
 

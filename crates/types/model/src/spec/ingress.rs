@@ -97,6 +97,9 @@ pub struct Route {
     /// Removes `path` from the request before forwarding it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub strip_path: bool,
+    /// Redirects a request for exactly `path` to `path` with a final slash, so that relative links work.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub add_slash: bool,
     /// How long to wait for the response to begin; 60s when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<GoDuration>,

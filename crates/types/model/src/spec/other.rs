@@ -173,6 +173,9 @@ pub struct HttpauthSpec {
     pub username: String,
     /// Password.
     pub password: String,
+    /// Further users of routes, as the lines of an htpasswd file: `NAME:HASH`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub htpasswd: String,
 }
 
 impl fmt::Debug for CertkeySpec {

@@ -302,8 +302,31 @@ fn is_folded_pem(text: &str) -> bool {
 }
 
 pub(super) fn httpauth(spec: &HttpauthSpec, problems: &mut Problems) {
+    const MAX_HASHED_USERS: usize = 1000;
+
+    let users = spec.hashed_users().filter(|_| spec.htpasswd != crate::MASK);
+    for (index, (name, hash)) in users.enumerate() {
+        let problem = match crate::htpasswd::check_hash(hash) {
+            _ if index == MAX_HASHED_USERS => "exceeds the limit of 1000 users",
+            _ if name.is_empty() => "has no name",
+            Err(problem) => problem,
+            Ok(()) => continue,
+        };
+        let hint = "`htpasswd -nB NAME` prints a line; a Compose file writes each `$` as `$$`, a definition does not";
+        problems.error("spec.htpasswd", format!("entry {} {problem}", index + 1), hint);
+        break;
+    }
+    if crate::htpasswd::check_hash(&spec.password).is_ok() {
+        let message = "looks like a hash, but is taken as the password itself";
+        problems.warning("spec.password", message, "write `htpasswd: NAME:HASH` instead");
+    }
+
     if spec.username.is_empty() {
-        problems.error("spec.username", "is empty", "");
+        if spec.hashed_users().next().is_none() {
+            problems.error("spec.username", "is missing", "set it and `password`, or `htpasswd`");
+        } else if !spec.password.is_empty() {
+            problems.error("spec.password", "needs a `username`", "");
+        }
     } else if spec.username.contains(':') && !is_template(&spec.username) {
         problems.error(
             "spec.username",

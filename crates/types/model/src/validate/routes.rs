@@ -36,6 +36,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         destination(route, spec, &at, problems);
         security(route, &at, problems);
         super::route_guards::all(route, &at, problems);
+        super::route_guards::bypassing_ports(route, spec, &at, problems);
         duplicates(route, &spec.routes[..index], &at, problems);
         if is_redirect_loop(route, &routes) {
             let message = format!("`{}` redirects back to this route", route.redirect);
@@ -123,8 +124,9 @@ fn host(route: &Route, at: &str, problems: &mut Problems) {
 fn path(route: &Route, at: &str, problems: &mut Problems) {
     let path = route.path.as_str();
     if path.is_empty() {
-        if route.strip_path {
-            problems.warning(format!("{at}.stripPath"), "has no effect without `path`", "");
+        let options = [("stripPath", route.strip_path), ("addSlash", route.add_slash)];
+        for (field, _) in options.into_iter().filter(|(_, is_set)| *is_set) {
+            problems.warning(format!("{at}.{field}"), "has no effect without `path`", "");
         }
         return;
     }

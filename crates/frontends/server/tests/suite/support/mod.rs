@@ -300,6 +300,10 @@ impl NetworkControl for Pretend {
         Ok(NetworkTrace { host: host.to_owned(), ..NetworkTrace::default() })
     }
 
+    async fn check_guards(&self, _: &str) -> Result<smr_wire::GuardCheck, ApiError> {
+        Ok(smr_wire::GuardCheck::default())
+    }
+
     async fn check_range(&self, _: &NetworkRange) -> Result<NetworkFit, ApiError> {
         Ok(NetworkFit::default())
     }
