@@ -247,16 +247,18 @@ fn a_translated_route_turns_away_whom_traefik_turns_away() -> Result<()> {
     }
 
     for (site, visitor) in sites.iter().flat_map(|site| VISITORS.map(|it| (site, it))) {
-        let [ours, plain, secure] =
-            ["http:80", "http:8000", "https:8443"].map(|it| served(&lab, it, &site.name, visitor));
+        let ours = served(&lab, "http:80", &site.name, visitor);
+        let public = ["http:8000", "https:8000", "http:8443", "https:8443"];
+        let theirs = public.map(|origin| served(&lab, origin, &site.name, visitor));
+        let they_serve = |index: usize| theirs.iter().any(|paths| paths[index]);
+
         for (index, path) in PATHS.into_iter().enumerate() {
-            let (ours, theirs) = (ours[index], plain[index] || secure[index]);
+            let (ours, theirs) = (ours[index], they_serve(index));
             let context = format!("{path} for {visitor:?}: {:#?}", site.labels);
             // The route for `/a/` also serves `/a`, which then needs the same guard.
             let is_bare_prefix = site.labels.values().any(|it| it.contains(&format!("`{path}/`")));
-            let is_served_below = || plain[1] || secure[1];
 
-            assert!(!ours || theirs || (is_bare_prefix && is_served_below()), "we admit {context}");
+            assert!(!ours || theirs || (is_bare_prefix && they_serve(1)), "we admit {context}");
             if site.is_supported && (path == "/" || path.ends_with("/x")) {
                 assert_eq!(ours, theirs, "{context}");
             }

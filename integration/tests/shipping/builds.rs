@@ -39,7 +39,7 @@ services:
       sbom: true
       secrets: [{source: key, target: other}]
       shm_size: 64m
-      ssh: [default, key=/id]
+      ssh: [key=~/id]
       tags: [other]
       target: run
       ulimits: {nofile: {soft: 1024, hard: 2048}}
@@ -74,16 +74,21 @@ fn the_bake_file_means_what_that_of_compose_means_or_the_manual_says_otherwise()
         assert!(EVERY_FIELD.contains(&format!("{field}: ")), "`{field}` is not compared");
     }
     developer.write("compose.yaml", EVERY_FIELD)?;
-    developer.ok("mkdir files; echo FROM_ENV=yes >.env")?;
+    developer.ok("mkdir files; echo FROM_ENV=yes >.env; openssl genrsa -traditional -out ~/id")?;
 
     let compose = Version::Newer.program()?;
-    let theirs = format!("{} build --print | docker buildx bake -f - --print", compose.display());
+    // Only later versions know this field.
+    let theirs = format!(
+        "grep -v no_cache_filter compose.yaml | {} -f - build --print | docker buildx bake -f - --print",
+        compose.display()
+    );
     let theirs = targets(&developer.ok(&theirs)?.stdout)?;
     // This `docker` prints the file instead of building it.
     let ours = r#"real=$(command -v docker)
         printf '#!/bin/sh\n[ "$2" != bake ] || exec %s "$@" --print >~/printed\nexec %s "$@"' $real $real >~/docker
         chmod +x ~/docker; smrctl apply . --build || cat ~/printed"#;
-    let ours = targets(&developer.ok(ours)?.stdout)?;
+    let mut ours = targets(&developer.ok(ours)?.stdout)?;
+    assert_eq!(ours[1]["no-cache-filter"].take(), json!(["run"]));
 
     let mut differences = BTreeSet::new();
     for (ours, theirs) in ours.iter().zip(&theirs) {

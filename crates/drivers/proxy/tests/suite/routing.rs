@@ -121,7 +121,9 @@ async fn redirects_keep_the_path_unless_their_url_has_one() {
     for (target, location) in [
         ("shop.test", "http://shop.test//a?b"),
         ("https://shop.test:8443", "https://shop.test:8443//a?b"),
-        ("https://shop.test/moved", "https://shop.test/moved"),
+        ("https://shop.test/moved", "https://shop.test/moved?b"),
+        ("https://shop.test/moved#c", "https://shop.test/moved?b#c"),
+        ("https://shop.test/moved?own", "https://shop.test/moved?own"),
     ] {
         let running = start(vec![route_to("www.test", Target::Redirect(target.into()))]).await;
         let answer = running.ask(get("www.test", "//a?b")).await;
@@ -161,13 +163,4 @@ async fn a_host_without_guards_serves_other_spellings_from_its_root() {
 
     assert_eq!(running.ask(get("shop.test", "/api?a")).await.header("location"), "/api/?a");
     assert_eq!(running.ask(get("shop.test", "/api/")).await.header("backend"), "api");
-}
-
-#[tokio::test]
-async fn a_redirect_to_a_path_keeps_the_query_unless_it_has_one() {
-    for (target, location) in [("/b", "/b?q=1"), ("/b#c", "/b?q=1#c"), ("/b?own", "/b?own")] {
-        let redirect = route_to("shop.test", Target::Redirect(format!("https://new.test{target}")));
-        let page = start(vec![redirect]).await.ask(get("shop.test", "/a?q=1")).await;
-        assert_eq!(page.header("location"), format!("https://new.test{location}"));
-    }
 }
