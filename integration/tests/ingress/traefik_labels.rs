@@ -78,7 +78,8 @@ impl Site {
                 [(0, "", is_root_guarded), (1, prefix, !is_root_guarded)]
             {
                 let guard = is_guarded.then(|| *random.pick(&GUARDS));
-                let middlewares = Vec::from_iter(guard.into_iter().chain([*random.pick(&OPTIONS)]));
+                let middlewares: Vec<_> =
+                    guard.into_iter().chain([*random.pick(&OPTIONS)]).collect();
                 site.add_router(number, path, &middlewares, random);
             }
             return site;
@@ -92,7 +93,7 @@ impl Site {
             let router = site.add_router(
                 number,
                 path,
-                &Vec::from_iter(middlewares.into_iter().flatten()),
+                &middlewares.into_iter().flatten().collect::<Vec<_>>(),
                 random,
             );
             for option in ROUTER_OPTIONS.iter().filter(|_| random.chance(12)) {
@@ -233,9 +234,8 @@ fn served(lab: &Lab, origin: &str, host: &str, visitor: &[&str]) -> Vec<bool> {
 fn a_translated_route_turns_away_whom_traefik_turns_away() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
     let (node, mut random) = (Node::start(&lab, "")?, Random::new(smr_testkit::seed()));
-    let mut sites = Vec::from_iter(
-        (0..smr_testkit::size(60, 600) as u64).map(|it| Site::generate(it, &mut random)),
-    );
+    let numbers = 0..smr_testkit::size(60, 600) as u64;
+    let mut sites: Vec<_> = numbers.map(|it| Site::generate(it, &mut random)).collect();
 
     let mut definitions = Vec::new();
     sites.retain(|site| site.translate(&node).unwrap().map(|it| definitions.extend(it)).is_some());

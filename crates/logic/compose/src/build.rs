@@ -209,7 +209,7 @@ fn targets_with_bases(
 /// Returns the targets that a target starts from, directly or through others.
 fn all_bases<'t>(targets: &'t BTreeMap<String, Target>, name: &str) -> BTreeSet<&'t str> {
     let bases_of = |name: &str| targets.get(name).into_iter().flat_map(Target::bases);
-    let (mut found, mut pending) = (BTreeSet::new(), Vec::from_iter(bases_of(name)));
+    let (mut found, mut pending) = (BTreeSet::new(), bases_of(name).collect::<Vec<_>>());
     while let Some(base) = pending.pop() {
         if found.insert(base) {
             pending.extend(bases_of(base));

@@ -43,7 +43,7 @@ async fn candidates(
         return engine.images().await;
     }
 
-    let mut names = BTreeSet::from_iter(references.iter().cloned());
+    let mut names: BTreeSet<_> = references.iter().cloned().collect();
     for reference in references {
         names.extend(copy_name(reference));
         names.extend(reference.split_once('@').map(|(_, digest)| digest.to_owned()));

@@ -369,10 +369,12 @@ impl ImageSource {
         let specs = release.specs();
         let mut mounts = specs.iter().flat_map(|it| &it.volumes);
         let has_data = mounts.any(|it| !it.read_only && it.may_hold_data());
+        let is_step = release.object.definition.step_of().is_some();
         let is_scratch = |path: &String| {
-            specs
-                .iter()
-                .all(|it| it.mobility(DataMount::Image(path), VolumeFacts::NEW) == Mobility::NoData)
+            is_step
+                || specs.iter().all(|it| {
+                    it.mobility(DataMount::Image(path), VolumeFacts::NEW) == Mobility::NoData
+                })
         };
         !has_data
             && !release.images.0.iter().any(|it| it.is_restored)

@@ -114,8 +114,9 @@ fn is_unset(value: &Value) -> bool {
 }
 
 fn csv_field(name: &str, value: &str) -> String {
-    match value.contains([',', '"']) {
-        true => format!("\"{name}={}\"", value.replace('"', "\"\"")),
-        false => format!("{name}={value}"),
+    if value.contains([',', '"']) {
+        format!("\"{name}={}\"", value.replace('"', "\"\""))
+    } else {
+        format!("{name}={value}")
     }
 }

@@ -74,7 +74,7 @@ impl Target {
         for image in dockerfile::images(&text, &target.args, &target.target) {
             let key = context_key(&image);
             let builds_it = |other: &&Buildable<'_>| {
-                let tags = texts(&other.build.tags).into_iter();
+                let tags = texts(other.build.tags.as_ref()).into_iter();
                 tags.chain([other.image.clone()]).any(|tag| context_key(&tag) == key)
             };
             // A service may extend the registry's image of its own name.
@@ -113,7 +113,7 @@ impl Target {
         }
 
         let network = text(&build.network);
-        let mut entitlements = texts(&build.entitlements);
+        let mut entitlements = texts(build.entitlements.as_ref());
         entitlements.extend(is_set(&build.privileged).then(|| "security.insecure".to_owned()));
         entitlements.extend((network == "host").then(|| "network.host".to_owned()));
         entitlements.sort();
@@ -122,19 +122,19 @@ impl Target {
         Self {
             args: args.collect(),
             labels: labels.map(|(name, it)| (name.to_owned(), it.value.to_owned())).collect(),
-            cache_from: texts(&build.cache_from),
-            cache_to: texts(&build.cache_to),
+            cache_from: texts(build.cache_from.as_ref()),
+            cache_to: texts(build.cache_to.as_ref()),
             target: text(&build.target),
             ssh: ssh_keys(build, project),
             pull: is_set(&build.pull),
             no_cache: is_set(&build.no_cache),
-            no_cache_filter: texts(&build.no_cache_filter),
+            no_cache_filter: texts(build.no_cache_filter.as_ref()),
             network,
             shm_size: build.shm_size.as_ref().map(|size| size.0.to_string()).unwrap_or_default(),
             ulimits: ulimits.map(|(name, it)| format!("{name}={}:{}", it.soft, it.hard)).collect(),
             extra_hosts,
             entitlements,
-            platforms: texts(&build.platforms),
+            platforms: texts(build.platforms.as_ref()),
             ..Self::default()
         }
     }
@@ -233,8 +233,8 @@ impl Target {
     }
 }
 
-fn texts(list: &Option<Located<List<String>>>) -> Vec<String> {
-    list.iter().flat_map(|it| &it.0).map(|it| it.value.clone()).collect()
+fn texts(list: Option<&Located<List<String>>>) -> Vec<String> {
+    list.into_iter().flat_map(|it| &it.0).map(|it| it.value.clone()).collect()
 }
 
 fn is_remote(source: &str) -> bool {

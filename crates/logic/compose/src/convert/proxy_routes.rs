@@ -101,12 +101,11 @@ impl Converter<'_> {
             return self.adopt(name, proxy, found);
         }
 
-        let line = match found.logins.is_empty() {
-            true => {
-                format!("`x-routes: {}`", flow(&found.routes.iter().map(shortest_form).collect()))
-            }
+        let line = if found.logins.is_empty() {
+            format!("`x-routes: {}`", flow(&found.routes.iter().map(shortest_form).collect()))
+        } else {
             // Passwords need an object, and must not be printed.
-            false => format!("`x-smr: {{labels: {}}}`", proxy.name()),
+            format!("`x-smr: {{labels: {}}}`", proxy.name())
         };
         let when = self
             .http_publisher

@@ -27,7 +27,7 @@ fn bake(services: &str, selection: &BuildSelection) -> (BakeFile, Value) {
     assert_eq!(issues, "");
 
     let outputs = plans.iter().map(|plan| BakeOutput { plan, platform: None, tag: &plan.name });
-    let file = BakeFile::new(&Vec::from_iter(outputs));
+    let file = BakeFile::new(&outputs.collect::<Vec<_>>());
     let mut parsed: Value = serde_json::from_str(&file.text()).unwrap();
     (file, parsed["target"].take())
 }
@@ -41,7 +41,7 @@ fn secrets_travel_in_the_environment_and_texts_are_no_templates() {
     assert_eq!(targets["shop_web"]["args"], json!({"TOKEN": "s3cret", "A": "$${B}%%{"}));
     assert_eq!(targets["shop_web"]["secret"][0], "id=token,type=env,env=SMR_BUILD_SECRET_0");
     assert_eq!(targets["shop_web"]["ssh"], json!(["key=/home/me/id"]));
-    assert_eq!(Vec::from_iter(file.environment.values()), ["s3cret", ""]);
+    assert_eq!(file.environment.values().collect::<Vec<_>>(), ["s3cret", ""]);
 }
 
 #[test]

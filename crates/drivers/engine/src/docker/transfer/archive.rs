@@ -32,9 +32,10 @@ pub(super) fn for_transfer(
     let end = sender.clone();
     tokio::task::spawn_blocking(move || {
         let mut output = BufWriter::with_capacity(CHUNK_BYTES, GzipWriter(sender));
-        let copied = match names.is_empty() {
-            true => io::copy(&mut chunks, &mut output).and_then(|_| output.flush()),
-            false => copy(chunks, output, &names),
+        let copied = if names.is_empty() {
+            io::copy(&mut chunks, &mut output).and_then(|_| output.flush())
+        } else {
+            copy(chunks, output, &names)
         };
         if let Err(error) = copied {
             // Pass the error on. If the receiver is gone, it no longer matters.

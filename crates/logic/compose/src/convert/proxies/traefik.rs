@@ -85,7 +85,7 @@ impl<'a> TraefikProject<'a> {
     /// Returns the options of a middleware, or why Traefik may know others.
     fn middleware(&self, name: &str) -> Result<&Options<'a>, &'static str> {
         let values = |options: &Options<'a>| {
-            Vec::from_iter(options.iter().map(|(key, it)| (key.clone(), it.text())))
+            options.iter().map(|(key, it)| (key.clone(), it.text())).collect::<Vec<_>>()
         };
         let mut definitions = self.sections().filter_map(|it| it.middlewares.get(name));
         let first = definitions.next().ok_or("no label of this project defines that middleware")?;
@@ -93,10 +93,10 @@ impl<'a> TraefikProject<'a> {
         let is_contradicted =
             self.sections().any(|it| it.others.keys().any(|key| key.starts_with(&prefix)));
 
-        match is_contradicted || definitions.any(|other| values(other) != values(first)) {
-            true => Err("the project defines that middleware in two ways"),
-            false => Ok(first),
+        if is_contradicted || definitions.any(|other| values(other) != values(first)) {
+            return Err("the project defines that middleware in two ways");
         }
+        Ok(first)
     }
 
     /// Returns the host under which a router publishes this port of a Compose service.
@@ -157,7 +157,7 @@ fn router<'a>(
     // Traefik's own dashboard has no equivalent, and a default rule is in its own configuration.
     let is_internal = options.get("service").is_some_and(|it| it.text().ends_with("@internal"));
     let Some(rule) = options.get("rule").filter(|_| !is_internal) else {
-        options.values().for_each(|label| found.drop_setting(label.name));
+        found.dropped.extend(options.values().map(|label| label.name.to_owned()));
         return None;
     };
     let Some(matches) = rule::parse(rule.text()) else {

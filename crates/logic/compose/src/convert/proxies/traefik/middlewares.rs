@@ -144,7 +144,7 @@ impl Chain {
             return found.refuse(label.name, "a route has one login");
         }
         self.route.auth = login(name);
-        let users = || label.text().split(',').map(|user| format!("{}\n", user.trim())).collect();
+        let users = || label.text().split(',').map(str::trim).collect::<Vec<_>>().join("\n");
         found.logins.entry(name.to_owned()).or_insert_with(users);
     }
 
