@@ -202,3 +202,23 @@ volumes: {data: }
         .ok("smrctl apply . --wait --timeout 90s; smrctl exec shop/web -- ls /data/up")
         .map(drop)
 }
+
+#[test]
+fn a_new_worker_waits_for_the_step_and_a_successor_for_the_check_of_its_image() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let (_cluster, developer) = &set_up(&rig, 1)?;
+    let dockerfile = "FROM busybox AS worker\nCOPY index.html /www/\nSTOPSIGNAL SIGKILL\nCMD sleep 3600\n\
+        FROM worker AS web\nHEALTHCHECK --interval=1h CMD wget -qO- http://127.0.0.1/\nCMD sleep 5; httpd -f -h /www";
+    developer.write("Dockerfile", dockerfile)?;
+    let services = "name: shop\nservices:
+  worker: {build: {target: worker}}
+  web: {build: {target: web}, pre_start: [{command: [sh, -c, 'sleep 3; grep -qv bad /www/index.html']}]}";
+    developer.write("compose.yaml", services)?;
+
+    fails(developer, &format!("echo bad >index.html; {SHIP}"), "web-pre-1")?;
+    assert!(rig[1].docker().containers(&json!({"name": ["shop-worker"]}))?.is_empty());
+
+    developer.ok(&format!("echo 1 >index.html; {SHIP}; echo 2 >index.html; {SHIP}"))?;
+    assert_eq!(developer.ok("smrctl exec shop/web -- wget -qO- http://127.0.0.1/")?.stdout, "2\n");
+    Ok(())
+}

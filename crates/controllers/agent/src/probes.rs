@@ -52,7 +52,17 @@ pub(crate) async fn readiness(
     // check, and its unhealthy containers are replaced.
     let has_healthcheck_liveness =
         replica.liveness.iter().any(|it| it.check == ProbeCheck::Healthcheck);
-    for probe in &replica.readiness {
+    // Without probes, the planner asks only if the image has a check.
+    let of_image = [Probe {
+        name: "healthcheck".to_owned(),
+        check: ProbeCheck::Healthcheck,
+        timeout: Duration::MAX,
+        interval: Duration::ZERO,
+        failures: 0,
+    }];
+    let probes = if replica.readiness.is_empty() { &of_image[..] } else { &replica.readiness };
+
+    for probe in probes {
         // `Duration::MAX` means no timeout and would overflow.
         let deadline = Instant::now() + probe.timeout.min(MAX_TIMEOUT);
         let mut delay = MIN_RETRY_DELAY;

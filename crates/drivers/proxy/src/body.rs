@@ -169,6 +169,8 @@ impl Content {
 pub(crate) struct ResponseBody {
     content: Content,
     has_ended: bool,
+    /// Since when the client has had all that the backend sent.
+    waiting_since: Option<Instant>,
     exchange: Exchange,
     /// Absent until a chunk is followed by more, which most responses never need.
     pacer: Option<Pacer>,
@@ -176,7 +178,7 @@ pub(crate) struct ResponseBody {
 
 impl ResponseBody {
     pub(crate) fn new(content: Content, exchange: Exchange) -> Self {
-        Self { content, has_ended: false, exchange, pacer: None }
+        Self { content, has_ended: false, waiting_since: None, exchange, pacer: None }
     }
 
     fn queue(&mut self, data: Bytes) -> Chunk {
@@ -207,12 +209,18 @@ impl Body for ResponseBody {
         if let Some(pacer) = &self.pacer {
             ready!(pacer.poll_ready(context));
         }
-        let frame = match &mut self.content {
-            Content::Local(bytes) if bytes.is_empty() => None,
-            Content::Local(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
-            Content::Forwarded(body, _) => ready!(Pin::new(body).poll_frame(context)),
-            Content::Compressed(body, _) => ready!(body.poll_frame(context)),
+        let polled = match &mut self.content {
+            Content::Local(bytes) if bytes.is_empty() => Poll::Ready(None),
+            Content::Local(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            Content::Forwarded(body, _) => Pin::new(body).poll_frame(context),
+            Content::Compressed(body, _) => body.poll_frame(context),
         };
+        let Poll::Ready(frame) = polled else {
+            self.waiting_since.get_or_insert_with(Instant::now);
+            return Poll::Pending;
+        };
+
+        self.waiting_since = None;
         self.has_ended |= match &frame {
             Some(Ok(frame)) => frame.is_trailers(),
             Some(Err(_)) => {
@@ -243,6 +251,16 @@ impl Body for ResponseBody {
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
+        // A stream may pause for ever, but a body of known length has no reason to.
+        let is_finite = || match &self.content {
+            Content::Local(_) => false,
+            Content::Forwarded(body, _) => body.size_hint().lower() > 0,
+            Content::Compressed(gzip, _) => gzip.awaits_known_length(),
+        };
+        if let Some(since) = self.waiting_since.filter(|_| is_finite()) {
+            self.exchange.record_departure_from_body(since.elapsed());
+        }
+
         if (self.has_ended || self.is_end_stream())
             && let Content::Forwarded(_, lease) | Content::Compressed(_, lease) =
                 std::mem::replace(&mut self.content, Content::EMPTY)

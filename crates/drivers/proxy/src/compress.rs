@@ -158,6 +158,11 @@ pub(crate) struct Gzip {
 }
 
 impl Gzip {
+    /// Returns whether the backend has announced more bytes than it has sent.
+    pub(crate) fn awaits_known_length(&self) -> bool {
+        self.body.size_hint().lower() > 0
+    }
+
     /// Whenever the backend pauses, the client gets all that it has sent.
     pub(crate) fn poll_frame(
         &mut self,

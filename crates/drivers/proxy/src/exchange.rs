@@ -112,6 +112,13 @@ impl Exchange {
         }
     }
 
+    /// Records that the visitor has left after waiting this long for the rest of a body.
+    pub(crate) fn record_departure_from_body(&self, waited: Duration) {
+        if waited >= FAILED_WAIT {
+            self.record_broken_body();
+        }
+    }
+
     fn record_abandonment(&mut self) {
         self.record(CLIENT_CLOSED);
 

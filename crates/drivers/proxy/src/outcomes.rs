@@ -49,10 +49,10 @@ impl Outcomes {
         }
     }
 
-    /// Corrects the count of a response whose body has broken off.
+    /// Corrects the count of a response whose body has broken off or stalled.
     pub(crate) fn record_broken_body(&self) {
         let _ = self.served.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1));
-        self.record_failure("the application ends its responses before they are complete");
+        self.record_failure("the application does not complete its responses");
     }
 
     pub(crate) fn record_unreachable(&self) {

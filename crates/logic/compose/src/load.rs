@@ -110,8 +110,10 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
         let from_env = variables.get("COMPOSE_PROFILES").unwrap_or_default();
         profiles = from_env.split(',').map(|name| name.trim().to_owned()).collect();
     }
+    let written_name = model.name.as_ref().map(|it| it.value.clone());
+    let usual_name = written_name.unwrap_or_else(|| normalized_name(&options.directory_name));
     let project = normalize::project(name, model, &profiles, &variables, &mut loader);
-    (Project { is_name_derived, directory, ..project }, loader.report)
+    (Project { is_name_derived, usual_name, directory, ..project }, loader.report)
 }
 
 /// Loads the variables of a `.env` file. A missing file yields no variables.

@@ -232,6 +232,8 @@ pub struct Project {
     pub name: String,
     /// Whether nothing names the project, so that it is named after its directory.
     pub is_name_derived: bool,
+    /// Its name without `--project-name`, under which Dockerfiles know the images of its services.
+    pub(crate) usual_name: String,
     /// The directory of its first file.
     pub(crate) directory: std::path::PathBuf,
     /// The services that have no profile or an active one.

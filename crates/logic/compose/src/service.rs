@@ -174,6 +174,11 @@ impl Read for Service {
 }
 
 impl Service {
+    /// Returns a copy that runs as the user of its image, and drops no capability.
+    pub(crate) fn without_user_limits(&self) -> Self {
+        Self { user: None, cap_drop: None, ..self.clone() }
+    }
+
     pub(crate) fn always_pulls(&self) -> bool {
         self.pull_policy.as_ref().is_some_and(|policy| policy.value == "always")
     }

@@ -420,7 +420,7 @@ impl Planner<'_> {
             return;
         }
         let ready = self.replica.status.ready
-            || target.rendered.readiness.is_empty()
+            || (target.rendered.readiness.is_empty() && !self.awaits_image_check(main))
             || self.replica.memory.ready_id.as_deref() == Some(main.id.as_str());
         if !ready {
             match self.replica.memory.unhealthy.clone().filter(|(id, _)| *id == main.id) {

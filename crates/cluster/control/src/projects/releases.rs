@@ -239,10 +239,11 @@ fn member<'a>(
     let is_changed = result.is_some_and(|result| result.action != ApplyAction::Unchanged);
 
     let resolved = digests.get(&wanted.key()).zip(images(wanted).into_iter().next());
+    let is_built = resolved.as_ref().is_some_and(|(it, image)| it.built.contains_key(image));
     let digest = resolved.and_then(|(it, image)| it.digests.get(&image)).map(String::as_str);
 
     let definition = if is_changed { wanted } else { stored.unwrap_or(wanted) };
-    Some(Member { definition, stored, digest, generation, is_changed })
+    Some(Member { definition, stored, digest, is_built, generation, is_changed })
 }
 
 /// Stores a release, and moves the previous one to the history.

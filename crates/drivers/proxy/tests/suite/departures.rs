@@ -90,3 +90,28 @@ async fn streams_and_websockets_do_not_hold_a_leaving_replica() {
     running.proxy.set_routes(Vec::new());
     assert!(running.proxy.wait_for_requests(&format!("web-{address}")).now_or_never().is_some());
 }
+
+#[tokio::test]
+async fn leaving_a_stalled_body_counts_as_a_failure_unless_it_is_a_stream() {
+    for (framing, failed) in
+        [("content-length: 9\r\n\r\nab", 1), ("transfer-encoding: chunked\r\n\r\n2\r\nab\r\n", 0)]
+    {
+        let (listener, address) = listen().await;
+        let running = start(vec![route("shop.test", &[address])]).await;
+        let mut client = running.raw(GET).await;
+        let mut backend = accept(&listener).await;
+        read_head(&mut backend).await;
+        write(&mut backend, &format!("HTTP/1.1 200 OK\r\n{framing}")).await;
+        read_head(&mut client).await;
+        read_until(&mut client, "ab").await;
+
+        tokio::time::pause();
+        tokio::time::advance(std::time::Duration::from_secs(3)).await;
+        tokio::time::resume();
+        drop(client);
+        read_rest(&mut backend).await;
+
+        let outcomes = running.proxy.take_outcomes().remove(0);
+        assert_eq!((outcomes.failed, outcomes.served), (failed, 1 - failed), "{framing}");
+    }
+}

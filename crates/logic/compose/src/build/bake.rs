@@ -105,7 +105,9 @@ impl BakeFile {
     pub fn text(&self) -> String {
         let file = json!({"group": {"default": {"targets": self.outputs}}, "target": self.targets});
         // Bake reads every string as a template, and the structure of JSON has neither pair.
-        file.to_string().replace("${", "$${").replace("%{", "%%{")
+        let text = file.to_string().replace("${", "$${").replace("%{", "%%{");
+        // It first tries its input as a Compose file, and would warn about each `$NAME`. No YAML begins with a tab.
+        format!("\t{text}")
     }
 }
 

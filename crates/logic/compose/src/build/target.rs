@@ -72,15 +72,14 @@ impl Target {
 
         let text = target.add_dockerfile(build, files)?;
         for image in dockerfile::images(&text, &target.args, &target.target) {
-            let key = context_key(&image);
-            let builds_it = |other: &&Buildable<'_>| {
-                let tags = texts(other.build.tags.as_ref()).into_iter();
-                tags.chain([other.image.clone()]).any(|tag| context_key(&tag) == key)
-            };
-            // A service may extend the registry's image of its own name.
-            if let Some(base) = all.iter().find(builds_it).filter(|_| !builds_it(&service)) {
-                let name = project.target_name(base.name);
-                target.contexts.entry(key).or_insert_with(|| format!("{TARGET_PREFIX}{name}"));
+            if let Some(base) = builder_of(&image, service, project, all) {
+                target.contexts.entry(context_key(&image)).or_insert(base);
+            }
+        }
+        for source in target.contexts.values_mut() {
+            let image = source.strip_prefix("docker-image://");
+            if let Some(base) = image.and_then(|it| builder_of(it, service, project, all)) {
+                *source = base;
             }
         }
         Ok(target)
@@ -231,6 +230,27 @@ impl Target {
             }
         }
     }
+}
+
+/// Returns the context for the service that builds `image`, unless that is `user` itself, which may
+/// extend the registry's image of its own name.
+fn builder_of(
+    image: &str,
+    user: &Buildable<'_>,
+    project: &Project,
+    all: &[Buildable<'_>],
+) -> Option<String> {
+    let key = context_key(image);
+    let builds_it = |service: &&Buildable<'_>| {
+        let usual = format!("{}-{}", project.usual_name, service.name.to_lowercase());
+        let mut names = texts(service.build.tags.as_ref());
+        names.push(service.image.clone());
+        names.extend(service.service.image.is_none().then_some(usual));
+        names.iter().any(|name| context_key(name) == key)
+    };
+
+    let base = all.iter().find(builds_it).filter(|_| !builds_it(&user))?;
+    Some(format!("{TARGET_PREFIX}{}", project.target_name(base.name)))
 }
 
 fn texts(list: Option<&Located<List<String>>>) -> Vec<String> {

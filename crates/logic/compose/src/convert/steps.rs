@@ -132,16 +132,16 @@ fn job(project: &Project, name: &str, service: &Service, step: &Located<Step>) -
         ..Deploy::default()
     };
     // Another image has its own user, who typically prepares what the service may not touch.
-    let has_same_image =
-        step.image.as_ref().is_none_or(|it| it.value == project.image_of(name, service));
+    let has_own_image =
+        step.image.as_ref().is_some_and(|it| it.value != project.image_of(name, service));
+    let service = &if has_own_image { service.without_user_limits() } else { service.clone() };
 
     let mut job = Service {
-        cap_drop: service.cap_drop.clone().filter(|_| has_same_image),
         command: step.command.clone(),
         entrypoint: step.entrypoint.clone(),
         image: step.image.clone().or_else(|| text(&project.image_of(name, service))),
         privileged: step.privileged.clone().or_else(|| service.privileged.clone()),
-        user: step.user.clone().or_else(|| service.user.clone().filter(|_| has_same_image)),
+        user: step.user.clone().or_else(|| service.user.clone()),
         working_dir: step.working_dir.clone().or_else(|| service.working_dir.clone()),
         pull_policy: service
             .pull_policy

@@ -17,7 +17,11 @@ fn plans(services: &str, selection: &BuildSelection) -> (Vec<BuildPlan>, String)
         ("/p/common/compose.yaml", "services: {base: {build: {target: run}}}"),
     ];
     let files = MemoryFiles(files.map(|(name, text)| (name.into(), text.into())).into());
-    let (project, mut report) = load(&["/p/compose.yaml".into()], &Options::default(), &files);
+    let options = Options {
+        project_name: services.contains("preview").then(|| "pr".to_owned()),
+        ..Options::default()
+    };
+    let (project, mut report) = load(&["/p/compose.yaml".into()], &options, &files);
     let plans = builds(&project, selection, &files, &mut report);
     (plans, report.issues.iter().map(ToString::to_string).collect())
 }
@@ -63,6 +67,17 @@ fn the_image_of_another_service_is_built_first_and_shipped_only_if_selected() {
 }
 
 #[test]
+fn a_preview_starts_from_its_own_build_of_an_image_with_the_usual_name() {
+    let services = "web: {build: .}, \
+        preview: {build: {dockerfile_inline: FROM shop-web, additional_contexts: {b: 'docker-image://shop-web'}}}";
+    let (_, targets) = bake(services, &BuildSelection::All);
+    assert_eq!(
+        targets["pr_preview"]["contexts"],
+        json!({"shop-web": "target:pr_web", "b": "target:pr_web"})
+    );
+}
+
+#[test]
 fn an_inherited_build_without_a_context_builds_the_project() {
     let services = "web: {extends: {file: common/compose.yaml, service: base}}";
     assert_eq!(bake(services, &BuildSelection::All).1["shop_web"]["context"], "/p");
@@ -91,4 +106,15 @@ fn what_cannot_be_built_is_an_error_only_in_a_build() {
         assert!(issues.contains(expected), "{issues}");
         assert_eq!(plans(services, &BuildSelection::None), (Vec::new(), String::new()));
     }
+}
+
+#[test]
+fn a_built_service_and_its_step_obey_a_policy_that_always_pulls() {
+    let text = "name: shop\nservices: {web: {build: ., pull_policy: always, pre_start: [{command: migrate}]}}";
+    let files = MemoryFiles([("compose.yaml".into(), text.into())].into());
+    let (project, mut report) = load(&["compose.yaml".into()], &Options::default(), &files);
+
+    let definitions = smr_compose::convert(&project, Default::default(), &files, &mut report);
+    let lines = definitions.iter().flat_map(|it| &it.lines);
+    assert_eq!(lines.filter(|line| line.text.contains("pullPolicy: Always")).count(), 2);
 }

@@ -18,6 +18,8 @@ pub struct Member<'a> {
     pub stored: Option<&'a Definition>,
     /// The digest of its image, if the apply has resolved one.
     pub digest: Option<&'a str>,
+    /// Whether the apply has built that image.
+    pub is_built: bool,
     /// Its generation after the apply.
     pub generation: u64,
     /// Whether the apply stores that generation.
@@ -81,6 +83,19 @@ impl<'a> Member<'a> {
     fn has_image_of(&self, other: &Self) -> bool {
         image(self.definition) == image(other.definition)
             || (self.digest.is_some() && self.digest == other.digest)
+    }
+
+    /// Returns whether a new service is likely to be code of the application that `step` migrates.
+    /// One with data of its own may be a database, which the step needs even without `depends_on`.
+    fn is_code_for(&self, step: &Self) -> bool {
+        let volumes =
+            |member: &Self| spec(member.definition).into_iter().flat_map(|spec| &spec.volumes);
+        let is_of_step = |own: &smr_model::spec::Volume| {
+            volumes(step).any(|it| (&it.name, &it.host_path) == (&own.name, &own.host_path))
+        };
+        let mut data = volumes(self).filter(|it| !it.read_only && it.may_hold_data());
+
+        self.has_image_of(step) || (self.is_built && data.all(is_of_step))
     }
 
     /// Returns the services of its own project that it depends on, each with the condition.
@@ -257,12 +272,12 @@ fn plan_gates(
 
     for (&name, member) in members.iter().filter(|(name, _)| is_pending(name)) {
         let is_replacement = member.stored.is_some() && !release.created.contains(name);
-        let has_step_image = steps().any(|step| member.has_image_of(step));
+        let is_application = steps().any(|step| member.is_code_for(step));
         // An orphan that returns to the file as it was must serve again, even if the steps fail.
         let is_unreleased =
             member.is_changed || previous.gates.get(name).is_some_and(|gate| gate.awaits_steps);
         let is_new_code =
-            is_unreleased && (is_replacement || has_step_image || successors.contains(name));
+            is_unreleased && (is_replacement || is_application || successors.contains(name));
 
         // The nodes order a first start by its dependencies, which include its own steps.
         let dependencies: BTreeSet<&str> = member.dependencies().map(|(name, _)| name).collect();

@@ -113,6 +113,16 @@ impl Planner<'_> {
         waits
     }
 
+    /// Returns whether a successor without readiness probes must pass the health check of its image
+    /// before it takes over. Many images have a check that never passes in a given setup, so a first
+    /// container need not, nor the successor of an unhealthy one.
+    pub(super) fn awaits_image_check(&self, main: &ObservedContainer) -> bool {
+        let is_working =
+            |it: &ObservedContainer| it.is_running() && it.details.health != "unhealthy";
+        matches!(main.details.health, "starting" | "unhealthy")
+            && self.replica.previous.as_ref().is_some_and(is_working)
+    }
+
     /// Returns whether the previous container stays when the others are removed.
     pub(super) fn keeps_previous(&self) -> bool {
         let is_start_first = |desired: &DesiredReplica| desired.order == UpdateOrder::StartFirst;

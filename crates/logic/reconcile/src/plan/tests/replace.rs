@@ -477,3 +477,19 @@ fn a_successor_that_crashes_at_its_start_never_takes_over() {
     story.run();
     assert!(story.replica.status.ready && story.replica.previous.is_none());
 }
+
+#[test]
+fn a_successor_passes_the_check_of_its_image_unless_its_predecessor_fails_it() {
+    for (health, is_awaited) in [("healthy", true), ("unhealthy", false)] {
+        let mut story = Story::changed();
+        let release = Rendered { min_uptime: Duration::from_secs(2), ..rendered("b") };
+        story.replica.wanted =
+            Some(DesiredReplica { order: UpdateOrder::StartFirst, ..wanted(release) });
+        story.run();
+        story.replica.previous.as_mut().unwrap().details.health = health;
+        story.replica.main.as_mut().unwrap().details.health = "starting";
+
+        let action = story.plan().action;
+        assert_eq!(matches!(action, Some(Action::Readiness { .. })), is_awaited);
+    }
+}
