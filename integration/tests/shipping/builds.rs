@@ -9,6 +9,7 @@ use smr_integration::{
     DockerVersion::{V28, V28Containerd},
     Rig,
     compose::Version,
+    wait,
 };
 
 use super::{SHIP, fails, set_up};
@@ -221,4 +222,23 @@ fn a_new_worker_waits_for_the_step_and_a_successor_for_the_check_of_its_image() 
     developer.ok(&format!("echo 1 >index.html; {SHIP}; echo 2 >index.html; {SHIP}"))?;
     assert_eq!(developer.ok("smrctl exec shop/web -- wget -qO- http://127.0.0.1/")?.stdout, "2\n");
     Ok(())
+}
+
+#[test]
+fn a_service_that_publishes_a_port_on_every_node_is_renamed() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let (_cluster, developer) = &set_up(&rig, 1)?;
+    let service =
+        "web: {build: ., command: httpd -f -h /www, stop_signal: SIGKILL, ports: ['8033:80']}";
+    developer.write("compose.yaml", &format!("name: shop\nservices:\n  {service}"))?;
+    developer.ok(&format!("echo 1 >index.html; {SHIP}"))?;
+
+    let rename =
+        format!("sed -i s/web:/app:/ compose.yaml; echo 2 >index.html; {SHIP} --remove-orphans");
+    let output = developer.ok(&rename)?.stderr;
+    assert!(!output.contains("to stop"), "{output}");
+    wait("the new service", super::LIMIT, || match rig[1].curl(&["http://127.0.0.1:8033/"]) {
+        Ok(page) if page == "2\n" => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
 }

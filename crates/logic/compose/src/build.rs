@@ -137,7 +137,11 @@ pub fn builds(
         return Vec::new();
     }
 
-    let selected: Vec<_> = active.filter(|it| selection.includes(it.name)).collect();
+    // Every service with the image of a build gets that build, so their sections must agree.
+    let named = active.clone().filter(|it| selection.includes(it.name));
+    let images: BTreeSet<_> = named.map(|it| full_image_name(&it.image)).collect();
+    let selected: Vec<_> =
+        active.filter(|it| images.contains(&full_image_name(&it.image))).collect();
     let targets = Arc::new(targets_with_bases(project, &all, &selected, files, report));
     let group = object_name(&project.name);
 

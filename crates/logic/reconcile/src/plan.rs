@@ -440,6 +440,7 @@ impl Planner<'_> {
         }
         if !self.replica.status.ready || self.replica.status.state != ReplicaState::Running {
             if !self.replica.status.ready {
+                self.replica.memory.trusts_image_check = false;
                 self.enter(ReplicaState::ReadinessCheck, None);
                 self.enter(ReplicaState::ReadinessReady, None);
             }

@@ -102,7 +102,7 @@ fn what_cannot_be_built_is_an_error_only_in_a_build() {
         ("a: {build: ., image: app}, b: {build: {target: b}, image: app}", "differently"),
         (&format!("a: {}, b: {}", from("shop-b"), from("shop-a")), "starts from itself"),
     ] {
-        let issues = plans(services, &BuildSelection::All).1;
+        let issues = plans(services, &BuildSelection::Named(vec!["a".to_owned()])).1;
         assert!(issues.contains(expected), "{issues}");
         assert_eq!(plans(services, &BuildSelection::None), (Vec::new(), String::new()));
     }

@@ -246,10 +246,23 @@ impl Progress<'_> {
             return false;
         }
 
-        for orphan in next.orphans.iter_mut().filter(|it| it.successors.contains(name)) {
+        // A large apply stores the release before its services, and what they need is unknown until then.
+        let released = self.release.services.get(name).copied().unwrap_or_default();
+        let is_stored = self.service(name).is_some_and(|facts| facts.generation >= released);
+        if !is_stored && self.displaced_by(name).next().is_some() {
+            return false;
+        }
+
+        // An orphan whose place nobody claims is brought back, so stopping it would never end.
+        let is_in_the_way = |orphan: &Orphan| {
+            orphan.successors.contains(name) && (self.claim)(name, &orphan.key).is_wanted
+        };
+        for orphan in next.orphans.iter_mut().filter(|it| is_in_the_way(it)) {
             orphan.is_displaced = true;
         }
-        self.displaced_by(name).all(|orphan| orphan.is_displaced && !self.has_replicas(&orphan.key))
+
+        let mut orphans = self.release.orphans.iter().filter(|it| is_in_the_way(it));
+        orphans.all(|orphan| orphan.is_displaced && !self.has_replicas(&orphan.key))
     }
 
     fn has_failed_successor(&self, orphan: &Orphan) -> bool {

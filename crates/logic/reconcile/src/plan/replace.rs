@@ -91,6 +91,7 @@ impl Planner<'_> {
             && self.replica.main.as_ref().is_some_and(is_outdated)
         {
             self.replica.memory.replacing_hash.clone_from(&target.main_hash);
+            self.replica.memory.trusts_image_check = self.trusts_image_check();
             (self.replica.status.quick_deaths, self.replica.status.restart_attempts) = (0, None);
             self.enter(ReplicaState::Created, None);
         }
@@ -113,14 +114,24 @@ impl Planner<'_> {
         waits
     }
 
-    /// Returns whether a successor without readiness probes must pass the health check of its image
-    /// before it takes over. Many images have a check that never passes in a given setup, so a first
-    /// container need not, nor the successor of an unhealthy one.
+    /// Returns whether the next successor must pass the health check of its image. Many images have
+    /// a check that never passes in a given setup, so a first container need not, nor the successor
+    /// of an unhealthy one. A check that is new counts only while the old container can go on serving.
+    fn trusts_image_check(&self) -> bool {
+        let Replica { previous, main, wanted, .. } = &*self.replica;
+        let is_start_first = wanted.as_ref().is_some_and(|it| it.order == UpdateOrder::StartFirst);
+
+        let running = previous.iter().chain(main).find(|it| it.is_running());
+        running.is_some_and(|predecessor| match predecessor.details.health {
+            "" => is_start_first,
+            health => health != "unhealthy",
+        })
+    }
+
+    /// Returns whether a successor without readiness probes has yet to pass the check of its image.
     pub(super) fn awaits_image_check(&self, main: &ObservedContainer) -> bool {
-        let is_working =
-            |it: &ObservedContainer| it.is_running() && it.details.health != "unhealthy";
-        matches!(main.details.health, "starting" | "unhealthy")
-            && self.replica.previous.as_ref().is_some_and(is_working)
+        self.replica.memory.trusts_image_check
+            && matches!(main.details.health, "starting" | "unhealthy")
     }
 
     /// Returns whether the previous container stays when the others are removed.

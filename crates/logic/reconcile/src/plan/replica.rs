@@ -61,6 +61,8 @@ pub struct PlannerState {
     pub(crate) depends_since: Option<Timestamp>,
     /// The generation for which the main container was created.
     pub(crate) created_generation: Option<u64>,
+    /// Whether the container that replaces another must pass the health check of its image.
+    pub(crate) trusts_image_check: bool,
     /// Whether the engine reported the image as missing.
     pub(crate) image_missing: bool,
     /// Whether the image was pulled during the current attempt.

@@ -480,13 +480,24 @@ fn a_successor_that_crashes_at_its_start_never_takes_over() {
 
 #[test]
 fn a_successor_passes_the_check_of_its_image_unless_its_predecessor_fails_it() {
-    for (health, is_awaited) in [("healthy", true), ("unhealthy", false)] {
+    use UpdateOrder::{StartFirst, StopFirst};
+    for (order, health, is_awaited) in [
+        (StartFirst, "healthy", true),
+        (StopFirst, "healthy", true),
+        (StartFirst, "unhealthy", false),
+        (StartFirst, "", true),
+        (StopFirst, "", false),
+    ] {
         let mut story = Story::changed();
-        let release = Rendered { min_uptime: Duration::from_secs(2), ..rendered("b") };
-        story.replica.wanted =
-            Some(DesiredReplica { order: UpdateOrder::StartFirst, ..wanted(release) });
-        story.run();
-        story.replica.previous.as_mut().unwrap().details.health = health;
+        story.replica.main.as_mut().unwrap().details.health = health;
+        story.replica.wanted = Some(DesiredReplica { order, ..wanted(rendered("b")) });
+        while let Some(action) = story.plan().action {
+            let outcome = story.good_outcome(&action);
+            story.record_outcome(&action, outcome);
+            if matches!(action, Action::Start { .. }) {
+                break;
+            }
+        }
         story.replica.main.as_mut().unwrap().details.health = "starting";
 
         let action = story.plan().action;
