@@ -235,8 +235,7 @@ fn a_service_that_publishes_a_port_on_every_node_is_renamed() -> Result<()> {
 
     let rename =
         format!("sed -i s/web:/app:/ compose.yaml; echo 2 >index.html; {SHIP} --remove-orphans");
-    let output = developer.ok(&rename)?.stderr;
-    assert!(!output.contains("to stop"), "{output}");
+    developer.ok(&rename)?;
     wait("the new service", super::LIMIT, || match rig[1].curl(&["http://127.0.0.1:8033/"]) {
         Ok(page) if page == "2\n" => Ok(()),
         other => Err(format!("{other:?}")),

@@ -1,12 +1,9 @@
 //! Stores the release of each project in an apply, and removes its orphans once it is ready.
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::{OBJECTS, PAST_RELEASES, RELEASES, service_of};
-use smr_model::{Definition, Feature, Kind, ObjectKey, Orphan, Release, ReleaseState, Spec};
+use smr_model::{Definition, Feature, Kind, ObjectKey, Orphan, Release, ReleaseState};
 use smr_placement::project::{Author, Member, ProjectChange, StoredOrphan, plan_release};
 use smr_wire::{ApplyAction, ApplyResult};
 
@@ -98,31 +95,14 @@ impl Control {
         Ok(planned)
     }
 
-    /// Returns the services of a group among the definitions, each with its stored object. Their ports
-    /// have the modes that they will be stored with, which decide whether two can run side by side.
+    /// Returns the services of a group among the definitions, each with its stored object.
     fn stored_services<'d>(
         &self,
         group: &str,
         all: &[&'d Definition],
-    ) -> Result<Vec<(Cow<'d, Definition>, Option<DecryptedObject>)>, Error> {
+    ) -> Result<Vec<(&'d Definition, Option<DecryptedObject>)>, Error> {
         let is_member = |it: &&&Definition| service_of(&it.key()).is_some_and(|it| it.0 == group);
-
-        let mut services = Vec::new();
-        for definition in all.iter().filter(is_member) {
-            let (mut wanted, stored) =
-                (Cow::Borrowed(*definition), self.stored_object(&definition.key())?);
-            if matches!(&definition.spec, Spec::Containers(spec, _) if !spec.ports.is_empty())
-                && let Spec::Containers(spec, _) = &mut wanted.to_mut().spec
-            {
-                let before = stored.as_ref().and_then(|it| match &it.definition.spec {
-                    Spec::Containers(before, _) => Some(&**before),
-                    _ => None,
-                });
-                self.resolve_port_modes(spec, before)?;
-            }
-            services.push((wanted, stored));
-        }
-        Ok(services)
+        all.iter().filter(is_member).map(|it| Ok((*it, self.stored_object(&it.key())?))).collect()
     }
 
     /// Returns the `volume` objects as they are after the apply.

@@ -335,15 +335,11 @@ pub(super) fn collide(
     let writers = Writer::new(one, volumes).zip(Writer::new(other, volumes));
     let shares_volume = writers.is_some_and(|(one, other)| other.conflicts(&one).next().is_some());
 
-    // Both may publish an ingress port, because the nodes hand that over.
-    let shares_port =
-        [(one_spec, other_spec), (other_spec, one_spec)].iter().any(|(one, other)| {
-            let bound: Vec<_> =
-                one.ports.iter().filter(|port| !port.is_ingress()).cloned().collect();
-            let bound: BTreeSet<_> =
-                published_ports(&bound).map(|it| (it.host, it.protocol)).collect();
-            published_ports(&other.ports).any(|port| bound.contains(&(port.host, port.protocol)))
-        });
+    // Even with `mode: ingress`, two services with one port never share a node, and there may be no other.
+    let published = |spec: &ContainersSpec| -> BTreeSet<_> {
+        published_ports(&spec.ports).map(|port| (port.host, port.protocol)).collect()
+    };
+    let shares_port = !published(one_spec).is_disjoint(&published(other_spec));
 
     // The ports of the host's network are not declared, so the same image counts as a rename.
     let shares_host_network = one_spec.network_mode == "host"
