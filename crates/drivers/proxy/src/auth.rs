@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 
 use crate::BasicAuth;
 
-/// MD5 hashes take time in proportion to the password, and `htpasswd` accepts no longer one.
+/// The time of an MD5 hash grows with the length of the password. `htpasswd` has a similar limit.
 const MAX_PASSWORD_BYTES: usize = 256;
 const MAX_REMEMBERED_LOGINS: usize = 4096;
 /// Visitors share this many queues, by their address.
@@ -115,7 +115,7 @@ impl PasswordChecker {
         let Ok(permit) = Arc::clone(&self.worker).acquire_owned().await else { return false };
         let (hash, password) = (hash.to_owned(), password.to_owned());
         let verify = move || {
-            // The computation goes on when the visitor leaves.
+            // A client that disconnects does not cancel this task, so the task holds the permit.
             let _held = permit;
             hashes::verify(&password, &hash)
         };

@@ -387,3 +387,17 @@ fn a_guard_that_keeps_nobody_out_gets_a_warning() {
         assert_eq!(warnings(ports, "10.0.0.1"), "", "{ports}");
     }
 }
+
+#[test]
+fn a_router_of_another_service_that_leads_to_this_one_is_refused() {
+    let labels =
+        format!("{SITE}\nrouters.site.service=site\nservices.site.loadbalancer.server.port=80");
+    assert!(translated(&labels, "").is_ok());
+
+    let proxy = "  proxy:\n    image: traefik\n    labels:
+      traefik.http.routers.admin.rule: Host(`a.test`) && PathPrefix(`/admin/`)
+      traefik.http.routers.admin.middlewares: sso@file
+      traefik.http.routers.admin.service: site@docker\n";
+    let errors = translated(&labels, proxy).unwrap_err();
+    assert!(errors.contains("`traefik.http.routers.admin.service`"), "{errors}");
+}

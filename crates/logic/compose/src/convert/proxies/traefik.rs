@@ -140,6 +140,16 @@ pub(super) fn read(service: &Service, project: &TraefikProject<'_>) -> Option<Pr
         found.refuse("traefik.http.routers", "a service has at most 100");
     }
 
+    // A router on another container can guard a part of this one, and is not translated with it.
+    let others = project.by_service.iter().filter(|(_, other, _)| !std::ptr::eq(*other, service));
+    for options in others.flat_map(|(.., other)| other.routers.values()) {
+        if let Some(target) = options.get("service")
+            && sections.services.contains_key(&local_name(target.text()))
+        {
+            found.refuse(target.name, "a router of another service leads to this one");
+        }
+    }
+
     let mut routers = Vec::new();
     for options in sections.routers.values().take(MAX_ENTRIES) {
         routers.extend(router(options, &sections, project, &mut found));
