@@ -30,6 +30,12 @@ impl Control {
         Ok(steps)
     }
 
+    /// Returns whether a stored service waits for steps.
+    pub fn has_steps(&self, key: &ObjectKey) -> bool {
+        let Ok(Some(service)) = self.stored_object(key) else { return false };
+        self.stored_steps(&service.definition).is_ok_and(|steps| !steps.is_empty())
+    }
+
     /// Returns the state of a step's current generation, once its node has reported one.
     pub(crate) fn step_state(&self, step: &DecryptedObject) -> Result<Option<ReplicaState>, Error> {
         let key = step.key();

@@ -51,6 +51,7 @@ pub(crate) struct Executor {
     stops: Semaphore,
     /// Limits probes.
     probes: Semaphore,
+    pub(crate) container_changes: probes::ContainerChanges,
     /// Storage for the logs of removed containers.
     past_logs: PastLogs,
     /// Records of the files seeded into volumes.
@@ -77,6 +78,7 @@ impl Executor {
             pulls: Semaphore::new(3),
             stops: Semaphore::new(256),
             probes: Semaphore::new(32),
+            container_changes: probes::ContainerChanges::new(),
             past_logs,
             volume_seeds,
             shares: crate::shared_storage::MountedShares::default(),
@@ -202,7 +204,10 @@ impl Executor {
             mount.must_exist = false;
         }
         if role == smr_engine::Role::Main {
-            volumes::mount_declared(engine, key, service, &mut spec).await?;
+            let of_image = volumes::mount_declared(engine, key, service, &mut spec).await?;
+            if let Some(warning) = volumes::unprepared_warning(&self.control, key, &of_image) {
+                self.images.warn_unless_pending(key, warning);
+            }
         }
         let shares: Vec<_> = spec.mounts.iter().filter(|it| it.is_share).cloned().collect();
         volumes::check_volumes_exist(engine, key, &shares).await?;
@@ -375,7 +380,7 @@ impl Executor {
                 volumes::discard(&self.control, engine, key, &volumes).await
             }
             Action::Readiness { id, target } => {
-                Ok(probes::readiness(engine, &id, &target.rendered).await)
+                Ok(probes::readiness(engine, &id, &target.rendered, &self.container_changes).await)
             }
             Action::Connect { id, ports, published } => {
                 Ok(probes::connect(engine, &id, &ports, &published).await)

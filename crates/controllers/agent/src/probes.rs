@@ -13,7 +13,11 @@ use futures_util::future::join_all;
 use smr_engine::{Container, ContainerEngine, ErrorClass, Health};
 use smr_model::{ReasonCode, spec::HttpMethod};
 use smr_reconcile::{ActionError, ActionErrorKind, Outcome, Probe, ProbeCheck, Rendered};
-use tokio::{net::TcpStream, time::Instant};
+use tokio::{
+    net::TcpStream,
+    sync::broadcast::{self, error::RecvError},
+    time::Instant,
+};
 
 use self::first_check::FirstCheck;
 use crate::convert::{action_error, error_chain};
@@ -42,11 +46,37 @@ enum ProbeError {
     ContainerGone(ActionError),
 }
 
+/// Tells the probes that wait for the engine's health check when to look at their container again.
+pub(crate) struct ContainerChanges(broadcast::Sender<Option<String>>);
+
+impl ContainerChanges {
+    pub(crate) fn new() -> Self {
+        Self(broadcast::Sender::new(256))
+    }
+
+    /// Announces an event of one container, or with `None` that events may have been missed.
+    pub(crate) fn announce(&self, id: Option<&str>) {
+        let _ = self.0.send(id.map(str::to_owned));
+    }
+}
+
+/// Waits until the container may have changed.
+async fn change_of(id: &str, changes: &mut broadcast::Receiver<Option<String>>) {
+    loop {
+        match changes.recv().await {
+            Ok(Some(other)) if other != id => {}
+            Ok(_) | Err(RecvError::Lagged(_)) => return,
+            Err(RecvError::Closed) => std::future::pending().await,
+        }
+    }
+}
+
 /// Runs the readiness probes in order, retrying each until it succeeds or times out.
 pub(crate) async fn readiness(
     engine: &dyn ContainerEngine,
     id: &str,
     replica: &Rendered,
+    changes: &ContainerChanges,
 ) -> Outcome {
     // Only a Swarm client's service has this liveness probe. Its image may or may not have a health
     // check, and its unhealthy containers are replaced.
@@ -62,6 +92,8 @@ pub(crate) async fn readiness(
     }];
     let probes = if replica.readiness.is_empty() { &of_image[..] } else { &replica.readiness };
 
+    let mut changes = changes.0.subscribe();
+
     for probe in probes {
         // `Duration::MAX` means no timeout and would overflow.
         let deadline = Instant::now() + probe.timeout.min(MAX_TIMEOUT);
@@ -74,6 +106,9 @@ pub(crate) async fn readiness(
                 return failed(engine, ReasonCode::ReadinessFailed, "readiness", probe, last_error)
                     .await;
             }
+
+            // The engine announces the results of its own check, so only our own runs need a timer.
+            let mut retry_at = deadline;
             match attempt(engine, id, probe, remaining.min(ATTEMPT_TIMEOUT)).await {
                 Ok(()) => break,
                 Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
@@ -89,8 +124,13 @@ pub(crate) async fn readiness(
                     }
                     "the engine has not reported the container as healthy yet"
                         .clone_into(&mut last_error);
+                    retry_at = first_check.next_run().unwrap_or(deadline);
                 }
-                Err(ProbeError::Retry(why)) => last_error = why,
+                Err(ProbeError::Retry(why)) => {
+                    last_error = why;
+                    retry_at = Instant::now() + delay;
+                    delay = delay.mul_f64(1.5).min(MAX_RETRY_DELAY);
+                }
                 Err(ProbeError::Unhealthy(output)) => {
                     last_error = smr_reconcile::describe_failed_check(&output, &replica.mask);
                     // With an explicit timeout, keep waiting for a recovery instead.
@@ -105,12 +145,9 @@ pub(crate) async fn readiness(
                     }
                 }
             }
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            tokio::time::sleep(delay.min(remaining)).await;
-            delay = delay.mul_f64(1.5).min(match probe.check {
-                ProbeCheck::Healthcheck => MIN_RETRY_DELAY * 5,
-                _ => MAX_RETRY_DELAY,
-            });
+
+            let _ =
+                tokio::time::timeout_at(retry_at.min(deadline), change_of(id, &mut changes)).await;
         }
     }
     Outcome::Done

@@ -19,24 +19,44 @@ use crate::{
 };
 
 /// Adds named mounts for image-declared and anonymous volume paths that have no mount yet.
+/// Returns those paths that only the image declares.
 pub(crate) async fn mount_declared(
     engine: &dyn ContainerEngine,
     key: &ReplicaKey,
     service: &str,
     spec: &mut EngineSpec,
-) -> Result<(), ActionError> {
+) -> Result<Vec<String>, ActionError> {
     let mut declared = engine.image_volumes(&spec.image).await.map_err(|it| action_error(&it))?;
     declared.extend(spec.options.anonymous_volumes.iter().cloned());
     declared.sort_unstable();
+
+    let mut of_image = Vec::new();
     for target in declared {
         let is_mounted = spec.mounts.iter().any(|mount| is_same_path(&mount.target, &target))
             || spec.tmpfs.keys().any(|path| is_same_path(path, &target));
         if !is_mounted {
+            if !spec.options.anonymous_volumes.iter().any(|path| is_same_path(path, &target)) {
+                of_image.push(target.clone());
+            }
             let source = service_image_volume(&key.generated_name(), &target, service);
             spec.mounts.push(Mount { kind: MountKind::Volume, source, target, ..Mount::default() });
         }
     }
-    Ok(())
+    Ok(of_image)
+}
+
+/// Returns a warning if a service has steps, which cannot see these volumes of its image.
+pub(crate) fn unprepared_warning(
+    control: &Control,
+    key: &ReplicaKey,
+    of_image: &[String],
+) -> Option<String> {
+    let path = of_image.first().filter(|_| control.has_steps(&key.object()))?;
+    Some(format!(
+        "the image of `{}/{}` declares the volume `{path}`, which its `pre_start` steps do not see; mount a \
+         named volume there if a step has to prepare it",
+        key.group, key.name
+    ))
 }
 
 fn is_same_path(one: &str, other: &str) -> bool {

@@ -49,6 +49,7 @@ impl ControlLoop {
             tracing::warn!(error = %why, "the container engine is unreachable, waiting for it");
         }
         self.deps.desired.send_if_modified(|desired| std::mem::take(&mut desired.engine_up));
+        self.executor.container_changes.announce(None);
         self.controller.engine_down(why);
     }
 
@@ -67,6 +68,7 @@ impl ControlLoop {
                 return self.list_within(RETRY_DELAY);
             }
         };
+        self.executor.container_changes.announce(None);
         self.deps.routes.check_all(&containers);
         let managed: Vec<ListedContainer> =
             containers.iter().filter_map(|it| self.listed_container(it)).collect();
@@ -128,6 +130,7 @@ impl ControlLoop {
             EngineEventKind::Connected(_) => ContainerChange::Connected,
             EngineEventKind::Disconnected(_) => ContainerChange::Disconnected,
         };
+        self.executor.container_changes.announce(Some(&event.container_id));
         self.controller.container_changed(&ContainerEvent {
             container: event.container_id.clone(),
             replica: event.ownership.as_ref().map(|owner| owner.replica.clone()),

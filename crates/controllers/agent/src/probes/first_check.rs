@@ -10,7 +10,7 @@ use smr_model::MountKind;
 use smr_reconcile::{Outcome, Rendered};
 use tokio::time::Instant;
 
-use super::{MAX_RETRY_DELAY, connect};
+use super::{MAX_RETRY_DELAY, MIN_RETRY_DELAY, connect};
 
 /// The pause between two runs, as a share of the time so far. A slow start so gets few runs.
 const PAUSE_DIVISOR: u32 = 4;
@@ -18,12 +18,17 @@ const PAUSE_DIVISOR: u32 = 4;
 /// The schedule of the early runs. Their failures do not count against the container.
 pub(super) struct FirstCheck {
     begun: Instant,
-    next: Instant,
+    /// `None` before the first run, and for a container that gets none.
+    next: Option<Instant>,
 }
 
 impl FirstCheck {
     pub(super) fn new() -> Self {
-        Self { begun: Instant::now(), next: Instant::now() }
+        Self { begun: Instant::now(), next: None }
+    }
+
+    pub(super) fn next_run(&self) -> Option<Instant> {
+        self.next
     }
 
     /// Runs the check if that is due, and returns whether it passed.
@@ -37,7 +42,7 @@ impl FirstCheck {
         else {
             return false;
         };
-        if Instant::now() < self.next || is_behind_traefik(container, replica) {
+        if Some(Instant::now()) < self.next || is_behind_traefik(container, replica) {
             return false;
         }
 
@@ -48,7 +53,7 @@ impl FirstCheck {
                 .is_ok_and(|outcome| !outcome.timed_out && outcome.exit_code == 0);
 
         let pause: Duration = self.begun.elapsed() / PAUSE_DIVISOR;
-        self.next = Instant::now() + pause.min(MAX_RETRY_DELAY);
+        self.next = Some(Instant::now() + pause.clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY));
         has_passed
     }
 }

@@ -82,7 +82,7 @@ fn warn_of_unprepared_volumes(name: &str, service: &Service, report: &mut Report
             None => report.note(
                 &steps.location,
                 &path,
-                "a step does not see the service's anonymous volumes, nor those of its image",
+                "a step does not see the service's anonymous volumes",
                 "name the volume if a step has to prepare it",
             ),
         }
