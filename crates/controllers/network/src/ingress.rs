@@ -77,6 +77,7 @@ impl Ingress {
         let mut planner = Planner::new(control.node_id());
         let mut outages = Outages::default();
         let mut failing_routes = FailingRoutes::default();
+        let mut probes = tokio::task::JoinSet::new();
         let mut outcome_ticks = tokio::time::interval(OUTCOME_INTERVAL);
         outcome_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut certificates = smr_certificates::watch_served(control.clone(), self.stop.clone());
@@ -172,6 +173,15 @@ impl Ingress {
                 _ = outcome_ticks.tick(), if !failing_routes.is_empty() => {
                     count_requests(&mut failing_routes, http, started.elapsed());
                     shared.set_troubles("routes", failing_routes.failing(started.elapsed()).collect());
+                    for key in failing_routes.take_due_probes(started.elapsed()) {
+                        probes.spawn(probe(http.proxy.clone(), key));
+                    }
+                    false
+                }
+                Some(probed) = probes.join_next() => {
+                    if let Ok(Some(key)) = probed {
+                        failing_routes.record_failed_probe(&key, started.elapsed());
+                    }
                     false
                 }
                 problems = http.proxy.problems() => {
@@ -278,6 +288,11 @@ fn count_requests(routes: &mut FailingRoutes, http: &HttpServer, now: Duration) 
             None => routes.record(service, &it.route, counts, &it.cause, now),
         }
     }
+}
+
+/// Requests the first page of a service's route, and returns both names if that fails.
+async fn probe(proxy: smr_proxy::Proxy, key: (String, String)) -> Option<(String, String)> {
+    proxy.probe_fails(&format!("containers/{}", key.0), &key.1).await.then_some(key)
 }
 
 fn failure_event(problem: smr_proxy::Problem) -> Option<Event> {

@@ -59,6 +59,7 @@ mod outcomes;
 mod pacing;
 mod page;
 mod path;
+mod probe;
 mod problems;
 mod proxy;
 mod proxy_header;

@@ -175,6 +175,13 @@ impl Proxy {
         of_routes.chain(table.take_replica_outcomes()).collect()
     }
 
+    /// Requests the first page of a route, which is named as in [`RouteOutcomes`], and returns whether
+    /// that fails. The request counts in no outcome or metric.
+    pub async fn probe_fails(&self, object: &str, route: &str) -> bool {
+        let Some(entry) = self.shared.table.load().named(object, route) else { return false };
+        crate::probe::fails(&self.shared, entry).await.unwrap_or_default()
+    }
+
     /// Sets the answer to health checks.
     pub fn set_health(&self, health: Health) {
         self.shared.health.set(health);

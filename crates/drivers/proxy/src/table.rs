@@ -237,6 +237,13 @@ impl Table {
         self.hosts.get(&host::canonical(host)).cloned().unwrap_or_default()
     }
 
+    /// Returns the route whose outcomes have this object, and this host and path.
+    pub(crate) fn named(&self, object: &str, route: &str) -> Option<Arc<Entry>> {
+        let outcomes = self.outcomes.get(&(object.to_owned(), route.to_owned()))?;
+        let of_host = self.routes_of(route.split('/').next()?);
+        of_host.into_iter().find(|it| Arc::ptr_eq(&it.outcomes, outcomes))
+    }
+
     pub(crate) fn upstreams(&self) -> impl Iterator<Item = &Arc<Upstream>> {
         self.upstreams.values()
     }

@@ -18,7 +18,9 @@ const MIN_FAILED_PERCENT: u64 = 90;
 const MIN_UNREACHABLE: u32 = 3;
 /// It works again when most requests in this time were served.
 const RECOVERY_WINDOW: Duration = Duration::from_secs(10);
-/// Without requests nothing shows that it still fails, or that it has recovered.
+/// Visitors stay away from a dead site, so the node then requests its first page this often.
+const PROBE_INTERVAL: Duration = Duration::from_mins(1);
+/// A failure that only other pages show ends this long after their last request.
 const EVIDENCE_LIFETIME: Duration = Duration::from_mins(5);
 
 /// The requests of a route in a short period.
@@ -46,6 +48,7 @@ struct History {
     samples: VecDeque<(Duration, RequestCounts)>,
     /// While the route fails: the time and the cause of its last failed request.
     failure: Option<(Duration, String)>,
+    last_probe: Duration,
     /// Whether it failed before it got a new backend, and no request has shown yet if that has helped.
     is_on_probation: bool,
     /// By name, the same for each of several replicas. One of two that fails leaves the route half alive.
@@ -129,6 +132,27 @@ impl FailingRoutes {
         }
     }
 
+    /// Returns the service and the route of each failure that no recent request has shown, once per interval.
+    pub fn take_due_probes(&mut self, now: Duration) -> Vec<(String, String)> {
+        let mut due = Vec::new();
+        for (key, history) in self.routes.iter_mut().filter(|(_, it)| it.is_failing(now)) {
+            let last_failure = history.failure.as_ref().map_or(now, |(time, _)| *time);
+            if now >= last_failure.max(history.last_probe) + PROBE_INTERVAL {
+                history.last_probe = now;
+                due.push(key.clone());
+            }
+        }
+        due
+    }
+
+    /// Records that the node's own request has failed. It only prolongs what visitors have shown.
+    pub fn record_failed_probe(&mut self, key: &(String, String), now: Duration) {
+        let history = self.routes.get_mut(key).filter(|it| it.is_failing(now));
+        if let Some((time, _)) = history.and_then(|it| it.failure.as_mut()) {
+            *time = now;
+        }
+    }
+
     /// Returns the routes that fail, each with the cause.
     pub fn failing(&self, now: Duration) -> impl Iterator<Item = (TroubleSubject, String)> {
         let all = self.routes.iter().flat_map(|((service, route), history)| {
@@ -165,6 +189,7 @@ impl History {
         if self.backends.is_subset(&known.backends) {
             self.samples = known.samples;
             self.failure = known.failure;
+            self.last_probe = known.last_probe;
             self.is_on_probation = known.is_on_probation;
         } else {
             self.is_on_probation = known.is_on_probation || known.failure.is_some();
@@ -267,6 +292,29 @@ mod tests {
             Some((5, 300)),
             "visitors stay away"
         );
+    }
+
+    #[test]
+    fn a_site_without_visitors_fails_until_the_nodes_own_requests_succeed() {
+        let mut routes = FailingRoutes::default();
+        routes.set_routes(&plan(&[80], None));
+        let counts = RequestCounts { served: 0, failed: 10, unreachable: 0 };
+        routes.record("shop/web", "shop.test", counts, "why", Duration::ZERO);
+
+        let (mut probes, mut last_failing) = (0, 0);
+        for second in (0..7200).step_by(5) {
+            let now = Duration::from_secs(second);
+            routes.set_routes(&plan(&[80], None));
+
+            for key in routes.take_due_probes(now) {
+                probes += 1;
+                if second <= 3600 {
+                    routes.record_failed_probe(&key, now);
+                }
+            }
+            last_failing = routes.failing(now).next().map_or(last_failing, |_| second);
+        }
+        assert_eq!((probes, last_failing), (64, 3895));
     }
 
     #[test]

@@ -115,3 +115,22 @@ async fn leaving_a_stalled_body_counts_as_a_failure_unless_it_is_a_stream() {
         assert_eq!((outcomes.failed, outcomes.served), (failed, 1 - failed), "{framing}");
     }
 }
+
+#[tokio::test]
+async fn a_probe_requests_the_first_page_and_is_not_counted() {
+    let (listener, address) = listen().await;
+    let site = route("shop.test", &[address]);
+    let (object, name) = (site.object.clone(), format!("{}{}", site.host, site.path));
+    let running = start(vec![site]).await;
+
+    for (status, fails) in [(500, true), (404, false)] {
+        let backend = async {
+            let mut backend = accept(&listener).await;
+            assert!(read_head(&mut backend).await.starts_with("GET / HTTP/1.1"));
+            let response = format!("HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n");
+            write(&mut backend, &response).await;
+        };
+        assert_eq!(tokio::join!(running.proxy.probe_fails(&object, &name), backend).0, fails);
+    }
+    assert_eq!(running.proxy.take_outcomes(), []);
+}
