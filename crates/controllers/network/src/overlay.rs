@@ -591,7 +591,7 @@ impl Mesh {
         });
         let text = |it: &ClosedPort| {
             format!(
-                "no packets arrive from other nodes, and host firewall chain `{}` blocks traffic by default: open UDP \
+                "no packets arrive from other nodes, and host firewall chain `{}` blocks them: open UDP \
                  port {port} with `{}`",
                 it.chain, it.command
             )

@@ -137,7 +137,7 @@ pub(crate) fn trace(
             }
         }
         if let Some(node) = node
-            && is_one_way_link(&state, control.node_id(), node)
+            && is_unreachable_from(&state, control.node_id(), node)
             && peers.iter().any(|peer| peer.node == Some(node) && sent_only_initiations(peer))
         {
             let name = endpoints.node_name(node);
@@ -162,15 +162,10 @@ const HANDSHAKE_INITIATION_BYTES: u64 = 148;
 /// Returns whether a peer has sent only handshake initiations, which means that our responses do
 /// not reach it.
 fn sent_only_initiations(peer: &NetworkPeer) -> bool {
-    peer.alive == Some(true)
-        && peer.rx_bytes > 0
-        && peer.rx_bytes.is_multiple_of(HANDSHAKE_INITIATION_BYTES)
+    peer.rx_bytes > 0 && peer.rx_bytes.is_multiple_of(HANDSHAKE_INITIATION_BYTES)
 }
 
-/// Returns whether `node` reports `me` as unreachable, but not the other way round.
-fn is_one_way_link(state: &NetworkState, me: u64, node: u64) -> bool {
-    let cannot_reach = |from: u64, to: u64| {
-        state.reports.get(&from).is_some_and(|report| report.unreachable.contains(&to))
-    };
-    cannot_reach(node, me) && !cannot_reach(me, node)
+/// Returns whether `node` reports `me` as unreachable.
+fn is_unreachable_from(state: &NetworkState, me: u64, node: u64) -> bool {
+    state.reports.get(&node).is_some_and(|report| report.unreachable.contains(&me))
 }

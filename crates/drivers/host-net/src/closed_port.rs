@@ -16,7 +16,7 @@ use crate::{
 /// The netfilter hook number for packets to the host itself.
 const INPUT_HOOK: u32 = 1;
 
-/// A default-deny chain that has no rule for the port.
+/// A chain that denies the port, by a rule for it or by default.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClosedPort {
     /// The chain, like `inet filter input` or `iptables INPUT`.
@@ -65,9 +65,10 @@ fn closed_in_nft(port: HostPort) -> Result<Vec<ClosedPort>, HostError> {
                     .iter()
                     .filter_map(|key| key.first_chunk().copied().map(u16::from_be_bytes));
                 // A set with ranges starts at 0. They are not inspected: assume all ports.
-                rule.ports
-                    .ranges
-                    .extend(ports.map(|it| if it == 0 { 0..=u16::MAX } else { it..=it }));
+                for port in ports {
+                    rule.ports.ranges.push(if port == 0 { 0..=u16::MAX } else { port..=port });
+                    rule.ports.has_other_conditions |= port == 0;
+                }
             }
             if is_closed(&rules, &chain.name, chain.drops, port) {
                 let has_ufw = chains.iter().any(|it| it.name.starts_with("ufw-"));
@@ -81,22 +82,36 @@ fn closed_in_nft(port: HostPort) -> Result<Vec<ClosedPort>, HostError> {
     Ok(closed)
 }
 
-/// Returns whether a chain denies by default and no rule in its table accepts the port.
+/// Returns whether a chain denies the port to everybody: by a rule that comes before any that may
+/// accept it, or by default while no rule in its table accepts it.
 fn is_closed(rules: &[RuleInfo], chain: &str, drops: bool, port: HostPort) -> bool {
-    let opens = |rule: &RuleInfo| {
-        rule.accepts
-            && rule.ports.allows_transport(port.transport)
+    let names_port = |rule: &RuleInfo| {
+        rule.ports.allows_transport(port.transport)
             && rule.ports.ranges.iter().any(|range| range.contains(&port.number))
     };
-    denies_by_default(rules, chain).unwrap_or(drops) && !rules.iter().any(opens)
+    let opens = |rule: &RuleInfo| rule.accepts && names_port(rule);
+    let closes =
+        |rule: &RuleInfo| rule.denies && names_port(rule) && !rule.ports.has_other_conditions;
+
+    match first_verdict(rules, chain, &|rule| opens(rule) || closes(rule)) {
+        Some(rule) if closes(rule) => true,
+        verdict => verdict.map_or(drops, |rule| rule.denies) && !rules.iter().any(opens),
+    }
 }
 
-/// Returns whether a packet that matches no condition is denied in a chain or in one that it jumps
-/// to, as with NixOS; `None` if it reaches the chain's end. The kernel rejects loops of jumps.
-fn denies_by_default(rules: &[RuleInfo], chain: &str) -> Option<bool> {
+/// Returns the first rule that `decides`, or that accepts or denies every packet, in a chain and in
+/// those that it always jumps to, as with NixOS and ufw. The kernel rejects loops of jumps.
+fn first_verdict<'a>(
+    rules: &'a [RuleInfo],
+    chain: &str,
+    decides: &dyn Fn(&RuleInfo) -> bool,
+) -> Option<&'a RuleInfo> {
     rules.iter().filter(|rule| rule.chain == chain).find_map(|rule| match &rule.always_enters {
-        Some(next) => denies_by_default(rules, next),
-        None => (rule.unconditional && (rule.denies || rule.accepts)).then_some(rule.denies),
+        Some(next) => first_verdict(rules, next, decides),
+        None => {
+            let decides_all = rule.unconditional && (rule.denies || rule.accepts);
+            (decides_all || decides(rule)).then_some(rule)
+        }
     })
 }
 
@@ -126,7 +141,7 @@ fn is_closed_in_iptables(rules: &[Vec<String>], port: HostPort) -> bool {
     let option_value = |rule: &[String], option: &str| {
         rule.windows(2).find(|words| words[0] == option).map(|words| words[1].clone())
     };
-    let opens = |rule: &Vec<String>| {
+    let names_port = |rule: &Vec<String>| {
         let ports = option_value(rule, "--dport").or_else(|| option_value(rule, "--dports"));
         let contains = |ports: &str| {
             ports.split(',').any(|part| {
@@ -135,10 +150,26 @@ fn is_closed_in_iptables(rules: &[Vec<String>], port: HostPort) -> bool {
                 number(first).zip(number(last)).is_some_and(|(a, b)| (a..=b).contains(&port.number))
             })
         };
-        option_value(rule, "-j").as_deref() == Some("ACCEPT")
-            && option_value(rule, "-p").is_none_or(|name| name == protocol(port) || name == "all")
+        option_value(rule, "-p").is_none_or(|name| name == protocol(port) || name == "all")
             && ports.as_deref().is_some_and(contains)
     };
+    let opens = |rule: &Vec<String>| {
+        option_value(rule, "-j").as_deref() == Some("ACCEPT") && names_port(rule)
+    };
+    let closes = |rule: &Vec<String>| {
+        const HARMLESS: [&str; 8] =
+            ["-A", "-p", "-m", "--dport", "--dports", "-j", "--reject-with", "--comment"];
+        let is_condition =
+            |word: &String| word.starts_with(['-', '!']) && !HARMLESS.contains(&word.as_str());
+
+        matches!(option_value(rule, "-j").as_deref(), Some("DROP" | "REJECT"))
+            && names_port(rule)
+            && !rule.iter().any(is_condition)
+    };
+    if rules.iter().find(|rule| opens(rule) || closes(rule)).is_some_and(closes) {
+        return true;
+    }
+
     let policy = rules.iter().find(|rule| rule.first().is_some_and(|word| word == "-P"));
     let terminal_denies = rules.iter().find_map(|rule| match rule.as_slice() {
         [command, _, jump, verdict, ..] if command == "-A" && jump == "-j" => {

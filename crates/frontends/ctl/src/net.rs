@@ -275,6 +275,7 @@ async fn trace(settings: &Settings, host: &str, output: Output) -> Outcome {
                 ]);
             }
             printer.table(&table)?;
+            table.truncated("WHAT IS KNOWN").into_iter().for_each(|line| printer.note(line));
         }
     }
     Ok(if trace.steps.iter().all(|step| step.ok) { DONE } else { exit::REFUSED })

@@ -30,6 +30,8 @@ pub(crate) struct MatchedPorts {
     pub(crate) ranges: Vec<RangeInclusive<u16>>,
     /// The name of a set with further ports.
     pub(crate) set: Option<String>,
+    /// Whether the rule may pass over packets to these ports, because of a condition that is not read.
+    pub(crate) has_other_conditions: bool,
 }
 
 impl MatchedPorts {
@@ -67,13 +69,17 @@ impl Ports {
             }
             "lookup" if self.loaded == Loaded::DestinationPort => {
                 self.matched.set = attribute(data, 1).map(text);
+                self.matched.has_other_conditions |=
+                    value(5).is_some_and(|is_inverted| is_inverted != 0);
             }
             // Ranges are not inspected: assume all ports.
             "range" if self.loaded == Loaded::DestinationPort => {
-                self.matched.ranges.push(0..=u16::MAX)
+                self.matched.ranges.push(0..=u16::MAX);
+                self.matched.has_other_conditions = true;
             }
             "match" => self.extension(data),
-            _ => {}
+            "counter" | "log" | "immediate" | "reject" | "target" => {}
+            _ => self.matched.has_other_conditions = true,
         }
     }
 
@@ -85,8 +91,9 @@ impl Ports {
             (Loaded::DestinationPort, &[high, low, ..]) => {
                 let port = u16::from_be_bytes([high, low]);
                 self.matched.ranges.push(if is_equal { port..=port } else { 0..=u16::MAX });
+                self.matched.has_other_conditions |= !is_equal;
             }
-            _ => {}
+            _ => self.matched.has_other_conditions = true,
         }
     }
 
@@ -102,6 +109,11 @@ impl Ports {
                 let range = port(2).zip(port(3)).map(|(first, last)| first..=last);
                 // A rule for TCP flags names no port.
                 self.matched.ranges.extend(range.filter(|range| *range != (0..=u16::MAX)));
+
+                // Flags and inversions follow the ports.
+                self.matched.has_other_conditions |= (port(0), port(1))
+                    != (Some(0), Some(u16::MAX))
+                    || info.iter().skip(8).any(|byte| *byte != 0);
             }
             // The direction, a count, 15 ports, and for each port whether it starts a range.
             Some("multiport") => {
@@ -111,8 +123,13 @@ impl Ports {
                 };
                 let count = info.get(1).copied().unwrap_or_default().min(15);
                 self.matched.ranges.extend((0..count.into()).filter_map(range));
+
+                let is_destination = info.first() == Some(&1);
+                let is_inverted = info.get(47).is_some_and(|flag| *flag != 0);
+                self.matched.has_other_conditions |= !is_destination || is_inverted;
             }
-            _ => {}
+            Some("comment") => {}
+            _ => self.matched.has_other_conditions = true,
         }
     }
 

@@ -144,6 +144,35 @@ fn a_blocked_port_is_reported_with_a_fix() {
             assert_eq!(closed().await.len(), 1, "{program}: the policy");
             run(&format!("{program} -P INPUT ACCEPT"));
             assert_eq!(closed().await, []);
+
+            for (rule, count) in [
+                ("-p udp --dport 51820 -j DROP", 1),
+                ("-p udp -m multiport --dports 53,51820 -j REJECT", 1),
+                ("-p udp -s 192.0.2.1 --dport 51820 -j DROP", 0),
+                ("-p udp ! --dport 51820 -j DROP", 0),
+                ("-p udp -m multiport --sports 53,51820 -j DROP", 0),
+                ("-p tcp --dport 51820 -j DROP", 0),
+            ] {
+                run(&format!("{program} -A INPUT {rule}"));
+                assert_eq!(closed().await.len(), count, "{program} {rule}");
+                run(&format!("{program} -I INPUT -p udp -s 192.0.2.2 --dport 51820 -j ACCEPT"));
+                assert_eq!(closed().await, [], "{program} {rule}, with an exception");
+                run(&format!("{program} -F INPUT"));
+            }
+        }
+
+        for (rule, count) in [
+            ("udp dport { 53, 51820 } counter drop", 1),
+            ("jump users", 1),
+            ("udp dport != { 53, 51820 } drop", 0),
+            ("iifname eth9 udp dport 51820 drop", 0),
+            ("udp dport 51820 limit rate over 9/second drop", 0),
+        ] {
+            nft(&format!(
+                "table inet guard {{ chain users {{ udp dport 51820 reject; }}; chain in {{ type filter hook input priority 0; {rule}; }}; }}"
+            ));
+            assert_eq!(closed().await.len(), count, "{rule}");
+            nft("delete table inet guard");
         }
     });
 }
