@@ -137,6 +137,20 @@ fn a_leader_with_a_private_address_serves_a_member_outside_also_after_its_restar
 }
 
 #[test]
+fn a_server_with_only_ipv6_is_told_why_it_cannot_join_a_cluster_with_ipv4() -> Result<()> {
+    let Some(rig) = Rig::require_in_memory(2) else { return Ok(()) };
+    let mut cluster = Cluster::prepare(&rig, "join_timeout = \"2s\"\n")?;
+    cluster.bootstrap()?;
+    ensure!(
+        rig[2].command("ip").args(["-4", "address", "flush", "dev", "eth0"]).status()?.success()
+    );
+
+    let refusal = format!("{:#}", cluster.node(2).restart().unwrap_err());
+    assert!(refusal.contains("this host has no IPv4 route"), "{refusal}");
+    Ok(())
+}
+
+#[test]
 fn large_responses_cross_a_narrow_link_that_passes_no_fragments() -> Result<()> {
     let Some(rig) = Rig::require(2) else { return Ok(()) };
     ensure!(rig[2].command("ip").args(["link", "set", "eth0", "mtu", "1280"]).status()?.success());

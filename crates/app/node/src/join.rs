@@ -213,9 +213,13 @@ async fn request_join(
             }
         }
         if start.elapsed() + RETRY_DELAY > timeout {
+            let hints = endpoints.iter().map(|it| smr_client::missing_route_hint(it.api_url()));
+            let hint = hints.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop());
+            let hint = hint.as_deref().unwrap_or(
+                "check that the addresses are correct, that the nodes are running, and that no firewall blocks them",
+            );
             bail!(
-                "no cluster member accepted the join request within {} s: {}; check that the addresses are correct, \
-                 that the nodes are running, and that no firewall blocks them",
+                "no cluster member accepted the join request within {} s: {}; {hint}",
                 timeout.as_secs_f32(),
                 unreachable.join("; ")
             );

@@ -3,7 +3,11 @@
 //! Behind 1:1 NAT, a node's control API answers at its public address while the node advertises its
 //! private one. A host in another network would then be admitted, and never become ready.
 
-use std::{io, net::IpAddr, time::Duration};
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 use smr_wire::JoinRequirements;
@@ -38,6 +42,26 @@ fn split(address: &str) -> (&str, &str) {
     (host.trim_matches(['[', ']']), port)
 }
 
+/// Returns the cause and the remedy if this host has no route at all to an address, as a server with only
+/// IPv6 has none to IPv4. `address` is `host:port`, or a URL of that.
+pub fn missing_route_hint(address: &str) -> Option<String> {
+    let ip: IpAddr = split(address.trim_start_matches("https://")).0.parse().ok()?;
+    let (any, version, other) = match ip {
+        IpAddr::V4(_) => (IpAddr::from(Ipv4Addr::UNSPECIFIED), "IPv4", "IPv6"),
+        IpAddr::V6(_) => (IpAddr::from(Ipv6Addr::UNSPECIFIED), "IPv6", "IPv4"),
+    };
+
+    // This only looks up the route, and sends nothing.
+    let error = UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((ip, 1))).err()?;
+    matches!(error.kind(), io::ErrorKind::NetworkUnreachable | io::ErrorKind::AddrNotAvailable).then(|| {
+        format!(
+            "this host has no {version} route to {ip}, and the nodes of a cluster use one IP version: give the \
+             host an {version} address, or give every node an {other} address with `smrctl machine add NAME \
+             --address ADDRESS`"
+        )
+    })
+}
+
 impl LeaderAddress {
     /// Returns the address in the response of the control API at `url`.
     pub fn new(requirements: &JoinRequirements, url: &str) -> Self {
@@ -62,7 +86,8 @@ impl LeaderAddress {
                 Err(_) => io::ErrorKind::TimedOut,
             };
         let Self { name, peer, .. } = self.clone();
-        Err(LeaderUnreachable { name, peer, cause, hint: self.hint() })
+        let hint = missing_route_hint(&peer).unwrap_or_else(|| self.hint());
+        Err(LeaderUnreachable { name, peer, cause, hint })
     }
 
     fn hint(&self) -> String {

@@ -32,6 +32,6 @@ pub use exec::{Exec, ExecInput, ExecOutput};
 pub use fetch::{Download, fetch_text, fetch_text_or_archive};
 pub use forward::Forwarded;
 pub use in_process::Connect;
-pub use leader_address::{LeaderAddress, LeaderUnreachable};
+pub use leader_address::{LeaderAddress, LeaderUnreachable, missing_route_hint};
 pub use program_file::MAX_PROGRAM_BYTES;
 pub use stream::{FrameDecoder, LineDecoder, LogChunk, LogFrame, LogSource};
