@@ -132,5 +132,7 @@ fn every_field_of_a_service_is_edited_or_has_a_reason() {
 #[test]
 fn the_manual_says_where_smr_needs_another_command() {
     let manual = fs::read_to_string("../docs/reference/compose.md").unwrap();
-    assert!(manual.contains("| *ended services* |"));
+    assert!(
+        manual.contains("| *ended services* |") && manual.contains("| *edits without effect* |")
+    );
 }

@@ -213,6 +213,26 @@ impl<'lab> SmrServer<'lab> {
         self.node.ok(&["ps", "-o", "wide"]).unwrap_or_default()
     }
 
+    /// Restarts the replicas that still mount a deleted directory: see *edits without effect* in the manual.
+    fn restart_with_deleted_directory(&self) -> Result<()> {
+        for container in
+            self.lab.docker().containers(&serde_json::json!({"status": ["running"]}))?
+        {
+            let mounts = self.lab.docker().exec(&container.id, &["cat", "/proc/1/mountinfo"]);
+            if mounts.is_ok_and(|it| it.output.contains("//deleted /m/")) {
+                let name = self.lab.docker().inspect(&container.id)?["Name"].to_string();
+                let name = name.trim_matches(['"', '/']);
+                let project = name.split('-').next().unwrap_or_default();
+                self.node.smrctl(&[
+                    "restart",
+                    &format!("containers/{project}/{name}"),
+                    "--wait",
+                ])?;
+            }
+        }
+        Ok(())
+    }
+
     /// Starts the services that have ended, which `apply` leaves alone: see *ended services* in the manual.
     fn restart_ended(&self) -> Result<()> {
         let listed: Value = serde_json::from_str(&self.node.ok(&["ps", "-o", "json"])?)?;
@@ -235,7 +255,12 @@ impl Server for SmrServer<'_> {
 
     fn up(&self, file: &str) -> Result<Said> {
         self.restart_ended()?;
-        self.smrctl(&["apply", file, "--wait", "--monitor", "0s", "--timeout", "60s"])
+        let said =
+            self.smrctl(&["apply", file, "--wait", "--monitor", "0s", "--timeout", "60s"])?;
+        if said.is_ok() {
+            self.restart_with_deleted_directory()?;
+        }
+        Ok(said)
     }
 
     fn down(&self, file: &str) -> Result<Said> {
