@@ -241,3 +241,41 @@ fn a_service_that_publishes_a_port_on_every_node_is_renamed() -> Result<()> {
         other => Err(format!("{other:?}")),
     })
 }
+
+#[test]
+fn a_build_is_found_again_by_its_tag_and_promoted_to_another_project() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let (_cluster, developer) = &set_up(&rig, 1)?;
+    let service = "web: {build: ., image: 'app:${SHA}', command: sleep 3600, stop_signal: SIGKILL}";
+    developer.write("compose.yaml", &format!("name: ${{NAME:-shop}}\nservices:\n  {service}"))?;
+
+    for commit in [1, 2] {
+        developer.ok(&format!("echo {commit} >index.html; NAME=staging SHA={commit} {SHIP}"))?;
+    }
+    developer.ok("echo unbuilt >index.html; smrctl rollback staging --wait")?;
+    let staging = "NAME=staging SHA=2 smrctl apply . --wait >&2; smrctl exec staging/web -- cat /www/index.html";
+    assert_eq!(developer.ok(staging)?.stdout, "2\n");
+
+    for commit in [1, 2] {
+        developer.ok(&format!("SHA={commit} smrctl apply . --builds-from staging --wait"))?;
+        assert_eq!(read(developer, "web", "/www/index.html")?, format!("{commit}\n"));
+    }
+    fails(developer, "SHA=3 smrctl apply . --builds-from staging", "no build of `app:3`")
+}
+
+#[test]
+fn a_volume_of_the_image_that_no_step_sees_is_named() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let (_cluster, developer) = &set_up(&rig, 1)?;
+    developer
+        .write("Dockerfile", "FROM busybox\nVOLUME /data\nSTOPSIGNAL SIGKILL\nCMD sleep 3600")?;
+    let services = "name: shop\nservices:
+  web: {build: ., pre_start: [{command: touch /data/seed}]}
+  worker: {build: .}";
+    developer.write("compose.yaml", services)?;
+
+    let said = developer.ok(SHIP)?.stderr;
+    assert!(said.contains("`shop/web` declares the volume `/data`"), "{said}");
+    assert!(!said.contains("`shop/worker` declares"), "{said}");
+    Ok(())
+}

@@ -25,7 +25,7 @@ const PROJECT: &str = "name: shop
 services:
   web:
     image: busybox:latest
-    command: [sh, -c, 'mkdir -p /w/cgi-bin; hostname | tee /w/index.html; printf \"#!/bin/sh\\nhead -c $$CONTENT_LENGTH >/dev/null; echo; echo ok\" >/w/cgi-bin/up; chmod +x /w/cgi-bin/up; exec httpd -f -h /w']
+    command: [sh, -c, 'mkdir -p /w/cgi-bin; hostname | tee /w/index.html; printf ''#!/bin/sh\\nhead -c $$CONTENT_LENGTH >/dev/null; echo; echo ok'' >/w/cgi-bin/up; chmod +x /w/cgi-bin/up; exec httpd -f -h /w']
     stop_signal: SIGKILL
     x-routes: [{host: all.test, port: 80}]
     deploy: {mode: global}

@@ -29,6 +29,12 @@ impl Client {
         client.call(&endpoints::LIST_KEPT_IMAGES, [], &(), ()).await
     }
 
+    /// Lists the images that were built for a project.
+    pub async fn builds(&self, group: &str) -> Result<smr_wire::BuildList, Error> {
+        let query = smr_wire::BuildQuery { group: group.to_owned() };
+        self.call(&endpoints::LIST_BUILDS, [], &query, ()).await
+    }
+
     /// Returns which layers of an image the node already has, before a push.
     pub async fn plan_image_push(&self, push: &ImagePush) -> Result<ImagePushPlan, Error> {
         let client = self.with_response_timeout(ENGINE_QUERY_TIMEOUT);

@@ -21,7 +21,8 @@ use crate::source::{self, Body, ReadOptions, Source};
 
 /// Runs `apply`.
 pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
-    let input = ApplyInput::read(settings, &args.source, args.build.as_deref()).await?;
+    let built_services = args.build.as_deref().or(args.builds_from.as_ref().map(|_| &[][..]));
+    let input = ApplyInput::read(settings, &args.source, built_services).await?;
     let client = settings.client()?;
     let mut query = ApplyQuery {
         dry_run: args.dry_run,
@@ -35,7 +36,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         query.commit = args.source.sources.first().map(|it| git_commit(it)).unwrap_or_default();
     }
     if args.waiting.wait {
-        client.open_spare_connections(2);
+        client.open_spare_connections(4);
     }
 
     let builds = input.body.builds();
@@ -57,7 +58,10 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             smr_cli_runtime::prompt::confirm(settings.printer, &question)?;
         }
     }
-    if args.build.is_some() && builds.is_empty() {
+    if let Some(project) = &args.builds_from {
+        let promoted = image::build::promote(&client, project, &builds).await?;
+        query.builds = serde_json::json!(promoted).to_string();
+    } else if args.build.is_some() && builds.is_empty() {
         settings.printer.note("note: no service has `build`, so nothing is built");
     } else if args.build.is_some() && args.dry_run {
         settings

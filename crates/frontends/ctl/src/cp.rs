@@ -29,7 +29,15 @@ const QUEUE: usize = 4;
 
 pub(crate) async fn run(settings: &Settings, args: CpArgs) -> Outcome {
     use CopyLocation::{Local, Replica, Stream};
-    match (args.source, args.destination) {
+    let ends = match (args.source, args.destination) {
+        // `./web:/etc` is a local path, unless the copy would then have no replica.
+        (source @ (Local(_) | Stream), destination @ (Local(_) | Stream)) => {
+            (source.in_this_project(), destination.in_this_project())
+        }
+        ends => ends,
+    };
+
+    match ends {
         (Replica(replica, path), Local(local)) => {
             download(settings, &replica, &path, Some(local)).await
         }

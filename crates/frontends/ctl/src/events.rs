@@ -213,7 +213,7 @@ async fn show(
         let skipped =
             if ends || args.from.is_some() { 0 } else { items.len().saturating_sub(RECENT) };
         items[skipped..].iter().try_for_each(print)?;
-        if is_readable && (items.is_empty() || !ends) {
+        if (is_readable && !ends) || (items.is_empty() && (is_readable || target.is_some())) {
             settings.printer.note(if ends {
                 "note: no events found"
             } else {

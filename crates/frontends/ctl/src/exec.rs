@@ -25,9 +25,6 @@ use super::{
 pub(crate) async fn exec(settings: &Settings, args: &ExecArgs) -> Outcome {
     let query = query(args)?;
 
-    // A session has a connection of its own. If the name is short, the list of replicas then needs no new one.
-    settings.client()?.open_spare_connections(1);
-
     let exec = with_replica(settings, &args.replica.replica, async |client, group, replica| {
         client.exec(group, replica, &query).await
     });

@@ -180,8 +180,9 @@ pub(super) async fn wait_until_created(
         names: true,
         ..ObjectQuery::default()
     });
-    let (networks, volumes) =
-        tokio::try_join!(client.objects(&networks), client.objects(&volumes))?;
+    let (networks, volumes, first_response) =
+        tokio::join!(client.objects(&networks), client.objects(&volumes), fetch_nodes(client));
+    let (networks, volumes, mut response) = (networks?, volumes?, first_response?);
 
     let stored = networks
         .items
@@ -193,7 +194,6 @@ pub(super) async fn wait_until_created(
     let started = Instant::now();
     let (mut failing, mut now) = (None, Progress::default());
     loop {
-        let response = fetch_nodes(client).await?;
         let responded = response.is_some();
         if let Some(nodes) = response {
             now = progress(&objects, &nodes);
@@ -223,6 +223,7 @@ pub(super) async fn wait_until_created(
             });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+        response = fetch_nodes(client).await?;
     }
 }
 

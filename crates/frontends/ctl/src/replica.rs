@@ -1,7 +1,8 @@
 //! Resolution of abbreviated replica arguments.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, pin::pin};
 
+use futures_util::future::maybe_done;
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_client::Client;
 use smr_model::{ObjectRef, ReplicaKey, ReplicaStatus};
@@ -47,14 +48,33 @@ pub(crate) async fn with_replicas<T>(
 ) -> Result<ResolvedReplicas<T>, Error> {
     let (group, name) = replica_name(settings, resource)?;
     let client = settings.client()?;
-    let err = match request(&client, &group, &name).await {
+
+    // A container of `docker compose` is not in the group of its project.
+    let listed = resource.group.clone().filter(|_| !resource.is_kind_implied);
+    let listed =
+        listed.or_else(|| settings.only_group.clone().filter(|_| resource.group.is_none()));
+    let query = ReplicaQuery { group: listed, name: None };
+    let mut list = pin!(maybe_done(client.replicas(&query)));
+
+    // A name without a kind is usually short, so a distant user need not wait twice.
+    let list_early = async {
+        if resource.is_kind_implied {
+            list.as_mut().await;
+        }
+        std::future::pending().await
+    };
+    let first = tokio::select! {
+        biased;
+        first = request(&client, &group, &name) => first,
+        never = list_early => never,
+    };
+    let err = match first {
         Err(err) if err.code() == Some(Code::NotFound) => err,
         response => return Ok(ResolvedReplicas::One(response?)),
     };
-    // A container of `docker compose` is not in the group of its project.
-    let group = resource.group.clone().filter(|_| !resource.is_kind_implied);
-    let group = group.or_else(|| settings.only_group.clone().filter(|_| resource.group.is_none()));
-    let replicas = client.replicas(&ReplicaQuery { group, name: None }).await?.items;
+
+    list.as_mut().await;
+    let replicas = list.take_output().expect("the list was awaited")?.items;
     let mut selected = select(settings, &replicas, resource)?;
     if selected.is_empty() {
         selected = crate::projects::select(&client, &replicas, resource).await?;

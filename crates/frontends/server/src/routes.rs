@@ -65,6 +65,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::PLAN_IMAGE_PUSH, images::plan),
         bind(&endpoints::PUSH_IMAGE, images::push),
         bind(&endpoints::LIST_KEPT_IMAGES, images::kept),
+        bind(&endpoints::LIST_BUILDS, images::builds),
         bind(&endpoints::FORGET_IMAGE, images::forget),
         bind(&endpoints::GET_CLUSTER, cluster::status),
         bind(&endpoints::GET_JOIN_REQUIREMENTS, cluster::join_requirements),

@@ -188,6 +188,11 @@ endpoints! {
         access: Viewer, since: Shipping, stale: false, timeout: true,
         query: (), body: (), response: Json<crate::KeptImageList>;
 
+    /// List the images that were built for a project, so that an apply can release them in another.
+    LIST_BUILDS: Get "/api/v1/images/builds",
+        access: Viewer, since: Shipping, stale: false, timeout: true,
+        query: crate::BuildQuery, body: (), response: Json<crate::BuildList>;
+
     /// Check which parts of an image this node already has before a push.
     PLAN_IMAGE_PUSH: Post "/api/v1/images/pushed",
         access: Operator, since: EncryptedVariables, stale: false, timeout: true,

@@ -119,7 +119,7 @@ pub struct StoredImageList {
 }
 
 /// A build that was pushed, and that an apply releases.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BuiltImage {
     /// The group whose services get it.
     pub group: String,
@@ -129,6 +129,21 @@ pub struct BuiltImage {
     pub digest: String,
     /// CPU architecture as Docker names it.
     pub arch: String,
+}
+
+/// Selects the builds of a project.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BuildQuery {
+    /// The project's group.
+    pub group: String,
+}
+
+/// The builds of a project: for each image name the current one, or else the latest that is kept.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BuildList {
+    /// The builds.
+    pub items: Vec<BuiltImage>,
 }
 
 /// An image of a release that is in no registry, and that two nodes therefore keep.

@@ -68,8 +68,8 @@ pub use http_routes::{
     GuardCheck, RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
 };
 pub use images::{
-    BuiltImage, ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed,
-    KeptImage, KeptImageList, StoredImage, StoredImageList,
+    BuildList, BuildQuery, BuiltImage, ImageForget, ImageForgotten, ImagePush, ImagePushPlan,
+    ImagePushQuery, ImagePushed, KeptImage, KeptImageList, StoredImage, StoredImageList,
 };
 pub use jobs::{
     BackupState, DataAction, DataRequest, JobAction, JobHistory, JobList, JobRequest, JobResponse,

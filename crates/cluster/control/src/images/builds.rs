@@ -10,7 +10,7 @@ use smr_keyspace::OBJECTS;
 use smr_model::{
     DEFAULT_PREFIX, Definition, Feature, Kind, ObjectKey, copied_digest, copy_name, full_image_name,
 };
-use smr_wire::BuiltImage;
+use smr_wire::{BuildList, BuiltImage};
 
 use crate::{
     ComposeInput, Control, DecryptedObject, Error, GenerationInputs,
@@ -137,6 +137,31 @@ impl Control {
             return None;
         }
         self.generations(&key).ok()?.iter().filter_map(|it| it.inputs.build_of(image)).max()
+    }
+
+    /// Lists a group's builds: for each image name the current one, or else the latest in its history.
+    pub async fn builds_of(&self, group: &str) -> Result<BuildList, Error> {
+        self.barrier().await?;
+
+        let mut best = BTreeMap::<String, (bool, Build)>::new();
+        for service in self.services_in(Some(group), |it| !it.built.is_empty())? {
+            let history = self.generations(&service.key())?;
+            let earlier = history.iter().map(|it| (false, &it.inputs));
+
+            for (is_current, inputs) in earlier.chain([(true, &service.inputs)]) {
+                for image in inputs.built.keys() {
+                    let found = inputs.build_of(image).map(|build| (is_current, build));
+                    let better = best.remove(image).max(found);
+                    best.extend(better.map(|it| (image.clone(), it)));
+                }
+            }
+        }
+
+        let item = |(image, (_, build)): (String, (bool, Build))| {
+            let arch = build.platforms.first()?.strip_prefix("linux/")?.to_owned();
+            Some(BuiltImage { group: group.to_owned(), image, digest: build.digest, arch })
+        };
+        Ok(BuildList { items: best.into_iter().filter_map(item).collect() })
     }
 
     /// Returns the readable `containers` objects of one group or of all. Only those that `is_wanted` are decrypted.

@@ -213,6 +213,9 @@ pub struct ApplyArgs {
     /// `--build=web,worker` builds only these
     #[arg(long, value_name = "SERVICE", num_args = 0.., require_equals = true, value_delimiter = ',')]
     pub build: Option<Vec<String>>,
+    /// Release the images that were built for this other project, such as `staging`, instead of building
+    #[arg(long, value_name = "PROJECT", conflicts_with_all = ["build", "take_over"])]
+    pub builds_from: Option<String>,
     /// Validate and compare without changing anything
     #[arg(long)]
     pub dry_run: bool,

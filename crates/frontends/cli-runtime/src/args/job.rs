@@ -31,7 +31,7 @@ pub enum JobCommand {
 #[derive(Debug, Args)]
 pub struct JobArg {
     /// `GROUP/NAME` of an object with a `schedule`, or `GROUP/NAME/JOB` for one of its `jobs`
-    #[arg(value_name = "JOB")]
+    #[arg(value_name = "JOB", value_parser = super::expand_dot)]
     pub job: String,
 }
 

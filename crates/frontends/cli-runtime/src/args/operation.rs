@@ -33,7 +33,7 @@ pub struct OperationArg {
 #[derive(Debug, Args)]
 pub struct VolumeJobArgs {
     /// `GROUP/NAME` of an object with `backup`
-    #[arg(value_name = "OBJECT")]
+    #[arg(value_name = "OBJECT", value_parser = super::expand_dot)]
     pub object: String,
     /// Show the progress until it ends, and fail if it fails
     #[arg(long)]
@@ -44,10 +44,10 @@ pub struct VolumeJobArgs {
 #[derive(Debug, Args)]
 pub struct VolumeSnapshotsArgs {
     /// `GROUP/NAME` of an object with `backup`
-    #[arg(value_name = "OBJECT")]
+    #[arg(value_name = "OBJECT", value_parser = super::expand_dot)]
     pub object: String,
     /// List those of this other `GROUP/NAME` in the same target
-    #[arg(long, value_name = "OBJECT")]
+    #[arg(long, value_name = "OBJECT", value_parser = super::expand_dot)]
     pub from: Option<String>,
     #[command(flatten)]
     pub output: OutputArg,
@@ -57,7 +57,7 @@ pub struct VolumeSnapshotsArgs {
 #[derive(Debug, Args)]
 pub struct VolumeRestoreArgs {
     /// `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
-    #[arg(value_name = "REPLICA")]
+    #[arg(value_name = "REPLICA", value_parser = super::expand_dot)]
     pub replica: String,
     /// The snapshot; by default the replica's latest backup
     #[arg(long, value_name = "ID")]
@@ -66,7 +66,7 @@ pub struct VolumeRestoreArgs {
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
     /// Use a snapshot of this other `GROUP/NAME` in the same target
-    #[arg(long, value_name = "OBJECT")]
+    #[arg(long, value_name = "OBJECT", value_parser = super::expand_dot)]
     pub from: Option<String>,
     /// Fill this new Docker volume, and leave the replica alone
     #[arg(long, value_name = "VOLUME")]
@@ -92,7 +92,7 @@ pub struct VolumeRestoreArgs {
 #[derive(Debug, Args)]
 pub struct VolumeMoveArgs {
     /// `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
-    #[arg(value_name = "REPLICA")]
+    #[arg(value_name = "REPLICA", value_parser = super::expand_dot)]
     pub replica: String,
     /// Name or ID of the target
     #[arg(value_name = "NODE")]
@@ -112,7 +112,7 @@ pub struct VolumeMoveArgs {
 #[derive(Debug, Args)]
 pub struct VolumeFailoverArgs {
     /// `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
-    #[arg(value_name = "REPLICA")]
+    #[arg(value_name = "REPLICA", value_parser = super::expand_dot)]
     pub replica: String,
     /// Do not ask
     #[arg(long, short)]

@@ -34,6 +34,20 @@ pub enum CopyLocation {
     Replica(ObjectRef, String),
 }
 
+impl CopyLocation {
+    /// Reads `./SERVICE:PATH` as a path in a service of the project in this directory.
+    #[must_use]
+    pub fn in_this_project(self) -> Self {
+        let in_service = || {
+            let Self::Local(local) = &self else { return None };
+            let (service, path) = local.to_str()?.split_once(':')?;
+            let service = Some(service).filter(|it| it.starts_with('.') && !path.is_empty())?;
+            Some(Self::Replica(super::target(service).ok()?, path.to_owned()))
+        };
+        in_service().unwrap_or(self)
+    }
+}
+
 /// Parses one end of a copy. A local path with a colon starts with `/` or `.`.
 fn location(text: &str) -> Result<CopyLocation, String> {
     match text.split_once(':') {

@@ -71,15 +71,19 @@ async fn until_served(
         .of_releases(response.releases.clone(), body.project.is_some());
     waiting::ready(settings, client, wait, &existing, remaining()).await?;
 
-    if body.project.is_some() && response.releases.is_empty() {
-        crate::compat::require_services(client, &applied).await?;
-    }
     for key in applied.iter().filter(|key| key.kind == Kind::Gitops) {
         gitops::wait_until_deployed(settings, client, key, monitor, remaining()).await?;
     }
 
     let unchanged = all().filter(|it| it.action == ApplyAction::Unchanged).map(|it| &it.key);
-    let ((), addresses) = tokio::try_join!(
+    let still_exist = async {
+        if body.project.is_some() && response.releases.is_empty() {
+            crate::compat::require_services(client, &applied).await?;
+        }
+        Ok(())
+    };
+    let ((), (), addresses) = tokio::try_join!(
+        still_exist,
         refuse_broken(client, unchanged.collect()),
         published_addresses(client, &applied, body.is_project),
     )?;

@@ -292,10 +292,12 @@ fn is_fully_updated(view: &RolloutView) -> bool {
 
 /// A wait passes over what is removed, as some jobs remove themselves. Compose services never do.
 pub(crate) async fn require_services(client: &Client, applied: &[&ObjectKey]) -> Result<(), Error> {
-    for key in applied.iter().filter(|key| key.kind == Kind::Containers) {
-        let found = client.rollout(&key.group, &key.name).await.map_err(Error::from);
+    let kind = Some(Kind::Containers.as_str().to_owned());
+    let query = smr_wire::ObjectQuery { kind, names: true, ..Default::default() };
+    let Ok(stored) = client.objects(&query).await else { return Ok(()) };
 
-        if found.is_err_and(|error| error.is_not_found()) {
+    for key in applied.iter().filter(|key| key.kind == Kind::Containers) {
+        if stored.items.iter().all(|object| object.key != **key) {
             let message = format!("`{key}` was removed during this apply");
             return Err(ApiError::new(Code::Conflict, message)
                 .hint("apply again if it should run")

@@ -311,6 +311,7 @@ fn apply_again(args: RemoveArgs) -> ApplyArgs {
             flag: FileFlag { filename: 0 },
         },
         build: None,
+        builds_from: None,
         dry_run: false,
         here: false,
         remove_orphans: false,

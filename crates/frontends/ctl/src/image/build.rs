@@ -70,6 +70,34 @@ pub(crate) async fn ship(
     shipped
 }
 
+/// Returns the builds of another project that have the names of these plans' images.
+pub(crate) async fn promote(
+    client: &Client,
+    project: &str,
+    plans: &[BuildPlan],
+) -> Result<Vec<BuiltImage>, Error> {
+    if plans.is_empty() {
+        let message = "no service has `build`, so none can get a build".to_owned();
+        return Err(failure(message, "apply without `--builds-from`"));
+    }
+    let builds = client.builds(&smr_model::project_group(project)).await?.items;
+
+    let build_for = |plan: &BuildPlan| {
+        let name = full_image_name(&plan.image);
+        let Some(build) = builds.iter().find(|it| full_image_name(&it.image) == name) else {
+            return Err(failure(
+                format!(
+                    "project `{project}` has no build of `{}`, the image of `{}`",
+                    plan.image, plan.name
+                ),
+                "give the service the same `image` in both projects, and deploy that project with `--build`",
+            ));
+        };
+        Ok(BuiltImage { group: plan.group.clone(), image: plan.image.clone(), ..build.clone() })
+    };
+    plans.iter().map(build_for).collect()
+}
+
 /// One image, and the services that get it.
 struct Build {
     plans: Vec<BuildPlan>,

@@ -21,19 +21,36 @@ use crate::{DONE, Outcome, job::refusal, lifecycle, operation};
 /// How long a restored or moved replica may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Returns the replicas that `GROUP/NAME` stands for, where `NAME` is that of an object or a replica.
+/// Returns the replicas that an argument stands for: those of one service, or a single one.
 async fn replicas(client: &Client, text: &str) -> Result<Vec<ReplicaStatus>, Error> {
     named(client.replicas(&smr_wire::ReplicaQuery::default()).await?.items, text)
 }
 
 fn named(mut all: Vec<ReplicaStatus>, text: &str) -> Result<Vec<ReplicaStatus>, Error> {
-    let usage = || {
-        Error::usage(format!("`{text}` is not an object"), "write `GROUP/NAME`, as in `smrctl ps`")
+    let short = text.trim_start_matches("containers/");
+    let is_named = |key: &ReplicaKey| match short.split_once('/') {
+        Some((group, name)) => {
+            let generated = key.generated_name();
+            key.group == group
+                && (key.name == name || generated == name || generated == format!("{group}-{name}"))
+        }
+        None => key.group == short,
     };
-    let (group, name) = text.trim_start_matches("containers/").split_once('/').ok_or_else(usage)?;
-    let is_named =
-        |key: &ReplicaKey| key.group == group && (key.name == name || key.generated_name() == name);
     all.retain(|it| is_named(&it.key));
+
+    // A service wins over a replica of another one that has the same short name.
+    let service = |it: &ReplicaStatus| format!("{}/{}", it.key.group, it.key.name);
+    if all.iter().any(|it| service(it) == short) {
+        all.retain(|it| service(it) == short);
+    }
+    let services: std::collections::BTreeSet<_> = all.iter().map(service).collect();
+    if services.len() > 1 {
+        let names = services.into_iter().collect::<Vec<_>>().join(", ");
+        return Err(Error::usage(
+            format!("`{text}` has several services"),
+            format!("name one of {names}"),
+        ));
+    }
     if all.is_empty() {
         let hint = "apply its definition first; `smrctl ps` lists the replicas".to_owned();
         return Err(refusal(Code::NotFound, format!("`{text}` has no replica"), hint));

@@ -3,8 +3,8 @@
 use axum::{body::Body, extract::State};
 use futures_util::StreamExt as _;
 use smr_wire::{
-    ApiError, Code, ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery,
-    ImagePushed, KeptImageList, StoredImageList,
+    ApiError, BuildList, BuildQuery, Code, ImageForget, ImageForgotten, ImagePush, ImagePushPlan,
+    ImagePushQuery, ImagePushed, KeptImageList, StoredImageList,
 };
 
 use crate::{
@@ -20,6 +20,13 @@ pub(super) async fn stored(State(api): State<Api>) -> Result<Json<StoredImageLis
 
 pub(super) async fn kept(State(api): State<Api>) -> Result<Json<KeptImageList>, Failure> {
     Ok(Json(api.control.kept_images().await?))
+}
+
+pub(super) async fn builds(
+    State(api): State<Api>,
+    Query(query): Query<BuildQuery>,
+) -> Result<Json<BuildList>, Failure> {
+    Ok(Json(api.control.builds_of(&query.group).await?))
 }
 
 pub(super) async fn plan(

@@ -112,6 +112,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/images", READ),
     ("GET", "/api/v1/images/stored", READ),
     ("GET", "/api/v1/images/kept", READ),
+    ("GET", "/api/v1/images/builds", READ),
     ("POST", "/api/v1/images/pushed", CHANGE),
     ("PUT", "/api/v1/images/pushed?image=web:dev", CHANGE),
     ("DELETE", "/api/v1/images/pushed?image=web:dev", CHANGE),
