@@ -199,6 +199,11 @@ impl<'a> Judge<'a> {
         seen
     }
 
+    /// A node runs a new container's health check before Docker does, and so does this.
+    fn is_healthy(&self, container: &Seen) -> bool {
+        container.is_ready || (container.is_running && self.ask(container, "health").is_some())
+    }
+
     /// Runs `/app COMMAND` in a container. Returns `None` if that fails, as when it has just exited.
     fn ask(&self, container: &Seen, command: &str) -> Option<String> {
         let done =

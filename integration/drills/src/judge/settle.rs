@@ -183,9 +183,7 @@ impl Judge<'_> {
         let (key, right) =
             (service_key(&project.name, service.application.name), service.answers());
         let mut ready = self.containers();
-        // A probe of its own can pass before Docker has run the same health check.
-        let has_passed = |it: &Seen| project.has_own_probes() && self.ask(it, "health").is_some();
-        ready.retain(|it| it.service == key && (it.is_ready || has_passed(it)));
+        ready.retain(|it| it.service == key && self.is_healthy(it));
         ready.retain(|it| self.ask(it, "answer").is_some_and(|answer| right.contains_key(&answer)));
         let count = expectation.replicas(service);
         require(ready.len() >= count, Rule::ExitCode, || {

@@ -65,7 +65,7 @@ impl Judge<'_> {
     fn check_serving(&self, before: &BTreeSet<String>, running: &[Seen]) -> Result<(), Violation> {
         // Only a promise that held during the whole listing counts.
         for service in before.intersection(&self.served_names()) {
-            let is_up = running.iter().any(|it| it.service == *service && it.is_ready);
+            let is_up = running.iter().any(|it| it.service == *service && self.is_healthy(it));
             require(is_up, Rule::Downtime, || format!("{service} had no healthy container"))?;
         }
         Ok(())
