@@ -97,3 +97,18 @@ fn a_node_follows_the_new_socket_of_an_engine_with_live_restore() -> Result<()> 
         Ok(node.docker(&["run", "--rm", "busybox", "true"])?.code == 0)
     })
 }
+
+#[test]
+fn the_group_of_the_socket_is_one_of_the_host() -> Result<()> {
+    use std::os::unix::fs::MetadataExt as _;
+
+    let Some(rig) = Rig::require(1) else { return Ok(()) };
+    let socket = rig[1].dir().join("cluster.sock");
+    let config = format!("[docker_api]\ngroup = \"daemon\"\nsocket = \"{}\"\n", socket.display());
+    let mut cluster = Cluster::prepare(&rig, &config)?;
+    cluster.node(1).form = NodeForm::Image;
+    cluster.bootstrap()?;
+
+    // Debian gives `daemon` this id, and the image has no groups.
+    eventually("the socket's group", || Ok(fs::metadata(&socket)?.gid() == 1))
+}

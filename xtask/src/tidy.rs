@@ -6,6 +6,7 @@ mod ceilings;
 mod circles;
 mod client;
 pub(crate) mod documents;
+mod host_paths;
 pub(crate) mod layers;
 mod manual;
 mod product;
@@ -44,6 +45,7 @@ fn problems() -> Result<Vec<String>> {
     problems.extend(client::problems(&root, &metadata));
     problems.extend(unreached::problems(&root, &metadata));
     problems.extend(purity::problems(&root));
+    problems.extend(host_paths::problems(&root));
     problems.extend(watches::problems(&root));
     problems.extend(sources::problems(&root));
     problems.extend(ceilings::problems(&root));

@@ -79,9 +79,10 @@ impl SocketFile {
         if let Ok(id) = name.parse() {
             return Ok(Some(id));
         }
-        let id = find_group(&fs::read_to_string("/etc/group")?, name);
-        id.map(Some)
-            .ok_or_else(|| io::Error::other(format!("group `{name}` is not in `/etc/group`")))
+        let id = find_group(&smr_host::Host::get().read("/etc/group")?, name);
+        id.map(Some).ok_or_else(|| {
+            io::Error::other(format!("group `{name}` is not in the host's `/etc/group`"))
+        })
     }
 }
 
