@@ -41,7 +41,6 @@ dockerTools.buildLayeredImage {
       "org.opencontainers.image.description" = smr.meta.description;
       "org.opencontainers.image.version" = smr.version;
       "org.opencontainers.image.licenses" = smr.meta.license.spdxId;
-      "org.opencontainers.image.source" = smr.meta.homepage;
     };
   };
 }

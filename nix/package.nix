@@ -59,7 +59,6 @@ rustPlatform.buildRustPackage {
 
   meta = {
     description = "Node of a secure container cluster, and its command line";
-    homepage = workspace.package.repository;
     license = lib.licenses.asl20;
     mainProgram = "smr";
     platforms = lib.platforms.linux;

@@ -12,7 +12,7 @@ use crate::{
     apt,
     checksum::sha256,
     compression::{Compression, gzip},
-    deb, dependencies, image, licences, options,
+    deb, dependencies, image, install_script, licences, options,
     paths::{root, source_time, target, version},
     program::{AMD64, ARM64, Binary, COMPLETED, NAMES, TargetArchitecture},
     release_build,
@@ -27,8 +27,15 @@ const SUMS: &str = "SHA256SUMS";
 /// Writes the binary archive, image, package and SBOM of each architecture, and the licences and
 /// checksums of all, replacing the directory's contents.
 pub(crate) fn dist(words: &[&str]) -> Result<()> {
-    let [files, architectures, machines, out] =
-        options::parse_repeated(words, ["--program", "--arch", "--machine", "--out"])?;
+    let options = ["--program", "--arch", "--machine", "--out", "--url", "--mac-client"];
+    let [files, architectures, machines, out, url, mac_client] =
+        options::parse_repeated(words, options)?;
+    ensure!(url.len() <= 1 && mac_client.len() <= 1, "give `--url` and `--mac-client` once each");
+    let url = url.first().map(|url| install_script::checked_url(url)).transpose()?;
+    let mac_client =
+        mac_client.first().map(|file| fs::read(file).with_context(|| format!("read `{file}`")));
+    let mac_client = mac_client.transpose()?;
+
     let named = architectures.iter().chain(&machines).flat_map(|list| list.split(','));
     let named = named.map(TargetArchitecture::named).collect::<Result<Vec<_>>>()?;
     let folder = match out.as_slice() {
@@ -41,7 +48,7 @@ pub(crate) fn dist(words: &[&str]) -> Result<()> {
         files.iter().map(|file| Binary::read(Path::new(file))).collect::<Result<Vec<_>>>()?;
     let given: Vec<_> = programs.iter().map(|program| program.machine).collect();
     for machine in to_build(&named, &given, TargetArchitecture::native()?)? {
-        programs.push(release_build::build(machine)?);
+        programs.push(release_build::build(machine, url)?);
     }
     let version = version();
     for program in &programs {
@@ -67,6 +74,16 @@ pub(crate) fn dist(words: &[&str]) -> Result<()> {
     }
     fs::copy(root().join("LICENSE"), folder.join("LICENSE")).context("copy `LICENSE`")?;
     fs::write(folder.join(licences::THIRD_PARTY), third_party)?;
+    if let Some(client) = mac_client {
+        fs::write(folder.join(format!("smrctl-{version}-macos-arm64")), client)?;
+    }
+    if let Some(url) = url {
+        fs::write(
+            folder.join("install.sh"),
+            install_script::render(url, &version, &sums(&folder)?),
+        )?;
+    }
+
     let sums = sums(&folder)?;
     fs::write(folder.join(SUMS), &sums)?;
     say(&format!("{}:\n{}", folder.display(), sums.trim_end()));

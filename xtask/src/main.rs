@@ -20,6 +20,7 @@ mod drills;
 mod generate;
 mod host;
 mod image;
+mod install_script;
 mod integration_tests;
 mod licences;
 mod macos;
@@ -68,7 +69,7 @@ Developer commands; run as `cargo xtask COMMAND`.
                        release program unless one is given; loads it here unless told where to write it
   deb [--arch ARCH] [--program FILE] [--version V] [--out FOLDER]
                        package for Debian
-  dist [--arch amd64,arm64] [--program FILE]... [--out FOLDER]
+  dist [--arch amd64,arm64] [--program FILE]... [--out FOLDER] [--url URL] [--mac-client FILE]
                        a release: static program, image, package, SBOM, licences, checksums; for both
                        architectures unless --arch (or --machine) or --program says which
   vm-test [NAME]       tests on virtual machines with systemd, the long ones and one with ARM64 too

@@ -35,7 +35,7 @@ fn link_arguments(more: Vec<String>) -> Vec<String> {
 pub(crate) fn program(given: Option<String>, architecture: Option<String>) -> Result<Binary> {
     let wanted = architecture.as_deref().map(TargetArchitecture::named).transpose()?;
     let Some(file) = given else {
-        return build(wanted.map_or_else(TargetArchitecture::native, Ok)?);
+        return build(wanted.map_or_else(TargetArchitecture::native, Ok)?, None);
     };
     let program = Binary::read(Path::new(&file))?;
     if let Some(wanted) = wanted.filter(|wanted| *wanted != program.machine) {
@@ -44,8 +44,8 @@ pub(crate) fn program(given: Option<String>, architecture: Option<String>) -> Re
     Ok(program)
 }
 
-/// Builds the release binary for an architecture.
-pub(crate) fn build(machine: &TargetArchitecture) -> Result<Binary> {
+/// Builds the release binary for an architecture. With `url`, it can download the files of its release.
+pub(crate) fn build(machine: &TargetArchitecture, url: Option<&str>) -> Result<Binary> {
     apt::ensure(&[apt::PACKAGES])?;
     let (mut build, linker) = if machine.is_cross() {
         (cross::cargo("rustc")?, cross::lld_arguments()?)
@@ -57,6 +57,7 @@ pub(crate) fn build(machine: &TargetArchitecture) -> Result<Binary> {
     } else {
         bail!("this machine cannot build for {}; give a binary with `--program`", machine.oci);
     };
+    build.envs(url.map(|url| ("SMR_RELEASE_URL", url)));
     build.args(["--profile", "packaged", "--package", "smr", "--bin", "smr", "--"]);
     let what = format!(
         "building the static release program for {} (over half an hour on two cores)",

@@ -43,7 +43,10 @@ pub(crate) fn vm_test(words: &[&str]) -> Result<()> {
         apt::ensure(&[apt::ARM_MACHINE])?;
         if std::env::var_os("SMR_BIN_ARM").is_none() {
             // The release binary is faster to emulate and to upload, and `dist` reuses its build.
-            command.env("SMR_BIN_ARM", release_build::build(ARM64)?.keep(&target()?.join("arm"))?);
+            command.env(
+                "SMR_BIN_ARM",
+                release_build::build(ARM64, None)?.keep(&target()?.join("arm"))?,
+            );
         }
     }
     timed("tests on virtual machines", || run(&mut command))

@@ -6,7 +6,8 @@ use anyhow::{Context as _, Result};
 
 use crate::{paths::root, program::Binary, run::output, tree::Tree};
 
-const MAINTAINER: &str = "smr maintainers <smr@users.noreply.github.com>";
+/// Debian requires an address, and this one is reserved never to exist.
+const MAINTAINER: &str = "smr maintainers <maintainers@smr.invalid>";
 
 /// Converts a version to Debian's format, with `~` before a pre-release and no `-`.
 pub(super) fn version(version: &str) -> String {
@@ -51,15 +52,13 @@ fn control(program: &Binary, version: &str, size: &str) -> Result<String> {
          Recommends: docker.io | docker-ce | moby-engine\n\
          Section: admin\n\
          Priority: optional\n\
-         Homepage: {}\n\
          Description: node of a secure container cluster\n \
          Makes a machine with Docker a node of a cluster that keeps containers running\n \
          as they are defined: replicas on several machines, an encrypted network\n \
          between them with names, rolling changes, secrets, and failover.\n \
          .\n \
          One program is the node (smr), the command line of the cluster (smrctl) and\n \
-         that of the installation (smrmgr).\n",
-        env!("CARGO_PKG_REPOSITORY")
+         that of the installation (smrmgr).\n"
     ))
 }
 
@@ -68,8 +67,7 @@ pub(super) fn changelog(version: &str, time: u64) -> Result<String> {
     let date =
         output(Command::new("date").args(["--utc", "--rfc-email", "-d", &format!("@{time}")]))?;
     Ok(format!(
-        "smr ({version}) unstable; urgency=medium\n\n  * {}/releases tells what is new.\n\n -- {MAINTAINER}  {date}",
-        env!("CARGO_PKG_REPOSITORY")
+        "smr ({version}) unstable; urgency=medium\n\n  * The upgrade notes in the manual tell what has changed.\n\n -- {MAINTAINER}  {date}"
     ))
 }
 

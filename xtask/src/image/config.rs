@@ -19,7 +19,6 @@ const CREATED: &str = "1970-01-01T00:00:00Z";
 /// It declares no `VOLUME`, because every container without an explicit volume would leave an
 /// anonymous one behind.
 pub(super) fn config(machine: &TargetArchitecture, version: &str, layer: &str) -> Value {
-    let repository = env!("CARGO_PKG_REPOSITORY");
     let mut config = json!({
         "created": CREATED,
         "architecture": machine.oci,
@@ -44,9 +43,6 @@ pub(super) fn config(machine: &TargetArchitecture, version: &str, layer: &str) -
                 "org.opencontainers.image.description": "Node of a secure container cluster, and its command line",
                 "org.opencontainers.image.version": version,
                 "org.opencontainers.image.licenses": env!("CARGO_PKG_LICENSE"),
-                "org.opencontainers.image.source": repository,
-                "org.opencontainers.image.url": repository,
-                "org.opencontainers.image.documentation": format!("{repository}/tree/main/docs"),
             },
         },
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{layer}")] },

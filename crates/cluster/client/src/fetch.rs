@@ -1,15 +1,27 @@
-//! Downloads definitions from arbitrary URLs.
+//! Downloads definitions and release files from arbitrary URLs.
 
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use reqwest::redirect::Policy;
 use smr_https::{Protocols, Trust};
+use tokio::time::{self, error::Elapsed};
 
 use crate::{Error, error::root_cause};
 
 /// Size limit for a downloaded text.
 const TEXT_LIMIT: usize = 16 << 20;
+
+/// How long a download may make no progress.
+const STALL_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Downloads a file of at most `limit` bytes.
+///
+/// # Errors
+/// As [`fetch_text`].
+pub async fn fetch_file(url: &str, timeout: Duration, limit: usize) -> Result<Vec<u8>, Error> {
+    fetch_bytes(url, timeout, &|_| limit).await
+}
 
 /// Downloads a text. Certificates are verified against the CAs of [`Trust::load`]. Plain `http` is
 /// accepted without verification.
@@ -74,14 +86,17 @@ async fn fetch_bytes(
         user_agent: concat!("smrctl/", env!("CARGO_PKG_VERSION")),
     };
     let client = smr_https::client(Trust::load(), options).map_err(failed)?;
-    let response = client.get(url).send().await.map_err(failed)?;
+    let stalled =
+        |elapsed: Elapsed| Error::Download { url: url.to_owned(), source: elapsed.into() };
+    let response = time::timeout(STALL_TIMEOUT, client.get(url).send()).await.map_err(stalled)?;
+    let response = response.map_err(failed)?;
     let status = response.status().as_u16();
     if !response.status().is_success() {
         return Err(Error::DownloadStatus { url: url.to_owned(), status });
     }
     let mut body = Vec::new();
     let mut chunks = response.bytes_stream();
-    while let Some(chunk) = chunks.next().await {
+    while let Some(chunk) = time::timeout(STALL_TIMEOUT, chunks.next()).await.map_err(stalled)? {
         body.extend_from_slice(&chunk.map_err(failed)?);
         let limit = limit_of(&body);
         if body.len() > limit {

@@ -29,7 +29,7 @@ pub use call::Payload;
 pub use connection::{Client, Options};
 pub use error::Error;
 pub use exec::{Exec, ExecInput, ExecOutput};
-pub use fetch::{Download, fetch_text, fetch_text_or_archive};
+pub use fetch::{Download, fetch_file, fetch_text, fetch_text_or_archive};
 pub use forward::Forwarded;
 pub use in_process::Connect;
 pub use leader_address::{LeaderAddress, LeaderUnreachable, missing_route_hint};

@@ -2,8 +2,9 @@
 
 pub mod gate;
 mod programs;
+mod release;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
@@ -22,7 +23,10 @@ use smr_wire::{
 use tokio::time::{Instant, sleep};
 
 use self::gate::{Baseline, CurrentState, Verdict};
-pub use self::programs::{Program, elf_machine, find_programs};
+pub use self::{
+    programs::{Program, elf_machine, find_programs},
+    release::{archive_name, download_release, release_url},
+};
 use crate::{DONE, Outcome, with_progress_note};
 
 /// Upload chunk size in bytes.
@@ -96,7 +100,11 @@ pub async fn run(settings: &Settings, args: &ClusterUpgradeArgs) -> Outcome {
     if let Some(image) = &args.image {
         return Err(image_error(image));
     }
-    let files = find_programs(&args.files)?;
+    let files = if args.files.is_empty() {
+        own_release(settings).await?
+    } else {
+        find_programs(&args.files)?
+    };
     let client = settings.client()?;
     let mut steps = plan(&client, &files, &args.nodes).await?;
     if !args.dry_run {
@@ -105,6 +113,33 @@ pub async fn run(settings: &Settings, args: &ClusterUpgradeArgs) -> Outcome {
     }
     print(settings, &files, &steps, args.output.output)?;
     Ok(DONE)
+}
+
+/// Downloads this client's release for each architecture of the nodes.
+async fn own_release(settings: &Settings) -> Result<Vec<Program>, Error> {
+    let url = release_url().ok_or_else(|| {
+        Error::usage(
+            "this build of smrctl does not know where its release is published",
+            "name the new binary: `smrctl upgrade FILE`",
+        )
+    })?;
+    let nodes = settings.client()?.nodes().await?.items;
+
+    let own = smr_wire::program_version();
+    if let Some(node) = nodes.iter().find(|it| release::is_later(&it.status.version, own)) {
+        let (name, version) = (&node.status.name, &node.status.version);
+        return Err(Error::usage(
+            format!("`{name}` runs v{version}, which is later than this client's v{own}"),
+            "install the latest smrctl first; to return to an earlier version, name its file",
+        ));
+    }
+
+    let machines = nodes.iter().map(|it| smr_model::platform_arch(&it.status.arch));
+    let mut programs = Vec::new();
+    for machine in machines.filter(|it| !it.is_empty()).collect::<BTreeSet<_>>() {
+        programs.push(download_release(settings.printer, &url, machine).await?);
+    }
+    Ok(programs)
 }
 
 /// Creates the error that explains why nodes cannot be upgraded from an image.

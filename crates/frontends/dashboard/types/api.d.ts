@@ -131,6 +131,15 @@ declare namespace Api {
     checked?: string | null;
     last?: string | null;
   }
+  interface BuildList {
+    items?: Array<BuiltImage>;
+  }
+  interface BuiltImage {
+    arch: string;
+    digest: string;
+    group: string;
+    image: string;
+  }
   interface CertificateAnswer {
     authorities: string;
     certificate: string;

@@ -43,7 +43,7 @@ pub fn provision(
     setup: &MachineSetupArgs,
 ) -> Result<Machine, Error> {
     let request = Request::new(machine, NodeRole::Voter, setup.clone())?;
-    Setup::begin(settings, &request, Target::Standalone, &Programs::default())?.run()
+    Setup::begin(settings, &request, Target::Standalone, &Programs::new(settings.printer))?.run()
 }
 
 /// Runs `machine create --driver ssh`.
@@ -63,7 +63,7 @@ pub(crate) fn run(settings: &Settings, args: &MachineAddArgs) -> Outcome {
             vec![Request::new(machine, args.role.into(), args.setup.clone())?]
         }
     };
-    let programs = Programs::default();
+    let programs = Programs::new(settings.printer);
     let add = |request, target| {
         let setup = Setup::begin(settings, request, target, &programs)?;
         if args.plan { settings.printer.lines(setup.describe()?) } else { setup.run().map(|_| ()) }

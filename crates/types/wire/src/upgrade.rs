@@ -24,7 +24,7 @@ pub fn program_commit() -> Option<&'static str> {
     COMMIT.get().copied().flatten()
 }
 
-/// Formats a version for people, such as `v0.1.0 (6f08f85)`. Many builds share one version number.
+/// Formats a version for people, such as `v0.1.0 (6f08f85)`. Builds between two releases share a version.
 pub fn version_label(version: &str, commit: Option<&str>) -> String {
     match commit {
         Some(commit) => format!("v{version} ({commit})"),

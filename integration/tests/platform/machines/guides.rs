@@ -25,7 +25,13 @@ const IMAGES: [(&str, &str); 2] = [("nginx", "nginx:alpine"), ("redis", "redis:a
 struct Page {
     /// The `machine add` lines.
     machines: String,
-    blocks: Vec<String>,
+    blocks: Vec<Block>,
+}
+
+struct Block {
+    commands: String,
+    /// What the page shows in a `text` block after the commands.
+    output: String,
 }
 
 impl Page {
@@ -40,20 +46,40 @@ impl Page {
             page.machines.push_str(&machines.concat());
             // `cargo xtask test` is what runs this test, and `up` would change the host.
             if !others.iter().all(|line| line.starts_with("cargo xtask ")) {
-                page.blocks.push(others.concat());
+                let after = block.split_once("```\n").map_or("", |(_, after)| after.trim_start());
+                let shown = after.strip_prefix("```text\n").and_then(|it| it.split("```").next());
+                let output = shown.unwrap_or_default().to_owned();
+                page.blocks.push(Block { commands: others.concat(), output });
             }
         }
         page
     }
 }
 
-/// Runs a block. If its last line has a comment `# prints: TEXT`, the output must end with that text.
-/// Returns whether it has one.
-fn run(laptop: &Laptop, block: &str) -> bool {
-    let printed = laptop.ok(block);
-    let Some((_, expected)) = block.split_once("# prints: ") else { return false };
-    assert_eq!(printed.lines().last(), Some(expected.trim_end()), "{block}{printed}");
+/// Runs a block, which must print what the page shows. If its last line has a comment `# prints: TEXT`, the
+/// output must end with that text. Returns whether it has one.
+fn run(laptop: &Laptop, Block { commands, output }: &Block) -> bool {
+    let printed = laptop.ok(commands);
+
+    let mut lines = printed.lines().map(masked);
+    for shown in output.lines().map(masked).filter(|line| !line.is_empty() && line != "...") {
+        assert!(lines.any(|line| line == shown), "no `{shown}` from {commands}{printed}");
+    }
+
+    let Some((_, expected)) = commands.split_once("# prints: ") else { return false };
+    assert_eq!(printed.lines().last(), Some(expected.trim_end()), "{commands}{printed}");
     true
+}
+
+/// Returns a line without what differs between runs: numbers, ids and the widths of columns.
+fn masked(line: &str) -> String {
+    let mask = |word: &str| {
+        let parts = word.split_inclusive(|it: char| !it.is_ascii_alphanumeric());
+        let has_digit = |part: &str| part.contains(|it: char| it.is_ascii_digit());
+        parts.map(|part| if has_digit(part) { "#" } else { part }).collect::<String>()
+    };
+    let words = line.split([' ', '─']).filter(|word| !word.is_empty());
+    words.map(mask).collect::<Vec<_>>().join(" ")
 }
 
 /// Starts Pebble, which stands in for Let's Encrypt and for DNS.
@@ -142,7 +168,7 @@ fn two_servers_serve_https_as_the_manual_says() {
     run(&laptop, removal);
 
     let (application, others) = readme.blocks.split_first().unwrap();
-    let printed = laptop.ok(application);
+    let printed = laptop.ok(&application.commands);
     assert!(printed.ends_with("it works\n"), "{printed}");
     assert_spread(&mut hosts);
     for block in others {

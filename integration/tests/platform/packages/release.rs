@@ -1,6 +1,13 @@
 //! The release directory.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    io::{BufRead as _, BufReader, Write as _},
+    net::TcpListener,
+    path::PathBuf,
+    process::Command,
+    thread,
+};
 
 use super::{output, xtask};
 
@@ -25,4 +32,53 @@ fn a_release_is_complete_and_its_checksums_match() {
     for path in ["smr.service", "man/smr.1", "completions/smrctl.bash", "LICENSE"] {
         assert!(unpacked.join(path).exists(), "no `{path}`");
     }
+}
+
+/// Serves the files of a directory on loopback, and returns its URL.
+fn serve(directory: PathBuf) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let head: Vec<_> = BufReader::new(&client)
+                .lines()
+                .map_while(Result::ok)
+                .take_while(|it| !it.is_empty())
+                .collect();
+            let name = head[0].split(['/', ' ']).nth(2).unwrap();
+
+            let body = fs::read(directory.join(name)).unwrap();
+            let head = format!(
+                "HTTP/1.1 200 OK\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
+                body.len()
+            );
+            let _ = client.write_all(head.as_bytes()).and_then(|()| client.write_all(&body));
+        }
+    });
+    url
+}
+
+#[test]
+fn the_install_script_installs_only_an_intact_download() {
+    let folder = tempfile::tempdir().unwrap();
+    let (out, bin) = (folder.path().join("dist"), folder.path().join("bin"));
+    let url = serve(out.clone());
+    xtask(&["dist", "--out", &out.to_string_lossy(), "--url", &url]);
+
+    let mut install = Command::new("sh");
+    install.args(["-c", &format!("curl -fsS {url}/install.sh | sh")]);
+    install.env("SMR_INSTALL_DIR", &bin).env("no_proxy", "*");
+    output(&mut install);
+    assert!(output(Command::new(bin.join("smrctl")).arg("--version")).starts_with("smrctl "));
+
+    let mut files = fs::read_dir(&out).unwrap().map(|it| it.unwrap().path());
+    let archive = files.find(|it| it.to_string_lossy().ends_with(".tar.gz")).unwrap();
+    fs::OpenOptions::new().append(true).open(archive).unwrap().write_all(b"\0").unwrap();
+    fs::write(bin.join("smr"), "the earlier version").unwrap();
+
+    let refused = install.output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("does not match its checksum"));
+    assert_eq!(refused.status.code(), Some(1));
+    assert_eq!(fs::read_to_string(bin.join("smr")).unwrap(), "the earlier version");
 }

@@ -111,7 +111,7 @@ pub struct AgentUpgradeArgs {
 /// Arguments of `smrctl upgrade`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  smrctl upgrade ./smr-0.2.0 --dry-run\n  smrctl upgrade ./smr-0.2.0\n  smrctl \
+    after_help = "Examples:\n  smrctl upgrade                               # to the version of this client\n  smrctl upgrade ./smr-0.2.0 --dry-run\n  smrctl upgrade ./smr-0.2.0\n  smrctl \
     upgrade ./smr-0.2.0 --node node-2     # try one node first\n  smrctl upgrade ./smr-amd64 ./smr-arm64       \
     # nodes of two architectures\n\nNodes are upgraded one at a time, the leader last. \
     Each node tests the new binary, installs it and\nrestarts in the same process; containers keep running. The \
@@ -121,8 +121,9 @@ pub struct AgentUpgradeArgs {
     as NAME.before.\n`smr upgrade FILE` upgrades only the node on this machine."
 )]
 pub struct ClusterUpgradeArgs {
-    /// New binary or release archive, one per architecture; or a release directory
-    #[arg(value_name = "FILE", required_unless_present = "image")]
+    /// New binary or release archive, one per architecture; or a release directory. Without one, the
+    /// release of this client is downloaded
+    #[arg(value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Upgrade only this node, by name or id; may be repeated
     #[arg(long = "node", value_name = "NODE", add = ArgValueCompleter::new(complete::nodes))]

@@ -130,7 +130,10 @@ fn failed_requests_exit_with_1() {
 fn offline_commands_work_without_a_node() {
     let place = Sandbox::new();
     let version = place.run(&["smrctl", "version"]);
-    assert_eq!((version.code, version.stdout.as_str()), (0, "v0.1.0\n"));
+    assert_eq!(
+        (version.code, version.stdout.as_str()),
+        (0, concat!("v", env!("CARGO_PKG_VERSION"), "\n"))
+    );
     assert_eq!(version.stderr, "note: cannot get the node's version: no active context found\n");
     for shell in ["bash", "zsh", "fish"] {
         let script = place.run(&["smrctl", "completion", shell]);

@@ -18,7 +18,7 @@ const FILES: [(&str, &str); 3] = [
 ];
 
 /// Serves each path with its bytes for as long as the test runs; returns the address.
-fn serve(files: Vec<(&'static str, Vec<u8>)>) -> String {
+pub(crate) fn serve(files: Vec<(&'static str, Vec<u8>)>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {

@@ -66,6 +66,38 @@ fn the_leader_is_upgraded_last_and_a_dry_run_changes_nothing() {
 }
 
 #[test]
+fn without_a_file_the_release_of_the_client_is_downloaded_and_verified() {
+    const ARCHIVE: &str = concat!("/smr-", env!("CARGO_PKG_VERSION"), "-linux-amd64.tar.gz");
+
+    let place = Sandbox::new();
+    let script = format!(
+        "mkdir release; cp {} release/smr; tar -czf .{ARCHIVE} release; sha256sum *.tar.gz >SHA256SUMS",
+        program(&place)
+    );
+    let mut packing = std::process::Command::new("sh");
+    assert!(packing.args(["-ec", &script]).current_dir(place.work()).status().unwrap().success());
+    let read = |path: &str| std::fs::read(place.work().join(&path[1..])).unwrap();
+
+    let _fake = Fake::start(&place, |request| answer(request, "", |_| json!({})));
+    let upgrade_with = |archive| {
+        let url =
+            crate::downloads::serve(vec![("/SHA256SUMS", read("/SHA256SUMS")), (ARCHIVE, archive)]);
+        let mut command = place.command(&["smrctl", "upgrade", "--dry-run", "-o", "name"]);
+        command.env("SMR_RELEASE_URL", url).output().unwrap()
+    };
+
+    assert_eq!(upgrade_with(read(ARCHIVE)).stdout, b"node-2\nnode-3\nnode-1\n");
+    let damaged = upgrade_with([read(ARCHIVE), vec![0]].concat());
+    assert!(String::from_utf8_lossy(&damaged.stderr).contains("does not match its checksum"));
+
+    let without_url = place.run(&["smrctl", "upgrade"]);
+    assert!(
+        without_url.code == 2 && without_url.stderr.contains("upgrade FILE"),
+        "{without_url:?}"
+    );
+}
+
+#[test]
 fn an_upgrade_that_cannot_finish_is_not_started() {
     let place = Sandbox::new();
     let file = program(&place);

@@ -115,14 +115,24 @@ fn release_files(directory: &Path) -> Result<Vec<PathBuf>, Error> {
 /// Reads a binary or a release archive. Returns `None` for any other file.
 fn read(path: &Path) -> Result<Option<Program>, Error> {
     let contents = contents(path).map_err(|source| Error::Read { path: path.into(), source })?;
-    let Some(bytes) = contents else { return Ok(None) };
+    contents.map(|bytes| program(path, bytes)).transpose()
+}
+
+/// Reads a release archive that was downloaded from `source`.
+pub(super) fn from_archive(source: &Path, archive: &[u8]) -> Result<Program, Error> {
+    let found = unpack(&mut GzDecoder::new(archive).take(2 * MAX_PROGRAM_BYTES as u64));
+    let found = found.map_err(|error| Error::Read { path: source.into(), source: error })?;
+    program(source, found.ok_or_else(|| not_a_program(source, "not a release archive"))?)
+}
+
+fn program(path: &Path, bytes: Vec<u8>) -> Result<Program, Error> {
     if bytes.len() > MAX_PROGRAM_BYTES {
         return Err(not_a_program(path, &format!("larger than {} MiB", MAX_PROGRAM_BYTES >> 20)));
     }
     let machine =
         elf_machine(&bytes).ok_or_else(|| not_a_program(path, "unsupported architecture"))?;
     let sha256 = hex::encode(digest(&SHA256, &bytes));
-    Ok(Some(Program { source: path.into(), machine, bytes: bytes.into(), sha256 }))
+    Ok(Program { source: path.into(), machine, bytes: bytes.into(), sha256 })
 }
 
 fn contents(path: &Path) -> io::Result<Option<Vec<u8>>> {

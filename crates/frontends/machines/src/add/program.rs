@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
-use smr_cli_runtime::error::Error;
-use smr_ctl::upgrade::{Program, find_programs};
+use smr_cli_runtime::{error::Error, outcome::block_on, output::Printer};
+use smr_ctl::upgrade::{Program, archive_name, download_release, find_programs, release_url};
 
 use super::{cluster::Cluster, look::Host};
 use crate::ssh::{Connection, SHORT_TIMEOUT, quote, with_output};
@@ -27,6 +27,8 @@ pub(super) enum Source {
     Path(PathBuf),
     /// A node of the same architecture, by name.
     Node(String),
+    /// The files of this client's release, at a URL and for an architecture.
+    Release { url: String, arch: String },
 }
 
 impl Source {
@@ -37,12 +39,18 @@ impl Source {
 }
 
 /// The binaries read so far, shared by the hosts of one command.
-#[derive(Default)]
-pub(super) struct Programs(Mutex<Vec<(Source, Vec<Program>)>>);
+pub(super) struct Programs {
+    known: Mutex<Vec<(Source, Vec<Program>)>>,
+    printer: Printer,
+}
 
 impl Programs {
+    pub(super) fn new(printer: Printer) -> Self {
+        Self { known: Mutex::default(), printer }
+    }
+
     /// Chooses the source of a binary for `arch`: `--program`, then the running binary if it
-    /// `includes_node`, then a node.
+    /// `includes_node`, then a node, then the published release.
     pub(super) fn source(
         &self,
         arch: &str,
@@ -59,7 +67,8 @@ impl Programs {
             return Ok(Source::own());
         }
         let node = cluster.map(|cluster| cluster.node_with_arch(arch)).transpose()?;
-        node.flatten().map(Source::Node).ok_or_else(|| no_program(arch))
+        let release = || Some(Source::Release { url: release_url()?, arch: arch.to_owned() });
+        node.flatten().map(Source::Node).or_else(release).ok_or_else(|| no_program(arch))
     }
 
     pub(super) fn read(
@@ -68,12 +77,15 @@ impl Programs {
         arch: &str,
         cluster: Option<&Cluster>,
     ) -> Result<Option<Program>, Error> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if !known.iter().any(|(it, _)| it == source) {
             let programs = match (source, cluster) {
                 (Source::Path(path), _) => find_programs(std::slice::from_ref(path))?,
                 (Source::Node(node), Some(cluster)) => cluster.download_program(node)?,
                 (Source::Node(_), None) => Vec::new(),
+                (Source::Release { url, arch }, _) => {
+                    vec![block_on(download_release(self.printer, url, arch))?]
+                }
             };
             known.push((source.clone(), programs));
         }
@@ -83,13 +95,12 @@ impl Programs {
 }
 
 pub(super) fn no_program(arch: &str) -> Error {
-    let release = if arch == "aarch64" { "arm64" } else { "amd64" };
     Error::machine(
         format!("no Linux binary of smr for the host's architecture, {arch}"),
         format!(
-            "add `--program smr-{}-linux-{release}.tar.gz`, or the directory of a release; further hosts get the \
+            "add `--program {}`, or the directory of a release; further hosts get the \
              binary from a node",
-            smr_wire::program_version()
+            archive_name(arch)
         ),
     )
 }
@@ -220,8 +231,8 @@ mod tests {
 
     #[test]
     fn only_a_binary_with_a_node_of_the_same_architecture_sends_itself() {
-        let source =
-            |arch, includes_node| Programs::default().source(arch, None, includes_node, None);
+        let programs = Programs::new(Printer::new(Default::default()));
+        let source = |arch, includes_node| programs.source(arch, None, includes_node, None);
         assert!(source(std::env::consts::ARCH, true).is_ok());
         assert!(source("other", true).is_err());
         for (arch, file) in [("x86_64", "-linux-amd64.tar.gz"), ("aarch64", "-linux-arm64.tar.gz")]

@@ -100,6 +100,7 @@ impl<'a> Setup<'a> {
         let mut steps = Vec::new();
         steps.extend(match &self.source {
             Source::Node(node) => Some(format!("send the smr binary of the node `{node}`")),
+            Source::Release { url, .. } => Some(format!("send the smr binary from {url}")),
             Source::Path(_) => {
                 let program = self.programs.read(&self.source, &host.arch, None)?;
                 let is_installed = program.is_some_and(|it| it.sha256 == host.installed);
