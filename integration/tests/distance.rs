@@ -101,6 +101,9 @@ fn workers_behind_two_routers_serve_run_commands_and_move_data_also_from_a_new_a
         assert_eq!(manager.ok(&["exec", "shop/db", "--", "cat", "/data/row"])?.trim(), "kept");
     }
 
+    let refusal = manager.ok(&["node", "promote", "n3"]).unwrap_err().to_string();
+    assert!(refusal.contains("cannot become a manager"), "{refusal}");
+
     let before = docker(&rig[2], &["ps", "-q", "-f", "name=far-home"])?;
     rig.change_nat_address(2, 22)?;
     eventually("the page", || visit(&rig[1], "home", "/"))?;

@@ -1,6 +1,6 @@
 //! Configuring and removing nodes.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use jiff::Timestamp;
 use smr_control::{Actor, ClusterError, Error};
@@ -12,6 +12,7 @@ use smr_model::{Availability, Health, Member, NodeHealth, NodeRole, NodeSettings
 use smr_pki::Identity;
 use smr_state::{Op, Revision};
 use smr_wire::{CertificateInfo, NodePatch, NodeView};
+use tokio::net::TcpStream;
 
 use crate::{
     ClusterAdmin,
@@ -25,6 +26,9 @@ const MAX_LABELS: usize = 64;
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Interval for checking the voters; the store has no event for their changes.
 const VOTERS_POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// How long a worker's address gets to answer before its promotion.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of removing a node.
 #[derive(Debug, Clone, PartialEq)]
@@ -63,6 +67,10 @@ impl ClusterAdmin<'_> {
     ) -> Result<NodeView, Error> {
         check_labels(patch)?;
         patch.machine.as_ref().map_or(Ok(()), crate::machine_access::check)?;
+        if patch.role == Some(NodeRole::Voter) {
+            self.check_reachable(id_or_name).await?;
+        }
+
         let subject = format!("node {id_or_name}");
         self.control
             .update(&subject, async |tx| {
@@ -114,6 +122,22 @@ impl ClusterAdmin<'_> {
             })
             .await?;
         self.control.node_view(id_or_name)
+    }
+
+    /// A promoted restricted worker restarts without state, and so without the overlay that leads through its
+    /// router. It would then wait for the leader for ever.
+    async fn check_reachable(self, id_or_name: &str) -> Result<(), Error> {
+        let member = self.control.node_view(id_or_name).ok().and_then(|node| node.member);
+        let Some(Member { name, peer, .. }) = member.filter(|it| it.restricted) else {
+            return Ok(());
+        };
+
+        match tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&peer)).await {
+            Ok(Ok(_)) => Ok(()),
+            // The host has answered, and only its node is stopped.
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(ClusterError::NotReachable { name, peer }.into()),
+        }
     }
 
     /// Waits until a worker has lost its vote. Returns `false` if it still has one after a timeout.

@@ -102,6 +102,16 @@ async fn transfer(settings: &Settings, args: &TransferArgs) -> Outcome {
     let transferring = client.transfer(&request);
     let status = with_progress_note(settings, "transferring leadership", transferring).await?;
     let leader = find_leader(&status).ok_or(Error::NoLeader)?;
+
+    let member = &leader.member;
+    if let Some(wanted) =
+        args.node.as_ref().filter(|it| **it != member.name && **it != member.id.to_string())
+    {
+        let message = format!("`{wanted}` did not stay the leader; {} leads", member_label(leader));
+        let hint = "a leader steps down for a voter that reaches more nodes, or if its disk is full; \
+            `smrctl events --since 5m` may say which";
+        return Err(smr_wire::ApiError::new(smr_wire::Code::Conflict, message).hint(hint).into());
+    }
     settings.printer.line(format_args!("{} leads", member_label(leader)))?;
     Ok(DONE)
 }

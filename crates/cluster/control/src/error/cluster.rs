@@ -173,6 +173,16 @@ pub enum ClusterError {
         /// Its name.
         name: String,
     },
+    /// A restricted worker cannot be promoted, because the leader could not send it the cluster's state.
+    #[error(
+        "node `{name}` cannot become a manager: its address `{peer}` is not reachable from this node"
+    )]
+    NotReachable {
+        /// Its name.
+        name: String,
+        /// The address at which members connect to it.
+        peer: String,
+    },
     /// The node is the last voter.
     #[error("node `{name}` is the last voter: the cluster cannot run without it")]
     LastVoter {
@@ -252,6 +262,7 @@ impl ClusterError {
             | Self::TooManyLinks { .. }
             | Self::NodeReady { .. }
             | Self::LastVoter { .. }
+            | Self::NotReachable { .. }
             | Self::VoterNeeded { .. } => Code::Conflict,
             Self::MayNotJoin { .. }
             | Self::TokenRefused { .. }
@@ -360,6 +371,10 @@ impl ClusterError {
             Self::NodeReady { name } => {
                 format!("run `smrctl node drain {name}` and stop the node first, or use `--force`")
             }
+            Self::NotReachable { name, .. } => format!(
+                "start the machine, or open its ports; behind a router, forward 1443 and 9212 (TCP) and 51820 (UDP), and \
+                 run `smrctl machine add {name} --address PUBLIC_ADDRESS`"
+            ),
             Self::LastVoter { .. } => {
                 "join another node as a voter or promote one first".into()
             }
