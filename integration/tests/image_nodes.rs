@@ -103,12 +103,12 @@ fn the_group_of_the_socket_is_one_of_the_host() -> Result<()> {
     use std::os::unix::fs::MetadataExt as _;
 
     let Some(rig) = Rig::require(1) else { return Ok(()) };
-    let socket = rig[1].dir().join("cluster.sock");
-    let config = format!("[docker_api]\ngroup = \"daemon\"\nsocket = \"{}\"\n", socket.display());
-    let mut cluster = Cluster::prepare(&rig, &config)?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
+    cluster[1]
+        .reconfigure(|text| text.replace("[docker_api]\n", "[docker_api]\ngroup = \"daemon\"\n"))?;
     cluster.node(1).form = NodeForm::Image;
     cluster.bootstrap()?;
 
     // Debian gives `daemon` this id, and the image has no groups.
-    eventually("the socket's group", || Ok(fs::metadata(&socket)?.gid() == 1))
+    eventually("the socket's group", || Ok(fs::metadata(cluster[1].docker_socket())?.gid() == 1))
 }

@@ -16,7 +16,7 @@ use smr_pki::ExportedContext;
 use smr_wire::ClusterStatus;
 
 use crate::{
-    node_api::{API_PORT, Api, api_address, first_answer},
+    node_api::{API_PORT, Api, api_address, first_answer, has_node, is_restricted, managing_api},
     qemu,
     quorum::Survey,
     record::{Machine, Machines},
@@ -35,7 +35,7 @@ pub(crate) struct Host {
 
 /// Those machines on the command line that belong to the same cluster.
 pub(crate) struct Group<'a> {
-    /// The control API of the first host's node.
+    /// The control API of the first host's node, or of a manager if all are restricted workers.
     pub(crate) api: Api,
     pub(crate) survey: Survey,
     pub(crate) hosts: Vec<&'a Host>,
@@ -224,17 +224,21 @@ pub(crate) fn keep_records(settings: &Settings, hosts: &[Host]) -> Result<(), Er
 }
 
 /// Groups running nodes by cluster, and surveys each cluster.
-pub(crate) fn group(nodes: Vec<(&Host, (Api, ClusterStatus))>) -> Result<Vec<Group<'_>>, Error> {
+pub(crate) fn group<'h>(
+    settings: &Settings,
+    mut nodes: Vec<(&'h Host, (Api, ClusterStatus))>,
+) -> Result<Vec<Group<'h>>, Error> {
+    nodes.sort_by_key(|(_, (_, status))| is_restricted(status));
+
     let mut groups: Vec<Group<'_>> = Vec::new();
     for (host, (api, status)) in nodes {
-        let is_same =
-            |it: &&mut Group<'_>| !status.id.is_empty() && it.survey.status.id == status.id;
-        match groups.iter_mut().find(is_same) {
+        match groups.iter_mut().find(|it| has_node(&it.survey.status, host.name(), &status)) {
             Some(group) => {
                 group.hosts.push(host);
                 group.ids.push(status.node);
             }
             None => {
+                let api = managing_api(settings, host.name(), api, &status);
                 let survey = api.survey()?;
                 groups.push(Group { api, survey, hosts: vec![host], ids: vec![status.node] });
             }

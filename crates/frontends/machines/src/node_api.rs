@@ -7,7 +7,7 @@ use smr_cli_runtime::{error::Error, outcome::block_on, settings::Settings};
 use smr_client::{Client, Options};
 use smr_model::Health;
 use smr_pki::Context;
-use smr_wire::{ClusterStatus, NodeView};
+use smr_wire::{ClusterStatus, MemberInfo, NodeView};
 
 use crate::{
     qemu,
@@ -134,6 +134,42 @@ pub(crate) fn saved_credentials(settings: &Settings, machine: &Machine) -> Vec<A
         found.extend(moved);
     }
     found
+}
+
+/// Returns this computer's credentials for the current context, and for each machine but one.
+pub(crate) fn other_credentials(settings: &Settings, except: &str) -> Vec<Api> {
+    let current = || Api(settings.context().ok()?).at(&settings.responding_url().ok()?).ok();
+    let machines = Machines::open(settings).list().unwrap_or_default();
+
+    let others = machines.iter().filter(|machine| machine.name != except);
+    current().into_iter().chain(others.flat_map(|it| saved_credentials(settings, it))).collect()
+}
+
+/// Returns whether the node that gave this status is a restricted worker.
+pub(crate) fn is_restricted(status: &ClusterStatus) -> bool {
+    status.members.iter().any(|info| info.member.id == status.node && info.member.restricted)
+}
+
+/// Returns whether a cluster has the node `name` that gave `status`. A worker could claim another's id.
+pub(crate) fn has_node(cluster: &ClusterStatus, name: &str, status: &ClusterStatus) -> bool {
+    let is_it = |info: &MemberInfo| info.member.id == status.node && info.member.name == name;
+    !status.id.is_empty() && cluster.id == status.id && cluster.members.iter().any(is_it)
+}
+
+/// Returns the API through which a node is managed: its own, or for a restricted worker, which can
+/// neither drain itself nor see other nodes, that of a manager if this computer reaches one.
+pub(crate) fn managing_api(
+    settings: &Settings,
+    name: &str,
+    own: Api,
+    status: &ClusterStatus,
+) -> Api {
+    if !is_restricted(status) {
+        return own;
+    }
+    let is_manager =
+        |api: &Api| api.status().is_ok_and(|it| !is_restricted(&it) && has_node(&it, name, status));
+    other_credentials(settings, name).into_iter().find(is_manager).unwrap_or(own)
 }
 
 /// Returns the first of `candidates` at which the node `name` answers, or else the first error.

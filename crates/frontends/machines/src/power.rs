@@ -86,7 +86,7 @@ pub(crate) fn stop(settings: &Settings, args: &MachineStopArgs) -> Outcome {
             }
         }
     }
-    let groups = group(nodes)?;
+    let groups = group(settings, nodes)?;
     for group in &groups {
         if !args.force && group.survey.stop(&group.ids) == Stop::LosesQuorum {
             return Err(loses_quorum(group));
@@ -209,7 +209,7 @@ pub(crate) fn start(settings: &Settings, args: &MachineNames) -> Outcome {
     for host in &hosts {
         keep(host.wait_for_node(args.timeout.0).map(|node| nodes.push((host, node))));
     }
-    for group in group(nodes)? {
+    for group in group(settings, nodes)? {
         keep(finish_start(settings, &group, args.timeout.0));
     }
     let last = failures.pop();

@@ -76,7 +76,7 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
         }
     }
     let running: Vec<&str> = nodes.iter().map(|it| it.0.name()).collect();
-    let mut departures: Vec<_> = group(nodes)?.into_iter().map(Departure::new).collect();
+    let mut departures: Vec<_> = group(settings, nodes)?.into_iter().map(Departure::new).collect();
     for machine in machines.iter().filter(|it| !running.contains(&it.name.as_str())) {
         let has_no_node =
             found.iter().any(|it| it.0.name() == machine.name && it.1 != Installation::Service);

@@ -19,7 +19,7 @@ use crate::{
     drain::{awaits_resume, drain, resume},
     host::{Host, explain, poll, resolve_all},
     list,
-    node_api::Api,
+    node_api::{Api, managing_api},
     power::{self, shut_down},
     qemu,
     quorum::Survey,
@@ -90,6 +90,7 @@ fn maintain(
         return start();
     }
     let (api, status) = host.wait_for_node(timeout.min(SHORT_TIMEOUT))?;
+    let api = managing_api(settings, name, api, &status);
     // An interrupted run may have installed everything and still left the node drained.
     let is_unfinished =
         api.nodes()?.iter().any(|it| it.status.id == status.node && awaits_resume(it));
@@ -98,8 +99,8 @@ fn maintain(
     }
     let credentials = host.credentials()?;
     let survey = api.survey()?;
-    let id = survey.status.node;
-    let baseline = baseline(&api, &survey)?;
+    let id = status.node;
+    let baseline = baseline(&api, &survey, id)?;
     let mut lines = baseline.restart_blockers();
     lines.extend((!survey.has_quorum).then(|| "the cluster has no quorum".to_owned()));
     if !lines.is_empty() && !args.force {
@@ -116,7 +117,8 @@ fn maintain(
         }
         let (host, result) = change(settings, host, task, &args.machines)?;
         // Reuse the credentials, so that the user is not asked for the sudo password again.
-        let (api, _) = poll(timeout, &mut || Ok(host.connect(&credentials)))?;
+        let (api, status) = poll(timeout, &mut || Ok(host.connect(&credentials)))?;
+        let api = managing_api(settings, name, api, &status);
         if survey.has_quorum {
             resume(&api, id, timeout)?;
             wait_until_healthy(&api, &baseline, timeout)?;
@@ -206,8 +208,7 @@ fn current_state(api: &Api, id: u64, is_stale: bool) -> Result<CurrentState, Err
     })
 }
 
-fn baseline(api: &Api, survey: &Survey) -> Result<Baseline, Error> {
-    let id = survey.status.node;
+fn baseline(api: &Api, survey: &Survey, id: u64) -> Result<Baseline, Error> {
     let CurrentState { program, nodes, mut cluster, mut replicas } = current_state(api, id, true)?;
     for info in cluster.members.iter_mut().filter(|info| !survey.up.contains(&info.member.id)) {
         info.health = Some(Health::Down);

@@ -1,4 +1,4 @@
-//! A first node that advertises an address which only its own network can reach.
+//! Nodes whose addresses only their own network can reach.
 
 use smr_integration::vm::Shell as _;
 
@@ -23,4 +23,21 @@ fn a_host_in_another_network_is_refused_early_and_joins_after_the_named_fix() {
     laptop.ok(fix);
     laptop.ok(add);
     laptop.wait_for_nodes(&["a", "b"]);
+}
+
+#[test]
+fn a_restricted_worker_is_drained_started_and_removed_through_a_manager() {
+    let Some(laptop) = Laptop::require() else { return };
+    let _hosts = [1, 2].map(|number| laptop.rent(number));
+    laptop.ok("smrctl machine add a --host root@10.77.0.1 --workers restricted");
+    laptop.ok("smrctl machine add home --host root@10.77.0.2 --role worker");
+    let is_drained = || laptop.ok("smrctl node inspect home -o json").contains("\"drain\"");
+
+    laptop.ok("smrctl machine stop home");
+    assert!(is_drained());
+    laptop.ok("smrctl machine start home");
+    assert!(!is_drained());
+
+    laptop.ok("smrctl machine rm home --yes");
+    laptop.wait_for_nodes(&["a"]);
 }

@@ -9,9 +9,9 @@ use smr_wire::{CertificateInfo, NodePatch, RevokeRequest, VolumeView};
 use crate::{
     drain::{drain, mark_drained, patch},
     host::{Group, Host, explain, poll, stop_nodes},
-    node_api::{Api, is_node_of, saved_credentials},
+    node_api::{Api, is_node_of, other_credentials},
     quorum::Removal,
-    record::{Machine, Machines},
+    record::Machine,
     ssh::{SHORT_TIMEOUT, printable, with_output},
 };
 
@@ -36,11 +36,7 @@ pub(super) fn add_absent(
             return true;
         }
     }
-    let current = || Api(settings.context().ok()?).at(&settings.responding_url().ok()?).ok();
-    let others = Machines::open(settings).list().unwrap_or_default();
-    let saved = others.iter().filter(|it| it.name != machine.name);
-    let saved = saved.flat_map(|other| saved_credentials(settings, other));
-    let found = current().into_iter().chain(saved).find_map(|api| {
+    let found = other_credentials(settings, &machine.name).into_iter().find_map(|api| {
         let ids = vec![id_in(&api)?];
         Some(Departure(Group { survey: api.survey().ok()?, api, hosts: Vec::new(), ids }))
     });
