@@ -81,7 +81,7 @@ pub(super) fn distance(rig: &Rig) -> Result<()> {
 fn traffic_at_rest(rig: &Rig, cluster: &Cluster<'_>) -> Result<()> {
     const PERIOD: Duration = Duration::from_mins(1);
     let bytes = |host: &Lab| -> Result<f64> {
-        Ok(shell(host, "awk '/eth0/ {print $2 + $10}' /proc/net/dev")?.trim().parse()?)
+        Ok(shell(host, "awk '/^ *eth0:/ {print $2 + $10}' /proc/net/dev")?.trim().parse()?)
     };
 
     let leader = cluster.leader(1)?;

@@ -180,7 +180,7 @@ impl Control {
     }
 }
 
-fn summary(before: &DecryptedObject, after: &DecryptedObject) -> String {
+pub(crate) fn summary(before: &DecryptedObject, after: &DecryptedObject) -> String {
     let mut fields: Vec<String> = diff::changes(&before.definition, &after.definition)
         .into_iter()
         .map(|change| change.path)

@@ -453,7 +453,10 @@ impl Control {
                 is_equal || is_scale_only(&stored.definition, wanted),
             );
         }
-        let event = self.event("changed", key, &verb, request.actor);
+        let mut event = self.event("changed", key, &verb, request.actor);
+        if !is_equal && wanted.kind() == Kind::Containers {
+            event.message += &format!(": {}", crate::history::summary(stored, &object));
+        }
         let step = self.build_step(index, &object, kv.as_ref(), Some(event), request)?;
         Ok((result, Some(step)))
     }

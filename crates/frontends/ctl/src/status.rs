@@ -109,7 +109,7 @@ fn print(
     project: Option<&str>,
     limit: usize,
 ) -> Result<(), Error> {
-    let line = |text: String| printer.line(text.replace(char::is_control, " "));
+    let line = |text: String| printer.paragraph(&text.replace(char::is_control, " "), 6);
     let more = |total: usize| {
         if total > limit {
             line(format!("  and {} more: `--output wide`", total - limit))
@@ -117,10 +117,10 @@ fn print(
             Ok(())
         }
     };
-    line(if report.problems.is_empty() {
+    printer.line(if report.problems.is_empty() {
         "No problems.".to_owned()
     } else {
-        format!("{}:", count(report.problems.len(), "problem"))
+        printer.alarming(&format!("{}:", count(report.problems.len(), "problem")))
     })?;
     for Problem { object, short_name, state, reason, help, since } in
         report.problems.iter().take(limit)
@@ -128,7 +128,8 @@ fn print(
         let object = short_name.as_ref().filter(|_| printer.is_terminal()).unwrap_or(object);
         let since = since.map(|it| format!(" since {}", local_time(it))).unwrap_or_default();
         line(format!("  {object}: {}{since}: {reason}", state.replace('_', " ")))?;
-        line(format!("    next: {help}"))?;
+        // A command stays on one line, so that it can be pasted.
+        printer.line(format_args!("    next: {}", help.replace(char::is_control, " ")))?;
     }
     more(report.problems.len())?;
 
@@ -192,7 +193,8 @@ fn print(
     };
     let nodes: Vec<_> =
         report.nodes.iter().map(|(state, names)| format!("{} {state}", list(names))).collect();
-    printer.line(format_args!("\nNodes: {}", nodes.join("; ")))?;
+    printer.line("")?;
+    line(format!("Nodes: {}", nodes.join("; ")))?;
     if !report.without_backup.is_empty() {
         line(format!(
             "Data without a backup: {} (`smrctl volume ls`)",

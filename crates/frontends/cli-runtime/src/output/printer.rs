@@ -71,7 +71,23 @@ impl Printer {
 
     /// Prints a table.
     pub fn table(&self, table: &Table) -> Result<(), Error> {
-        self.text(&table.render(self.colour_out))
+        self.text(&table.render_within(self.colour_out, self.width()))
+    }
+
+    /// Prints a line of prose. On a terminal it wraps between words, and further lines get `indent` spaces.
+    pub fn paragraph(&self, text: &str, indent: usize) -> Result<(), Error> {
+        self.line(wrapped(text, indent, self.width().map_or(usize::MAX, usize::from)))
+    }
+
+    /// Returns a text in red, if colours are on.
+    pub fn alarming(&self, text: &str) -> String {
+        if self.colour_out { format!("\x1b[1;31m{text}\x1b[0m") } else { text.to_owned() }
+    }
+
+    /// Returns the columns of the terminal on standard output.
+    fn width(self) -> Option<u16> {
+        let size = self.terminal.then(|| rustix::termios::tcgetwinsize(io::stdout()).ok())??;
+        Some(size.ws_col).filter(|columns| *columns > 0)
     }
 
     /// Prints indented JSON.
@@ -94,6 +110,26 @@ impl Printer {
     }
 }
 
+/// Replaces spaces with line breaks, so that no line but one with a single word exceeds `width`.
+fn wrapped(text: &str, indent: usize, width: usize) -> String {
+    let (mut result, mut column) = (String::new(), 0);
+
+    for (index, word) in text.split(' ').enumerate() {
+        let length = word.chars().count();
+        if column > indent && column + 1 + length > width {
+            result.push('\n');
+            result.push_str(&" ".repeat(indent));
+            column = indent;
+        } else if index > 0 {
+            result.push(' ');
+            column += 1;
+        }
+        result.push_str(word);
+        column += length;
+    }
+    result
+}
+
 fn stdout_error(source: io::Error) -> Error {
     match source.kind() {
         io::ErrorKind::BrokenPipe => Error::BrokenPipe,
@@ -111,5 +147,19 @@ fn colours(choice: clap::ColorChoice, is_terminal: bool) -> bool {
                 && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
                 && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prose_wraps_between_words_and_keeps_its_spaces() {
+        assert_eq!(
+            wrapped("  one   two three-long four", 4, 12),
+            "  one   two\n    three-long\n    four"
+        );
+        assert_eq!(wrapped("  one   two", 4, usize::MAX), "  one   two");
     }
 }

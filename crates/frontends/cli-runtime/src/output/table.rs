@@ -2,10 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use comfy_table::{Cell, Color, ContentArrangement, presets};
+use comfy_table::{Cell, Color, ColumnConstraint, ContentArrangement, presets};
 
 /// Maximum cell length. Longer cells are truncated.
 const MAX_CELL: usize = 60;
+
+/// A table with less room for each column is easier to read unwrapped, in a wider window.
+const MIN_COLUMN_WIDTH: usize = 10;
+/// The columns whose cells are pasted into other commands, and so never wrap.
+const NAME_COLUMNS: [&str; 6] = ["RESOURCE", "REPLICA", "PROJECT", "SERVICE", "NODE", "ID"];
 
 /// Colour of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,6 +85,11 @@ impl Table {
 
     /// Renders the table, with a newline after each line.
     pub fn render(&self, colours: bool) -> String {
+        self.render_within(colours, None)
+    }
+
+    /// Like [`render`](Self::render), but wraps cells where the table would be wider than a terminal.
+    pub fn render_within(&self, colours: bool, terminal_width: Option<u16>) -> String {
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         if colours {
@@ -100,7 +110,26 @@ impl Table {
             column.set_padding((0, 2));
         }
         let widths = table.column_max_content_widths();
-        let width = widths.iter().map(|width| usize::from(*width) + 2).sum::<usize>() - 2;
+        let mut width = widths.iter().map(|width| usize::from(*width) + 2).sum::<usize>() - 2;
+
+        let is_worth_wrapping = |limit: &u16| {
+            (self.header.len() * MIN_COLUMN_WIDTH..width).contains(&usize::from(*limit))
+        };
+        if let Some(limit) = terminal_width.filter(is_worth_wrapping) {
+            // The padding of the last column is not printed.
+            table.set_content_arrangement(ContentArrangement::Dynamic).set_width(limit + 2);
+            for (column, title) in table.column_iter_mut().zip(&self.header) {
+                // A header has one line, because the rule follows it.
+                let title_width = u16::try_from(title.len() + 2).unwrap_or(u16::MAX);
+                column.set_constraint(if NAME_COLUMNS.contains(title) {
+                    ColumnConstraint::ContentWidth
+                } else {
+                    ColumnConstraint::LowerBoundary(comfy_table::Width::Fixed(title_width))
+                });
+            }
+            width = limit.into();
+        }
+
         let mut text = String::new();
         for (number, line) in table.lines().enumerate() {
             text.push_str(line.trim_end());
@@ -143,6 +172,18 @@ mod tests {
              n       containers/a/b-1\n\
              node-2  ü\n"
         );
+    }
+
+    #[test]
+    fn on_a_narrow_terminal_cells_wrap_but_names_do_not() {
+        let mut table = Table::new(["RESOURCE", "STATE", "REASON"]);
+        let name = "containers/my-long-project/my-long-project-web-1";
+        table.plain_row([name, "backoff", &"word ".repeat(11)].map(str::to_owned));
+
+        let text = table.render_within(false, Some(80));
+        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+        assert!(text.contains(name) && text.matches("word").count() == 11, "{text}");
+        assert_eq!(table.render_within(false, Some(200)), table.render(false));
     }
 
     #[test]

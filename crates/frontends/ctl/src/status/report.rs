@@ -230,6 +230,19 @@ impl View<'_> {
             {
                 continue;
             }
+            // For one project, only the start of one of its nodes may explain something.
+            let hosts_selection = || {
+                let mut replicas = self.facts.replicas.iter();
+                replicas
+                    .any(|it| it.node == object.name && self.includes(&it.key.group, &it.key.name))
+            };
+            if self.selection.is_some()
+                && matches!(&**kind, "node_started" | "node_ready")
+                && !hosts_selection()
+            {
+                continue;
+            }
+
             let subject = if object.kind == Kind::Containers {
                 self.service(&object.group, &object.name)
             } else {
@@ -237,7 +250,7 @@ impl View<'_> {
             };
             let word = kind.trim_start_matches("node_").replace('_', " ");
             let text = if kind == "node_started" {
-                "started (the machine, or only smr)".to_owned()
+                "smr started, perhaps after a reboot".to_owned()
             } else if message.is_empty() {
                 word
             } else if message.contains(&word) || kind == "dead" {
@@ -309,7 +322,8 @@ impl View<'_> {
                 idle: "0/0",
                 ..Item::default()
             });
-            if *updated >= item.changed {
+            // Of those that changed together, a service comes before its steps.
+            if item.release.is_empty() || *updated > item.changed {
                 let service = if self.selection.is_some() {
                     String::new()
                 } else {
