@@ -1,4 +1,4 @@
-//! A `smrctl dashboard` process and the link that it prints.
+//! A `smrctl dashboard` process and the link that it prints, and navigation between its pages.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::Client;
+use crate::{Client, browser::Browser};
 
 /// A running dashboard, killed on drop.
 pub struct Dashboard {
@@ -61,5 +61,13 @@ impl Drop for Dashboard {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+}
+
+impl Browser {
+    /// Clicks the dashboard's link to a page, which is a tab or in the "More" menu.
+    pub fn open_page(&self, title: &str) -> Result<()> {
+        self.click(".places summary", "More")?;
+        self.click(".places a", title)
     }
 }

@@ -1,10 +1,12 @@
 //! Dashboard content and safety, tested in a real browser against a real node.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use smr_integration::{
     Dashboard, Lab, Node,
     browser::{self, Browser},
 };
+
+use crate::dashboard_alerts::{count, inject, inspect, open};
 
 /// An XSS payload, placed wherever user text is displayed.
 pub(crate) const HOSTILE: &str =
@@ -47,7 +49,7 @@ mod main_flow {
         assert_eq!(browser.eval("location.hash").unwrap(), "", "the code is gone from the address");
 
         // A change that crashes appears on the overview without a reload.
-        browser.click("header a", "Overview").unwrap();
+        browser.open_page("Overview").unwrap();
         browser.wait_text(".calm", "Everything is running").unwrap();
         apply(&node, &web("echo 'fatal: no database' >&2; exit 3"));
         browser.wait_text(".need", "exit").unwrap();
@@ -60,7 +62,7 @@ mod main_flow {
         browser.screenshot("dashboard-logs").unwrap();
 
         // So is the rollback to the previous version.
-        browser.click("header a", "Overview").unwrap();
+        browser.open_page("Overview").unwrap();
         browser.click(".need button", "Roll back").unwrap();
         browser.wait_text("dialog", "and secrets of generation 1").unwrap();
         browser.click("dialog button", "Roll back").unwrap();
@@ -139,6 +141,10 @@ fn no_text_is_executed_as_script_and_every_page_fits_a_phone() {
     browser.wait_text("h1", "Overview").unwrap();
     let pages = [
         ("", "shop/web"),
+        ("/projects", "shop"),
+        ("/projects/shop", "onerror"),
+        ("/projects/shop", "No releases"),
+        ("/volumes", "No volumes"),
         ("/workloads", "shop/lost"),
         ("/containers/shop/web", "web-2"),
         ("/containers/shop/web/logs", "onerror"),
@@ -163,7 +169,7 @@ fn no_text_is_executed_as_script_and_every_page_fits_a_phone() {
             assert!(wide.as_i64().unwrap() <= 0, "{path} is {wide} pixels too wide");
             assert!(browser.eval("window.ran ?? null").unwrap().is_null(), "{path} ran a script");
             // Read-only: nothing that changes the cluster is offered.
-            let offers = "[...document.querySelectorAll('main button')].filter((it) => /Restart|Scale|Delete|Edit|Drain/.test(it.textContent)).length";
+            let offers = "[...document.querySelectorAll('main button')].filter((it) => /Restart|Scale|Delete|Edit|Drain|Roll back/.test(it.textContent)).length";
             assert_eq!(browser.eval(offers).unwrap(), 0, "{path}");
         }
     }
@@ -195,4 +201,108 @@ fn a_page_opens_while_network_interfaces_change() {
     changes.kill().unwrap();
     changes.wait().unwrap();
     assert_eq!(browser.eval(LOST).unwrap(), "quick", "the page asks again for a change");
+}
+
+/// Applies a release of the project `shop` whose service `web` prints `version`.
+fn release(node: &Node<'_>, version: &str) {
+    let compose = format!(
+        "name: shop
+services:
+  web:
+    image: busybox
+    stop_signal: SIGKILL
+    command: [sh, -c, 'echo serving $$VERSION; exec httpd -f']
+    environment: {{VERSION: {version}}}
+    deploy: {{replicas: 2}}
+    x-routes: [shop.test]
+  order-mailer:
+    image: busybox
+    stop_signal: SIGKILL
+    command: [sh, -c, 'echo \"waiting for \\`orders\\`\"; exec sleep 3600']
+"
+    );
+    node.ok(&["apply", &node.file("compose.yaml", &compose).unwrap(), "--wait"]).unwrap();
+}
+
+fn headings(browser: &Browser) -> Value {
+    browser.eval("[...document.querySelectorAll('main h2')].map((it) => it.textContent)").unwrap()
+}
+
+#[test]
+fn the_first_page_shows_projects_and_their_urls_below_any_problems() {
+    if !Lab::is_supported(browser::PROGRAMS) {
+        return;
+    }
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    let (_dashboard, browser) = open(&node);
+    browser.wait_text(".first", "No projects yet").unwrap();
+
+    release(&node, "one");
+    let blog = "name: team-blog\nservices:\n  web: {image: busybox, command: httpd -f, \
+                stop_signal: SIGKILL, ports: ['8101:80']}\n";
+    node.ok(&["apply", &node.file("compose.yaml", blog).unwrap(), "--wait"]).unwrap();
+    browser.wait_text("[aria-label=Projects] a[href='https://shop.test']", "shop.test").unwrap();
+    browser.wait_text("[aria-label=Projects] .address", ":8101").unwrap();
+    browser.wait_text(".calm", "Everything is running").unwrap();
+    assert_eq!(headings(&browser), json!(["Projects", "Cluster", "Nodes", "Recent events"]));
+    inspect(&browser, "first-page");
+
+    // Every service is ready, so only the cluster's list can make this a problem.
+    let reason = format!("the step `{HOSTILE}` has failed");
+    let problem = json!({"object": "release/shop", "state": "failed", "reason": reason});
+    inject(&browser, "problems", "release/shop", &problem);
+    browser.wait_text(".need p code", HOSTILE).unwrap();
+    browser.wait_text("[aria-label=Projects] .pill.bad", "failed").unwrap();
+    assert_eq!(count(&browser, ".need", "`"), 0);
+    assert_eq!(headings(&browser).as_array().unwrap()[..2], ["Problems", "Projects"]);
+    inspect(&browser, "first-page-problem");
+}
+
+#[test]
+fn a_project_shows_its_releases_and_logs_and_is_rolled_back() {
+    if !Lab::is_supported(browser::PROGRAMS) {
+        return;
+    }
+    let Some(lab) = Lab::require() else { return };
+    let node = Node::start(&lab, "").unwrap();
+    release(&node, "one");
+    release(&node, "two");
+    let definition = || node.ok(&["get", "containers/shop/web"]).unwrap();
+    let (_dashboard, browser) = open(&node);
+    browser.click("[aria-label=Projects] a.name", "shop").unwrap();
+    browser.wait_text("[aria-label=Releases] .row", "Release 2").unwrap();
+    browser.wait_text(".line", "serving two").unwrap();
+    browser.wait_text(".line", "waiting for `orders`").unwrap();
+    let order = json!(["Services", "Releases", "Logs", "Usage", "What happened"]);
+    assert_eq!(headings(&browser), order);
+    inspect(&browser, "project-page");
+
+    // A release that is applied while the dialog is open is not rolled back unseen.
+    browser.click(".releases button", "Roll back").unwrap();
+    browser.wait_text("dialog li", "web returns to generation 1").unwrap();
+    assert_eq!(count(&browser, "dialog li", ""), 1, "`order-mailer` has not changed");
+    browser.screenshot("project-rollback").unwrap();
+    release(&node, "three");
+    browser.click("dialog button[type=submit]", "Roll back").unwrap();
+    browser.wait_text("dialog .problem", "modified by another client").unwrap();
+    browser.click("dialog button", "Cancel").unwrap();
+    browser.wait("no dialog", "document.querySelector('dialog') === null").unwrap();
+    assert!(definition().contains("VERSION=three"), "{}", definition());
+
+    browser.click(".releases button", "Roll back").unwrap();
+    browser.wait_text("dialog li", "web returns to generation 2").unwrap();
+    browser.click("dialog button[type=submit]", "Roll back").unwrap();
+    browser.wait("no dialog", "document.querySelector('dialog') === null").unwrap();
+    assert!(definition().contains("VERSION=two"), "{}", definition());
+    browser.wait_text(".releases .since", "rolled back since release 3: web").unwrap();
+
+    let bundle = node.ok(&["user", "create", "bob", "--role", "viewer"]).unwrap();
+    node.ok(&["context", "import", "--name", "bob", bundle.trim()]).unwrap();
+    let viewer = Dashboard::start(&node, &["--context", "bob"]).unwrap();
+    browser.open(viewer.link()).unwrap();
+    browser.wait_text(".user", "bob, viewer").unwrap();
+    browser.click("[aria-label=Projects] a.name", "shop").unwrap();
+    browser.wait_text("[aria-label=Releases] .row", "Release 3").unwrap();
+    assert_eq!(count(&browser, "main button", "Roll back"), 0);
 }

@@ -33,7 +33,7 @@ pub(crate) fn open(node: &Node<'_>) -> (Dashboard, Browser) {
     (dashboard, browser)
 }
 
-fn count(browser: &Browser, css: &str, text: &str) -> Value {
+pub(crate) fn count(browser: &Browser, css: &str, text: &str) -> Value {
     let (css, text) = (json!(css), json!(text));
     let all = format!("[...document.querySelectorAll({css})]");
     browser.eval(&format!("{all}.filter((it) => it.textContent.includes({text})).length")).unwrap()
@@ -42,12 +42,15 @@ fn count(browser: &Browser, css: &str, text: &str) -> Value {
 /// Checks that the page has run no user's text and fits a phone, a tablet and a desktop, and takes
 /// a screenshot of each.
 pub(crate) fn inspect(browser: &Browser, name: &str) {
-    for (device, width, height, places) in
-        [("phone", 360, 2400, 4), ("tablet", 1000, 800, 6), ("wide", 1360, 1900, 11)]
+    for (device, width, height) in
+        [("phone", 360, 2400), ("tablet", 1000, 800), ("wide", 1360, 1900)]
     {
         browser.resize(width, height).unwrap();
-        let header = format!("document.querySelectorAll('.places > a').length === {places}");
-        browser.wait("the header for this width", &header).unwrap();
+        // Charts and the page are redrawn in the frames after a resize.
+        let frames =
+            "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))";
+        browser.eval(frames).unwrap();
+        assert_eq!(count(browser, ".places > a", ""), 4, "{name}, {device}");
         let excess = browser.eval("document.documentElement.scrollWidth - innerWidth").unwrap();
         assert!(excess.as_i64().unwrap() <= 0, "{name}, {device}: {excess} pixels too wide");
         browser.screenshot(&format!("{name}-{device}")).unwrap();
@@ -56,7 +59,7 @@ pub(crate) fn inspect(browser: &Browser, name: &str) {
 }
 
 /// Puts an entry into the page's data, as if the relay had sent it.
-fn inject(browser: &Browser, list: &str, key: &str, value: &Value) {
+pub(crate) fn inject(browser: &Browser, list: &str, key: &str, value: &Value) {
     let script = format!(
         "import(document.querySelector('link[href*=\"store.js\"]').href).then(({{ lists, versions, changed }}) => {{
                lists.{list}.set('{key}', {value}); versions.{list}++; changed(); }})"
@@ -112,7 +115,7 @@ fn a_missing_certificate_is_a_problem_on_every_page_until_its_alert_resolves() {
     browser.wait_text(".node", "CPUs").unwrap();
     inspect(&browser, "overview");
 
-    browser.click("header a", "Alerts").unwrap();
+    browser.open_page("Alerts").unwrap();
     browser.wait_text(".notified", "sent ops").unwrap();
     browser.wait_text(".notified", "failing pager").unwrap();
     inspect(&browser, "alerts");
@@ -122,7 +125,7 @@ fn a_missing_certificate_is_a_problem_on_every_page_until_its_alert_resolves() {
     browser.wait_text("dialog li", "failed pager").unwrap();
     browser.click("dialog button", "Close").unwrap();
 
-    browser.click("header a", "Routes").unwrap();
+    browser.open_page("Routes").unwrap();
     for text in [
         "(cluster CA)",
         "no certificate",
@@ -136,7 +139,7 @@ fn a_missing_certificate_is_a_problem_on_every_page_until_its_alert_resolves() {
     inspect(&browser, "routes");
     a_certificate_is_renewed(&node, &browser);
 
-    browser.click("header a", "Workloads").unwrap();
+    browser.open_page("Workloads").unwrap();
     browser.wait_text("h1", "Workloads").unwrap();
     browser.press(&["/", "p", "a", "y", "."]).unwrap();
     browser.wait("the search", "location.search === '?find=pay.'").unwrap();
@@ -148,7 +151,7 @@ fn a_missing_certificate_is_a_problem_on_every_page_until_its_alert_resolves() {
 
     node.apply(&web("")).unwrap();
     browser.wait_text(".title .pill", "healthy").unwrap();
-    browser.click("header a", "Alerts").unwrap();
+    browser.open_page("Alerts").unwrap();
     browser
         .wait("one alert", "document.querySelector('header .badge').textContent === '1'")
         .unwrap();
@@ -175,11 +178,11 @@ fn docker_containers_have_their_names_and_unknown_alerts_are_not_health() {
     let chosen = chosen.rsplit(':').next().unwrap();
     let (dashboard, browser) = open(&node);
     browser.wait_text(".calm", "Everything is running").unwrap();
-    browser.wait_text(".needs", "Alerts are not sent anywhere").unwrap();
+    browser.wait_text(".notes", "Alerts are not sent anywhere").unwrap();
     browser.wait_text(".event", "docker/mydb").unwrap();
     assert_eq!(browser.eval("document.querySelector('.user').textContent").unwrap(), "admin");
 
-    browser.click("header a", "Workloads").unwrap();
+    browser.open_page("Workloads").unwrap();
     for text in ["docker/mydb", "blog/app-1", HOSTILE, &format!(":{chosen}"), "shop.test"] {
         browser.wait_text(".row", text).unwrap();
     }
@@ -197,7 +200,7 @@ fn docker_containers_have_their_names_and_unknown_alerts_are_not_health() {
     browser.wait_text(".event", "by root").unwrap();
 
     // No status explains this alert, and all of its text is hostile.
-    browser.click("header a", "Overview").unwrap();
+    browser.open_page("Overview").unwrap();
     browser.wait_text(".calm", "healthy").unwrap();
     let since = "2026-01-01T00:00:00Z";
     let alert = json!({"object": HOSTILE, "state": "failed", "reason": HOSTILE, "help": HOSTILE, "node": HOSTILE, "since": since});
@@ -205,7 +208,7 @@ fn docker_containers_have_their_names_and_unknown_alerts_are_not_health() {
     inject(&browser, "alerts", "hostile", &alert);
     browser.wait_text(".need", HOSTILE).unwrap();
     assert_eq!(count(&browser, ".calm, #app img", ""), 0);
-    browser.click("header a", "Alerts").unwrap();
+    browser.open_page("Alerts").unwrap();
     browser.wait_text(".command", HOSTILE).unwrap();
     inspect(&browser, "alerts-without-receivers");
 

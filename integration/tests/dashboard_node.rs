@@ -69,7 +69,7 @@ fn a_link_signs_in_one_browser_as_long_as_its_user_is_valid() {
     browser.wait_text("header", "kim, read-only").unwrap();
     assert_eq!(browser.eval("location.hash").unwrap(), "", "the code is gone from the address");
     assert_eq!(browser.eval(OFFERS).unwrap(), 0);
-    browser.click("header a", "Overview").unwrap();
+    browser.open_page("Overview").unwrap();
     browser.wait_text(".calm", "Everything is running").unwrap();
     assert_eq!(browser.eval(OFFERS).unwrap(), 0);
     browser.screenshot("dashboard-node").unwrap();
@@ -91,7 +91,7 @@ fn a_link_signs_in_one_browser_as_long_as_its_user_is_valid() {
 
     // After a transient error, the page reconnects and an open log continues.
     browser.open(&page).unwrap();
-    browser.click("header a", "Workloads").unwrap();
+    browser.open_page("Workloads").unwrap();
     browser.click("main a", "web").unwrap();
     browser.eval(CAPTURE_SOCKET).unwrap();
     browser.click("main a", "Logs").unwrap();
@@ -110,7 +110,7 @@ fn a_link_signs_in_one_browser_as_long_as_its_user_is_valid() {
     node.restart().unwrap();
     browser.wait_text(".live.on", "live").unwrap();
     node.apply(&WEB.replace("name: web", "name: other")).unwrap();
-    browser.click("header a", "Workloads").unwrap();
+    browser.open_page("Workloads").unwrap();
     browser.wait_text("main", "other").unwrap();
 
     // With the operator role, the user runs a command and reads logs through the node's in-process
@@ -130,7 +130,7 @@ fn a_link_signs_in_one_browser_as_long_as_its_user_is_valid() {
 
     // Revoking the certificate signs the user out, even on an open page.
     node.ok(&["cert", "revoke", "kim"]).unwrap();
-    browser.wait_text("main", "signed in by `kim`, whose certificate is revoked").unwrap();
+    browser.wait_text("main", "signed in by kim, whose certificate is revoked").unwrap();
     let refused = node.smrctl(&["--context", "kim", "dashboard", "--at", "1"]).unwrap();
     assert_ne!(refused.code, 0, "{refused:?}");
 

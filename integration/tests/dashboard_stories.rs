@@ -191,7 +191,7 @@ fn a_commit_that_changes_a_tag_is_seen_compared_and_synced() {
     node.wait_running("shop-", 1, LIMIT).unwrap();
 
     // The overview shows the pending commit and links to its diff.
-    browser.click("header a", "Overview").unwrap();
+    browser.open_page("Overview").unwrap();
     browser.wait_text(".calm", "Everything is running").unwrap();
     repository.commit("Newer", &[("web.yaml", &text.replace("tag: latest", "tag: next"))]).unwrap();
     browser.wait_text(".need", "drifted").unwrap();
@@ -262,12 +262,30 @@ fn everything_is_done_by_keyboard_alone() {
         ("b", "Objects"),
         ("i", "GitOps"),
         ("r", "Network"),
+        ("j", "Projects"),
+        ("v", "Volumes"),
         ("o", "Overview"),
         ("w", "Workloads"),
     ] {
         browser.press(&["g", key]).unwrap();
         heading(title);
     }
+    // Escape closes the menu and stays on the page.
+    browser.tab_to(".places summary", "More").unwrap();
+    browser.press(&[ENTER]).unwrap();
+    browser.tab_to(".places .more a", "Events").unwrap();
+    browser.press(&[ESCAPE]).unwrap();
+    browser
+        .wait("a closed menu", "document.activeElement.matches('.more:not([open]) summary')")
+        .unwrap();
+    heading("Workloads");
+    browser.press(&[ENTER]).unwrap();
+    browser.tab_to(".places .more a", "Events").unwrap();
+    browser.press(&[ENTER]).unwrap();
+    heading("Events");
+    browser.press(&["g", "w"]).unwrap();
+    heading("Workloads");
+
     // Search, select, open, read and go back.
     browser.press(&["/", "w", "e", "b"]).unwrap();
     let found = "document.querySelectorAll('.table .row:not(.head)').length === 1";
@@ -351,7 +369,7 @@ fn a_page_with_a_hundred_changes_a_second_does_not_grow() {
     let browser = Browser::start(&place).unwrap();
     browser.open(dashboard.link()).unwrap();
     browser.wait_text(".tile", "replicas ready").unwrap();
-    browser.click("header a", "Workloads").unwrap();
+    browser.open_page("Workloads").unwrap();
     browser.wait_text(".table", "shop/web").unwrap();
 
     let kept = || {

@@ -83,6 +83,7 @@ const TESTS: &[Tool] = &[
     ("zstd", "zstd"),
     ("node", "nodejs"),
     ("tsc", "node-typescript"),
+    ("eslint", "eslint"),
     ("script", "bsdutils"),
     ("/usr/lib/python3/dist-packages/docker", "python3-docker"),
 ];

@@ -3,6 +3,7 @@
 import { question, now } from "./dialog.js";
 import { h } from "./dom.js";
 import { button, field, go, isSingle, link, nameOf, pill, to } from "./parts.js";
+import { prose } from "./prose.js";
 import { api, exec, may } from "./session.js";
 import { brief, canScale } from "./model.js";
 import { lists } from "./store.js";
@@ -195,7 +196,7 @@ export const testAlerts = () => question({
   run: async () => {
     /** @type {Api.AlertTest} */
     const { answers, node } = await api("alerts/test", { method: "POST" });
-    const lines = answers.map((it) => h("li", null, pill(it.ok ? "good" : "bad", it.ok ? "sent" : "failed"), " ", h("strong", null, it.receiver), ` ${it.message}`));
+    const lines = answers.map((it) => h("li", null, pill(it.ok ? "good" : "bad", it.ok ? "sent" : "failed"), " ", h("strong", null, it.receiver), " ", prose(it.message)));
     question({ title: "Test message", effect: () => (lines.length > 0 ? h("ul", { class: "steps" }, lines) : h("p", null, `The leader ${node} has no receivers.`)) });
   },
 });

@@ -6,6 +6,7 @@ import { h, render } from "./dom.js";
 import { needs, uncertainty } from "./health.js";
 import { listen } from "./keys.js";
 import { reuse, streamProblem, workloads } from "./model.js";
+import { navigation } from "./navigation.js";
 import { alerts } from "./pages/alerts.js";
 import { events } from "./pages/events.js";
 import { gitops } from "./pages/gitops.js";
@@ -14,6 +15,7 @@ import { nodes } from "./pages/nodes.js";
 import { object } from "./pages/object.js";
 import { objects } from "./pages/objects.js";
 import { overview } from "./pages/overview.js";
+import { project } from "./pages/project.js";
 import { projects } from "./pages/projects.js";
 import { routes } from "./pages/routes.js";
 import { applyTheme, settings } from "./pages/settings.js";
@@ -21,6 +23,7 @@ import { volumes } from "./pages/volumes.js";
 import { workload } from "./pages/workload.js";
 import { workloads as workloadPage } from "./pages/workloads.js";
 import { ago, command, go, problem, to } from "./parts.js";
+import { prose } from "./prose.js";
 import { atNode, isTransient, linkCommand, openSession, session, signIn, token, userWith } from "./session.js";
 import { changed, connect, derived, link, lists, onChange, polled, prepare, stream } from "./store.js";
 
@@ -31,15 +34,6 @@ const PAGES = { overview, projects, volumes, workloads: workloadPage, workload, 
  * `uncertainty` is the reason why there may be problems that `needs` lacks, or "".
  * @typedef {{workloads: import("./model.js").Workload[], needs: import("./model.js").Need[], uncertainty: string, now: number}} Known
  */
-
-/** @type {[string, string][]} */
-const PLACES = [
-  ["", "Overview"], ["projects", "Projects"], ["nodes", "Nodes"], ["alerts", "Alerts"], ["workloads", "Workloads"], ["routes", "Routes"],
-  ["volumes", "Volumes"], ["events", "Events"], ["objects", "Objects"], ["gitops", "GitOps"], ["network", "Network"],
-];
-
-/** The number of pages that fit into the header of a narrow window. The others are in a menu. */
-const FITTING = [{ query: matchMedia("(max-width: 950px)"), count: 4 }, { query: matchMedia("(max-width: 1250px)"), count: 6 }];
 
 const app = /** @type {HTMLElement} */ (document.getElementById("app"));
 
@@ -94,7 +88,7 @@ function draw() {
     return;
   }
   const all = { ...known(), now: Date.now(), uncertainty: uncertainty(stream.live && !link().problem, polled("problems")) };
-  const page = PAGES[address.page];
+  const page = address.page === "projects" && address.name ? project : PAGES[address.page];
   render(app, [
     h("a", { key: "skip", class: "skip", href: "#main" }, "Skip to content"),
     header(address),
@@ -120,11 +114,6 @@ function draw() {
 
 /** @param {import("./address.js").Address} address */
 function header(address) {
-  const current = { workload: "workloads", object: "objects", overview: "" }[address.page] ?? address.page;
-  const badge = lists.alerts.size > 0 && h("span", { class: "badge" }, lists.alerts.size);
-  const places = PLACES.map(([place, title]) => h("a", { key: place, href: to(place), "aria-current": place === current ? "page" : undefined }, title, place === "alerts" && badge));
-  const fitting = FITTING.find(({ query }) => query.matches)?.count;
-  const more = h("details", { key: "more", class: "more" }, h("summary", null, "More"), h("div", null, places.slice(fitting), h("a", { href: to("settings") }, "Settings")));
   return h("header", { key: "header" },
     h("div", { class: "where" },
       h("a", { class: "brand", href: to(), "aria-label": "smr, overview" }, "smr"),
@@ -132,7 +121,7 @@ function header(address) {
         ? h("select", { "aria-label": "Cluster", onchange: (/** @type {any} */ event) => go(`/${encodeURIComponent(event.target.value)}`) },
             session.contexts.map((name) => h("option", { key: name, value: name, selected: name === session.context }, name)))
         : h("strong", { class: "context" }, session.context)),
-    h("nav", { class: "places", "aria-label": "Pages" }, fitting ? [places.slice(0, fitting), more] : places),
+    navigation(address.page),
     h("div", { class: "me" }, light(), h("a", { href: to("settings"), class: "user" }, userWith(session.readOnly ? "read-only" : session.role))));
 }
 
@@ -144,8 +133,8 @@ function light() {
 function troubleWithLink() {
   const told = link().problem;
   const broken = streamProblem(stream, atNode);
-  if (broken) return h("div", { key: "link", class: "notice", role: "status" }, broken);
-  return told && h("div", { key: "link", class: "notice", role: "status" }, h("strong", null, told.message), told.hint && `. ${told.hint}`,
+  if (broken) return h("div", { key: "link", class: "notice", role: "status" }, prose(broken));
+  return told && h("div", { key: "link", class: "notice", role: "status" }, h("strong", null, prose(told.message)), told.hint && [". ", prose(told.hint)],
     ["no_quorum", "no_leader"].includes(told.code) && ". Showing one node's local copy, which may be out of date. The cluster cannot accept changes.");
 }
 
@@ -182,7 +171,6 @@ addEventListener("popstate", changed);
 addEventListener("hashchange", () => location.hash.startsWith("#in=") && start());
 // Another tab has signed in.
 addEventListener("storage", (event) => event.key === "smr.token" && token() && start());
-for (const { query } of FITTING) query.addEventListener("change", changed);
 setInterval(changed, 5000);
 onChange(draw);
 applyTheme();

@@ -2,14 +2,15 @@
 
 import { question } from "./dialog.js";
 import { h } from "./dom.js";
+import { closeMenu } from "./navigation.js";
 
 /** @type {[string, string][]} */
 const KEYS = [
   ["/", "search"], ["j, k or arrows", "next or previous row"], ["Enter", "open the row"], ["l", "logs of the selected row or current workload"],
-  ["g, then o w n a p e b i r", "Overview, Workloads, Nodes, Alerts, Routes and ports, Events, Objects, GitOps, Network"], ["Esc", "back"], ["?", "list all shortcuts"],
+  ["g, then o j n a w p v e b i r", "Overview, Projects, Nodes, Alerts, Workloads, Routes and ports, Volumes, Events, Objects, GitOps, Network"], ["Esc", "back"], ["?", "list all shortcuts"],
 ];
 
-const PLACES = { o: "", w: "workloads", a: "alerts", p: "routes", e: "events", n: "nodes", r: "network", i: "gitops", b: "objects" };
+const PLACES = { o: "", j: "projects", v: "volumes", w: "workloads", a: "alerts", p: "routes", e: "events", n: "nodes", r: "network", i: "gitops", b: "objects" };
 
 const SETTING = "smr.keys";
 
@@ -27,6 +28,7 @@ export function listen(open) {
     const types = target.closest("input, textarea, select");
     if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
     if (event.key === "Escape" && types) return target.blur();
+    if (event.key === "Escape" && closeMenu()) return;
     if (types || !areOn()) return;
     const place = leads && PLACES[/** @type {"o"} */ (event.key)];
     leads = event.key === "g";

@@ -1,5 +1,7 @@
 // A log view that keeps many lines in order without slowing the page down. It manages its own DOM.
 
+import { splitAtCode } from "./model.js";
+
 /** Maximum number of lines kept. */
 const MOST = 20_000;
 /** Lines per block. The browser lays out only the visible blocks. */
@@ -118,7 +120,9 @@ export class LogView {
       text.append(line.text.slice(at, part.index), mark);
       at = (part.index ?? 0) + part[0].length;
     }
-    text.append(line.text.slice(at));
+    // A note is a message of the cluster. The backticks in a container's output are its own.
+    if (line.origin === 2 && at === 0) text.append(...splitAtCode(line.text).map((part, index) => (index % 2 ? code(part) : part)));
+    else text.append(line.text.slice(at));
     row.className = `line o${line.origin} c${this.colours.get(line.replica)} ${parts.length ? "found" : ""}`;
     row.hidden = this.only && this.find !== null && parts.length === 0 && line.origin !== 2;
     const time = span("when", new Date(line.time).toLocaleTimeString("en-GB") + line.time.slice(19, 23));
@@ -130,6 +134,9 @@ export class LogView {
     return this.lines.map((line) => `${line.time} ${line.replica} ${line.text}\n`).join("");
   }
 }
+
+/** @param {string} textContent */
+const code = (textContent) => Object.assign(document.createElement("code"), { textContent });
 
 /** @param {string} name @param {string} text */
 function span(name, text) {

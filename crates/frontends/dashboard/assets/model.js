@@ -34,6 +34,9 @@ export const stateOf = (status) => (status.nodeDown ? "node_down" : status.state
 /** Formats a state for display, with spaces. @param {string} state */
 export const word = (state) => (state === "insync" ? "in sync" : String(state).replaceAll("_", " "));
 
+/** Splits a message at pairs of backticks. The parts with odd indexes were between them. @param {string} message */
+export const splitAtCode = (message) => message.split(/`([^`]*)`/);
+
 /** Shortens `group-name-index` to `name-index`, for use where the group is known. @param {Api.ReplicaStatus} status */
 export const shortName = (status) => `${status.key.name}-${status.key.index}`;
 

@@ -3,6 +3,7 @@
 import { path, withQuery } from "./address.js";
 import { h } from "./dom.js";
 import { isDockerContainer, shownName, word } from "./model.js";
+import { prose } from "./prose.js";
 import { session } from "./session.js";
 import { changed, lists } from "./store.js";
 
@@ -29,7 +30,7 @@ export const isSingle = (group, name) => isDockerContainer(lists.objects.get(`${
 /** Renders an object's name as a link. @param {string} kind @param {string} group @param {string} name */
 export function objectLink(kind, group, name) {
   const shown = nameOf(kind, group, name);
-  return h("a", { href: to(kind, group, name), class: "name" }, h("span", { class: "dim" }, `${shown.group}/`), shown.name);
+  return h("a", { href: to(kind, group, name), class: "name" }, h("span", { class: "dim" }, `${shown.group}/`), h("span", { class: "whole" }, shown.name));
 }
 
 /** Renders the subject of a problem or an alert as a link. @param {import("./health.js").Subject} subject */
@@ -41,6 +42,9 @@ export function subjectLink({ kind, group, name, title }) {
 
 /** Renders a list of links to nodes, or their number if there are many. @param {string[]} names */
 export const nodeLinks = (names) => (names.length > 3 ? `${names.length} nodes` : names.map((name, at) => [at > 0 && ", ", link(to("nodes", name), name)]));
+
+/** Renders a list of names that breaks only between them. @param {string[]} names */
+export const nameList = (names) => names.map((name, at) => [at > 0 && ", ", h("span", { class: "whole" }, name)]);
 
 /** Renders a relative time. @param {string | null | undefined} time */
 export const ago = (time) => time && h("time", { time });
@@ -65,10 +69,10 @@ export function command(text) {
 /** Renders an error with its hint and details. @param {any} failure */
 export const problem = (failure) =>
   h("div", { class: "problem", role: "alert" },
-    h("strong", null, failure.message),
-    failure.hint && h("p", null, failure.hint),
+    h("strong", null, prose(failure.message)),
+    failure.hint && h("p", null, prose(failure.hint)),
     failure.details?.length > 0 && h("ul", null, failure.details.map((/** @type {any} */ it) =>
-      h("li", null, [it.line > 0 && `line ${it.line}: `, it.path && h("code", null, it.path), it.path && ": ", it.message, it.hint && `; ${it.hint}`]))));
+      h("li", null, [it.line > 0 && `line ${it.line}: `, it.path && h("code", null, it.path), it.path && ": ", prose(it.message), it.hint && ["; ", prose(it.hint)]]))));
 
 /** Renders a response that may still be loading. @param {{data?: any, error?: any}} answer @param {(data: any) => Child} show */
 export const answered = (answer, show) => [

@@ -12,6 +12,7 @@ const RULES: &[(&Route, &[&str])] = &[
     (&endpoints::GET_OBJECT.route, &["prefix", "stale"]),
     (&endpoints::GET_REPLICA.route, &["stale"]),
     (&endpoints::READ_DEBUG_LOG.route, &["tail"]),
+    (&endpoints::GET_PROJECT.route, &["stale"]),
     (&endpoints::GET_ROLLOUT.route, &["stale"]),
     (&endpoints::EXPLAIN_PLACEMENT.route, &["stale"]),
     (&endpoints::LIST_EVENTS.route, &["resource", "limit", "since", "brief", "stale"]),
@@ -95,6 +96,7 @@ mod tests {
     fn routes_that_pages_need_are_allowed() {
         assert!(passes(Method::GET, "objects/containers/shop/web", "", true));
         assert!(passes(Method::GET, "routes", "", true));
+        assert!(passes(Method::GET, "projects/shop", "", true));
         assert!(passes(Method::GET, "objects", "kind=secret&names=true", false));
         assert!(passes(Method::POST, "rollouts/shop/web/undo", "to=3", false));
         assert!(passes(Method::DELETE, "objects/containers/shop/web", "", false));
@@ -116,6 +118,7 @@ mod tests {
             (Method::PATCH, "cluster/settings", ""),
             (Method::PUT, "nodes/1/program", ""),
             (Method::DELETE, "nodes/1", ""),
+            (Method::DELETE, "projects/shop", ""),
             (Method::POST, "gitops/shop/main/commits", ""),
             (Method::GET, "objects/a/../../backup", ""),
             (Method::GET, "replicas/%2e%2E/backup", ""),
@@ -148,6 +151,7 @@ mod tests {
             (Method::PATCH, "nodes/n1", ""),
             (Method::POST, "routes/*.example.com/renew", ""),
             (Method::POST, "alerts/test", ""),
+            (Method::POST, "rollback", ""),
         ] {
             assert!(passes(method.clone(), path, query, false), "{method} {path}");
             assert!(!passes(method.clone(), path, query, true), "{method} {path}");

@@ -7,7 +7,7 @@ import { path, read, withQuery } from "./address.js";
 import { points, processors, together } from "./curve.js";
 import { certificateState, delivery, needs, subjectOf, uncertainty } from "./health.js";
 import { pattern, plain } from "./log.js";
-import { canScale, gitopsTree, matches, natural, nodeState, ranges, reuse, size, streamProblem, withAbove, workloadState, workloads } from "./model.js";
+import { canScale, gitopsTree, matches, natural, nodeState, ranges, reuse, size, splitAtCode, streamProblem, withAbove, workloadState, workloads } from "./model.js";
 import { condensed, incidents, lines } from "./past.js";
 import { portText, publishedPorts, routeUrl } from "./published.js";
 
@@ -221,4 +221,9 @@ test("a crash loop is one incident, and each change is one", () => {
   const events = ["changed", "dead", "backoff", "running", "dead", "changed"].map((type, at) => ({ type, time: new Date(at * 1000).toISOString() }));
   const found = condensed(incidents(events, () => "web"));
   assert.deepEqual(found.map((it) => [it.type, it.first, it.last, it.count]), [["changed", 5, 5, 1], ["dead", 1, 4, 2], ["changed", 0, 0, 1]]);
+});
+
+test("only pairs of backticks mark code", () => {
+  assert.deepEqual(splitAtCode("no `a` in `<b>`"), ["no ", "a", " in ", "<b>", ""]);
+  assert.deepEqual(splitAtCode("`a` and a ` alone"), ["", "a", " and a ` alone"]);
 });

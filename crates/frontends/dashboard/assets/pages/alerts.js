@@ -5,6 +5,7 @@ import { h } from "../dom.js";
 import { alertState, delivery, subjectOf } from "../health.js";
 import { matches, natural } from "../model.js";
 import { ago, button, command, find, nameOf, nothing, pill, subjectLink, table } from "../parts.js";
+import { prose } from "../prose.js";
 import { may } from "../session.js";
 import { lists, polled } from "../store.js";
 
@@ -34,7 +35,7 @@ export function alerts({ query }, known) {
         { title: "Receiver", width: "minmax(0,1.3fr)" }, { title: "Type", width: "10rem" }, { title: "Delivery", width: "minmax(0,4.6fr)" },
       ], receivers, ({ name, type, error }) => ({
         key: name,
-        cells: [h("span", { class: "name" }, name), type, error ? [pill("bad", "failing"), ` ${error}; retrying`] : h("span", { class: "dim" }, "no errors")],
+        cells: [h("span", { class: "name" }, name), type, error ? [pill("bad", "failing"), " ", prose(error), "; retrying"] : h("span", { class: "dim" }, "no errors")],
       })),
     ],
   ];
@@ -55,7 +56,7 @@ function row(alert, receivers) {
       pill(level, state),
       ago(alert.since),
       // The route's own page shows more than the suggested command.
-      [alert.reason, subject.kind !== "routes" && command(alert.help)],
+      [prose(alert.reason), subject.kind !== "routes" && command(alert.help)],
       receivers?.length === 0 ? h("span", { class: "dim" }, "no receivers") : receivers?.map(notified),
     ],
   };

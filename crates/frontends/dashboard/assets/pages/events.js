@@ -3,6 +3,7 @@
 import { h } from "../dom.js";
 import { matches, word } from "../model.js";
 import { ago, check, find, isSingle, nameOf, nothing, objectLink, pill, select, to } from "../parts.js";
+import { prose } from "../prose.js";
 import { isTrouble } from "../past.js";
 import { lists } from "../store.js";
 
@@ -41,8 +42,8 @@ export function eventLine(event) {
   const level = isTrouble(event.type) ? "bad" : GOOD.includes(event.type) ? "good" : "busy";
   return h("div", { key: `${event.revision} ${event.type} ${event.object.name}`, class: "event" },
     ago(event.time), pill(level, event.type),
-    h("span", { class: "about" }, kind === "custom" && group === "node" ? h("a", { href: to("nodes", name) }, name) : objectLink(kind, group, name), replica && replica !== name && h("span", { class: "dim" }, ` ${replica}`)),
-    h("span", { class: "message" }, event.message || h("span", { class: "dim" }, event.node && `on ${event.node}`)));
+    h("span", { class: "about" }, kind === "custom" && group === "node" ? h("a", { href: to("nodes", name) }, name) : objectLink(kind, group, name), replica && replica !== name && [" ", h("span", { class: "dim whole" }, replica)]),
+    h("span", { class: "message" }, prose(event.message) || h("span", { class: "dim" }, event.node && `on ${event.node}`)));
 }
 
 /** @param {import("../address.js").Address} address */

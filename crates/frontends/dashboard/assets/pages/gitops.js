@@ -4,6 +4,7 @@ import { refresh, remove, sync } from "../actions.js";
 import { h } from "../dom.js";
 import { brief, gitopsLevel, gitopsTree, matches, withAbove } from "../model.js";
 import { ago, button, check, field, find, link, nothing, objectLink, pill, table, to } from "../parts.js";
+import { prose } from "../prose.js";
 import { may } from "../session.js";
 import { derived, lists } from "../store.js";
 
@@ -42,8 +43,8 @@ function one(all, key, query, known) {
     h("div", { class: "title" }, h("h1", null, h("span", { class: "dim" }, group), " / ", name), pill(gitopsLevel(state), state), ago(status.since),
       may("change") && h("div", { class: "buttons" }, acts(view), h("details", { class: "more" }, h("summary", null, "More"), h("div", null, button("Delete", () => remove("gitops", group, name), { class: "danger" }))))),
     h("p", { class: "dim" }, [view.repository, view.revision, view.directory].filter(Boolean).join(" "), view.automaticSync ? ", automatic sync" : ", manual sync", status.nextPoll && [", next poll in ", ago(status.nextPoll)]),
-    status.reason && h("p", { class: "notice" }, status.reason.message),
-    mistakes.length > 0 && h("ul", { class: "problem" }, mistakes.map((text) => h("li", { key: text }, text))),
+    status.reason && h("p", { class: "notice" }, prose(status.reason.message)),
+    mistakes.length > 0 && h("ul", { class: "problem" }, mistakes.map((text) => h("li", { key: text }, prose(text)))),
     commit && h("p", null, "Latest commit: ", h("code", null, commit.id?.slice(0, 7)), ` ${commit.subject}, by ${commit.author}, `, ago(commit.time), " ago"),
     h("h2", null, "Objects"),
     below.length === 0 ? nothing(0, "objects") : tree("Objects", below, query, known),
@@ -89,7 +90,7 @@ function repository(view, object, place) {
     cells: [
       place, pill(level, state), view.replicas > 0 && `${view.ready} of ${view.replicas}`,
       [h("span", { class: "address" }, view.repository), h("span", { class: "dim" }, ` ${view.revision}`), commit && [" ", h("code", null, commit.id?.slice(0, 7)), ` ${commit.subject}`]],
-      [mistakes[0] ?? reason?.message, mistakes.length > 1 && ` and ${mistakes.length - 1} more`, fields(object?.changes)],
+      [prose(mistakes[0] ?? reason?.message), mistakes.length > 1 && ` and ${mistakes.length - 1} more`, fields(object?.changes)],
       acts(view),
     ],
   };
@@ -100,6 +101,6 @@ const compared = (object, work, place) => ({
   level: LEVELS[object.state],
   cells: [
     place, pill(LEVELS[object.state] ?? "busy", object.state), work && pill(work.level, `${work.ready} of ${work.wanted}`),
-    h("span", { class: "address" }, object.file ?? ""), [!object.changes?.length && object.message, fields(object.changes)], null,
+    h("span", { class: "address" }, object.file ?? ""), [!object.changes?.length && prose(object.message), fields(object.changes)], null,
   ],
 });

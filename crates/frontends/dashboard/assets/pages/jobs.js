@@ -5,6 +5,7 @@ import { withQuery } from "../address.js";
 import { age, h } from "../dom.js";
 import { size } from "../model.js";
 import { ago, answered, button, choose, link, nameOf, pill, table, to } from "../parts.js";
+import { prose } from "../prose.js";
 import { may } from "../session.js";
 import { ask, every } from "../store.js";
 
@@ -23,7 +24,7 @@ export const allJobs = () => ask("jobs", every(5)).data?.items ?? [];
 function result({ state = "waiting", due, message, snapshots = [] }) {
   const level = ["failed", "lost", "missed"].includes(state) ? "bad" : state === "completed" ? "good" : "busy";
   const made = snapshots.map(({ id = "", bytes = 0 }) => `snapshot ${id.slice(0, 8)}, ${size(bytes)}`).join("; ");
-  return [pill(level, state), h("span", { class: "dim" }, " ", ago(due), " ago "), level === "good" ? made || message : message];
+  return [pill(level, state), h("span", { class: "dim" }, " ", ago(due), " ago "), (level === "good" && made) || prose(message)];
 }
 
 /** Renders the jobs of workloads, if they have any. @param {import("../model.js").Workload[]} works @param {Record<string, string>} query */

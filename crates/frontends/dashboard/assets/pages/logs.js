@@ -1,4 +1,4 @@
-// The logs of all replicas of a workload, merged in timestamp order.
+// The logs of all replicas of a workload or a project, merged in timestamp order.
 
 import { h } from "../dom.js";
 import { LogView } from "../log.js";
@@ -21,17 +21,24 @@ let searched = false;
 let done = false;
 
 /** @param {import("../address.js").Address} address @param {import("../model.js").Workload} work */
-export function logs({ query }, work) {
+export const logs = ({ query }, work) =>
+  logPanel(query, { name: `${work.shown.group}-${work.shown.name}`, group: work.group, replicas: work.replicas, run: chosenRun(query, work), tail: FIRST });
+
+/**
+ * @typedef {{name: string, group: string, replicas: Api.ReplicaStatus[], run?: [string, number], tail: number}} LogSource
+ * @param {Record<string, string>} query @param {LogSource} source
+ */
+export function logPanel(query, source) {
   const { find: text = "", only = "", since = "", r = "", wrap = "", times = "1" } = query;
-  const names = work.replicas.map(fullName);
+  const names = source.replicas.map(fullName);
   const chosen = names.includes(r) ? [r] : names.slice(0, MOST);
-  const run = chosenRun(query, work);
+  const { run } = source;
   const now = view;
   if (now) {
-    const wanted = JSON.stringify([work.key, chosen, since, run]);
+    const wanted = JSON.stringify([source.name, chosen, since, run]);
     if (wanted !== asked) {
       asked = wanted;
-      read(now, work.group, chosen, run, since);
+      read(now, source, chosen, since);
     }
     const filter = JSON.stringify([text, only]);
     if (filter !== shown) {
@@ -39,16 +46,16 @@ export function logs({ query }, work) {
       now.search(text, only === "1");
     }
   }
-  const search = () => now && read(now, work.group, chosen, run, "", text);
+  const search = () => now && read(now, source, chosen, "", text);
   const save = () => {
     const anchor = document.createElement("a");
     anchor.href = URL.createObjectURL(new Blob([now?.text ?? ""], { type: "text/plain" }));
-    anchor.download = `${work.shown.group}-${work.shown.name}.log`;
+    anchor.download = `${source.name}.log`;
     anchor.click();
     URL.revokeObjectURL(anchor.href);
   };
   /** @type {[string, string][]} */
-  const replicas = [["", names.length > MOST ? `first ${MOST}` : names.length > 1 ? `all ${names.length}` : names[0] ?? "none"], ...work.replicas.map((status) => /** @type {[string, string]} */ ([fullName(status), shortName(status)]))];
+  const replicas = [["", names.length > MOST ? `first ${MOST}` : names.length > 1 ? `all ${names.length}` : names[0] ?? "none"], ...source.replicas.map((status) => /** @type {[string, string]} */ ([fullName(status), shortName(status)]))];
   // Without a key, a row that appears above would take over this element, and the log would lose its position and notes.
   return h("div", { key: "logs", class: "logs" },
     h("div", { class: "filters" },
@@ -89,10 +96,10 @@ function chosenRun({ job = "-", run }, work) {
 }
 
 /**
- * @param {LogView} now @param {string} group @param {string[]} replicas @param {[string, number] | undefined} run @param {string} since
+ * @param {LogView} now @param {LogSource} source @param {string[]} replicas @param {string} since
  * @param {string} [find] read all lines that match this pattern
  */
-function read(now, group, replicas, run, since, find) {
+function read(now, { group, run, tail }, replicas, since, find) {
   now.clear();
   searched = find !== undefined;
   done = false;
@@ -101,7 +108,7 @@ function read(now, group, replicas, run, since, find) {
   const wanted = {
     id: ++reads, group, replicas, run, find, follow: !searched,
     since: seconds ? Math.floor(Date.now() / 1000) - seconds : undefined,
-    tail: searched || seconds ? undefined : Math.ceil(FIRST / Math.max(1, replicas.length)),
+    tail: searched || seconds ? undefined : Math.ceil(tail / Math.max(1, replicas.length)),
   };
   // A reconnect sends the log again, and clearing the view would lose its position. Skip the lines that it has.
   /** @type {Set<string>} */

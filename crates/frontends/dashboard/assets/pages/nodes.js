@@ -5,10 +5,11 @@ import { RESOURCES, charts } from "../charts.js";
 import { h } from "../dom.js";
 import { diskSpace, fullName, levelOf, matches, needsBy, nodeState, reasonOf, size, stateOf } from "../model.js";
 import { ago, answered, bar, button, find, isSingle, link, nothing, objectLink, pill, select, table, to } from "../parts.js";
+import { needRow } from "../problems.js";
+import { prose } from "../prose.js";
 import { may } from "../session.js";
 import { ask, every, lists } from "../store.js";
 import { usedAt, usedOfNode } from "../usage.js";
-import { needRow } from "./overview.js";
 
 /** @param {any} node */
 const role = (node) => [node.leader && "leader", node.raft].filter(Boolean).join(", ");
@@ -36,7 +37,7 @@ export function nodes({ name, query }, known) {
       const { level, state, text } = nodeState(node, known.needs);
       return {
         key: String(node.id), level,
-        cells: [h("a", { class: "name", href: to("nodes", node.name) }, node.name), [pill(level, state), text && ` ${text}`], String(node.replicas), h("div", { class: "usage" }, reserved(node)), h("div", { class: "usage" }, usedOfNode(node)), node.disk ? size(node.disk.free) : "unknown", role(node), `smr ${node.version}, ${node.engine}`],
+        cells: [h("a", { class: "name", href: to("nodes", node.name) }, node.name), [pill(level, state), text && [" ", prose(text)]], String(node.replicas), h("div", { class: "usage" }, reserved(node)), h("div", { class: "usage" }, usedOfNode(node)), node.disk ? size(node.disk.free) : "unknown", role(node), `smr ${node.version}, ${node.engine}`],
       };
     }, usedAt),
   ];
@@ -56,7 +57,7 @@ function one(name, node, known) {
     ["Labels", Object.entries(node.effectiveLabels ?? {}).map(([key, value]) => h("code", { key, class: "label" }, `${key}=${value}`))],
   ];
   return [
-    h("div", { class: "title" }, h("h1", null, name), pill(level, state), text && h("span", null, text), level !== "good" && ago(since),
+    h("div", { class: "title" }, h("h1", null, name), pill(level, state), text && h("span", null, prose(text)), level !== "good" && ago(since),
       may("admin") && h("div", { class: "buttons" }, node.availability !== "active"
         ? button("Uncordon", () => nodeAvailability(node, "active"))
         : [button("Cordon", () => nodeAvailability(node, "pause")), button("Drain", () => nodeAvailability(node, "drain"))])),
@@ -68,7 +69,7 @@ function one(name, node, known) {
       { title: "Replica", width: "minmax(0,1.5fr)" }, { title: "State", width: "minmax(0,1fr)" }, { title: "Duration", width: "5rem" }, { title: "Reason", width: "minmax(0,2fr)" },
     ], here, (status) => ({
       key: fullName(status), level: levelOf(status, byReplica),
-      cells: [[objectLink("containers", status.key.group, status.key.name), !isSingle(status.key.group, status.key.name) && h("span", { class: "dim" }, ` ${status.key.index}`)], pill(levelOf(status, byReplica), stateOf(status)), ago(status.since), reasonOf(status)],
+      cells: [[objectLink("containers", status.key.group, status.key.name), !isSingle(status.key.group, status.key.name) && h("span", { class: "dim" }, ` ${status.key.index}`)], pill(levelOf(status, byReplica), stateOf(status)), ago(status.since), prose(reasonOf(status))],
     })),
   ];
 }

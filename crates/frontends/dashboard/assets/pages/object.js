@@ -4,6 +4,7 @@ import { remove } from "../actions.js";
 import { h } from "../dom.js";
 import { brief } from "../model.js";
 import { answered, button, choose, command, field, link, problem, to } from "../parts.js";
+import { prose } from "../prose.js";
 import { api, may } from "../session.js";
 import { ask, changed, outdated, versions } from "../store.js";
 import { volumeTable } from "./volumes.js";
@@ -61,7 +62,7 @@ export function editor(of, text, cancel) {
         h("strong", null, `${it.key.kind}/${it.key.group}/${it.key.name} ${it.action === "created" ? "(new)" : ""}`),
         (it.changes ?? []).map((change) => field(change, brief)))),
       effects.length > 0 && h("p", null, `Replicas: ${effects.join(", ")}.`),
-      (draft.result?.warnings ?? []).map((it) => h("p", { class: "notice" }, it.message)),
+      (draft.result?.warnings ?? []).map((it) => h("p", { class: "notice" }, prose(it.message))),
       h("div", { class: "buttons" }, cancel(), button(draft.busy ? "Working..." : "Apply", apply, { class: "main", disabled: draft.busy || changes.length === 0 || Boolean(draft.error) }))));
 }
 

@@ -5,6 +5,7 @@ import { h } from "../dom.js";
 import { certificateState } from "../health.js";
 import { matches, natural } from "../model.js";
 import { find, nameOf, nodeLinks, nothing, objectLink, pill, table } from "../parts.js";
+import { prose } from "../prose.js";
 import { byNumber, listensAt, portText, publishedPorts, routeUrl } from "../published.js";
 import { lists, polled } from "../store.js";
 
@@ -33,7 +34,7 @@ export function routes({ query }, known) {
   const isEmpty = found.length + foundPorts.length === 0;
   return [
     h("h1", null, "Routes and ports"),
-    status?.problem && h("p", { key: "problem", class: "notice" }, `Routes cannot be loaded: ${status.problem.message}`),
+    status?.problem && h("p", { key: "problem", class: "notice" }, "Routes cannot be loaded: ", prose(status.problem.message)),
     h("div", { class: "filters" }, find(text, "Search host, port, workload, node")),
     text && isEmpty && status && nothing(all.length + ports.length, "routes or ports"),
     (!text || found.length > 0) && h("section", { key: "routes" }, h("h2", null, "Routes"),
@@ -56,7 +57,7 @@ export function routeLink(route, hasTls) {
 /** Renders the state of a host's certificate. @param {string} host @param {Api.RouteCertificate} certificate @param {number} now */
 export function certificateOf(host, certificate, now) {
   const { level, state, text } = certificateState(certificate, lists.alerts.get(`route/${host}`), now);
-  return [pill(level, state), text && ` ${text}`];
+  return [pill(level, state), text && [" ", prose(text)]];
 }
 
 /** @param {Api.RouteView} route @param {number} now */

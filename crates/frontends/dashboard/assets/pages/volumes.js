@@ -5,6 +5,7 @@ import { withQuery } from "../address.js";
 import { h } from "../dom.js";
 import { matches, size } from "../model.js";
 import { ago, answered, button, check, find, link, nothing, objectLink, pill, table, to } from "../parts.js";
+import { prose } from "../prose.js";
 import { may } from "../session.js";
 import { ask, every } from "../store.js";
 import { allJobs } from "./jobs.js";
@@ -47,13 +48,13 @@ export function volumeTable(isWanted) {
         h("span", { class: "name", title: `${source} at ${volume.mountPoint}` }, source.replace(/^([\da-f]{12})[\da-f]{52}$/, "$1")),
         objectLink("containers", group, name), link(to("nodes", node), node), backupState(volume, job),
         own.length === 0 ? h("span", { class: "dim" }, "none")
-          : own.map((it) => h("div", null, `${it.node}: ${it.problem || it.state}`, it.asOf && h("span", { class: "dim" }, ", ", ago(it.asOf), " old"))),
+          : own.map((it) => h("div", null, `${it.node}: `, prose(it.problem || it.state), it.asOf && h("span", { class: "dim" }, ", ", ago(it.asOf), " old"))),
         job && [
           job.last && link(withQuery(to("containers", group, name), { runs: `${name}/${job.job}` }), "Snapshots"),
           may("change") && button("Back up now", () => runJob(job, `${name} backup`)),
         ],
       ],
-      below: problem && h("strong", { class: "bad" }, problem.message),
+      below: problem && h("strong", { class: "bad" }, prose(problem.message)),
     };
   });
 }

@@ -4,6 +4,8 @@ import { goBack, remove, replicaName, restart, restartReplica, rollout, runComma
 import { h } from "../dom.js";
 import { canScale, composeProject, fullName, isDockerContainer, reasonOf, shortName, stateOf, workloadState } from "../model.js";
 import { ago, answered, bar, button, choose, link, nothing, pill, table, tabs, to } from "../parts.js";
+import { needRow } from "../problems.js";
+import { prose } from "../prose.js";
 import { portText, publishedPorts } from "../published.js";
 import { may } from "../session.js";
 import { ask, lists } from "../store.js";
@@ -13,7 +15,6 @@ import { eventLine, isOf } from "./events.js";
 import { jobs } from "./jobs.js";
 import { logs } from "./logs.js";
 import { definition } from "./object.js";
-import { needRow } from "./overview.js";
 import { certificateOf, publishedOn, routeLink } from "./routes.js";
 import { volumeSection } from "./volumes.js";
 
@@ -117,7 +118,7 @@ function progress(work) {
   return h("div", { class: "change" },
     h("strong", null, `Generation ${now.from} to ${now.to}`), pill(now.state === "paused" ? "warn" : "busy", now.state),
     bar(work.changed / Math.max(1, length), `${work.changed} of ${length} replicas${now.failed?.length ? `, ${now.failed.length} failed` : ""}`),
-    now.message && h("span", null, now.message),
+    now.message && h("span", null, prose(now.message)),
     may("change") && h("span", { class: "buttons" }, button(title, () => rollout(work, act)), !now.restored && button(`Roll back to ${now.from}`, () => goBack(work, now.from))));
 }
 
@@ -150,7 +151,7 @@ function replicas(work, open) {
         status.node && link(to("nodes", status.node), status.node),
         String(status.restarts),
         h("span", { class: "address" }, Object.values(status.serving ?? status.addresses ?? {})[0] ?? ""),
-        [reasonOf(status), status.retryAt && Date.parse(status.retryAt) > Date.now() && [" retrying in ", ago(status.retryAt)], old && h("span", { class: "dim" }, ` still on generation ${status.generation}`)],
+        [prose(reasonOf(status)), status.retryAt && Date.parse(status.retryAt) > Date.now() && [" retrying in ", ago(status.retryAt)], old && h("span", { class: "dim" }, ` still on generation ${status.generation}`)],
         [
           status.startedAt && h("a", { href: logs, "aria-label": `Logs of ${title}` }, "Logs"),
           !status.node && h("button", { type: "button", "aria-expanded": String(isOpen), "aria-label": `Explain why ${title} is not scheduled`, onclick: () => choose({ why: isOpen ? "" : name }) }, "Explain"),

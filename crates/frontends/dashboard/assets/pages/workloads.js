@@ -4,19 +4,22 @@ import { workloadActions } from "../actions.js";
 import { h } from "../dom.js";
 import { matches, workloadState } from "../model.js";
 import { choose, find, nodeLinks, nothing, objectLink, pill, select, squares, table } from "../parts.js";
+import { prose } from "../prose.js";
 import { hostsOf, listensAt, publishedPorts } from "../published.js";
 
 /** @typedef {import("../model.js").Workload} Workload */
 
 const COLUMNS = [
-  { title: "Workload", width: "minmax(0,1.3fr)" },
+  { title: "Workload", width: "minmax(0,1.7fr)" },
   { title: "Ready", width: "minmax(0,.9fr)" },
   { title: "Image", width: "minmax(0,1.2fr)" },
   { title: "Nodes", width: "minmax(0,1fr)" },
   { title: "Published", width: "minmax(0,1.4fr)" },
-  { title: "State", width: "minmax(0,2.4fr)" },
+  { title: "State", width: "minmax(0,2.1fr)" },
   { title: "", width: "14.5rem", class: "buttons" },
 ];
+
+const SERVICE_COLUMNS = [{ ...COLUMNS[0], title: "Service" }, ...COLUMNS.slice(1)];
 
 /** @param {import("../address.js").Address} address @param {import("../app.js").Known} known */
 export function workloads({ query }, known) {
@@ -55,7 +58,10 @@ export function workloads({ query }, known) {
 }
 
 /** @param {string} label @param {Workload[]} works @param {import("../app.js").Known} known */
-export const workloadTable = (label, works, known) => table(label, COLUMNS, works, (work) => row(work, !known.uncertainty, work.level === "busy"));
+export const workloadTable = (label, works, known) => table(label, SERVICE_COLUMNS, works, (work) => row(work, !known.uncertainty, work.level === "busy"));
+
+/** Renders an image so that a narrow column breaks it after a `/`, `:` or `@`. @param {string} image */
+const imageName = (image) => h("span", { class: "image" }, image.match(/.+?([/:@]|$)/g)?.map((part) => h("span", { class: "whole" }, part)));
 
 /** Returns the hosts and ports at which clients reach a workload. @param {Workload} work */
 const addresses = (work) => [...new Set([...hostsOf(work), ...publishedPorts(work).map(listensAt)])];
@@ -78,10 +84,10 @@ function row(work, isCertain, showsReason = true) {
     cells: [
       objectLink("containers", work.group, work.name),
       work.object?.definition.spec.schedule ? null : [h("span", { class: "count" }, `${work.ready} of ${work.wanted}`), squares(work.replicas, (status) => work.levels[work.replicas.indexOf(status)])],
-      h("span", { class: "image" }, work.image),
+      imageName(work.image),
       nodeLinks(work.nodes),
       [published.slice(0, 3).map((address) => h("div", { class: "address" }, address)), published.length > 3 && h("span", { class: "dim" }, `${published.length - 3} more`)],
-      [pill(work.level, state), showsReason && text && ` ${text}`, changing && h("span", { class: "dim" }, ` ${changing}`)],
+      [pill(work.level, state), showsReason && text && [" ", prose(text)], changing && h("span", { class: "dim" }, ` ${changing}`)],
       workloadActions(work),
     ],
   };

@@ -1,0 +1,72 @@
+// A project: its problems, services, releases, logs, the last day, volumes and jobs.
+
+import { h } from "../dom.js";
+import { link, to } from "../parts.js";
+import { needRow } from "../problems.js";
+import { jobs } from "./jobs.js";
+import { logPanel } from "./logs.js";
+import { projectHistory } from "./project_history.js";
+import { summary } from "./projects.js";
+import { releases } from "./releases.js";
+import { volumeSection } from "./volumes.js";
+import { workloadTable } from "./workloads.js";
+
+/** @typedef {import("../model.js").Workload} Workload */
+
+const PROBLEM_LIMIT = 20;
+
+/** The number of log lines loaded initially. Most visits to this page are not about the logs. */
+const LOG_TAIL = 200;
+
+/**
+ * @param {import("../address.js").Address} address
+ * @param {import("../app.js").Known} known
+ */
+export function project({ name = "", query }, known) {
+  const heading = h("h1", null, name);
+  const works = known.workloads.filter((work) => work.shown.group === name);
+  if (works.length === 0) {
+    const all = link(to("projects"), "All projects");
+    return [heading, h("p", null, "Project not found. It may have been removed. ", all)];
+  }
+  const { state, ready, urls, nodes } = summary(name, works, known);
+  const placement = h("span", null, `${ready} ready`, nodes.length > 0 && [" on ", nodes]);
+  const problems = known.needs.filter((need) => concerns(need, name, works));
+  const services = workloadTable("Services", works, known);
+  // The containers of Docker clients share one group, whichever project they name. The cluster
+  // has no releases of them, and a rollback of that group would change other projects.
+  const group = name.replaceAll("_", "-").replace(/^-+|-+$/g, "");
+  const applied = works.filter((work) => work.group === group);
+  return [
+    h("div", { class: "title" }, heading, state, placement),
+    h("p", { class: "urls" }, urls),
+    problems.slice(0, PROBLEM_LIMIT).map((need) => needRow(need, known, query.why)),
+    h("section", { key: "services" }, h("h2", null, "Services"), services),
+    applied.length > 0 && releases(name, applied),
+    logs(name, applied.length > 0 ? applied : works, query),
+    projectHistory(name, works, query),
+    volumeSection(works),
+    jobs(works, query),
+  ];
+}
+
+/**
+ * @param {import("../model.js").Need} need
+ * @param {string} name
+ * @param {Workload[]} works
+ */
+const concerns = (need, name, works) =>
+  need.group === name ||
+  (need.kind === "projects" && need.name === name) ||
+  works.some(({ key }) => key === `${need.group}/${need.name}` || need.workloads.includes(key));
+
+/**
+ * @param {string} name
+ * @param {Workload[]} works of one group
+ * @param {Record<string, string>} query
+ */
+function logs(name, works, query) {
+  const replicas = works.flatMap((work) => work.replicas);
+  const panel = logPanel(query, { name, group: works[0].group, replicas, tail: LOG_TAIL });
+  return h("section", { key: "logs", class: "project-logs" }, h("h2", null, "Logs"), panel);
+}

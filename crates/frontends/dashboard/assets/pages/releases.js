@@ -1,0 +1,131 @@
+// The releases of a project, and its rollback.
+
+import { now, question } from "../dialog.js";
+import { h } from "../dom.js";
+import { brief } from "../model.js";
+import { ago, answered, button, field, nameList, pill, table } from "../parts.js";
+import { prose } from "../prose.js";
+import { api, may } from "../session.js";
+import { ask, every } from "../store.js";
+
+const COLUMNS = [
+  { title: "Release", width: "7rem" },
+  { title: "State", width: "minmax(0,2fr)" },
+  { title: "Changed", width: "minmax(0,1.5fr)" },
+  { title: "Applied", width: "minmax(0,1.5fr)" },
+];
+
+/**
+ * The colours of the leader's verdicts. Any other state is a release in progress.
+ * @type {Record<string, import("../model.js").Level>}
+ */
+const LEVELS = { ready: "good", failed: "bad", paused: "warn", rolled_back: "warn" };
+
+/**
+ * @param {string} name
+ * @param {import("../model.js").Workload[]} works the services in the project's group
+ */
+export function releases(name, works) {
+  const { group } = works[0];
+  const revisions = works.map((work) => work.object?.revision);
+  const answer = ask(`projects/${encodeURIComponent(group)}`, `${revisions} ${every(5)}`);
+  // A group that no Compose file has created has no releases, but can be rolled back too.
+  const content = answer.error?.code === "not_found"
+    ? releaseTable({})
+    : answered(answer, releaseTable);
+  const canRollBack = may("change") && works.some((work) => work.generation > 1);
+  const label = `Roll back ${name}`;
+  const action = canRollBack && button("Roll back", () => offerRollback(name, group), { label });
+  return h(
+    "section",
+    { key: "releases", class: "releases" },
+    h(
+      "div",
+      { class: "title section" },
+      h("h2", null, "Releases"),
+      h("div", { class: "buttons" }, action),
+    ),
+    changesSince(answer.data?.releases?.[0], works),
+    content,
+  );
+}
+
+/**
+ * A rollback or an edit records no release, so the newest release may not be what runs. Names the
+ * services for which it is not.
+ * @param {Api.Release | undefined} release
+ * @param {import("../model.js").Workload[]} works
+ */
+function changesSince(release, works) {
+  const names = works
+    .filter((work) => work.generation > (release?.services?.[work.name] ?? Infinity))
+    .map((work) => work.name);
+  const text = `Changed or rolled back since release ${release?.number}: `;
+  return names.length > 0 && h("p", { key: "since", class: "dim since" }, text, nameList(names));
+}
+
+/** @param {Api.ProjectView} project */
+function releaseTable({ releases: all = [] }) {
+  if (all.length === 0) {
+    return h("div", { class: "empty" }, "No releases. Applying a Compose file records one.");
+  }
+  return table("Releases", COLUMNS, all, ({ number, status, changed = [], time, by, commit }) => {
+    const state = status?.state ?? "progressing";
+    const source = commit && [", commit ", h("code", null, commit.slice(0, 7))];
+    return {
+      key: String(number),
+      cells: [
+        h("strong", null, `Release ${number}`),
+        [pill(LEVELS[state] ?? "busy", state), " ", prose(status?.message)],
+        nameList(changed),
+        h("span", { class: "dim" }, ago(time), " ago", by && ` by ${by}`, source),
+      ],
+    };
+  });
+}
+
+/**
+ * @param {Api.RollbackRequest} request
+ * @returns {Promise<Api.RollbackResponse>}
+ */
+const requestRollback = (request) =>
+  api("rollback", { method: "POST", type: "application/json", body: JSON.stringify(request) });
+
+/**
+ * Shows what a rollback would change, and asks for confirmation.
+ * @param {string} name
+ * @param {string} group
+ */
+const offerRollback = (name, group) => now(async () => {
+  const projects = [group];
+  const plan = await requestRollback({ projects, dryRun: true });
+  const { results = [], warnings = [], revision } = plan;
+  const notes = warnings.map((it) => h("p", { class: "notice" }, prose(it.message)));
+  if (results.length === 0) {
+    question({ title: `Nothing to roll back in ${name}`, effect: () => notes });
+    return;
+  }
+  question({
+    title: `Roll back ${name}?`,
+    wide: true,
+    effect: () => [
+      h("p", null, "Returns the services that the last apply changed to their last good release."),
+      h("ul", { class: "plan" }, results.map(plannedChange)),
+      notes,
+    ],
+    action: "Roll back",
+    command: () => `smrctl rollback ${group}`,
+    // Another client may apply a release while the dialog is open. With the plan's revision, the
+    // cluster refuses to roll back changes that the user has not seen.
+    run: () => requestRollback({ projects, revision }),
+  });
+});
+
+/** @param {Api.RollbackResult} result */
+const plannedChange = ({ key, restores, changes }) => h(
+  "li",
+  null,
+  h("strong", null, key.name),
+  ` returns to generation ${restores}`,
+  changes.map((change) => field(change, brief)),
+);
