@@ -60,7 +60,7 @@ export function workloads({ query }, known) {
 /** @param {string} label @param {Workload[]} works @param {import("../app.js").Known} known */
 export const workloadTable = (label, works, known) => table(label, SERVICE_COLUMNS, works, (work) => row(work, !known.uncertainty, work.level === "busy"));
 
-/** Renders an image so that a narrow column breaks it after a `/`, `:` or `@`. @param {string} image */
+/** Renders an image so that a narrow column breaks it between registry, name and tag. @param {string} image */
 const imageName = (image) => h("span", { class: "image" }, image.match(/.+?([/:@]|$)/g)?.map((part) => h("span", { class: "whole" }, part)));
 
 /** Returns the hosts and ports at which clients reach a workload. @param {Workload} work */
