@@ -79,7 +79,9 @@ impl Election {
             if !electable {
                 // A leader receives no heartbeats. Reset the timer, so that it waits a full timeout
                 // after stepping down.
+                // The short wait after its own campaign would not let a distant successor win.
                 timer_start = Instant::now();
+                wait = self.random_wait(self.cluster.election_timeout);
             } else if sole_voter || last_contact.max(timer_start).elapsed() >= wait {
                 let campaigned = self.campaign().await;
                 // After a lost election, retry soon, with jitter to avoid a split vote.

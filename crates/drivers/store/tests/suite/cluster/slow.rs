@@ -38,6 +38,25 @@ async fn two_voters_that_are_further_apart_than_a_heartbeat_elect_write_and_read
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_leader_that_was_elected_gives_a_distant_successor_the_time_to_win() {
+    const TIMEOUT: Duration = Duration::from_secs(3);
+
+    let cluster = Cluster::start_with(3, |options| options.election_timeout = TIMEOUT).await;
+    cluster.net.isolate(1);
+    let elected = cluster.leader_among(|id| id != 1).await;
+    cluster.net.heal();
+    cluster.store(elected).put("/seen", "v").await.unwrap();
+    within(Duration::from_secs(30), cluster.converged()).await;
+
+    for near in [2, 3] {
+        set_round_trip(&cluster, 1, near, TIMEOUT * 2 / 5);
+    }
+    cluster.store(elected).transfer(1).await.unwrap();
+    assert_eq!(cluster.store(elected).status().leader, Some(1));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_large_entry_arrives_over_a_slow_link_and_disturbs_no_leader() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.store(1);
