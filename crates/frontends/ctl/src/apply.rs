@@ -14,7 +14,9 @@ use smr_cli_runtime::{
 use smr_client::Client;
 use smr_model::{Kind, MASK, ObjectKey, PortMapping, ReplicaKey};
 use smr_pack::BuildSelection;
-use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, FieldChange, PackApply, ReplicaQuery};
+use smr_wire::{
+    ApplyAction, ApplyQuery, ApplyResponse, FieldChange, NodeView, PackApply, ReplicaQuery,
+};
 
 use super::{DONE, Outcome, compat, image, pack};
 use crate::source::{self, Body, ReadOptions, Source};
@@ -252,6 +254,15 @@ pub(crate) async fn published_addresses(
     for replica in &replicas {
         // Node names do not resolve, so use the host of the node's peer address.
         let node = nodes.iter().find(|node| node.status.id == replica.node_id);
+        // A restricted worker may be behind a router, and such ports answer on a manager too.
+        let is_restricted = |node: &NodeView| node.member.as_ref().is_some_and(|it| it.restricted);
+        let node = if node.is_some_and(is_restricted)
+            && replica.ports.iter().all(PortMapping::is_ingress)
+        {
+            nodes.iter().find(|node| node.leader).or(node)
+        } else {
+            node
+        };
         let host = node.and_then(|node| node.status.peer.rsplit_once(':')).map(|(host, _)| host);
         let host = host.filter(|host| !matches!(*host, "0.0.0.0" | "[::]"));
         lines.extend(addresses(&replica.key.name, host.unwrap_or(&replica.node), &replica.ports));

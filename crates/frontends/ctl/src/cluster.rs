@@ -108,8 +108,8 @@ async fn transfer(settings: &Settings, args: &TransferArgs) -> Outcome {
         args.node.as_ref().filter(|it| **it != member.name && **it != member.id.to_string())
     {
         let message = format!("`{wanted}` did not stay the leader; {} leads", member_label(leader));
-        let hint = "a leader steps down for a voter that reaches more nodes, or if its disk is full; \
-            `smrctl events --since 5m` may say which";
+        let hint = "try again once it has been ready for a minute; a leader also steps down for a voter \
+            that reaches more nodes, or if its disk is full";
         return Err(smr_wire::ApiError::new(smr_wire::Code::Conflict, message).hint(hint).into());
     }
     settings.printer.line(format_args!("{} leads", member_label(leader)))?;

@@ -140,7 +140,7 @@ pub(super) async fn evacuated(
                 evacuation.observe(*event);
             }
             let (moved, total) = evacuation.counts();
-            let progress = format!("{moved} of {} moved", count(total, "replica"));
+            let progress = format!("{moved} of {} left the node", count(total, "replica"));
             if screen.redraws {
                 let mut lines = evacuation.missing();
                 lines.push(progress);

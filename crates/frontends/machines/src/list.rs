@@ -1,7 +1,7 @@
 //! `machine ls`: the machines with a local record, and the other nodes of the context's cluster.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, mpsc},
     thread,
     time::{Duration, Instant},
@@ -183,6 +183,8 @@ fn collect(settings: &Settings, needs_state: bool, timeout: Duration) -> Result<
         }
     }
     drop(sender);
+
+    let mut awaited: BTreeSet<String> = rows.keys().cloned().collect();
     if settings.context.is_some() || settings.contexts.current_name()?.is_some() {
         let api = Api(settings.context()?);
         match settings.responding_url().and_then(|url| api.at(&url)?.nodes()) {
@@ -191,7 +193,14 @@ fn collect(settings: &Settings, needs_state: bool, timeout: Duration) -> Result<
                     let name = &node.status.name;
                     match machines.iter().find(|machine| machine.name == *name) {
                         None => drop(rows.insert(name.clone(), Row::of_node(node, &nodes))),
-                        Some(machine) if is_node_of(machine, node) => {}
+                        // This computer may have no way to a restricted worker's API.
+                        Some(machine) if is_node_of(machine, node) => {
+                            if node.member.as_ref().is_some_and(|member| member.restricted) {
+                                let driver = machine.driver.clone();
+                                rows.insert(name.clone(), Row { driver, ..Row::of_node(node, &nodes) });
+                                awaited.remove(name);
+                            }
+                        }
                         Some(_) => settings.printer.note(format_args!(
                             "note: the node `{name}` of the context's cluster is not the machine of that name"
                         )),
@@ -204,8 +213,12 @@ fn collect(settings: &Settings, needs_state: bool, timeout: Duration) -> Result<
                 .note(format_args!("note: only this computer's machines are listed: {err}")),
         }
     }
-    while let Ok(row) = answers.recv_timeout(timeout.saturating_sub(began.elapsed())) {
-        rows.insert(row.name.clone(), row);
+    while !awaited.is_empty()
+        && let Ok(row) = answers.recv_timeout(timeout.saturating_sub(began.elapsed()))
+    {
+        if awaited.remove(&row.name) {
+            rows.insert(row.name.clone(), row);
+        }
     }
     Ok(rows.into_values().collect())
 }

@@ -33,6 +33,7 @@ fn a_restricted_worker_is_drained_started_and_removed_through_a_manager() {
     laptop.ok("smrctl machine add home --host root@10.77.0.2 --role worker");
     let is_drained = || laptop.ok("smrctl node inspect home -o json").contains("\"drain\"");
 
+    assert_eq!(laptop.ok("smrctl machine ls -q --filter state=running"), "a\nhome\n");
     laptop.ok("smrctl machine stop home");
     assert!(is_drained());
     laptop.ok("smrctl machine start home");
