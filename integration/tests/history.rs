@@ -124,7 +124,7 @@ fn one_look_explains_six_bad_nights() -> Result<()> {
     inspect(&browser, "runs");
     browser.click("[aria-label=Runs] a", "Logs")?;
     browser.wait_text(".log", "12 orders")?;
-    browser.click(".places a", "Volumes")?;
+    browser.open_page("Volumes")?;
     browser.wait_text(".row", "no backup")?;
     inspect_themes(&browser, "volumes")
 }
@@ -135,7 +135,7 @@ fn the_pages_fit_without_projects_and_with_fifty() -> Result<()> {
     let node = Node::start(&lab, "")?;
     let (_dashboard, browser) = open(&node);
     for (page, text) in [("Volumes", "No volumes"), ("Projects", "No projects yet")] {
-        browser.click(".places a", page)?;
+        browser.open_page(page)?;
         browser.wait_text("main", text)?;
         inspect_themes(&browser, &format!("empty-{page}"))?;
     }

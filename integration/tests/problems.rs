@@ -42,7 +42,8 @@ fn wait_for_problems(node: &Client, expected: &[&str]) -> Vec<Value> {
 #[test]
 fn followers_that_cannot_connect_to_each_other_are_one_problem_until_they_can() {
     let Some(rig) = Rig::require_in_memory(3) else { return };
-    let cluster = Cluster::form(&rig, "").unwrap();
+    // With an overlay, they would connect through the leader.
+    let cluster = Cluster::form(&rig, "[overlay]\nenabled = false\n").unwrap();
     cluster.wait_voters(3).unwrap();
     let leader = cluster.leader(1).unwrap();
     let followers: Vec<u32> = (1..=3).filter(|node| *node != leader).collect();

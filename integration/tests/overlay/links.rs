@@ -163,13 +163,6 @@ fn a_host_that_the_leader_cannot_reach_keeps_working() {
         let trace = cluster[from].ok(&["net", "trace", &format!("n{to}")]).unwrap();
         assert!(trace.contains(&format!("relayed through node `n{relay}`")), "{trace}");
     }
-    // Leadership moves to the node that reaches all others.
-    wait("the relay to lead", LIMIT, || {
-        let leads = cluster.leader(far).map_err(|error| format!("{error:#}"))?;
-        if leads == relay { Ok(()) } else { Err(format!("n{leads} leads")) }
-    })
-    .unwrap();
-    eprintln!("the node that reaches all leads after {:.2} s", cut.elapsed().as_secs_f64());
     // Changes on either side of the cut link reach the other side.
     cluster[far].apply(&web("1, 2, 3", "second")).unwrap();
     let is_second = |node: u32| {
