@@ -162,7 +162,8 @@ fn a_compose_file_loses_no_row() {
         scope.spawn(|| clients.hold_session());
         deploy(first);
         clients.check("the first release", "db", "");
-        deploy(good);
+        // While the orphan is there, the leader would roll the next, broken release back by itself.
+        node.ok(&["apply", &file(good), "--remove-orphans", "--wait"]).unwrap();
         let id = clients.check("a rename", "renamed", "");
 
         deploy(Release { image: UNPUSHED, ..good });

@@ -99,6 +99,9 @@ fn a_standby_stays_usable_while_volumes_are_added_and_no_placeholder_replaces_it
     wait_output(client, &["operation", "ls", "-o", "json"], "also uses", true)?;
     assert_eq!(copies(client)?, ["n2 standby"]);
 
+    // A new file would look like the next one of a queue.
+    std::fs::File::open(data.join("file"))?
+        .set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_hours(24))?;
     std::fs::rename(data.join("file"), data.join("README"))?;
     refusal(client, "job run shop/files/volume.standby --wait")?;
     wait_output(client, &["ps", "-o", "json"], "DataDoubted", true)?;
