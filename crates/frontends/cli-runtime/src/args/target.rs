@@ -9,8 +9,8 @@ use smr_pack::ComposeOptions;
 /// current directory, and `./NAME` one of its services or replicas.
 pub fn target(text: &str) -> Result<ObjectRef, String> {
     let expanded = expand_dot(text)?;
-    if !text.starts_with('.') || expanded == text {
-        return super::resource(&expanded).map_err(|error| error.to_string());
+    if expanded == text {
+        return super::resource(text).map_err(|error| error.to_string());
     }
     // The project may be named like a kind.
     Ok(implied(&expanded))
@@ -32,12 +32,10 @@ pub fn implied(text: &str) -> ObjectRef {
     }
 }
 
-/// Replaces `.` at the start of an argument with the project in the current directory. It also drops the
-/// slash that a shell adds to a project's directory.
+/// Replaces `.` at the start of an argument with the project in the current directory.
 pub fn expand_dot(text: &str) -> Result<String, String> {
-    let text = text.strip_suffix('/').filter(|it| !it.is_empty()).unwrap_or(text);
     let rest = match text {
-        "." => "",
+        "." | "./" => "",
         _ if text.starts_with("./") => &text[1..],
         _ => return Ok(text.to_owned()),
     };
