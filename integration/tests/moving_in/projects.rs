@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::Result;
-use smr_integration::{Cluster, Lab, Node, Rig, pace};
+use smr_integration::{Cluster, CondaPackage, Lab, Node, Rig, pace};
 
 use super::{Shell, WEB, containers, guide};
 
@@ -25,6 +25,12 @@ const PROXY: &str = r"services:
     networks: [edge]
     entrypoint: [nginx, -c, /proxy.conf, -g, 'daemon off;']
     configs: [{source: proxy, target: /proxy.conf}]
+  traefik:
+    image: busybox:latest
+    ports: ['8081:80']
+    networks: [edge]
+    volumes: ['TRAEFIK:/traefik:ro', 'SOCKET:/var/run/docker.sock']
+    command: /traefik --providers.docker.network=edge --providers.docker.exposedbydefault=false
 networks: {edge: {external: true}}
 configs:
   proxy:
@@ -35,7 +41,8 @@ fn project(name: &str, mount: &str) -> String {
     format!(
         "services:\n  db: {{image: 'smr-examples/postgres:1', container_name: {name}-orders, volumes: ['{mount}'], restart: always,\n    \
          environment: {{POSTGRES_PASSWORD: secret}}, stop_signal: SIGINT,\n    healthcheck: {{test: 'pg_isready -h 127.0.0.1', interval: 2s, start_period: 3m}}}}\n  \
-         web: {{{WEB}, container_name: {name}-web, volumes: ['./pages:/data'], depends_on: [db], networks: [default, edge]}}\n\
+         web: {{{WEB}, container_name: {name}-web, volumes: ['./pages:/data'], depends_on: [db], networks: [default, edge],\n    \
+         labels: [traefik.enable=true, 'traefik.http.routers.{name}.rule=Host(`{name}`)', traefik.http.services.{name}.loadbalancer.server.port=80]}}\n\
          volumes: {{data: {{}}}}\nnetworks: {{edge: {{external: true}}}}\n"
     )
 }
@@ -68,8 +75,12 @@ fn under_load(
         let visitor = scope.spawn(|| {
             while !is_done.load(Relaxed) {
                 for (other, _) in PROJECTS.iter().filter(|(other, _)| *other != name) {
-                    let page = lab.curl(&[&format!("http://127.0.0.1:8080/{other}")]).unwrap();
-                    assert_eq!(page.trim(), *other, "during `{script}` of {name}");
+                    let through_nginx = lab.curl(&[&format!("http://127.0.0.1:8080/{other}")]);
+                    let through_traefik =
+                        lab.curl(&["-H", &format!("Host: {other}"), "http://127.0.0.1:8081/page"]);
+                    for page in [through_nginx, through_traefik] {
+                        assert_eq!(page.unwrap().trim(), *other, "during `{script}` of {name}");
+                    }
                 }
                 pace(Duration::from_millis(100));
             }
@@ -91,7 +102,11 @@ fn three_projects_move_in_and_back_with_every_row_while_the_others_serve() -> Re
     let shell = Shell::new(&lab, &node)?;
     let [plan, take_over, hand_back, ..] = guide();
 
-    shell.write("proxy", PROXY)?;
+    let proxy = PROXY
+        .replace("TRAEFIK", &CondaPackage::TRAEFIK.program()?.to_string_lossy())
+        .replace("SOCKET", &lab.docker().socket().to_string_lossy());
+    let through_traefik = |name: &str| format!("curl -s -H 'Host: {name}' 127.0.0.1:8081/page");
+    shell.write("proxy", &proxy)?;
     shell.run("proxy", "docker network create edge; docker compose up -d")?;
     for (name, mount) in PROJECTS {
         shell.write(name, &project(name, mount))?;
@@ -100,6 +115,7 @@ fn three_projects_move_in_and_back_with_every_row_while_the_others_serve() -> Re
             &format!("mkdir pages; echo {name} >pages/page; docker compose up -d --wait"),
         )?;
         shell.run(name, &sql(name, "create table orders (n int)"))?;
+        shell.until(&through_traefik(name), name)?;
     }
 
     let refusal = shell.refused("shop", "smrctl apply . --dry-run")?;
@@ -124,6 +140,7 @@ fn three_projects_move_in_and_back_with_every_row_while_the_others_serve() -> Re
             );
 
             shell.until(&format!("curl -s 127.0.0.1:8080/{name}"), name)?;
+            shell.until(&through_traefik(name), name)?;
             shell.until(&sql(name, "select 1"), "1")?;
             let stored = shell.run(".", &sql(name, "select n from orders"))?;
             assert!(

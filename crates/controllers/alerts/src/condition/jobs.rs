@@ -121,3 +121,31 @@ fn is_hanging(run: &JobRun, last_number: u64, now: Timestamp) -> bool {
         None => last_number.saturating_sub(run.number) > 2,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_target_that_did_not_work_is_a_problem_until_a_later_backup() {
+        let job = |job: DataJob, mut state: serde_json::Value| {
+            (state["group"], state["name"], state["job"]) =
+                (json!("shop"), json!("db"), json!(job.name()));
+            serde_json::from_value::<JobView>(state).unwrap()
+        };
+        let problems_with_backup_at = |time: &str| {
+            let probe = json!({"problem": {"state": "failed", "finished": "2027-01-01T12:00:00Z"}});
+            let jobs = vec![
+                job(DataJob::Snapshots, probe),
+                job(DataJob::Backup, json!({"lastSuccess": time})),
+            ];
+            let now = "2027-01-01T14:00:00Z".parse().unwrap();
+            ClusterView { jobs, ..ClusterView::default() }.problems(Vec::new(), now).len()
+        };
+
+        assert_eq!(problems_with_backup_at("2027-01-01T11:00:00Z"), 1);
+        assert_eq!(problems_with_backup_at("2027-01-01T13:00:00Z"), 0);
+    }
+}
