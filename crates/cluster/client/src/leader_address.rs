@@ -55,9 +55,9 @@ pub fn missing_route_hint(address: &str) -> Option<String> {
     let error = UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((ip, 1))).err()?;
     matches!(error.kind(), io::ErrorKind::NetworkUnreachable | io::ErrorKind::AddrNotAvailable).then(|| {
         format!(
-            "this host has no {version} route to {ip}, and the nodes of a cluster use one IP version: give the \
-             host an {version} address, or give every node an {other} address with `smrctl machine add NAME \
-             --address ADDRESS`"
+            "this host has no {version} route to {ip}; check that address and the host's network. If the host has \
+             only {other}, give it an {version} address, or give every node an {other} address with `smrctl \
+             machine add NAME --address ADDRESS`"
         )
     })
 }
