@@ -1,15 +1,23 @@
 //! Whatever befalls a take-over, afterwards either the old or the new containers run.
 
-use std::process::Stdio;
+use std::process::{Child, Stdio};
 
 use anyhow::Result;
-use smr_integration::{Lab, Node};
+use smr_integration::{Cluster, Lab, Node, Rig};
 
 use super::{Shell, WEB, containers};
 
 const OLD: &str = "shop-db-1 running shop-web-1 running";
 const NEW: &str = "shop-db-1 running smr shop-web-1 running smr";
 const ROW: &str = "docker exec shop-web-1 wget -qO- db/row";
+
+/// Scripts, and what they print in a phase.
+const IS_PARKING: (&str, &str) = (
+    "docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' shop-db-1 shop-db-1.before-smr 2>/dev/null | head -1",
+    "no",
+);
+const IS_STARTING: (&str, &str) =
+    ("docker ps -q --filter label=managed=smr --filter name=shop-db-1 | wc -l", "1");
 
 /// The database is ready once it has the file `$AWAITED`, and takes its whole grace period to stop.
 fn start(shell: &Shell) -> Result<()> {
@@ -20,6 +28,12 @@ fn start(shell: &Shell) -> Result<()> {
     );
     shell.write("shop", &file)?;
     shell.run("shop", "docker compose up -d; docker exec shop-db-1 sh -c 'echo kept >/data/row; sync /data/row'").map(drop)
+}
+
+/// Begins a take-over whose database waits for the file `go`.
+fn begin(shell: &Shell) -> Result<Child> {
+    let mut command = shell.command("shop", "exec smrctl apply . --take-over --set AWAITED=go");
+    Ok(command.stdout(Stdio::null()).spawn()?)
 }
 
 fn assert_old_runs(shell: &Shell) -> Result<()> {
@@ -74,23 +88,10 @@ fn a_killed_node_and_a_power_cut_bring_the_old_containers_back_and_a_lost_client
     let shell = Shell::new(&lab, &node)?;
     start(&shell)?;
 
-    let begin = || {
-        shell
-            .command("shop", "exec smrctl apply . --take-over --set AWAITED=go")
-            .stdout(Stdio::null())
-            .spawn()
-    };
-    let is_parking = (
-        "docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' shop-db-1 shop-db-1.before-smr 2>/dev/null | head -1",
-        "no",
-    );
-    let is_starting =
-        ("docker ps -q --filter label=managed=smr --filter name=shop-db-1 | wc -l", "1");
-
     for (moment, cuts_power) in
-        [(is_parking, false), (is_starting, false), (is_parking, true), (is_starting, true)]
+        [(IS_PARKING, false), (IS_STARTING, false), (IS_PARKING, true), (IS_STARTING, true)]
     {
-        let mut client = begin()?;
+        let mut client = begin(&shell)?;
         shell.until(moment.0, moment.1)?;
 
         node.kill()?;
@@ -104,13 +105,55 @@ fn a_killed_node_and_a_power_cut_bring_the_old_containers_back_and_a_lost_client
         assert_old_runs(&shell)?;
     }
 
-    let mut client = begin()?;
-    shell.until(is_starting.0, is_starting.1)?;
+    let mut client = begin(&shell)?;
+    shell.until(IS_STARTING.0, IS_STARTING.1)?;
     client.kill()?;
     client.wait()?;
     assert!(shell.refused("shop", "smrctl apply .")?.contains("is in progress"));
 
     shell.run(".", "docker exec shop-db-1 touch /data/go")?;
+    shell.until(&containers("shop"), NEW)?;
+    shell.until(ROW, "kept")
+}
+
+#[test]
+fn a_server_that_loses_its_quorum_brings_the_old_containers_back_alone() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let mut cluster = Cluster::form(&rig, "")?;
+    cluster.wait_ready()?;
+    // Of two nodes one votes, and the other has no quorum without it.
+    let shell = Shell::new(&rig[2], &cluster[2])?;
+    start(&shell)?;
+
+    for (moment, restarts) in [(IS_PARKING, false), (IS_STARTING, false), (IS_STARTING, true)] {
+        let mut client = begin(&shell)?;
+        shell.until(moment.0, moment.1)?;
+        rig.cut(2)?;
+        client.kill()?;
+        client.wait()?;
+        if restarts {
+            cluster.node(2).kill()?;
+            cluster.node(2).restart()?;
+        }
+
+        shell.until("docker ps -aq --filter name=before-smr | wc -l", "2")?;
+        shell.until(&containers("shop"), OLD)?;
+        shell.until(ROW, "kept")?;
+        shell.until("docker port shop-web-1 80 | head -1", "0.0.0.0:8080")?;
+        let started = "docker inspect -f '{{.State.StartedAt}}' shop-db-1 shop-web-1";
+        let before = shell.run(".", started)?;
+
+        // The node still has the objects, and must not act on them when it starts.
+        if restarts {
+            cluster.node(2).kill()?;
+            cluster.node(2).restart()?;
+        }
+        rig.join(2)?;
+        assert_old_runs(&shell)?;
+        assert_eq!(shell.run(".", started)?, before);
+    }
+
+    shell.run("shop", "smrctl apply . --take-over")?;
     shell.until(&containers("shop"), NEW)?;
     shell.until(ROW, "kept")
 }

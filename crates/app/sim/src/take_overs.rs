@@ -14,6 +14,8 @@ pub enum Mishap {
     PowerCut,
     /// A command of the way forward fails, after it has had its effect.
     Error,
+    /// The quorum is lost there, and returns only once the old containers run or the replicas are ready.
+    CutOff,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +37,8 @@ struct Host {
     has_old_network: bool,
     /// Whether the objects are stored. Their replicas may then start at any time.
     is_applied: bool,
+    /// Whether the node ignores the objects.
+    is_withheld: bool,
     becomes_ready: bool,
 }
 
@@ -66,6 +70,7 @@ impl Host {
 
             Command::CheckWayBack => require(self.old.iter().all(Option::is_some))?,
             Command::RemoveObjects => self.is_applied = false,
+            Command::WithholdObjects => self.is_withheld = true,
             Command::CreateNetwork(_) => self.has_old_network = true,
             Command::Restore(old) => {
                 let is_connected = self.has_old_network;
@@ -105,7 +110,8 @@ impl Host {
 
     fn check_not_both(&self) -> Result<(), Failure> {
         let old_runs = self.old.iter().flatten().any(|container| container.runs);
-        self.check(!(old_runs && self.is_applied), "old containers run beside the replicas")
+        let new_runs = self.is_applied && !self.is_withheld;
+        self.check(!(old_runs && new_runs), "old containers run beside the replicas")
     }
 }
 
@@ -134,24 +140,35 @@ pub fn take_over(
     becomes_ready: bool,
     mishaps: &[(usize, Mishap)],
 ) -> Result<(TakeOverPhase, usize), Failure> {
-    let mut host =
-        Host { old: [Some(UNTOUCHED); 2], has_old_network: true, is_applied: false, becomes_ready };
+    let mut host = Host {
+        old: [Some(UNTOUCHED); 2],
+        has_old_network: true,
+        is_applied: false,
+        is_withheld: false,
+        becomes_ready,
+    };
     let (mut stored, mut steps) = (record(), 0);
+    let (mut has_quorum, mut may_be_applied) = (true, false);
 
     while stored.phase.is_active() {
         let record = stored.clone();
+        let is_retreating = !has_quorum && record.can_retreat(may_be_applied);
+        may_be_applied |= has_quorum && record.phase == TakeOverPhase::Starting;
+        let batches =
+            if is_retreating { record.retreat_batches(may_be_applied) } else { record.batches() };
         let mut errors = Vec::new();
-        let mut has_crashed = false;
+        let (mut has_crashed, mut is_abandoned) = (false, false);
 
         // The first step of a phase is that it has been stored.
-        for command in [None].into_iter().chain(record.batches().into_iter().flatten().map(Some)) {
+        for command in [None].into_iter().chain(batches.into_iter().flatten().map(Some)) {
             errors.extend(command.and_then(|command| host.execute(command).err()));
             let mishap = mishaps.iter().find(|(step, _)| *step == steps).map(|(_, mishap)| *mishap);
             steps += 1;
 
             match mishap {
                 Some(Mishap::PowerCut) => host.lose_power(),
-                Some(Mishap::Error) if !record.waits_for_engines() => {
+                Some(Mishap::CutOff) => has_quorum = false,
+                Some(Mishap::Error) if !record.waits_for_engines() && !is_retreating => {
                     errors.push("injected".to_owned())
                 }
                 _ => {}
@@ -159,13 +176,27 @@ pub fn take_over(
             host.check_not_both()?;
 
             has_crashed = matches!(mishap, Some(Mishap::Kill | Mishap::PowerCut));
-            if has_crashed || (!errors.is_empty() && !record.continues_after_errors()) {
+            is_abandoned = !has_quorum && !is_retreating && record.waits_for_cluster();
+            if has_crashed
+                || is_abandoned
+                || (!errors.is_empty() && !record.continues_after_errors())
+            {
                 break;
             }
         }
 
-        if has_crashed { stored.interrupt() } else { stored.advance(errors) }
+        if has_crashed {
+            may_be_applied = true;
+            if host.is_withheld { stored.retreat() } else { stored.interrupt() }
+        } else if is_retreating {
+            host.check(host.old == [Some(UNTOUCHED); 2], "nothing runs without a quorum")?;
+            has_quorum = true;
+            stored.retreat();
+        } else if !is_abandoned {
+            stored.advance(errors);
+        }
     }
+    host.is_withheld = false;
 
     // The result must outlast the next reboot too.
     for _ in 0..2 {

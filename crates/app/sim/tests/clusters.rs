@@ -341,7 +341,7 @@ fn a_release_survives_a_crash_of_the_leader_after_every_commit() {
 
 #[test]
 fn a_take_over_survives_two_mishaps_after_any_commands() {
-    use smr_sim::Mishap::{Error, Kill, PowerCut};
+    use smr_sim::Mishap::{CutOff, Error, Kill, PowerCut};
     use smr_wire::TakeOverPhase::{Done, Undone};
 
     for (becomes_ready, calm_end) in [(true, Done), (false, Undone)] {
@@ -353,7 +353,7 @@ fn a_take_over_survives_two_mishaps_after_any_commands() {
         assert_eq!(end, calm_end);
 
         let all = |steps| {
-            (0..steps).flat_map(|step| [Kill, PowerCut, Error].map(|mishap| (step, mishap)))
+            (0..steps).flat_map(|step| [Kill, PowerCut, Error, CutOff].map(|mishap| (step, mishap)))
         };
         let mut ends = Vec::new();
         for first in all(steps) {

@@ -63,6 +63,7 @@ pub(crate) struct Inner {
     /// The manager, if this node is a restricted worker.
     pub(crate) manager: OnceLock<Arc<dyn Manager>>,
     pub(crate) nodes: Mutex<Option<crate::node_cache::NodeCache>>,
+    pub(crate) withheld: tokio::sync::watch::Sender<crate::Withheld>,
     /// Cache of decoded objects by key. Most are unchanged between reads.
     object_cache: Mutex<BTreeMap<String, Arc<DecryptedObject>>>,
 }
@@ -83,6 +84,7 @@ impl Control {
             engines: OnceLock::new(),
             digest_key: OnceLock::new(),
             manager: OnceLock::new(),
+            withheld: tokio::sync::watch::Sender::default(),
             object_cache: Mutex::default(),
         };
         Self {

@@ -97,6 +97,7 @@ mod update;
 mod verdicts;
 mod volumes;
 mod watch;
+mod withheld;
 mod workers;
 
 pub use actor::Actor;
@@ -144,4 +145,5 @@ pub use take_overs::TakingOver;
 pub use update::Transaction;
 pub use volumes::ClaimError;
 pub use volumes::{put_or_delete as store_volumes, view as volume_view};
+pub use withheld::Withheld;
 pub use workers::Manager;

@@ -11,9 +11,9 @@ use futures_util::{FutureExt as _, future::select_all};
 use smr_keyspace::{list_together, spanning};
 use smr_state::{Cache, KeyRange, Revision};
 use smr_store::{Error, Store, Watch, WatchBatch};
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
-use crate::Control;
+use crate::{Control, Withheld};
 
 /// Delay between two full reads. It doubles while watches keep ending immediately, as they do when
 /// the store is shutting down.
@@ -59,6 +59,7 @@ pub struct Reflector {
     state: State,
     /// Time of the last full read request, and the delay before the next.
     last_resync: Option<(Instant, Duration)>,
+    withheld: Option<watch::Receiver<Withheld>>,
 }
 
 /// What a [`Reflector`] does when it is asked for the next change.
@@ -76,7 +77,13 @@ impl Reflector {
     /// Creates a reflector whose first notification is [`Change::Everything`].
     pub fn new(store: &Store, ranges: impl IntoIterator<Item = KeyRange>) -> Self {
         let ranges = ranges.into_iter().collect();
-        Self { store: store.clone(), ranges, state: State::Resync, last_resync: None }
+        Self {
+            store: store.clone(),
+            ranges,
+            state: State::Resync,
+            last_resync: None,
+            withheld: None,
+        }
     }
 
     /// Creates a reflector that reports changes after `revision`, for a caller that has already
@@ -89,6 +96,12 @@ impl Reflector {
     pub fn for_cache<C: Cache>(store: &Store) -> Self {
         // Use a single range for all prefixes, so that changes arrive in commit order.
         Self::new(store, [spanning(C::PREFIXES)])
+    }
+
+    /// Leaves out the rows of withheld objects, and reports [`Change::Everything`] when those are others.
+    #[must_use]
+    pub fn without(self, withheld: watch::Receiver<Withheld>) -> Self {
+        Self { withheld: Some(withheld), ..self }
     }
 
     /// Waits for the next change. Each change is delivered once, in order within its range.
@@ -108,13 +121,17 @@ impl Reflector {
                     }
                     continue;
                 }
-                State::Watching(watches) => match watches.as_mut_slice() {
-                    [watch] => watch.next().await,
-                    watches => select_all(watches.iter_mut().map(|it| Box::pin(it.next()))).await.0,
-                },
+                State::Watching(watches) => next_batch(watches, self.withheld.as_mut()).await,
             };
             match received {
-                Some(Ok(batch)) => return Change::One(batch),
+                Some(Ok(mut batch)) => {
+                    let withheld = self.withheld();
+                    if !withheld.is_empty() {
+                        let visible = batch.events.iter().filter(|it| !withheld.hides(&it.kv.key));
+                        batch.events = visible.cloned().collect();
+                    }
+                    return Change::One(batch);
+                }
                 Some(Err(error)) => {
                     tracing::warn!(%error, "watch interrupted, reloading");
                     self.resync();
@@ -143,7 +160,7 @@ impl Reflector {
             match change {
                 Change::One(batch) => cache.apply(batch.revision, &batch.events),
                 Change::Everything => {
-                    if let Err(error) = read(&self.store, cache) {
+                    if let Err(error) = read_without(&self.store, cache, &self.withheld()) {
                         tracing::warn!(%error, "failed to read the keyspace, retrying");
                         self.resync();
                         change = self.next().await;
@@ -163,6 +180,10 @@ impl Reflector {
         if let State::Watching(_) = self.state {
             self.state = State::Resync;
         }
+    }
+
+    fn withheld(&self) -> Withheld {
+        self.withheld.as_ref().map(|it| it.borrow().clone()).unwrap_or_default()
     }
 
     async fn wait_before_resync(&mut self) {
@@ -195,6 +216,26 @@ impl Reflector {
     }
 }
 
+/// Returns the next batch of any watch, or `None` if one has ended or other objects are withheld now.
+async fn next_batch(
+    watches: &mut [Watch],
+    withheld: Option<&mut watch::Receiver<Withheld>>,
+) -> Option<Result<WatchBatch, Error>> {
+    let batch = async {
+        match watches {
+            [watch] => watch.next().await,
+            watches => select_all(watches.iter_mut().map(|it| Box::pin(it.next()))).await.0,
+        }
+    };
+    let Some(withheld) = withheld else { return batch.await };
+
+    tokio::select! {
+        biased;
+        Ok(()) = withheld.changed() => None,
+        batch = batch => batch,
+    }
+}
+
 impl Control {
     /// Returns a [`Reflector::new`] over the local copy.
     pub fn reflector(&self, ranges: impl IntoIterator<Item = KeyRange>) -> Reflector {
@@ -212,7 +253,12 @@ impl Control {
 /// # Errors
 /// Fails if the keyspace cannot be read; the cache is then unchanged.
 pub fn read<C: Cache>(store: &Store, cache: &mut C) -> Result<(), Error> {
-    let (revision, kvs) = list_together(C::PREFIXES, |query| store.range(query))?;
+    read_without(store, cache, &Withheld::default())
+}
+
+fn read_without<C: Cache>(store: &Store, cache: &mut C, withheld: &Withheld) -> Result<(), Error> {
+    let (revision, mut kvs) = list_together(C::PREFIXES, |query| store.range(query))?;
+    withheld.remove_from(&mut kvs);
     cache.replace(revision, &kvs);
     Ok(())
 }

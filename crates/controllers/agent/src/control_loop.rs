@@ -250,6 +250,7 @@ impl ControlLoop {
 
     fn watch(&self) -> Reflector {
         Reflector::since(self.deps.control.store(), watch_range(), self.controller.revision())
+            .without(self.deps.control.withheld())
     }
 
     /// Catches the controller up to `revision` and lets it start planning. `None` means that the

@@ -13,7 +13,9 @@ pub(crate) struct Records(pub(crate) Control);
 
 /// Reads all keys that the controller needs and returns them with their revision.
 pub(crate) fn read_all(control: &Control) -> Result<(u64, Vec<KeyValue>), Error> {
-    Ok(list_together(&PREFIXES, |query| control.store().range(query))?)
+    let (revision, mut rows) = list_together(&PREFIXES, |query| control.store().range(query))?;
+    control.withheld().borrow().remove_from(&mut rows);
+    Ok((revision, rows))
 }
 
 impl smr_replicas::Records for Records {

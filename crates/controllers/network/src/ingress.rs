@@ -73,7 +73,8 @@ impl Ingress {
         let (mut transit, mut unreachable) =
             (shared.watch_transit_path(), shared.unreachable_nodes());
         let mut exposures = Exposures::default();
-        let mut changes = Reflector::for_cache::<Exposures>(control.store());
+        let mut changes =
+            Reflector::for_cache::<Exposures>(control.store()).without(control.withheld());
         let mut planner = Planner::new(control.node_id());
         let mut outages = Outages::default();
         let mut failing_routes = FailingRoutes::default();

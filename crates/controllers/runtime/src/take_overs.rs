@@ -5,6 +5,7 @@
 mod commands;
 mod engine;
 mod planning;
+mod retreats;
 mod runner;
 
 use std::{
@@ -18,8 +19,10 @@ use smr_control::{Actor, ApplyRequest, Control, Error, TakeOvers, TakingOver};
 use smr_keyspace::{MEMBERS, TAKE_OVERS};
 use smr_model::Feature;
 use smr_takeover::{Plan, Refusal, TakeOver};
-use smr_wire::{ApiError, ApplyQuery, TakeOverRequest, TakeOverView};
+use smr_wire::{ApiError, ApplyQuery, TakeOverPhase, TakeOverRequest, TakeOverView};
+use tokio::sync::Notify;
 
+pub use self::retreats::Retreats;
 use self::runner::{Release, Runner};
 use crate::other_nodes::{OtherNodes, forwarded_error};
 
@@ -29,6 +32,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct NodeTakeOvers {
     others: OtherNodes,
+    retreats: Retreats,
+    /// Tells that a task has ended.
+    ended: Arc<Notify>,
     /// The names of those that a task of this process works on.
     running: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -36,13 +42,19 @@ pub struct NodeTakeOvers {
 /// The right to work on a take-over in this process.
 struct Claim {
     running: Arc<Mutex<BTreeSet<String>>>,
+    ended: Arc<Notify>,
     name: String,
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
         self.running.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.name);
+        self.ended.notify_one();
     }
+}
+
+fn is_undone(record: &TakeOver) -> bool {
+    matches!(record.phase, TakeOverPhase::Undone | TakeOverPhase::Failed)
 }
 
 fn refuse(message: impl Into<String>, hint: impl Into<String>) -> ApiError {
@@ -55,8 +67,8 @@ fn in_progress(name: &str) -> ApiError {
 
 impl NodeTakeOvers {
     /// Creates it. Run [`resume`](Self::resume) beside it.
-    pub fn new(others: OtherNodes) -> Self {
-        Self { others, running: Arc::default() }
+    pub fn new(others: OtherNodes, retreats: Retreats) -> Self {
+        Self { others, retreats, ended: Arc::default(), running: Arc::default() }
     }
 
     fn control(&self) -> &Control {
@@ -66,15 +78,22 @@ impl NodeTakeOvers {
     fn claim(&self, name: &str) -> Option<Claim> {
         let is_new =
             self.running.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned());
-        is_new.then(|| Claim { running: Arc::clone(&self.running), name: name.to_owned() })
+        is_new.then(|| Claim {
+            running: Arc::clone(&self.running),
+            ended: Arc::clone(&self.ended),
+            name: name.to_owned(),
+        })
     }
 
     /// Continues the take-overs that an earlier process or a removed node has left, until it is dropped.
     pub async fn resume(self) {
         let mut changes = self.control().reflector([TAKE_OVERS.range(), MEMBERS.range()]);
         loop {
-            match self.resume_abandoned().await {
-                Ok(()) => changes.changed().await,
+            match self.resume_abandoned() {
+                Ok(()) => tokio::select! {
+                    () = changes.changed() => {}
+                    () = self.ended.notified() => {}
+                },
                 Err(error) => {
                     tracing::debug!(%error, "cannot look for interrupted take-overs yet");
                     tokio::time::sleep(RETRY_DELAY).await;
@@ -83,34 +102,53 @@ impl NodeTakeOvers {
         }
     }
 
-    async fn resume_abandoned(&self) -> Result<(), Error> {
+    fn resume_abandoned(&self) -> Result<(), String> {
         let control = self.control();
 
-        for name in control.keys(&TAKE_OVERS)? {
-            let Some(claim) = self.abandoned(&name)?.and_then(|_| self.claim(&name)) else {
+        for name in control.keys(&TAKE_OVERS).map_err(|error| error.to_string())? {
+            let Some(record) = self.abandoned(&name).map_err(|error| error.to_string())? else {
                 continue;
             };
-            // The last process may have stored a later phase than the local copy has.
-            control.strict_barrier().await?;
-            let Some(stored) = self.abandoned(&name)? else { continue };
+            let Some(claim) = self.claim(&name) else { continue };
 
-            let mut record = TakeOver { runner: control.node_id(), ..stored.clone() };
-            record.interrupt();
-            let revision = control.store_take_over(&record, &|it| *it == stored).await?;
+            self.runner(record, Actor::node(control.node_name()), None).resume(claim);
+        }
 
-            tracing::warn!(name, phase = ?record.phase, "continuing an interrupted take-over");
-            let actor = Actor::node(control.node_name());
-            Runner { control: control.clone(), record, revision, actor, release: None }
-                .spawn(claim);
+        for name in self.retreats.names() {
+            let stored = control.take_over(&name).map_err(|error| error.to_string())?;
+            if stored
+                .is_none_or(|(record, _)| is_undone(&record) || record.runner != control.node_id())
+            {
+                self.retreats.remove(&name)?;
+            }
         }
         Ok(())
     }
 
-    /// Returns an active record if it is this node's to continue.
+    fn runner(&self, record: TakeOver, actor: Actor, release: Option<Release>) -> Runner {
+        let (control, retreats) = (self.control().clone(), self.retreats.clone());
+        Runner {
+            control,
+            record,
+            revision: 0,
+            actor,
+            may_be_applied: release.is_none(),
+            release,
+            retreats,
+        }
+    }
+
+    /// Returns an unfinished record if it is this node's to continue.
     fn abandoned(&self, name: &str) -> Result<Option<TakeOver>, Error> {
         let control = self.control();
         let Some((record, _)) = control.take_over(name).ok().flatten() else { return Ok(None) };
-        if !record.phase.is_active() {
+        // After a power cut, the node may have retreated from a take-over that the cluster knows as complete.
+        let is_unfinished = if self.retreats.contains(name) {
+            !is_undone(&record)
+        } else {
+            record.phase.is_active()
+        };
+        if !is_unfinished {
             return Ok(None);
         }
 
@@ -132,12 +170,14 @@ impl NodeTakeOvers {
         release: Option<Release>,
     ) -> Result<(), ApiError> {
         let claim = self.claim(&record.name).ok_or_else(|| in_progress(&record.name))?;
-        let control = self.control().clone();
+        let runner = self.runner(record, actor, release);
 
         let starting = tokio::spawn(async move {
-            let revision =
-                control.store_take_over(&record, &|stored| !stored.phase.is_active()).await?;
-            Runner { control, record, revision, actor, release }.spawn(claim);
+            let revision = runner
+                .control
+                .store_take_over(&runner.record, &|stored| !stored.phase.is_active())
+                .await?;
+            Runner { revision, ..runner }.spawn(claim);
             Ok::<_, Error>(())
         });
         let started = starting

@@ -9,6 +9,9 @@
 //! ```
 //!
 //! The runner stores a phase before its first command. After a crash it resumes with [`TakeOver::interrupt`].
+//!
+//! Storing needs a quorum, and a site must not stay down for the lack of one. A runner that is cut off therefore
+//! [retreats](TakeOver::retreat_batches): it brings the old containers back alone, and goes on at `Removing` later.
 
 use smr_wire::TakeOverPhase as Phase;
 
@@ -51,6 +54,8 @@ pub enum Command<'a> {
     CheckWayBack,
     /// Removes the objects except volumes, and waits until no node has a container of them.
     RemoveObjects,
+    /// Hides the objects from this node, also after a restart, and waits until it has no container of them.
+    WithholdObjects,
 
     /// Creates a network again.
     CreateNetwork(&'a OldNetwork),
@@ -65,12 +70,16 @@ pub enum Command<'a> {
 impl TakeOver {
     /// Returns the commands of the present phase. Those of one batch run side by side, and the batches in order.
     pub fn batches(&self) -> Vec<Vec<Command<'_>>> {
+        self.batches_of(self.phase)
+    }
+
+    fn batches_of(&self, phase: Phase) -> Vec<Vec<Command<'_>>> {
         let containers = || self.containers.iter();
         let top = containers().map(|container| container.level).max().unwrap_or_default();
         let at_level = |level| containers().filter(move |container| container.level == level);
 
         let mut batches: Vec<Vec<Command<'_>>> = Vec::new();
-        match self.phase {
+        match phase {
             Phase::Preparing => {
                 batches.push(self.new_images.iter().map(|image| Command::Pull(image)).collect());
                 batches.push(self.holders.iter().map(Command::HoldVolumes).collect());
@@ -117,6 +126,33 @@ impl TakeOver {
 
         batches.retain(|batch| !batch.is_empty());
         batches
+    }
+
+    /// Returns whether the old containers can return without a quorum. Once the definitions `may_be_applied`, a
+    /// replica on another node may have the data open, and only the cluster can stop that one.
+    pub fn can_retreat(&self, may_be_applied: bool) -> bool {
+        let is_undecided = self.phase.is_active() && self.phase != Phase::Finishing;
+        is_undecided && (!may_be_applied || self.nodes() == [self.runner].into())
+    }
+
+    /// Returns the commands that bring the old containers back without a quorum. None may follow an error.
+    pub fn retreat_batches(&self, may_be_applied: bool) -> Vec<Vec<Command<'_>>> {
+        let withholding = may_be_applied.then(|| vec![Command::WithholdObjects]);
+        withholding.into_iter().chain(self.batches_of(Phase::Restoring)).collect()
+    }
+
+    /// Enters the way back from any phase, because the runner retreats or has done so.
+    pub fn retreat(&mut self) {
+        let error = "the node that carried it out lost the quorum".to_owned();
+        if !self.errors.contains(&error) {
+            self.errors.push(error);
+        }
+        self.phase = Phase::Removing;
+    }
+
+    /// Returns whether the commands of this phase wait for the cluster. They can be abandoned at any moment.
+    pub fn waits_for_cluster(&self) -> bool {
+        matches!(self.phase, Phase::Starting | Phase::Removing)
     }
 
     /// Returns whether the remaining commands of this phase run although one has failed.

@@ -66,6 +66,7 @@ impl Runner {
 
             Command::CheckWayBack => self.check_way_back().await,
             Command::RemoveObjects => self.remove_objects().await,
+            Command::WithholdObjects => self.withhold_objects().await,
 
             Command::CreateNetwork(network) => self.create_network(network).await,
             Command::Restore(old) => self.restore(old).await,
@@ -98,6 +99,7 @@ impl Runner {
             | Command::AwaitReady
             | Command::RelaxPlacement
             | Command::CheckWayBack
+            | Command::WithholdObjects
             | Command::RemoveObjects => return failure.to_string(),
         };
         format!("cannot {action} `{name}`: {failure}")
@@ -355,6 +357,15 @@ impl Runner {
         Ok(())
     }
 
+    async fn withhold_objects(&self) -> Result {
+        self.retreats.add(&self.record).map_err(Failure::Refused)?;
+
+        while self.has_replica_container().await? {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
     /// Asks the engines too, because a node that has lost its quorum may have started one without a status.
     async fn has_replica_container(&self) -> Result<bool> {
         let services = self.services();
@@ -378,7 +389,9 @@ impl Runner {
     }
 
     async fn create_network(&self, OldNetwork { name, request }: &OldNetwork) -> Result {
-        self.require_no_network(name, is_managed).await?;
+        if self.may_be_applied {
+            self.require_no_network(name, is_managed).await?;
+        }
         if self.engine().network(name).await?.is_some() {
             return Ok(());
         }

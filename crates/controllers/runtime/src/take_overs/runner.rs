@@ -9,10 +9,13 @@ use smr_takeover::{Command, TakeOver};
 use smr_wire::TakeOverPhase;
 use tokio::time::{Instant, sleep};
 
-use super::{Claim, engine::Failure};
+use super::{Claim, Retreats, engine::Failure};
 
 /// For how long a command is repeated. An engine frees names, ports and networks a moment after it has answered.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// For how long the quorum may be lost before the old containers return without it. An election is shorter.
+const MAX_TIME_WITHOUT_QUORUM: Duration = Duration::from_secs(15);
+const QUORUM_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// What is applied. It is kept in memory only, because it may be large.
@@ -30,39 +33,137 @@ pub(super) struct Runner {
     pub(super) actor: Actor,
     /// `None` after a restart, and for a hand-back.
     pub(super) release: Option<Release>,
+    /// False only while this process knows that it has not sent the definitions.
+    pub(super) may_be_applied: bool,
+    pub(super) retreats: Retreats,
 }
 
+/// The quorum has been lost for too long, and the old containers can return without it.
+struct CutOff;
+
 impl Runner {
+    /// Begins with a record that is stored.
     pub(super) fn spawn(self, claim: Claim) {
         tokio::spawn(async move {
-            self.run().await;
+            self.run(None).await;
             drop(claim);
         });
     }
 
-    async fn run(mut self) {
-        while self.record.phase.is_active() {
-            let errors = self.run_phase().await;
-            let before = self.record.phase;
+    /// Continues the work of an earlier process or of a removed node, from the local copy of its record.
+    pub(super) fn resume(self, claim: Claim) {
+        tokio::spawn(async move {
+            let abandoned = self.record.clone();
+            self.run(Some(abandoned)).await;
+            drop(claim);
+        });
+    }
 
-            self.record.advance(errors);
-            if self.record.phase == TakeOverPhase::Finishing {
-                self.record_generations().await;
-            }
+    async fn run(mut self, abandoned: Option<TakeOver>) {
+        let mut outcome = match abandoned {
+            Some(abandoned) => self.adopt(&abandoned).await,
+            None => Ok(true),
+        };
 
-            let TakeOver { name, phase, errors, .. } = &self.record;
-            tracing::info!(name, ?phase, ?errors, "take-over");
-            match self.store_after(before).await {
-                Some(revision) => self.revision = revision,
-                None => return,
-            }
+        loop {
+            outcome = match outcome {
+                Ok(true) if self.record.phase.is_active() => self.step().await,
+                Ok(_) => return,
+                Err(CutOff) => Ok(self.retreat().await),
+            };
         }
     }
 
-    async fn run_phase(&self) -> Vec<String> {
+    /// Makes an abandoned record this node's. Returns `false` if the cluster has a later one than the local copy had.
+    async fn adopt(&mut self, abandoned: &TakeOver) -> Result<bool, CutOff> {
+        self.record.runner = self.control.node_id();
+        if self.retreats.contains(&self.record.name) {
+            self.record.retreat();
+        } else {
+            self.record.interrupt();
+        }
+        tracing::warn!(self.record.name, phase = ?self.record.phase, "continuing an interrupted take-over");
+
+        // Another node's runner may only seem to be gone to one without a quorum.
+        let is_unchanged = |stored: &TakeOver| stored == abandoned || *stored == self.record;
+        let storing = self.store(&is_unchanged);
+        let revision = if abandoned.runner == self.record.runner {
+            self.unless_cut_off(storing).await?
+        } else {
+            storing.await
+        };
+        Ok(revision.map(|revision| self.revision = revision).is_some())
+    }
+
+    /// Runs the present phase and stores the next. Returns `false` if another node has taken the record, as after `node rm`.
+    async fn step(&mut self) -> Result<bool, CutOff> {
+        let before = self.record.phase;
+        self.may_be_applied |= before == TakeOverPhase::Starting;
+
+        let commands = self.run_batches(self.record.batches());
+        let errors = if self.record.waits_for_cluster() {
+            self.unless_cut_off(commands).await?
+        } else {
+            commands.await
+        };
+
+        self.record.advance(errors);
+        if self.record.phase == TakeOverPhase::Finishing {
+            self.record_generations().await;
+        }
+        let TakeOver { name, phase, errors, runner, .. } = &self.record;
+        tracing::info!(name, ?phase, ?errors, "take-over");
+
+        // An attempt without an answer may have been stored.
+        let is_own = |stored: &TakeOver| {
+            stored.runner == *runner && [before, *phase].contains(&stored.phase)
+        };
+        let revision = self.unless_cut_off(self.store(&is_own)).await?;
+        Ok(revision.map(|revision| self.revision = revision).is_some())
+    }
+
+    /// Brings the old containers back, and tells the cluster once it can be reached.
+    async fn retreat(&mut self) -> bool {
+        self.record.retreat();
+        let errors = self.run_batches(self.record.retreat_batches(self.may_be_applied)).await;
+        tracing::warn!(
+            self.record.name,
+            ?errors,
+            "a take-over was undone, because this node has no quorum"
+        );
+
+        let revision = self.store(&|stored| stored.runner == self.record.runner).await;
+        revision.map(|revision| self.revision = revision).is_some()
+    }
+
+    async fn unless_cut_off<T>(&self, work: impl Future<Output = T>) -> Result<T, CutOff> {
+        if !self.record.can_retreat(self.may_be_applied) {
+            return Ok(work.await);
+        }
+
+        let cut_off = async {
+            let mut had_quorum_at = Instant::now();
+            loop {
+                sleep(QUORUM_INTERVAL).await;
+                if self.control.strict_barrier().await.is_ok() {
+                    had_quorum_at = Instant::now();
+                } else if had_quorum_at.elapsed() > MAX_TIME_WITHOUT_QUORUM
+                    && self.execute(Command::CheckWayBack).await.is_ok()
+                {
+                    return CutOff;
+                }
+            }
+        };
+        tokio::select! {
+            done = work => Ok(done),
+            cut_off = cut_off => Err(cut_off),
+        }
+    }
+
+    async fn run_batches(&self, batches: Vec<Vec<Command<'_>>>) -> Vec<String> {
         let mut errors = Vec::new();
 
-        for batch in self.record.batches() {
+        for batch in batches {
             let commands: Vec<_> = batch.into_iter().map(|command| self.insist(command)).collect();
             errors.extend(join_all(commands).await.into_iter().flatten());
 
@@ -90,16 +191,10 @@ impl Runner {
         }
     }
 
-    /// Stores the record once there is a quorum. Returns `None` if another node has taken it, as after `node rm`.
-    async fn store_after(&self, before: TakeOverPhase) -> Option<u64> {
-        let record = &self.record;
-        // An attempt without an answer may have been stored.
-        let is_own = |stored: &TakeOver| {
-            stored.runner == record.runner && [before, record.phase].contains(&stored.phase)
-        };
-
+    /// Stores the record once there is a quorum. Returns `None` if it may not replace the stored one.
+    async fn store(&self, may_replace: &(dyn Fn(&TakeOver) -> bool + Sync)) -> Option<u64> {
         loop {
-            match self.control.store_take_over(record, &is_own).await {
+            match self.control.store_take_over(&self.record, may_replace).await {
                 Ok(revision) => return Some(revision),
                 Err(smr_control::Error::VolumeRefused { .. }) => return None,
                 Err(error) => tracing::debug!(%error, "cannot store the phase of a take-over yet"),
