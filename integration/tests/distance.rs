@@ -170,6 +170,12 @@ fn large_responses_cross_a_narrow_link_that_passes_no_fragments() -> Result<()> 
 
         let (client, url) = (format!("far-{own}-1"), format!("cluster.far.{other}.private/large"));
         docker(&rig[host], &["exec", &client, "timeout", "20", "wget", "-qO", "/dev/null", &url])?;
+
+        // A ping has no segments to shrink, like UDP. The largest are fragments in the container already.
+        for size in ["1240", "1380", "4000"] {
+            let name = format!("cluster.far.{other}.private");
+            docker(&rig[host], &["exec", &client, "ping", "-c1", "-W10", "-s", size, &name])?;
+        }
     }
     Ok(())
 }

@@ -91,11 +91,11 @@ async fn resume(
         return Ok(None);
     }
     let public = public_address(config, host).await?;
-    let lease = own_lease(config, control, keys, &network, public)?;
+    let PacketSizes { mtu, max_segment, max_packet } = packet_sizes(config, host, public).await;
+    let lease = own_lease(config, control, keys, &network, public, max_packet)?;
     if state.leases.get(&subnet) != Some(&lease) || !network.network.contains(&subnet.v4) {
         return Ok(None);
     }
-    let (mtu, max_segment) = packet_sizes(config, host, public).await;
     Ok(Some(NodeSubnet { network, subnet, public, mtu, max_segment }))
 }
 
@@ -110,7 +110,8 @@ pub(crate) async fn acquire(
     let network = control.network().init_network(&configured_network(config, range)).await?;
     check_settings(config, &network)?;
     let public = public_address(config, host).await?;
-    let lease = own_lease(config, control, keys, &network, public)?;
+    let PacketSizes { mtu, max_segment, max_packet } = packet_sizes(config, host, public).await;
+    let lease = own_lease(config, control, keys, &network, public, max_packet)?;
     let previous = remembered_subnet(config);
     let subnet = control.network().lease_subnet(&network, previous, &lease).await?;
     if previous != Some(subnet) {
@@ -119,7 +120,6 @@ pub(crate) async fn acquire(
             .with_context(|| format!("cannot write `{}`", file.display()))?;
         tracing::info!(%subnet, "this node leased subnet `{}`", subnet.v4);
     }
-    let (mtu, max_segment) = packet_sizes(config, host, public).await;
     Ok(NodeSubnet { network, subnet, public, mtu, max_segment })
 }
 
@@ -151,12 +151,19 @@ fn own_lease(
     keys: &Keys,
     network: &NetworkConfig,
     public: IpAddr,
+    max_packet: u16,
 ) -> anyhow::Result<Lease> {
+    /// What WireGuard leaves of Ethernet's MTU.
+    const USUAL_PACKET: u16 = 1420;
+
     let (node, port) = (control.node_id(), config.overlay.port);
     let announced = control.network().own_announcement()?.map(|own| own.keys);
     let keys = keys.own().announcement_to_keep(announced.as_ref());
     let backend = backend::for_kind(config.overlay.backend);
-    Ok(backend.lease(&LeaseInput { node, public, port, network, keys }))
+
+    let mut lease = backend.lease(&LeaseInput { node, public, port, network, keys });
+    lease.backend_data.max_packet = Some(max_packet).filter(|size| *size < USUAL_PACKET);
+    Ok(lease)
 }
 
 fn remembered_subnet(config: &Config) -> Option<SubnetKey> {
@@ -219,15 +226,20 @@ async fn choose_range(
     }
 }
 
-/// Returns the overlay's MTU, and the limit of TCP segments.
-async fn packet_sizes(
-    config: &Config,
-    host: Option<&HostNet>,
-    public: IpAddr,
-) -> (u16, Option<u16>) {
+/// What fits this node's link, in bytes.
+struct PacketSizes {
+    /// The overlay's MTU.
+    mtu: u16,
+    /// The limit of TCP segments, if the MTU allows more than fits.
+    max_segment: Option<u16>,
+    /// The largest overlay packet that needs no IP fragments.
+    max_packet: u16,
+}
+
+async fn packet_sizes(config: &Config, host: Option<&HostNet>, public: IpAddr) -> PacketSizes {
     const ETHERNET: u32 = 1500;
     if let Some(mtu) = config.overlay.mtu {
-        return (mtu, None);
+        return PacketSizes { mtu, max_segment: None, max_packet: mtu };
     }
     let link = match host {
         // Behind NAT, no interface has the public address.
@@ -240,7 +252,11 @@ async fn packet_sizes(
     // Cap the MTU, because loopback's is larger than any real network's.
     let link = link.map_or(ETHERNET, |link| link.mtu).min(9216);
     let backend = backend::for_kind(config.overlay.backend).kind();
-    (smr_mesh::mtu(link, backend), smr_mesh::max_segment(link, backend))
+    PacketSizes {
+        mtu: smr_mesh::mtu(link, backend),
+        max_segment: smr_mesh::max_segment(link, backend),
+        max_packet: smr_mesh::max_packet(link, backend),
+    }
 }
 
 /// Chooses among the addresses of the machine's own name, which Debian and NixOS also resolve to loopback.

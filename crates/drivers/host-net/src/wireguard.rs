@@ -372,6 +372,7 @@ mod tests {
 
     fn peer(endpoint: &str, allowed: &[&str]) -> Peer {
         Peer {
+            max_packet: None,
             endpoint: Some(endpoint.parse().unwrap()),
             allowed_ips: allowed.iter().map(|net| net.parse().unwrap()).collect(),
             keepalive: Some(25),

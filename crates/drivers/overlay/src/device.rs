@@ -17,6 +17,7 @@ mod crypto_workers;
 mod data_plane;
 mod error;
 mod flow;
+mod fragment;
 mod gro;
 mod identity;
 mod inbound;

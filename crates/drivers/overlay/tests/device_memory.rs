@@ -68,6 +68,7 @@ fn peer(at: usize) -> PeerConfig {
         endpoint: Some(SocketAddr::from(([127, 0, 0, 1], 1000 + at as u16))),
         allowed_ips: vec![format!("10.88.{at}.0/24").parse().unwrap()],
         keepalive: Some(25),
+        max_packet: None,
         preshared: None,
         primary_key: None,
     }

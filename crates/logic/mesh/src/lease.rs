@@ -62,6 +62,9 @@ pub struct BackendData {
     /// Whether the node uses the kernel's WireGuard, which drops packets with foreign sources.
     #[serde(rename = "Kernel", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_kernel: bool,
+    /// The largest overlay packet that fits the node's link, if that is narrower than Ethernet.
+    #[serde(rename = "MaxPacket", default, skip_serializing_if = "Option::is_none")]
+    pub max_packet: Option<u16>,
     /// Network identifier of VXLAN.
     #[serde(rename = "VNI", default, skip_serializing_if = "Option::is_none")]
     pub vni: Option<u32>,

@@ -46,7 +46,7 @@ pub use isolated::{
 };
 pub use key::{PresharedKey, PublicKey};
 pub use lease::{BackendData, Lease};
-pub use mtu::{MINIMUM_MTU, max_segment, mtu};
+pub use mtu::{MINIMUM_MTU, max_packet, max_segment, mtu};
 pub use plan::{
     NextHops, Peer, Plan, PlanInput, Problem, VxlanPeer, device_addresses, gateways,
     peers_keep_client_address, plan, trace, transit_peers, vxlan_peers,

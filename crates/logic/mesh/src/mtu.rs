@@ -27,6 +27,12 @@ pub fn max_segment(link_mtu: u32, backend: &str) -> Option<u16> {
     (fitting < MINIMUM_MTU).then(|| fitting.saturating_sub(HEADERS).max(LEAST_SEGMENT))
 }
 
+/// Returns the largest overlay packet that crosses the link in one piece, which may be less than [`mtu`].
+pub fn max_packet(link_mtu: u32, backend: &str) -> u16 {
+    let link = u16::try_from(link_mtu).unwrap_or(u16::MAX);
+    link.saturating_sub(overhead(backend).unwrap_or_default())
+}
+
 fn overhead(backend: &str) -> Option<u16> {
     match backend {
         "wireguard" | "wireguard-kernel" => Some(80),

@@ -67,6 +67,8 @@ pub struct Peer {
     pub node: Option<u64>,
     /// The preshared key, if any.
     pub preshared: Option<PresharedKey>,
+    /// The largest packet that fits the links of both ends, if one of them is narrow.
+    pub max_packet: Option<u16>,
 }
 
 /// A condition in the keyspace that prevents two nodes from communicating.
@@ -171,6 +173,9 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
         .filter(|(_, lease)| lease.node() == Some(view.me))
         .filter_map(|(_, lease)| lease.backend_data.public_key)
         .collect();
+    let own_leases = leases.iter().filter(|(_, lease)| lease.node() == Some(view.me));
+    let own_max_packet = own_leases.filter_map(|(_, lease)| lease.backend_data.max_packet).min();
+
     for (subnet, lease) in leases {
         let node = lease.node();
         if node == Some(view.me) {
@@ -202,6 +207,12 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
                     keepalive: Some(keepalive),
                     node,
                     preshared,
+                    max_packet: lease
+                        .backend_data
+                        .max_packet
+                        .into_iter()
+                        .chain(own_max_packet)
+                        .min(),
                 },
             )
         });

@@ -64,6 +64,8 @@ pub struct PeerConfig {
     pub allowed_ips: Vec<IpNet>,
     /// The idle time in seconds after which a keepalive is sent.
     pub keepalive: Option<u16>,
+    /// The size above which a packet is sent as IP fragments inside the tunnel.
+    pub max_packet: Option<u16>,
     /// Symmetric key mixed into the handshake.
     pub preshared: Option<Preshared>,
     /// The primary key of the same peer, if this entry is for its second key during rotation.

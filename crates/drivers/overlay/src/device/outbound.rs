@@ -1,11 +1,17 @@
 //! The send path: encrypts packets from the kernel and sends them in batches.
 
-use std::{net::SocketAddr, sync::Arc, time::Instant};
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    net::SocketAddr,
+    sync::Arc,
+    time::Instant,
+};
 
 use boringtun::noise::TunnResult;
 
 use super::{
     data_plane::{DataPlane, DatagramSink},
+    fragment::Fragmenter,
     identity::Session,
     peer::{HANDSHAKE_BUFFER_LEN, Peer, State},
     split::Segments,
@@ -28,6 +34,7 @@ pub(super) struct Outbound {
     to: Option<SocketAddr>,
     /// The maximum number of datagrams in a batch.
     max_datagrams: usize,
+    fragmenter: Fragmenter,
 }
 
 impl Outbound {
@@ -40,6 +47,7 @@ impl Outbound {
             datagrams: 0,
             to: None,
             max_datagrams: segments.max(1),
+            fragmenter: Fragmenter::new(RandomState::new().hash_one(()) as u32),
         }
     }
 
@@ -71,16 +79,23 @@ impl Outbound {
             peer.traffic.dropped(drop_all(segments, DropReason::NoEndpoint));
             return;
         };
+        let max_packet = state.config.max_packet;
         let Some(session) = state.send_session_mut() else {
             while let Some(packet) = segments.next_segment() {
-                queue_for_session(plane, peer, &mut state, packet, now, out);
+                let fragments = self.fragmenter.split(packet, max_packet);
+                for packet in whole_or_fragments(packet, fragments.as_deref()) {
+                    queue_for_session(plane, peer, &mut state, packet, now, out);
+                }
             }
             return;
         };
         let (mut count, mut bytes) = (0, 0);
         while let Some(packet) = segments.next_segment() {
-            bytes += self.encrypt_packet(session, endpoint, packet, out);
-            count += 1;
+            let fragments = self.fragmenter.split(packet, max_packet);
+            for packet in whole_or_fragments(packet, fragments.as_deref()) {
+                bytes += self.encrypt_packet(session, endpoint, packet, out);
+                count += 1;
+            }
         }
         state.liveness.sent_data(now);
         drop(state);
@@ -132,6 +147,14 @@ impl Outbound {
         self.datagrams = 0;
         self.segment_len = 0;
     }
+}
+
+fn whole_or_fragments<'p>(
+    packet: &'p [u8],
+    fragments: Option<&'p [Vec<u8>]>,
+) -> impl Iterator<Item = &'p [u8]> {
+    let whole = fragments.is_none().then_some(packet);
+    whole.into_iter().chain(fragments.into_iter().flatten().map(Vec::as_slice))
 }
 
 /// Queues a packet for a peer without a session, and initiates a handshake unless one is in

@@ -26,6 +26,7 @@ impl PeerConfig {
             endpoint: peer.endpoint,
             allowed_ips: peer.allowed_ips.clone(),
             keepalive: peer.keepalive,
+            max_packet: peer.max_packet,
             preshared: peer.preshared.as_ref().map(|key| Preshared::new(*key.expose())),
             primary_key: None,
         });

@@ -121,6 +121,7 @@ mod tests {
                 endpoint: None,
                 allowed_ips: networks.clone(),
                 keepalive: None,
+                max_packet: None,
                 preshared: None,
                 primary_key: None,
             };

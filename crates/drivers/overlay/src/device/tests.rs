@@ -65,6 +65,7 @@ impl Host {
             endpoint: Some(self.address()),
             allowed_ips: vec![format!("10.88.{}.0/24", self.number).parse().unwrap()],
             keepalive: Some(25),
+            max_packet: None,
             preshared: None,
             primary_key: None,
         }

@@ -266,6 +266,7 @@ pub(crate) fn peer(number: u8, key: PublicKey) -> PeerConfig {
             format!("fd88:{number}::/32").parse().unwrap(),
         ],
         keepalive: Some(25),
+        max_packet: None,
         preshared: None,
         primary_key: None,
     }

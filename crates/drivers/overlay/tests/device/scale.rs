@@ -17,6 +17,7 @@ fn stranger(at: usize) -> PeerConfig {
         endpoint: Some(SocketAddr::from(([10, 99, 0, 100], 1000 + at as u16))),
         allowed_ips: vec![format!("10.88.{}.0/24", at + 10).parse().unwrap()],
         keepalive: Some(25),
+        max_packet: None,
         preshared: None,
         primary_key: None,
     }
