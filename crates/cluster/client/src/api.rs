@@ -171,9 +171,9 @@ impl Client {
     /// Returns the health of the node and its components. An unhealthy node is not an error.
     pub async fn health(&self) -> Result<Health, Error> {
         let request = self.request(&endpoints::GET_HEALTH, [], &(), ());
-        let response = self.execute(request.timeout(self.options().response)).await?;
+        let response = self.in_time(self.execute(request)).await?;
         let status = response.status().as_u16();
-        let body = response.bytes().await.map_err(|err| self.request_error(err))?;
+        let body = self.body(response).await?;
         let path = endpoints::GET_HEALTH.route.path;
         serde_json::from_slice(&body)
             .map_err(|_| crate::connection::parse_error_body(path, status, &body))
@@ -203,7 +203,7 @@ impl Client {
     /// Checks that the cluster accepts the credentials.
     pub async fn connect(&self) -> Result<(), Error> {
         let request = self.request(&endpoints::CONNECT, [], &(), ());
-        self.send(request.timeout(self.options().response)).await.map(drop)
+        self.send(request).await.map(drop)
     }
 
     pub(crate) async fn chunks(

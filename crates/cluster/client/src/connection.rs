@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use http::Method;
+use reqwest::ResponseBuilderExt as _;
 use rustls::{ClientConfig, RootCertStore};
 use smr_pki::{Alpn, Context, Credentials};
 use smr_wire::{ApiError, Code, ErrorBody};
@@ -11,7 +12,11 @@ use crate::{
     endpoints::{Endpoints, PROBE_TIMEOUT},
     error::{Error, transport_error},
     in_process::{self, Connect},
+    shared_connection::{SharedConnection, Turn},
 };
+
+/// The value of `User-Agent`.
+pub(crate) const PRODUCT: &str = concat!("smrctl/", env!("CARGO_PKG_VERSION"));
 
 /// Client timeouts.
 #[derive(Debug, Clone, Copy)]
@@ -48,15 +53,20 @@ pub struct Client {
 /// The transport for requests.
 #[derive(Clone)]
 pub(crate) enum Transport {
-    /// Over the network, with this TLS configuration and its credentials.
-    Network(Arc<ClientConfig>),
+    /// Over the network.
+    Network {
+        /// The credentials, for HTTP/1.1.
+        tls: Arc<ClientConfig>,
+        /// The connection of a user. A node has none: it acts for many users, whose uploads must not wait for each other.
+        shared: Option<Arc<SharedConnection>>,
+    },
     /// In-process.
     InProcess(Connect),
 }
 
 impl fmt::Debug for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if matches!(self, Self::Network(_)) { "Network" } else { "InProcess" })
+        f.write_str(if matches!(self, Self::Network { .. }) { "Network" } else { "InProcess" })
     }
 }
 
@@ -67,7 +77,13 @@ impl Client {
     /// [`Error::Context`] and [`Error::Credentials`] when the bundle cannot be used.
     pub fn new(context: &Context, options: Options) -> Result<Self, Error> {
         let credentials = context.credentials().map_err(|err| Error::Context(Box::new(err)))?;
-        Self::with_credentials(context.api_url(), &credentials, options)
+        let mut client = Self::with_credentials(context.api_url(), &credentials, options)?;
+
+        if let Transport::Network { tls, shared } = &mut client.transport {
+            *shared =
+                Some(Arc::new(SharedConnection::new(ClientConfig::clone(tls), options.connect)));
+        }
+        Ok(client)
     }
 
     /// Like [`new`](Self::new), but turns to one of the `others` when its node accepts no connection.
@@ -98,7 +114,6 @@ impl Client {
         credentials: &Credentials,
         options: Options,
     ) -> Result<Self, Error> {
-        // HTTP/1.1: a command makes one or two requests, and websockets need it anyway.
         Self::with_tls(url, smr_pki::client_config(credentials, Alpn::Http1), options)
     }
 
@@ -138,13 +153,13 @@ impl Client {
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(options.connect)
-            .user_agent(concat!("smrctl/", env!("CARGO_PKG_VERSION")))
+            .user_agent(PRODUCT)
             .build()
             .map_err(|err| transport_error(url, err.into(), true))?;
         let endpoints = Arc::new(Endpoints::single(url));
         Ok(Self {
             http,
-            transport: Transport::Network(Arc::new(tls)),
+            transport: Transport::Network { tls: Arc::new(tls), shared: None },
             endpoints,
             options,
             stale: false,
@@ -200,15 +215,6 @@ impl Client {
         self.url()
     }
 
-    /// Opens further connections in the background. A distant user would otherwise wait two round trips for
-    /// each when requests run side by side, or beside a stream.
-    pub fn open_spare_connections(&self, count: usize) {
-        for _ in 0..count {
-            let client = self.clone();
-            tokio::spawn(async move { client.connect().await });
-        }
-    }
-
     pub(crate) fn endpoints(&self) -> &Endpoints {
         &self.endpoints
     }
@@ -235,32 +241,68 @@ impl Client {
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, Error> {
         let request = request.build().map_err(|err| self.request_error(err))?;
-        if let Transport::InProcess(connect) = &self.transport {
-            let result = in_process::send(connect(), request).await;
-            return result.map_err(|err| transport_error(self.url(), err, false));
-        }
-
-        let copy = self.endpoints.has_others().then(|| request.try_clone()).flatten();
-        let url = if copy.is_some() { self.url() } else { self.responding_url().await };
-
-        match (self.execute_at(url, request).await, copy) {
-            // Nothing was sent.
-            (Err(Error::Unreachable { .. }), Some(copy)) if self.endpoints.replace(url).await => {
-                self.execute_at(self.url(), copy).await
+        match &self.transport {
+            Transport::InProcess(connect) => {
+                let result = in_process::send(connect(), request).await;
+                result.map_err(|err| transport_error(self.url(), err, false))
             }
-            (result, _) => result,
+            Transport::Network { shared: None, .. } => {
+                self.http.execute(request).await.map_err(|err| self.request_error(err))
+            }
+            Transport::Network { shared: Some(shared), .. } => {
+                self.execute_shared(shared, request).await
+            }
         }
     }
 
-    async fn execute_at(
+    async fn execute_shared(
         &self,
-        base: &str,
+        shared: &SharedConnection,
         mut request: reqwest::Request,
     ) -> Result<reqwest::Response, Error> {
-        if self.endpoints.has_others() {
-            *request.url_mut() = rebased(request.url(), base);
+        let turn = self.turn(shared).await?;
+        let url = rebased(request.url(), turn.url());
+        *request.url_mut() = url.clone();
+
+        let request = request.try_into().map_err(|err| self.request_error(err))?;
+        let response =
+            turn.send(request).await.map_err(|err| transport_error(self.url(), err, false))?;
+
+        let (parts, body) = response.into_parts();
+        let response =
+            http::Response::builder().status(parts.status).url(url).body(reqwest::Body::wrap(body));
+        let mut response = response.expect("the status is that of a response");
+        *response.headers_mut() = parts.headers;
+        Ok(response.into())
+    }
+
+    /// Waits for the connection to this client's node, or to another one if that accepts none.
+    pub(crate) async fn turn<'a>(
+        &'a self,
+        shared: &'a SharedConnection,
+    ) -> Result<Turn<'a>, Error> {
+        let url = self.url();
+        match shared.turn(url).await {
+            Err(Error::Unreachable { .. }) if self.endpoints.replace(url).await => {
+                shared.turn(self.url()).await
+            }
+            result => result,
         }
-        self.http.execute(request).await.map_err(|err| self.request_error(err))
+    }
+
+    /// Limits the time of an exchange to that of a response.
+    pub(crate) async fn in_time<T>(
+        &self,
+        exchange: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let after = self.options.response;
+        let timed_out = |_| Error::Timeout { url: self.url().to_owned(), after };
+        tokio::time::timeout(after, exchange).await.map_err(timed_out)?
+    }
+
+    /// Reads the whole body of a response.
+    pub(crate) async fn body(&self, response: reqwest::Response) -> Result<bytes::Bytes, Error> {
+        self.in_time(async { response.bytes().await.map_err(|err| self.request_error(err)) }).await
     }
 
     /// Sends a request and converts an error status to an `Error`. The timeout does not cover the
@@ -269,11 +311,7 @@ impl Client {
         &self,
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, Error> {
-        let sent = tokio::time::timeout(self.options.response, self.execute(request)).await;
-        let response = sent.map_err(|_| Error::Timeout {
-            url: self.url().to_owned(),
-            after: self.options.response,
-        })??;
+        let response = self.in_time(self.execute(request)).await?;
         if response.status().is_success() {
             return Ok(response);
         }
@@ -284,12 +322,10 @@ impl Client {
     async fn error_from_response(&self, response: reqwest::Response) -> Error {
         let status = response.status().as_u16();
         let url = response.url().path().to_owned();
-        let after = self.options.response;
 
-        match tokio::time::timeout(after, response.bytes()).await {
-            Ok(Ok(body)) => parse_error_body(&url, status, &body),
-            Ok(Err(err)) => self.request_error(err),
-            Err(_) => Error::Timeout { url: self.url().to_owned(), after },
+        match self.body(response).await {
+            Ok(body) => parse_error_body(&url, status, &body),
+            Err(error) => error,
         }
     }
 

@@ -48,7 +48,7 @@ impl Endpoints {
         &self.urls[self.current.load(Relaxed)]
     }
 
-    pub(crate) fn has_others(&self) -> bool {
+    fn has_others(&self) -> bool {
         self.urls.len() > 1
     }
 
@@ -74,7 +74,7 @@ impl Endpoints {
         false
     }
 
-    /// Moves on to a URL that accepts connections, for a caller that cannot repeat its request.
+    /// Moves on to a URL that accepts connections, for a caller that connects by itself.
     pub(crate) async fn settle(&self) {
         let url = self.url();
         if self.has_others() && !accepts(url).await {

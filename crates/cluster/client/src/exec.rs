@@ -7,21 +7,21 @@ use futures_util::{
     SinkExt as _, StreamExt as _,
     stream::{BoxStream, SplitSink, SplitStream},
 };
+use http::{Method, Request, header::SEC_WEBSOCKET_VERSION};
+use hyper_util::rt::TokioIo;
 use smr_wire::{Endpoint, ExecControl, ExecQuery, PortQuery, Resize, content::Binary, endpoints};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
-use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_tungstenite::{
     WebSocketStream,
-    tungstenite::{self, Message, client::IntoClientRequest as _},
+    tungstenite::{self, Message, client::IntoClientRequest as _, protocol::Role},
 };
 
 use crate::{
     Client, Error, LogSource,
     connection::{Transport, parse_error_body, rebased},
+    dial::dial,
     error::{Cause, transport_error},
+    shared_connection::{SharedConnection, is_malformed},
 };
 
 /// The transport underneath the WebSocket.
@@ -88,53 +88,75 @@ impl Client {
         // Build a request only to encode the query the same way as everywhere else.
         let url = self.request(endpoint, names, query, ()).build();
         let url = url.map_err(|err| self.request_error(err))?.url().clone();
-        let after = self.options().response;
+        let route = endpoint.route.path;
 
-        let (route, first) = (endpoint.route.path, self.url());
-        let connect = async {
-            match self.connect_session(route, url.clone()).await {
+        self.in_time(async {
+            // A command forwards many ports at once, and one whose container does not read would stall the input of the others.
+            if let Transport::Network { shared: Some(shared), .. } = self.transport()
+                && endpoint.route != endpoints::CONNECT_PORT.route
+                && let Some(session) = self.open_shared_session(shared, route, &url).await?
+            {
+                return Ok(session);
+            }
+
+            let first = self.url();
+            match self.connect_session(route, rebased(&url, first)).await {
                 Err(Error::Unreachable { .. }) if self.endpoints().replace(first).await => {
                     self.connect_session(route, rebased(&url, self.url())).await
                 }
                 result => result,
             }
-        };
-        tokio::time::timeout(after, connect)
-            .await
-            .map_err(|_| Error::Timeout { url: self.url().to_owned(), after })?
+        })
+        .await
     }
 
+    /// Opens the websocket as a stream of HTTP/2 (RFC 8441). Returns `None` if the node is too old for that.
+    async fn open_shared_session(
+        &self,
+        shared: &SharedConnection,
+        route: &str,
+        url: &reqwest::Url,
+    ) -> Result<Option<Exec>, Error> {
+        let lost = |err: Cause| transport_error(self.url(), err, false);
+        let turn = self.turn(shared).await?;
+
+        let request = Request::builder()
+            .method(Method::CONNECT)
+            .uri(rebased(url, turn.url()).as_str())
+            .extension(hyper::ext::Protocol::from_static("websocket"))
+            .header(SEC_WEBSOCKET_VERSION, "13")
+            .body(reqwest::Body::default());
+        let response = match turn.send(request.map_err(|err| lost(err.into()))?).await {
+            Err(err) if is_malformed(&*err) => return Ok(None),
+            response => response.map_err(lost)?,
+        };
+
+        if !response.status().is_success() {
+            let status = response.status().as_u16();
+            let body = self.body(response.map(reqwest::Body::wrap).into()).await?;
+            return Err(parse_error_body(route, status, &body));
+        }
+
+        let stream = hyper::upgrade::on(response).await.map_err(|err| lost(err.into()))?;
+        let stream: Box<dyn Io> = Box::new(TokioIo::new(stream));
+        Ok(Some(Exec::new(self.url(), Socket::from_raw_socket(stream, Role::Client, None).await)))
+    }
+
+    /// Opens the websocket on a connection of its own.
     async fn connect_session(&self, route: &str, url: reqwest::Url) -> Result<Exec, Error> {
         let unreachable = |err: Cause| transport_error(self.url(), err, true);
         let stream: Box<dyn Io> = match self.transport() {
             Transport::InProcess(connect) => Box::new(connect()),
-            Transport::Network(tls) => {
-                let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-                let port = url.port_or_known_default().unwrap_or(443);
-                let tcp = TcpStream::connect((&*host, port));
-                let tcp = tokio::time::timeout(self.options().connect, tcp)
+            Transport::Network { tls, .. } => Box::new(
+                dial(url.as_str(), Arc::clone(tls), self.options().connect)
                     .await
-                    .map_err(|err| unreachable(err.into()))?
-                    .map_err(|err| unreachable(err.into()))?;
-                let _ = tcp.set_nodelay(true);
-                let name = ServerName::try_from(host).map_err(|err| unreachable(err.into()))?;
-                let connector = TlsConnector::from(Arc::clone(tls));
-                // The kernel of a frozen node still accepts connections.
-                let tls =
-                    tokio::time::timeout(self.options().connect, connector.connect(name, tcp))
-                        .await
-                        .map_err(|err| unreachable(err.into()))?;
-                Box::new(tls.map_err(|err| unreachable(err.into()))?)
-            }
+                    .map_err(unreachable)?,
+            ),
         };
         let address = url.as_str().replacen("https://", "wss://", 1);
         let request = address.into_client_request().map_err(|err| unreachable(err.into()))?;
         match tokio_tungstenite::client_async(request, stream).await {
-            Ok((socket, _)) => {
-                let (sink, messages) = socket.split();
-                let url = self.url().to_owned();
-                Ok(Exec { input: ExecInput { url: url.clone(), sink }, messages, url })
-            }
+            Ok((socket, _)) => Ok(Exec::new(self.url(), socket)),
             Err(tungstenite::Error::Http(response)) => {
                 let body = response.body().as_deref().unwrap_or_default();
                 Err(parse_error_body(route, response.status().as_u16(), body))
@@ -145,6 +167,11 @@ impl Client {
 }
 
 impl Exec {
+    fn new(url: &str, socket: Socket) -> Self {
+        let (sink, messages) = socket.split();
+        Self { input: ExecInput { url: url.to_owned(), sink }, messages, url: url.to_owned() }
+    }
+
     /// Splits the session so that input and output can run concurrently.
     pub fn split(self) -> (ExecInput, BoxStream<'static, Result<ExecOutput, Error>>) {
         let url: Arc<str> = self.url.into();

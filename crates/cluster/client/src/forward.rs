@@ -29,18 +29,18 @@ impl Client {
         content_type: Option<&str>,
         body: Bytes,
     ) -> Result<Forwarded, Error> {
-        let mut request = self.raw_request(method, path).timeout(self.options().response);
+        let mut request = self.raw_request(method, path);
         if let Some(kind) = content_type {
             request = request.header(header::CONTENT_TYPE, kind);
         }
         if !body.is_empty() {
             request = request.body(body);
         }
-        let response = self.execute(request).await?;
+        let response = self.in_time(self.execute(request)).await?;
         let status = response.status().as_u16();
         let kind = response.headers().get(header::CONTENT_TYPE);
         let content_type = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default().to_owned();
-        let body = response.bytes().await.map_err(|err| self.request_error(err))?;
+        let body = self.body(response).await?;
         Ok(Forwarded { status, content_type, body })
     }
 }

@@ -14,7 +14,7 @@ impl Client {
     /// Returns whether the node's certificate is valid for `host`, or `None` if the handshake fails
     /// for another reason.
     pub async fn certificate_covers(&self, host: &str) -> Option<bool> {
-        let Transport::Network(tls) = self.transport() else { return None };
+        let Transport::Network { tls, .. } = self.transport() else { return None };
         let address = self.url().trim_start_matches("https://").to_owned();
         let connected = tokio::time::timeout(self.options().connect, TcpStream::connect(address));
         let tcp = connected.await.ok()?.ok()?;

@@ -27,6 +27,8 @@ const MAX_HEADER_BYTES: usize = 64 * 1024;
 const MAX_STREAMS: u32 = 256;
 /// The request data that an HTTP/2 connection may send ahead, on one stream and on all together.
 const RECEIVE_WINDOW: u32 = 1 << 20;
+/// The same for the cluster's users, who send images across oceans. TCP alone would buffer about as much.
+const LARGE_RECEIVE_WINDOW: u32 = 4 << 20;
 /// The response data that one HTTP/2 stream buffers before it waits for the client.
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
 /// The interval of HTTP/2 pings and TCP probes on an idle connection.
@@ -70,6 +72,19 @@ impl Http {
     #[must_use]
     pub fn with_idle_timeout(mut self, timeout: Duration) -> Self {
         self.builder.http1().header_read_timeout(timeout);
+        self
+    }
+
+    /// Lets a client with a certificate do all of its work on one HTTP/2 connection, including websockets.
+    #[must_use]
+    pub fn for_shared_connections(mut self) -> Self {
+        self.builder
+            .http2()
+            .enable_connect_protocol()
+            .initial_stream_window_size(LARGE_RECEIVE_WINDOW)
+            .initial_connection_window_size(LARGE_RECEIVE_WINDOW)
+            // A ping would wait behind a download on a narrow link, or for a suspended command. TCP's probes do not.
+            .keep_alive_interval(None);
         self
     }
 

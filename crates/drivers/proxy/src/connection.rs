@@ -44,7 +44,7 @@ const DRAIN_DELAY: Duration = Duration::from_secs(1);
 const MAX_STREAMS: u32 = 128;
 
 /// The request data that an HTTP/2 connection may send ahead, on one stream and on all together.
-const RECEIVE_WINDOW: u32 = 1 << 20;
+const RECEIVE_WINDOW: u32 = 2 << 20;
 
 /// The most that TLS encrypts for one write to the socket.
 const TLS_BUFFER_BYTES: usize = 64 << 10;

@@ -37,9 +37,6 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         query.inactive = inactive.join(",");
         query.commit = args.source.sources.first().map(|it| git_commit(it)).unwrap_or_default();
     }
-    if args.waiting.wait {
-        client.open_spare_connections(4);
-    }
 
     let builds = input.body.builds();
     crate::older_nodes::check_routes(&client, &input.body.text).await?;

@@ -44,7 +44,11 @@ pub(crate) fn serve(
 /// Returns the HTTP settings.
 pub(crate) fn http(config: &ServerConfig) -> Arc<Http> {
     let idle_timeout = config.idle_timeout.unwrap_or(config.handshake_timeout);
-    Arc::new(Http::new(config.handshake_timeout).with_idle_timeout(idle_timeout))
+    Arc::new(
+        Http::new(config.handshake_timeout)
+            .with_idle_timeout(idle_timeout)
+            .for_shared_connections(),
+    )
 }
 
 async fn serve_connection(mut connection: Connection, http: Arc<Http>, router: Router) {

@@ -11,7 +11,7 @@ use axum::{
 };
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, StatusCode};
-use smr_wire::{Endpoint, Method, Route, content};
+use smr_wire::{Endpoint, Method, Route, content, endpoints};
 
 use crate::{
     api::Api,
@@ -19,6 +19,9 @@ use crate::{
     extract::{Json, LargeJson, Path, Query, ReadControl, Text},
     respond::{Failure, Unchecked},
 };
+
+const WEBSOCKETS: [&Route; 3] =
+    [&endpoints::EXEC.route, &endpoints::RUN.route, &endpoints::CONNECT_PORT.route];
 
 type ResponseFuture = BoxFuture<'static, Response>;
 
@@ -44,6 +47,10 @@ where
 impl Binding {
     pub(crate) fn into_method_router(self) -> MethodRouter<Api> {
         let filter = match self.route.method {
+            // HTTP/2 opens a websocket with another method.
+            Method::Get if WEBSOCKETS.contains(&self.route) => {
+                MethodFilter::GET.or(MethodFilter::CONNECT)
+            }
             Method::Get => MethodFilter::GET,
             Method::Post => MethodFilter::POST,
             Method::Put => MethodFilter::PUT,

@@ -119,11 +119,16 @@ pub(crate) fn router(
         .with_state(api)
 }
 
+/// Returns the method under which the API lists a request. A websocket is a `GET` in every version of HTTP.
+fn declared_method(request: &Request) -> &http::Method {
+    if request.method() == http::Method::CONNECT { &http::Method::GET } else { request.method() }
+}
+
 /// Gives the request an ID and a span, and records its metrics.
 async fn trace(request: Request, next: Next) -> Response {
     static REQUESTS: AtomicU64 = AtomicU64::new(1);
     let id = format!("{:08x}", REQUESTS.fetch_add(1, Ordering::Relaxed));
-    let method = request.method().clone();
+    let method = declared_method(&request).clone();
     let route = request.extensions().get::<MatchedPath>();
     let route = route.map_or("none", MatchedPath::as_str).to_owned();
     let peer = request.extensions().get::<Peer>();
@@ -223,7 +228,7 @@ fn audit(Rules { route, history, .. }: &Rules, request: &Request) -> Option<Audi
     let parameters = parameters(request.uri().query().unwrap_or_default());
     let is_set = |wanted| parameters.iter().any(|(name, value)| name == wanted && value != "false");
     let enters = matches!(route.access, Access::Operator | Access::OperatorOrNode);
-    let method = match request.method().as_str() {
+    let method = match declared_method(request).as_str() {
         _ if is_set("reveal") || **route == endpoints::CREATE_BACKUP.route => "REVEAL",
         _ if is_set("dry_run") || PREVIEWS.contains(route) || route.access == Access::Viewer => {
             return None;
@@ -265,7 +270,7 @@ fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
             .hint(format!("allowed for {}", access.roles().join(", ")))
     };
     if !rules.route.access.allows(caller.role().as_str()) {
-        let what = format!("{} {}", request.method(), request.uri().path());
+        let what = format!("{} {}", declared_method(request), request.uri().path());
         return Err(forbidden(&what, rules.route.access));
     }
     if let Some(control) = &rules.refused_by {

@@ -1,17 +1,39 @@
 //! A TLS server that responds through a callback.
 
-use std::{future::Future, net::TcpListener as StdListener, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    future::Future,
+    io,
+    net::TcpListener as StdListener,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use http::{Method, Response, StatusCode, header};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::{
+    body::{Frame, Incoming},
+    service::service_fn,
+    upgrade::Upgraded,
+};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    server::conn::auto,
+};
 use jiff::Timestamp;
 use smr_client::{Client, Options};
-use smr_pki::{Authority, Credentials, Role, Subject};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{TcpListener, TcpStream},
-    task::JoinHandle,
+use smr_pki::{Authority, Context, Credentials, Role, Subject};
+use tokio::{net::TcpListener, task::JoinHandle};
+use tokio_rustls::TlsAcceptor;
+use tokio_tungstenite::{
+    WebSocketStream,
+    tungstenite::{handshake::derive_accept_key, protocol},
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
-use tokio_tungstenite::WebSocketStream;
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -35,8 +57,7 @@ impl World {
     }
 
     pub(crate) fn client_with(&self, port: u16, options: Options) -> Client {
-        let url = format!("https://localhost:{port}");
-        Client::with_credentials(&url, &self.user(), options).unwrap()
+        client(&self.user(), port, options)
     }
 
     /// Creates a client that trusts this CA's server but presents a certificate from another CA.
@@ -46,15 +67,13 @@ impl World {
         let own = self.authority.certificate_pem();
         let theirs = other.authority.certificate_pem();
         let mixed = bundle.replace(theirs.trim(), own.trim());
-        let url = format!("https://localhost:{port}");
-        match Credentials::from_bundle(&mixed, "the test") {
-            Ok(credentials) => {
-                Client::with_credentials(&url, &credentials, Options::default()).unwrap()
-            }
-            // An inconsistent bundle is rejected before connecting.
-            Err(_) => other.client(port),
-        }
+        client(&Credentials::from_bundle(&mixed, "the test").unwrap(), port, Options::default())
     }
+}
+
+fn client(credentials: &Credentials, port: u16, options: Options) -> Client {
+    let context = Context::new("fake", &format!("https://localhost:{port}"), credentials.bundle());
+    Client::new(&context.unwrap(), options).unwrap()
 }
 
 pub(crate) struct Request {
@@ -62,35 +81,36 @@ pub(crate) struct Request {
     pub(crate) body: String,
 }
 
-/// A response in chunks, and whether the connection stays open afterwards.
-pub(crate) struct Answer {
-    pieces: Vec<Vec<u8>>,
-    stays: bool,
-}
+type Body = StreamBody<futures_util::stream::BoxStream<'static, io::Result<Frame<Bytes>>>>;
+
+/// A response, or `None` if there never is one.
+pub(crate) type Answer = Option<Response<Body>>;
 
 pub(crate) fn answer(status: u16, body: &str) -> Answer {
-    let head = format!("HTTP/1.1 {status} x\r\ncontent-length: {}\r\n\r\n", body.len());
-    Answer { pieces: vec![(head + body).into_bytes()], stays: false }
+    let mut response = stream(&[body], false)?;
+    *response.status_mut() = StatusCode::from_u16(status).unwrap();
+    Some(response)
 }
 
 pub(crate) fn ok(body: &str) -> Answer {
     answer(200, body)
 }
 
-/// Builds a chunked body, without the final chunk if `cut` is set.
+/// Builds a body of several chunks, which ends in an error if `cut` is set.
 pub(crate) fn stream(pieces: &[&str], cut: bool) -> Answer {
-    let mut sent = vec![b"HTTP/1.1 200 x\r\ntransfer-encoding: chunked\r\n\r\n".to_vec()];
-    for piece in pieces {
-        sent.push(format!("{:x}\r\n{piece}\r\n", piece.len()).into_bytes());
-    }
-    if !cut {
-        sent.push(b"0\r\n\r\n".to_vec());
-    }
-    Answer { pieces: sent, stays: false }
+    let frames = pieces.iter().map(|piece| Ok(Frame::data(Bytes::from(piece.to_string()))));
+    let frames: Vec<_> = frames.chain(cut.then(|| Err(io::Error::other("cut")))).collect();
+
+    // A reset would discard what the connection has not written yet.
+    let one_by_one = futures_util::stream::iter(frames).then(async |frame| {
+        tokio::task::yield_now().await;
+        frame
+    });
+    Some(Response::new(StreamBody::new(one_by_one.boxed())))
 }
 
 pub(crate) fn never() -> Answer {
-    Answer { pieces: Vec::new(), stays: true }
+    None
 }
 
 pub(crate) fn unused_port() -> u16 {
@@ -99,6 +119,7 @@ pub(crate) fn unused_port() -> u16 {
 
 pub(crate) struct Fake {
     pub(crate) port: u16,
+    connections: Arc<AtomicUsize>,
     task: JoinHandle<()>,
 }
 
@@ -114,79 +135,96 @@ impl Fake {
         respond: impl Fn(Request) -> Answer + Send + Sync + 'static,
     ) -> Self {
         let respond = Arc::new(respond);
-        Self::serve(world, move |mut stream| {
+        Self::serve(world, true, move |request| {
             let respond = respond.clone();
             async move {
-                while let Some(request) = read(&mut stream).await {
-                    let answer = respond(request);
-                    for piece in answer.pieces {
-                        stream.write_all(&piece).await.unwrap();
-                        stream.flush().await.unwrap();
-                    }
-                    if answer.stays {
-                        std::future::pending::<()>().await;
-                    }
-                    let _ = stream.shutdown().await;
-                }
+                let line =
+                    format!("{} {}", request.method(), request.uri().path_and_query().unwrap());
+                let body = request.into_body().collect().await.unwrap().to_bytes();
+                respond(Request { line, body: String::from_utf8_lossy(&body).into_owned() })
             }
         })
         .await
     }
 
+    /// Starts a server that takes websockets over HTTP/1.1, and over HTTP/2 unless it `is_older`.
     pub(crate) async fn start_websocket<F: Future<Output = ()> + Send>(
         world: &World,
-        talk: impl Fn(WebSocketStream<TlsStream<TcpStream>>) -> F + Send + Sync + 'static,
+        is_older: bool,
+        talk: impl Fn(WebSocketStream<TokioIo<Upgraded>>) -> F + Send + Sync + 'static,
     ) -> Self {
         let talk = Arc::new(talk);
-        Self::serve(world, move |stream| {
+        Self::serve(world, !is_older, move |request| {
+            let mut response = stream(&[], false).unwrap();
+            if request.method() != Method::CONNECT {
+                let accept =
+                    derive_accept_key(request.headers()[header::SEC_WEBSOCKET_KEY].as_bytes());
+                let headers = [
+                    (header::SEC_WEBSOCKET_ACCEPT, &*accept),
+                    (header::UPGRADE, "websocket"),
+                    (header::CONNECTION, "upgrade"),
+                ];
+                response
+                    .headers_mut()
+                    .extend(headers.map(|(name, value)| (name, value.parse().unwrap())));
+                *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+            }
+
             let talk = talk.clone();
-            async move { talk(tokio_tungstenite::accept_async(stream).await.unwrap()).await }
+            tokio::spawn(async move {
+                let stream = TokioIo::new(hyper::upgrade::on(request).await.unwrap());
+                talk(WebSocketStream::from_raw_socket(stream, protocol::Role::Server, None).await)
+                    .await;
+            });
+            std::future::ready(Some(response))
         })
         .await
     }
 
-    async fn serve<F: Future<Output = ()> + Send>(
+    /// Returns how many connections it has accepted.
+    pub(crate) fn connections(&self) -> usize {
+        self.connections.load(Relaxed)
+    }
+
+    async fn serve<F: Future<Output = Answer> + Send + 'static>(
         world: &World,
-        handle: impl Fn(TlsStream<TcpStream>) -> F + Send + Sync + 'static,
+        has_http2_websockets: bool,
+        handle: impl Fn(http::Request<Incoming>) -> F + Clone + Send + Sync + 'static,
     ) -> Self {
         let subject = Subject::node("n1", &[], &[]).unwrap();
         let node = world.authority.issue(&subject, DAY, Timestamp::now()).unwrap();
         let acceptor = TlsAcceptor::from(smr_pki::server_config(&node).unwrap());
         let listener = TcpListener::bind("localhost:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let handle = Arc::new(handle);
+
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        if has_http2_websockets {
+            builder.http2().enable_connect_protocol();
+        }
+        let service = service_fn(move |request| {
+            let answer = handle(request);
+            async move {
+                let Some(response) = answer.await else { return std::future::pending().await };
+                Ok::<_, Infallible>(response)
+            }
+        });
+
+        let connections = Arc::new(AtomicUsize::new(0));
+        let count = Arc::clone(&connections);
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, handle) = (acceptor.clone(), handle.clone());
+                count.fetch_add(1, Relaxed);
+                let (handshake, builder, service) =
+                    (acceptor.accept(stream), builder.clone(), service.clone());
                 tokio::spawn(async move {
-                    if let Ok(stream) = acceptor.accept(stream).await {
-                        handle(stream).await;
+                    if let Ok(stream) = handshake.await {
+                        let _ = builder
+                            .serve_connection_with_upgrades(TokioIo::new(stream), service)
+                            .await;
                     }
                 });
             }
         });
-        Self { port, task }
+        Self { port, connections, task }
     }
-}
-
-async fn read(stream: &mut TlsStream<TcpStream>) -> Option<Request> {
-    let mut bytes = Vec::new();
-    let head = loop {
-        if let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") {
-            break end + 4;
-        }
-        if stream.read_buf(&mut bytes).await.ok()? == 0 {
-            return None;
-        }
-    };
-    let text = String::from_utf8_lossy(&bytes[..head]).into_owned();
-    let length = text.lines().find_map(|line| {
-        let (name, value) = line.split_once(": ")?;
-        name.eq_ignore_ascii_case("content-length").then(|| value.parse::<usize>().ok())?
-    });
-    while bytes.len() < head + length.unwrap_or(0) {
-        stream.read_buf(&mut bytes).await.ok()?;
-    }
-    let line = text.lines().next().unwrap_or_default().to_owned();
-    Some(Request { line, body: String::from_utf8_lossy(&bytes[head..]).into_owned() })
 }

@@ -20,7 +20,7 @@ use self::fake::{Fake, World, ok, stream};
 async fn a_list_is_requested_and_parsed() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
-        assert_eq!(request.line, "GET /api/v1/replicas?group=a%26b HTTP/1.1");
+        assert_eq!(request.line, "GET /api/v1/replicas?group=a%26b");
         ok(r#"{"revision":7,"items":[]}"#)
     })
     .await;
@@ -33,7 +33,7 @@ async fn a_list_is_requested_and_parsed() {
 async fn an_apply_sends_the_documents_and_a_refusal_keeps_its_details() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
-        assert_eq!(request.line, "POST /api/v1/apply?source=web.yaml&dry_run=true HTTP/1.1");
+        assert_eq!(request.line, "POST /api/v1/apply?source=web.yaml&dry_run=true");
         assert_eq!(request.body, "kind: nonsense");
         fake::answer(
             422,
@@ -94,23 +94,44 @@ async fn certificates_of_another_cluster_are_a_tls_error_in_both_directions() {
     assert!(err.is_unreachable());
     // A client that trusts the server but presents a certificate from another CA.
     let err = theirs.client_with_certificate_of(&ours, fake.port).connect().await.unwrap_err();
-    assert!(err.is_unreachable(), "{err:?}");
+    assert!(matches!(err, Error::Tls { .. }), "{err:?}");
 }
 
 #[tokio::test]
-async fn no_response_is_a_timeout() {
+async fn requests_side_by_side_and_in_a_row_share_one_connection() {
+    let world = World::new();
+    let fake = Fake::start(&world, |_| ok("{}")).await;
+    let client = world.client(fake.port);
+
+    for _ in 0..2 {
+        futures_util::future::try_join_all((0..20).map(|_| client.connect())).await.unwrap();
+    }
+    assert_eq!(fake.connections(), 1);
+}
+
+#[tokio::test]
+async fn no_response_is_a_timeout_and_the_next_request_connects_again() {
     let world = World::new();
     let fake = Fake::start(&world, |_| fake::never()).await;
     let options = Options { response: Duration::from_millis(100), ..Options::default() };
-    let err = world.client_with(fake.port, options).nodes().await.unwrap_err();
-    assert!(matches!(err, Error::Timeout { .. }), "{err:?}");
+    let client = world.client_with(fake.port, options);
+
+    // A timeout during the handshake leaves that connection to the next request.
+    for _ in 0..100 {
+        let err = client.nodes().await.unwrap_err();
+        assert!(matches!(err, Error::Timeout { .. }), "{err:?}");
+        if fake.connections() > 1 {
+            return;
+        }
+    }
+    panic!("the client stays with a silent connection");
 }
 
 #[tokio::test]
 async fn events_are_streamed_and_a_disconnect_is_detected() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
-        assert_eq!(request.line, "GET /api/v1/events?from=3&follow=true HTTP/1.1");
+        assert_eq!(request.line, "GET /api/v1/events?from=3&follow=true");
         stream(&["{\"progress\":3}\n{\"prog", "ress\":4}\n"], true)
     })
     .await;
@@ -129,7 +150,7 @@ async fn events_are_streamed_and_a_disconnect_is_detected() {
 async fn log_streams_are_demultiplexed() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
-        assert_eq!(request.line, "GET /api/v1/replicas/a/a-b-1/logs?tail=5 HTTP/1.1");
+        assert_eq!(request.line, "GET /api/v1/replicas/a/a-b-1/logs?tail=5");
         stream(&["\u{1}\0\0\0\0\0\0\u{2}hi\u{2}\0\0\0\0\0\0\u{1}", "!"], false)
     })
     .await;
@@ -145,7 +166,7 @@ async fn log_streams_are_demultiplexed() {
 async fn unfiltered_logs_from_an_older_node_are_an_error() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
-        assert_eq!(request.line, "GET /api/v1/replicas/a/a-b-1/logs?find=a%7Cb HTTP/1.1");
+        assert_eq!(request.line, "GET /api/v1/replicas/a/a-b-1/logs?find=a%7Cb");
         stream(&["\u{1}\0\0\0\0\0\0\u{2}hi"], false)
     })
     .await;
@@ -168,8 +189,17 @@ async fn a_missing_object_is_not_found() {
 
 #[tokio::test]
 async fn a_command_gets_input_and_its_exit_code_comes_back() {
+    assert_eq!(connections_of_a_command(false).await, 1);
+}
+
+#[tokio::test]
+async fn a_command_on_an_older_node_gets_a_connection_of_its_own() {
+    assert_eq!(connections_of_a_command(true).await, 2);
+}
+
+async fn connections_of_a_command(is_older_node: bool) -> usize {
     let world = World::new();
-    let fake = Fake::start_websocket(&world, |mut socket| async move {
+    let fake = Fake::start_websocket(&world, is_older_node, |mut socket| async move {
         let input = socket.next().await.unwrap().unwrap();
         let resize = socket.next().await.unwrap().unwrap();
         assert_eq!(resize, Message::text(r#"{"resize":{"width":80,"height":24}}"#));
@@ -197,13 +227,14 @@ async fn a_command_gets_input_and_its_exit_code_comes_back() {
             ExecOutput::Exit(42)
         ]
     );
+    fake.connections()
 }
 
 #[tokio::test]
 async fn a_refused_command_reports_the_reason() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
-        assert!(request.line.starts_with("GET /api/v1/replicas/a/a-b-1/exec?command=%5B%5D"));
+        assert!(request.line.starts_with("CONNECT /api/v1/replicas/a/a-b-1/exec?command=%5B%5D"));
         fake::answer(
             403,
             r#"{"error":{"code":"forbidden","message":"viewers cannot run commands"}}"#,

@@ -1,14 +1,16 @@
 //! A fake control API that responds through a callback, and a context for it.
 
 use std::{
-    io::{BufReader, Write as _},
+    convert::Infallible,
     net::TcpListener,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
+use http_body_util::BodyExt as _;
+use hyper::{body::Incoming, server::conn::http2, service::service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use jiff::Timestamp;
-use rustls::{ServerConnection, StreamOwned};
 use smr_pki::{Authority, Context, ContextStore, Role, Subject};
 
 use crate::run::Sandbox;
@@ -73,26 +75,16 @@ impl Fake {
         contexts.save(&Context::new("fake", &api, bundle).unwrap()).unwrap();
         contexts.switch("fake").unwrap();
         let asked: Arc<Mutex<Vec<Request>>> = Arc::default();
-        let (log, respond) = (Arc::clone(&asked), Arc::new(respond));
+        let log = Arc::clone(&asked);
+        let respond = Arc::new(move |request: Request| {
+            log.lock().unwrap().push(request.clone());
+            respond(&request)
+        });
+
         std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let connection = ServerConnection::new(Arc::clone(&tls)).unwrap();
-                let (log, respond) = (Arc::clone(&log), Arc::clone(&respond));
-                std::thread::spawn(move || {
-                    let mut stream = BufReader::new(StreamOwned::new(connection, stream));
-                    while let Some(request) = read(&mut stream) {
-                        log.lock().unwrap().push(request.clone());
-                        let (status, body) = respond(&request);
-                        let head = format!("content-length: {}", body.len());
-                        let text = format!("HTTP/1.1 {status} x\r\n{head}\r\n\r\n{body}");
-                        let stream = stream.get_mut();
-                        if stream.write_all(text.as_bytes()).and_then(|()| stream.flush()).is_err()
-                        {
-                            return;
-                        }
-                    }
-                });
-            }
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(serve(listener, tls.into(), respond));
         });
         Self { asked, port }
     }
@@ -108,23 +100,33 @@ impl Fake {
     }
 }
 
-fn read(stream: &mut impl std::io::BufRead) -> Option<Request> {
-    let mut first = String::new();
-    stream.read_line(&mut first).ok().filter(|length| *length > 0)?;
-    let mut length = 0;
-    loop {
-        let mut line = String::new();
-        stream.read_line(&mut line).ok()?;
-        match line.trim().split_once(": ") {
-            Some((name, value)) if name.eq_ignore_ascii_case("content-length") => {
-                length = value.parse().ok()?;
-            }
-            Some(_) => {}
-            None => break,
-        }
+type Responder = Arc<dyn Fn(Request) -> Answer + Send + Sync>;
+
+async fn serve(listener: TcpListener, tls: tokio_rustls::TlsAcceptor, respond: Responder) {
+    listener.set_nonblocking(true).unwrap();
+    let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+
+    while let Ok((stream, _)) = listener.accept().await {
+        let (handshake, respond) = (tls.accept(stream), Arc::clone(&respond));
+        tokio::spawn(async move {
+            let Ok(stream) = handshake.await else { return };
+            let service = service_fn(|request| answer(request, Arc::clone(&respond)));
+            let _ = http2::Builder::new(TokioExecutor::new())
+                .serve_connection(TokioIo::new(stream), service)
+                .await;
+        });
     }
-    let mut body = vec![0; length];
-    stream.read_exact(&mut body).ok()?;
-    let line = first.trim().trim_end_matches(" HTTP/1.1").to_owned();
-    Some(Request { line, body: String::from_utf8_lossy(&body).into_owned() })
+}
+
+async fn answer(
+    request: hyper::Request<Incoming>,
+    respond: Responder,
+) -> Result<hyper::Response<String>, Infallible> {
+    let line = format!("{} {}", request.method(), request.uri().path_and_query().unwrap());
+    let body = request.into_body().collect().await.map(|it| it.to_bytes()).unwrap_or_default();
+    let request = Request { line, body: String::from_utf8_lossy(&body).into_owned() };
+
+    // A callback may block.
+    let (status, body) = tokio::task::spawn_blocking(move || respond(request)).await.unwrap();
+    Ok(hyper::Response::builder().status(status).body(body).unwrap())
 }

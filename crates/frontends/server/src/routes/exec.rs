@@ -87,7 +87,7 @@ pub(super) async fn websocket(api: &Api, request: Request) -> Result<WebSocketUp
     let (mut parts, _) = request.into_parts();
     WebSocketUpgrade::from_request_parts(&mut parts, api).await.map_err(|rejection| {
         let message = format!("not a websocket request: {}", rejection.body_text());
-        Failure::new(Code::BadRequest, message).hint("connect with a websocket over HTTP/1.1")
+        Failure::new(Code::BadRequest, message).hint("connect with a websocket")
     })
 }
 
