@@ -39,6 +39,7 @@ mod firewall;
 mod gitops;
 mod gitops_secrets;
 mod guards;
+mod guides;
 mod history;
 mod image_copies;
 mod image_nodes;

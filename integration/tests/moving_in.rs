@@ -24,13 +24,13 @@ fn guide() -> [&'static str; 5] {
 }
 
 /// A shell on a server, where `docker` leads to the engine and has Compose.
-struct Shell {
+pub(crate) struct Shell {
     client: Client,
     socket: PathBuf,
 }
 
 impl Shell {
-    fn new(lab: &Lab, client: &Client) -> Result<Self> {
+    pub(crate) fn new(lab: &Lab, client: &Client) -> Result<Self> {
         let plugins = client.dir().join("home/.docker/cli-plugins");
         fs::create_dir_all(&plugins)?;
         symlink(Version::Newer.program()?, plugins.join("docker-compose"))?;
@@ -39,7 +39,7 @@ impl Shell {
         Ok(Self { client: client.clone(), socket: lab.docker().socket().to_owned() })
     }
 
-    fn write(&self, project: &str, compose_file: &str) -> Result<()> {
+    pub(crate) fn write(&self, project: &str, compose_file: &str) -> Result<()> {
         let directory = self.client.dir().join(project);
         fs::create_dir_all(&directory)?;
         Ok(fs::write(directory.join("compose.yaml"), compose_file)?)
@@ -56,12 +56,12 @@ impl Shell {
     }
 
     /// Returns whether a script has succeeded, and all that it has printed.
-    fn attempt(&self, directory: &str, script: &str) -> Result<(bool, String)> {
+    pub(crate) fn attempt(&self, directory: &str, script: &str) -> Result<(bool, String)> {
         let output = self.command(directory, script).output()?;
         Ok((output.status.success(), String::from_utf8_lossy(&output.stdout).trim().to_owned()))
     }
 
-    fn run(&self, directory: &str, script: &str) -> Result<String> {
+    pub(crate) fn run(&self, directory: &str, script: &str) -> Result<String> {
         let (has_succeeded, printed) = self.attempt(directory, script)?;
         ensure!(has_succeeded, "`{script}` has failed:\n{printed}\n{}", self.client.log());
         Ok(printed)

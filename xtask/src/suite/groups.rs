@@ -32,6 +32,7 @@ const CI_AREAS: &[&str] = &[
     "failover",
     "faults",
     "gitops",
+    "guides",
     "image_copies",
     "image_nodes",
     "images",

@@ -47,7 +47,7 @@ export const incidents = (events, subjectOf) => events
   .map((event) => {
     const time = Date.parse(event.time) / 1000;
     const level = event.type.startsWith("node_") ? "warn" : isTrouble(event.type) ? "bad" : "busy";
-    return { first: time, last: time, count: 1, level, type: event.type, subject: subjectOf(event), text: event.type === "node_started" ? "the machine, or only smr" : event.message ?? "" };
+    return { first: time, last: time, count: 1, level, type: event.type, subject: subjectOf(event), text: event.type === "node_started" ? "smr started, perhaps after a reboot" : event.message ?? "" };
   });
 
 /** Returns one incident for all errors of a service, if it had any. @param {string} subject @param {Api.UsagePeriod[]} periods @param {number} now @returns {Incident[]} */

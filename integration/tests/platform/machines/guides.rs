@@ -61,25 +61,11 @@ impl Page {
 fn run(laptop: &Laptop, Block { commands, output }: &Block) -> bool {
     let printed = laptop.ok(commands);
 
-    let mut lines = printed.lines().map(masked);
-    for shown in output.lines().map(masked).filter(|line| !line.is_empty() && line != "...") {
-        assert!(lines.any(|line| line == shown), "no `{shown}` from {commands}{printed}");
-    }
+    crate::guides::check_output(output, &printed).unwrap();
 
     let Some((_, expected)) = commands.split_once("# prints: ") else { return false };
     assert_eq!(printed.lines().last(), Some(expected.trim_end()), "{commands}{printed}");
     true
-}
-
-/// Returns a line without what differs between runs: numbers, ids and the widths of columns.
-fn masked(line: &str) -> String {
-    let mask = |word: &str| {
-        let parts = word.split_inclusive(|it: char| !it.is_ascii_alphanumeric());
-        let has_digit = |part: &str| part.contains(|it: char| it.is_ascii_digit());
-        parts.map(|part| if has_digit(part) { "#" } else { part }).collect::<String>()
-    };
-    let words = line.split([' ', '─']).filter(|word| !word.is_empty());
-    words.map(mask).collect::<Vec<_>>().join(" ")
 }
 
 /// Starts Pebble, which stands in for Let's Encrypt and for DNS.
