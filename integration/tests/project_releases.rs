@@ -108,6 +108,19 @@ fn the_same_apply_repeats_a_migration_that_is_a_service() -> Result<()> {
 }
 
 #[test]
+fn a_rollback_refuses_a_first_release_whose_step_has_failed() -> Result<()> {
+    with_shop(|shop| {
+        for version in [1, 2] {
+            shop.write(&format!(
+                "web: {{{IDLE}, environment: {{V: {version}}}, pre_start: [{{command: 'false'}}]}}"
+            ))?;
+            shop.fails(APPLY, "web-pre-1")?;
+        }
+        shop.fails("smrctl rollback shop --wait", "has no earlier release that worked")
+    })
+}
+
+#[test]
 fn a_release_continues_after_ctrl_c() -> Result<()> {
     with_shop(|shop| {
         let step = "[sh, -c, 'echo migrating; until wget -qO- db/unlocked; do sleep 1; done']";

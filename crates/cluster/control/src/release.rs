@@ -131,9 +131,14 @@ impl Control {
         let is_still_rolled_back = next.inputs.pins == before.inputs.pins
             && differs_only_in_count(&before.definition, &next.definition);
         let verdict = self.generation_status(before).ok().flatten();
+        let never_started = match verdict {
+            Some(verdict) => verdict.last_started < verdict.generation,
+            // The leader stores no verdict while a new service only waits, as for a step that has failed.
+            None => outcome == ReleaseOutcome::Superseded && self.is_judged()?,
+        };
         let mut lineage = Lineage {
             previous_outcome: Some(outcome),
-            previous_never_started: verdict.is_some_and(|it| it.last_started < it.generation),
+            previous_never_started: never_started,
             last_completed: before.lineage.last_completed,
             rollback: next.rollback().or(before.lineage.rollback.filter(|_| is_still_rolled_back)),
             ..Lineage::default()

@@ -53,9 +53,7 @@ impl Control {
         }
         targets.extend(steps.into_values());
         let skipped = targets.iter().filter(|it| it.skip.is_some()).map(|it| it.current.key());
-        notes.extend(
-            skipped.map(|key| format!("`{key}` does not run, and what it has changed stays")),
-        );
+        notes.extend(skipped.map(|key| format!("a rollback neither runs nor undoes `{key}`")));
         Ok(Selection { targets, notes })
     }
 
