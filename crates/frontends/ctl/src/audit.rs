@@ -46,7 +46,7 @@ pub(crate) async fn run(settings: &Settings, args: AuditArgs) -> Outcome {
         Output::Json => printer.json(&list)?,
         Output::Yaml => printer.yaml(&list)?,
         Output::Name | Output::Table | Output::Wide => {
-            let mut table = Table::new(["TIME", "USER", "VIA", "RESULT", "REQUEST", "OBJECTS"]);
+            let mut table = Table::new(["TIME", "USER", "VIA", "RESULT", "ACTION", "OBJECTS"]);
             list.items.iter().for_each(|it| table.plain_row(row(it)));
             printer.table(&names::add_to(table, &client).await)?;
         }
@@ -87,27 +87,88 @@ fn row(entry: &AuditEntry) -> [String; 6] {
         401 | 403 => "denied",
         _ => "failed",
     };
-    let verb = match &*entry.method {
-        "PUT" | "PATCH" => "change ",
-        "DELETE" => "delete ",
-        "REVEAL" => "reveal ",
-        _ => "",
-    };
-    // Docker's ids are known by their beginning.
-    let parts = entry
-        .path
-        .trim_start_matches("/objects")
-        .split('/')
-        .skip(1)
-        .map(|it| it.get(..12).filter(|_| it.len() == 64).unwrap_or(it));
-    let request = format!("{verb}{}", parts.collect::<Vec<_>>().join("/"));
     let objects = if entry.objects.is_empty() { "-".to_owned() } else { entry.objects.join(" ") };
     [
         local_time(entry.time),
         entry.user.clone(),
         format!("{}@{}", entry.api, entry.node),
         result.to_owned(),
-        request,
+        action(&entry.method, &entry.path),
         objects,
     ]
+}
+
+/// Says in the words of commands what a request did. `-o json` has its path.
+fn action(method: &str, path: &str) -> String {
+    // Docker's ids are known by their beginning.
+    let short = |part| str::get(part, ..12).filter(|_| part.len() == 64).unwrap_or(part);
+    let parts: Vec<&str> = path.split('/').skip(1).map(short).collect();
+
+    match (method, &parts[..]) {
+        ("REVEAL", ["backup"]) => "create a cluster backup".to_owned(),
+        ("POST", ["apply", ..]) => "apply".to_owned(),
+        ("POST", ["take-overs"]) => "take over".to_owned(),
+        ("POST", ["operations" | "copies"]) => "operate on a volume".to_owned(),
+        ("POST", [kind @ ("users" | "tokens")]) => format!("create a {}", singular(kind)),
+        ("PUT", ["images", "pushed"]) => "push an image".to_owned(),
+        ("DELETE", ["images", "pushed"]) => "remove a pushed image".to_owned(),
+
+        ("PUT", ["replicas", group, name, "files"]) => format!("copy to {group}/{name}"),
+        (_, ["replicas", group, name, "files"]) => format!("copy from {group}/{name}"),
+        (_, ["replicas", group, name, "port"]) => format!("port-forward {group}/{name}"),
+        ("GET" | "POST", ["replicas" | "rollouts" | "jobs" | "gitops", group, name, verb]) => {
+            format!("{verb} {group}/{name}")
+        }
+
+        ("GET" | "POST", [kind, verb @ "create"]) => format!("{verb} a {}", singular(kind)),
+        ("GET" | "POST", [kind, name @ .., verb]) if !name.is_empty() => {
+            format!("{verb} {} {}", singular(kind), name.join("/"))
+        }
+        ("GET" | "POST", _) => parts.join(" "),
+
+        (_, ["objects", name @ ..]) => format!("{} {}", verb_of(method), name.join("/")),
+        (_, [kind, name @ ..]) => {
+            format!("{} {} {}", verb_of(method), singular(kind), name.join("/"))
+                .trim_end()
+                .to_owned()
+        }
+        (_, []) => method.to_owned(),
+    }
+}
+
+fn verb_of(method: &str) -> &'static str {
+    match method {
+        "DELETE" => "delete",
+        "REVEAL" => "reveal",
+        _ => "change",
+    }
+}
+
+fn singular(kind: &str) -> &str {
+    kind.strip_suffix('s').unwrap_or(kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::action;
+
+    #[test]
+    fn a_request_is_described_in_the_words_of_commands() {
+        let container = format!("/containers/{}/stop", "a".repeat(64));
+
+        for (method, path, expected) in [
+            ("GET", "/replicas/shop/shop-web-1/exec", "exec shop/shop-web-1"),
+            ("GET", "/replicas/shop/web/files", "copy from shop/web"),
+            ("POST", "/rollouts/shop/web/undo", "undo shop/web"),
+            ("POST", "/rollback", "rollback"),
+            ("POST", "/users", "create a user"),
+            ("REVEAL", "/objects/secret/shop/db", "reveal secret/shop/db"),
+            ("DELETE", "/nodes/node-2", "delete node node-2"),
+            ("PATCH", "/cluster/settings", "change cluster settings"),
+            ("POST", "/containers/create", "create a container"),
+            ("POST", &container, "stop container aaaaaaaaaaaa"),
+        ] {
+            assert_eq!(action(method, path), expected);
+        }
+    }
 }

@@ -111,7 +111,7 @@ impl Printer {
 }
 
 /// Replaces spaces with line breaks, so that no line but one with a single word exceeds `width`.
-fn wrapped(text: &str, indent: usize, width: usize) -> String {
+pub(super) fn wrapped(text: &str, indent: usize, width: usize) -> String {
     let (mut result, mut column) = (String::new(), 0);
 
     for (index, word) in text.split(' ').enumerate() {

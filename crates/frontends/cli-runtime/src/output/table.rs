@@ -4,13 +4,34 @@ use std::collections::BTreeMap;
 
 use comfy_table::{Cell, Color, ColumnConstraint, ContentArrangement, presets};
 
+use super::printer::wrapped;
+
 /// Maximum cell length. Longer cells are truncated.
 const MAX_CELL: usize = 60;
 
-/// A table with less room for each column is easier to read unwrapped, in a wider window.
-const MIN_COLUMN_WIDTH: usize = 10;
-/// The columns whose cells are pasted into other commands, and so never wrap.
-const NAME_COLUMNS: [&str; 6] = ["RESOURCE", "REPLICA", "PROJECT", "SERVICE", "NODE", "ID"];
+/// The columns that a narrow terminal does without, in this order.
+const SECONDARY_COLUMNS: [&str; 18] = [
+    "IMAGE STATE",
+    "ENGINE STATE",
+    "DIGEST",
+    "SERVICE IP",
+    "DEPS",
+    "ENGINE",
+    "ADDRESS",
+    "API",
+    "NETWORKS",
+    "VIA",
+    "JOINED",
+    "UP",
+    "TYPE",
+    "MOUNTED AT",
+    "AT",
+    "OF",
+    "IP",
+    "IMAGE",
+];
+/// The space between two columns.
+const GAP: usize = 2;
 
 /// Colour of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,8 +109,71 @@ impl Table {
         self.render_within(colours, None)
     }
 
-    /// Like [`render`](Self::render), but wraps cells where the table would be wider than a terminal.
+    /// Like [`render`](Self::render), but fits a terminal: it leaves out columns and says so, and wraps cells at spaces.
+    /// A word is never split, because names are pasted into other commands.
     pub fn render_within(&self, colours: bool, terminal_width: Option<u16>) -> String {
+        let Some(limit) = terminal_width.map(usize::from) else { return self.draw(colours, None) };
+        let (mut table, mut omitted) = (self.clone(), Vec::new());
+
+        while let Some(column) = table.dispensable_column(limit) {
+            let is_empty = table.is_empty_column(column);
+            let title = table.header.remove(column);
+            for row in table.rows.iter_mut().filter(|row| column < row.len()) {
+                row.remove(column);
+            }
+            omitted.extend((!is_empty).then_some(title));
+        }
+
+        let mut text = table.draw(colours, Some(limit));
+        if !omitted.is_empty() {
+            let note =
+                format!("Not shown: {}. Widen the window, or add `| cat`.", omitted.join(", "));
+            text.extend([&wrapped(&note, 0, limit), "\n"]);
+        }
+        text
+    }
+
+    fn column(&self, index: usize) -> impl Iterator<Item = &(String, CellColour)> {
+        self.rows.iter().filter_map(move |row| row.get(index))
+    }
+
+    fn is_empty_column(&self, index: usize) -> bool {
+        !self.rows.is_empty() && self.column(index).all(|(text, _)| text.is_empty() || text == "-")
+    }
+
+    /// Returns the width of a column, or its least width if it `wraps`. A header has one line, because the rule follows it.
+    fn column_width(&self, index: usize, wraps: bool) -> usize {
+        let cell_width = |(text, _): &(String, CellColour)| {
+            fit_cell(text).split(|it| wraps && it == ' ').map(|part| part.chars().count()).max()
+        };
+        self.column(index).filter_map(cell_width).fold(self.header[index].len(), usize::max)
+    }
+
+    fn width(&self, wraps: bool) -> usize {
+        let widths = (0..self.header.len()).map(|index| self.column_width(index, wraps) + GAP);
+        widths.sum::<usize>().saturating_sub(GAP)
+    }
+
+    /// Returns the column to leave out next, while the table is wider than `limit`.
+    fn dispensable_column(&self, limit: usize) -> Option<usize> {
+        if self.width(false) <= limit {
+            return None;
+        }
+        // The first two columns say what a row is about.
+        let others = || (2..self.header.len()).rev();
+        let named = |title: &&str| others().find(|index| self.header[*index] == *title);
+        let has_no_state = |index: &usize| {
+            self.header[*index] != "REASON"
+                && self.column(*index).all(|(_, colour)| *colour == CellColour::Plain)
+        };
+
+        others()
+            .find(|index| self.is_empty_column(*index))
+            .or_else(|| SECONDARY_COLUMNS.iter().find_map(named))
+            .or_else(|| others().find(has_no_state).filter(|_| self.width(true) > limit))
+    }
+
+    fn draw(&self, colours: bool, limit: Option<usize>) -> String {
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         if colours {
@@ -112,22 +196,26 @@ impl Table {
         let widths = table.column_max_content_widths();
         let mut width = widths.iter().map(|width| usize::from(*width) + 2).sum::<usize>() - 2;
 
-        let is_worth_wrapping = |limit: &u16| {
-            (self.header.len() * MIN_COLUMN_WIDTH..width).contains(&usize::from(*limit))
-        };
-        if let Some(limit) = terminal_width.filter(is_worth_wrapping) {
-            // The padding of the last column is not printed.
-            table.set_content_arrangement(ContentArrangement::Dynamic).set_width(limit + 2);
-            for (column, title) in table.column_iter_mut().zip(&self.header) {
-                // A header has one line, because the rule follows it.
-                let title_width = u16::try_from(title.len() + 2).unwrap_or(u16::MAX);
-                column.set_constraint(if NAME_COLUMNS.contains(title) {
-                    ColumnConstraint::ContentWidth
-                } else {
-                    ColumnConstraint::LowerBoundary(comfy_table::Width::Fixed(title_width))
-                });
+        if let Some(limit) = limit.filter(|limit| (self.width(true)..width).contains(limit)) {
+            // Each column gets its longest word, and then the narrow ones what they need to stay on one line.
+            let mut spare = limit - self.width(true);
+            let lacking =
+                |index: usize| self.column_width(index, false) - self.column_width(index, true);
+            let mut order: Vec<usize> = (0..self.header.len()).collect();
+            order.sort_by_key(|index| lacking(*index));
+
+            for index in order {
+                let more = lacking(index).min(spare);
+                spare -= more;
+                let cells =
+                    u16::try_from(self.column_width(index, true) + more + GAP).unwrap_or(u16::MAX);
+                if let Some(column) = table.column_mut(index) {
+                    column.set_constraint(ColumnConstraint::Absolute(comfy_table::Width::Fixed(
+                        cells,
+                    )));
+                }
             }
-            width = limit.into();
+            width = limit - spare;
         }
 
         let mut text = String::new();
@@ -184,6 +272,34 @@ mod tests {
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
         assert!(text.contains(name) && text.matches("word").count() == 11, "{text}");
         assert_eq!(table.render_within(false, Some(200)), table.render(false));
+    }
+
+    #[test]
+    fn on_a_narrow_terminal_secondary_columns_are_left_out_and_no_word_is_split() {
+        let mut table = Table::new([
+            "NODE",
+            "RESOURCE",
+            "PORTS",
+            "IMAGE STATE",
+            "ENGINE STATE",
+            "SMR STATE",
+            "IP",
+        ]);
+        let row = [
+            "node-1",
+            "containers/shop/shop-web-pre-1-1",
+            "*:8080->80/tcp",
+            "idle",
+            "created",
+            "depends_checking (2s)",
+            "-",
+        ];
+        table.plain_row(row.map(str::to_owned));
+
+        let text = table.render_within(false, Some(80));
+        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+        assert!([0, 1, 2, 5].iter().all(|index| text.contains(row[*index])), "{text}");
+        assert!(text.contains("\nNot shown: IMAGE STATE, ENGINE STATE. "), "{text}");
     }
 
     #[test]
