@@ -66,7 +66,7 @@ pub(super) async fn transfer(
         return Err(Failure::new(Code::NoLeader, message).hint("try again"));
     }
     let to = match &request.to {
-        Some(to) => Some(api.control.find_member(to)?.id),
+        Some(to) => Some(running_member(&api, to)?),
         None => None,
     };
     api.runtime.node.transfer(to).await?;
@@ -77,6 +77,24 @@ pub(super) async fn transfer(
         Err(_) => api.control.with_stale_reads(true).cluster_status().await?,
     };
     Ok(Json(status))
+}
+
+/// Writes pause during a transfer, so one that cannot succeed must not begin.
+fn running_member(api: &Api, name: &str) -> Result<u64, Failure> {
+    let member = api.control.find_member(name)?;
+
+    if api
+        .control
+        .node_health()?
+        .get(&member.id)
+        .is_some_and(|it| it.state == smr_model::Health::Down)
+    {
+        let message = format!("node `{}` is down, so it cannot become the leader", member.name);
+        return Err(
+            Failure::new(Code::Unavailable, message).hint("start it, or name another voter")
+        );
+    }
+    Ok(member.id)
 }
 
 pub(super) async fn settings(
