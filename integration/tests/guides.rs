@@ -140,6 +140,26 @@ fn a_healthy_and_a_crashing_project_look_as_the_guides_show() -> Result<()> {
 }
 
 #[test]
+fn status_names_replicas_on_one_node_and_its_advice_spreads_them() -> Result<()> {
+    const NOTE: &str = "smrctl status | grep 'on one node' || true";
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let cluster = Cluster::form(&rig, "")?;
+    let shell = Shell::new(&rig[1], &cluster[1])?;
+
+    shell.write("shop", SHOP)?;
+    shell.run("shop", "smrctl apply . --wait")?;
+    assert_eq!(shell.run(".", NOTE)?, "");
+
+    shell.run(".", "smrctl node drain n2 --wait; smrctl node uncordon n2")?;
+    shell.until(NOTE, "All replicas on one node: shop/web")?;
+
+    shell.run(".", "eval $(smrctl status | sed -n 's/.*to spread them: //p')")?;
+    shell
+        .until("smrctl ps | awk '/shop-web-[12] .*running/ {print $1}' | sort | xargs", "n1 n2")?;
+    shell.until(NOTE, "")
+}
+
+#[test]
 fn the_plan_of_a_take_over_looks_as_the_guide_shows() -> Result<()> {
     let Some(rig) = Rig::require(2) else { return Ok(()) };
     let cluster = Cluster::form(&rig, "")?;

@@ -74,7 +74,7 @@ impl Shell {
     }
 
     /// Waits until a script prints exactly this.
-    fn until(&self, script: &str, expected: &str) -> Result<()> {
+    pub(crate) fn until(&self, script: &str, expected: &str) -> Result<()> {
         wait(&format!("`{script}` to print `{expected}`"), LIMIT, || {
             let printed = self.attempt(".", script).map_err(|error| error.to_string())?.1;
             if printed == expected { Ok(()) } else { Err(printed) }

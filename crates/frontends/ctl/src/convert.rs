@@ -29,6 +29,11 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
     for warning in validate(&loaded.sources)? {
         settings.printer.note(format_args!("warning: {warning}"));
     }
+    if loaded.objects.iter().any(|(kind, _)| kind == "secret") {
+        settings.printer.note(
+            "warning: the definitions contain the values of secrets; do not share or commit them",
+        );
+    }
     let texts: Vec<String> = loaded.sources.iter().map(with_endpoint).collect();
     let Some(dir) = args.output else {
         settings.printer.text(&texts.join("---\n"))?;

@@ -141,7 +141,9 @@ async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs
         }
         None => {}
     }
-    for replica in &response.replicas {
+    // Scripts written for simplecontainer read these lines. On a terminal, the note above says more.
+    let is_explained = settings.printer.is_terminal() && response.generation.is_some();
+    for replica in response.replicas.iter().filter(|_| !is_explained) {
         settings.printer.line(format_args!(
             "proposed for action: {}/event/containers/{group}/{replica}",
             smr_model::DEFAULT_PREFIX

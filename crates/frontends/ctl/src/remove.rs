@@ -87,6 +87,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         })?;
         for key in &response.deleted {
             printer.line(match settings.persona {
+                _ if body.is_project => format!("{key}: removed"),
                 Persona::Smr => format!("object removed: {}", key.kind),
                 _ => format!("object proposed for deleting: {}", key.kind),
             })?;

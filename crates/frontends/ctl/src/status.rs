@@ -26,11 +26,11 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
     let (client, now) = (settings.client()?, Timestamp::now());
     let project = args.project.as_deref().or(settings.only_group.as_deref());
     let since = args.since.seconds(now);
-    let (facts, outage) = match read(&client.with_stale_reads(false), since).await {
+    let (facts, lacks_quorum) = match read(&client.with_stale_reads(false), since).await {
         Err(Error::Client(error)) if is_leaderless(&error) => {
-            (read(&client.with_stale_reads(true), since).await?, Some(error.to_string()))
+            (read(&client.with_stale_reads(true), since).await?, true)
         }
-        facts => (facts?, None),
+        facts => (facts?, false),
     };
     let selection = project
         .map(|text| Selection::new(settings, text, &facts.projects, &facts.replicas))
@@ -38,8 +38,9 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
     let mut report = Report::new(&facts, project.zip(selection.as_ref()));
 
     // This request has more to tell than the node's own list.
-    if let Some(reason) = outage {
-        let reason = format!("{reason}; the rest is what this node last knew");
+    if lacks_quorum {
+        let reason =
+            "start the voting nodes that are down; the rest is what this node last knew".to_owned();
         report.problems.retain(|problem| problem.object != "cluster");
         report.problems.insert(
             0,
@@ -200,6 +201,10 @@ fn print(
             "Data without a backup: {} (`smrctl volume ls`)",
             list(&report.without_backup)
         ))?;
+    }
+    if !report.on_one_node.is_empty() {
+        line(format!("All replicas on one node: {}", list(&report.on_one_node)))?;
+        printer.line("  to spread them: smrctl cluster settings rebalance=continuous")?;
     }
     if let Some(note) = &report.unnotified {
         line(format!("Note: {note}"))?;

@@ -161,7 +161,7 @@ fn question(machines: &[Machine], deletes_volumes: bool) -> String {
         "No volume is deleted."
     };
     format!(
-        "A cluster that loses all its nodes is deleted, with its definitions and secrets.\n\
+        "If no other node remains, the cluster is deleted too, with its definitions and secrets.\n\
          {disks}{volumes}\nRemove {}?",
         names.join(", ")
     )

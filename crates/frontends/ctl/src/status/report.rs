@@ -53,6 +53,8 @@ pub(super) struct Report {
     /// Their names by state.
     pub(super) nodes: BTreeMap<&'static str, Vec<String>>,
     pub(super) without_backup: Vec<String>,
+    /// The services whose replicas all run on one node, although another is ready.
+    pub(super) on_one_node: Vec<String>,
     /// Which failures nobody would be notified of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unnotified: Option<String>,
@@ -163,6 +165,7 @@ impl Report {
             items,
             nodes,
             without_backup: without_backup.into_iter().collect(),
+            on_one_node: view.on_one_node(),
             unnotified: facts.unnotified.clone(),
             is_unknown,
         }
@@ -189,6 +192,29 @@ impl View<'_> {
             .get(&(group, name.to_owned()))
             .cloned()
             .unwrap_or_else(|| format!("{group}/{name}"))
+    }
+
+    /// Replicas do not return to a node that has failed, and several of them look like more safety than they are.
+    fn on_one_node(&self) -> Vec<String> {
+        let Facts { nodes, replicas, volumes, .. } = self.facts;
+        if nodes.iter().filter(|node| node_state(node) == "ready").count() < 2 {
+            return Vec::new();
+        }
+
+        let mut places = BTreeMap::<String, Vec<u64>>::new();
+        for ReplicaStatus { key, node_id, .. } in
+            replicas.iter().filter(|it| it.state == ReplicaState::Running)
+        {
+            if self.includes(&key.group, &key.name) {
+                places.entry(self.service(&key.group, &key.name)).or_default().push(*node_id);
+            }
+        }
+        for volume in volumes {
+            places.remove(&self.service(&volume.group, &volume.replica));
+        }
+
+        places.retain(|_, nodes| nodes.len() > 1 && nodes.iter().all(|node| *node == nodes[0]));
+        places.into_keys().collect()
     }
 
     fn problems(&self) -> Vec<Problem> {
@@ -286,7 +312,7 @@ impl View<'_> {
             let text = format!(
                 "{errors} of {requests} requests got a 5xx status, between {} and {}",
                 local_time(first),
-                local_time(last)
+                local_time(last.min(self.facts.now))
             );
             // Listed at the end of their first period, errors follow the release that caused them.
             let first =

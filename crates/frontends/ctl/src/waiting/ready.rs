@@ -198,7 +198,7 @@ async fn explain_failure(
     if replica.state == ReplicaState::Failed && wait.is_new_step(replica) {
         let step = replica.key.object().short();
         printer.note(format_args!(
-            "note: the services keep their previous release; `smrctl run {step} -- COMMAND` has the new image, \
+            "note: the new release has not started; `smrctl run {step} -- COMMAND` has the new image, \
              and the next apply repeats the step"
         ));
     }
