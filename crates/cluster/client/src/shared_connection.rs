@@ -125,10 +125,18 @@ async fn open(url: String, tls: Arc<ClientConfig>, limit: Duration) -> Result<Li
     builder
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
-    let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
+    let handshake = builder.handshake(TokioIo::new(stream)).await;
+    let (sender, connection) = handshake.map_err(|error| first_cause(&tls_error, error))?;
 
     tokio::spawn(async move { drop(connection.await) });
     Ok(Link { sender, tls_error })
+}
+
+fn first_cause(tls_error: &OnceLock<rustls::Error>, error: hyper::Error) -> Cause {
+    match tls_error.get() {
+        Some(tls_error) => tls_error.clone().into(),
+        None => error.into(),
+    }
 }
 
 impl Turn<'_> {
@@ -148,10 +156,7 @@ impl Turn<'_> {
                 self.unanswered = None;
                 Ok(response)
             }
-            Err(error) => Err(match self.link.tls_error.get() {
-                Some(tls_error) => tls_error.clone().into(),
-                None => error.into(),
-            }),
+            Err(error) => Err(first_cause(&self.link.tls_error, error)),
         }
     }
 }
@@ -194,17 +199,33 @@ impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
+impl<S: AsyncRead + Unpin> Observed<S> {
+    /// A write fails if the node has closed the connection already. Its reason is then still to be read.
+    fn explained<T>(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        written: io::Result<T>,
+    ) -> Poll<io::Result<T>> {
+        if written.is_err() {
+            let _ = ready!(self.poll_read(cx, &mut ReadBuf::new(&mut [0])));
+        }
+        Poll::Ready(written)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Observed<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes));
+        self.explained(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let written = ready!(Pin::new(&mut self.stream).poll_flush(cx));
+        self.explained(cx, written)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
