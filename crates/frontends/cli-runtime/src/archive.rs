@@ -99,7 +99,7 @@ pub fn unpack(reader: impl Read, destination: &Path, is_contents: bool) -> io::R
                 return Err(io::ErrorKind::IsADirectory.into());
             }
             EntryType::Regular | EntryType::GNUSparse | EntryType::Symlink => {
-                drop(entry.unpack(path)?)
+                unpack_whole(&mut entry, &path)?
             }
             // Skip devices and pipes.
             _ => {}
@@ -110,6 +110,14 @@ pub fn unpack(reader: impl Read, destination: &Path, is_contents: bool) -> io::R
         fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o777))?;
     }
     Ok(())
+}
+
+/// Writes a file under another name first, so that an interrupted copy does not destroy the one that it replaces.
+fn unpack_whole(entry: &mut tar::Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
+    let partial = path.with_file_name(format!("smr-partial-{}", std::process::id()));
+
+    let written = entry.unpack(&partial).and_then(|_| fs::rename(&partial, path));
+    written.inspect_err(|_| drop(fs::remove_file(&partial)))
 }
 
 /// Returns a relative path without `.`, and rejects `..`.
@@ -127,6 +135,20 @@ fn outside(name: &Path) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_archive_that_ends_early_leaves_the_earlier_file_alone() {
+        let temp = tempfile::tempdir().unwrap();
+        let (source, target) = (temp.path().join("source"), temp.path().join("target"));
+        fs::write(&source, [1; 4096]).unwrap();
+        fs::write(&target, "precious").unwrap();
+        let mut bytes = Vec::new();
+        pack(&mut bytes, &source, Path::new("file")).unwrap();
+
+        unpack(&bytes[..2000], &target, false).unwrap_err();
+        assert_eq!(fs::read_to_string(&target).unwrap(), "precious");
+        assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 2);
+    }
 
     #[test]
     fn a_tree_goes_into_a_directory_or_takes_a_new_name() {
