@@ -65,6 +65,7 @@ mod rollbacks;
 mod rollouts;
 mod secrets;
 mod seeds;
+mod sessions;
 mod shared_storage;
 mod shipping;
 mod shop;

@@ -47,6 +47,7 @@ const CI_AREAS: &[&str] = &[
     "rig",
     "rollbacks",
     "rollouts",
+    "sessions",
     "shop",
     "upgrade_released",
     "usage",

@@ -97,6 +97,12 @@ impl Gitops {
                         Vec::new(),
                     )
                 })?;
+                if smr_pack::is_compose(&text) {
+                    let message = format!(
+                        "`{file}` is a Compose file, and only definitions can be patched; edit it with Git"
+                    );
+                    return Err(Failure::definitions(ReasonCode::Edit, message, Vec::new()).into());
+                }
                 edited_file.bytes = edit(&text, &request.object, &request.patch)
                     .map_err(|why| {
                         Failure::definitions(

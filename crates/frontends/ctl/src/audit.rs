@@ -116,7 +116,8 @@ fn action(method: &str, path: &str) -> String {
         ("PUT", ["replicas", group, name, "files"]) => format!("copy to {group}/{name}"),
         (_, ["replicas", group, name, "files"]) => format!("copy from {group}/{name}"),
         (_, ["replicas", group, name, "port"]) => format!("port-forward {group}/{name}"),
-        ("GET" | "POST", ["replicas" | "rollouts" | "jobs" | "gitops", group, name, verb]) => {
+        (_, ["jobs", group, name, job]) => format!("run or cancel job {group}/{name}/{job}"),
+        ("GET" | "POST", ["replicas" | "rollouts" | "gitops", group, name, verb]) => {
             format!("{verb} {group}/{name}")
         }
 

@@ -102,7 +102,19 @@ async fn forward_io(settings: &Settings, exec: Exec, query: &ExecQuery) -> Outco
         Err(err) = sending => Err(err),
     };
     drop(raw);
+
+    // Compose forwards input by default, so its users would take an import that read nothing for a success.
+    if !with_input && has_unread_input() {
+        settings
+            .printer
+            .note("warning: standard input was not sent to the command; add `-i` to send it");
+    }
     result
+}
+
+fn has_unread_input() -> bool {
+    let input = io::stdin();
+    !input.is_terminal() && rustix::io::ioctl_fionread(&input).is_ok_and(|bytes| bytes > 0)
 }
 
 /// Converts an exit code. Codes that do not fit in a byte become 255.
@@ -124,6 +136,9 @@ fn streams(args: &ExecArgs, stdin: bool, stdout: bool) -> Result<Streams, Error>
             "`-t` requires a terminal, but standard input is not one",
             "omit `-t`; `-i` alone forwards standard input",
         ));
+    }
+    if args.no_tty {
+        return Ok(Streams { input: true, tty: false });
     }
     let terminal = stdin && stdout;
     let shell = args.command.is_none() && args.words.is_empty();

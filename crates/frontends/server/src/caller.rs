@@ -91,6 +91,11 @@ pub(crate) struct StreamEnd {
     stop: CancellationToken,
 }
 
+/// Returns the error that ends a stream because its node stops.
+pub(crate) fn stopping() -> ApiError {
+    ApiError::new(Code::Unavailable, "the node is stopping").hint("connect again")
+}
+
 impl StreamEnd {
     pub(crate) fn new(caller: Caller, stop: CancellationToken) -> Self {
         Self { caller, stop }
@@ -105,8 +110,14 @@ impl StreamEnd {
         }
     }
 
+    /// Resolves like [`wait`](Self::wait), with an error for a user also when the server stops. Other nodes resume by themselves.
+    pub(crate) async fn wait_explained(self) -> Option<ApiError> {
+        let is_user = !self.caller.role().is_node();
+        self.wait().await.or_else(|| is_user.then(stopping))
+    }
+
     /// Resolves like [`wait`](Self::wait), with the reason as text.
     pub(crate) async fn reason(self) -> String {
-        self.wait().await.map_or_else(|| "the node is stopping".to_owned(), |error| error.message)
+        self.wait().await.unwrap_or_else(stopping).message
     }
 }

@@ -89,13 +89,13 @@ pub(crate) fn typed(status: StatusCode, media: &'static str, body: Body) -> Resp
 /// Yields the items until `end` fires. If it gives a reason, that is the last item.
 fn until<T>(
     items: impl Stream<Item = T> + Send + 'static,
-    end: StreamEnd,
+    end: impl Future<Output = Option<ApiError>> + Send + 'static,
     last: fn(ApiError) -> T,
 ) -> impl Stream<Item = T> + Send + 'static
 where
     T: Send + 'static,
 {
-    let state = Some((items.boxed(), Box::pin(end.wait())));
+    let state = Some((items.boxed(), Box::pin(end)));
     stream::unfold(state, move |state| async move {
         let (mut items, mut end) = state?;
         tokio::select! {
@@ -111,7 +111,7 @@ pub(crate) fn lines(
     items: impl Stream<Item = StreamItem> + Send + 'static,
     end: StreamEnd,
 ) -> Response {
-    let lines = until(items, end, StreamItem::Error).map(|item| {
+    let lines = until(items, end.wait(), StreamItem::Error).map(|item| {
         let mut line = serde_json::to_vec(&item).expect("wire types always serialize to JSON");
         line.push(b'\n');
         Ok::<_, Infallible>(Bytes::from(line))
@@ -138,14 +138,15 @@ pub(crate) fn encoded_frames(
     end: StreamEnd,
 ) -> Response {
     let frames = chunks.map(|chunk| chunk.unwrap_or_else(error_frame));
-    let frames = until(frames, end, error_frame).map(Ok::<_, Infallible>);
+    // A log also ends with its container, and a reader must be able to tell the two apart.
+    let frames = until(frames, end.wait_explained(), error_frame).map(Ok::<_, Infallible>);
     typed(StatusCode::OK, routes::MULTIPLEXED, Body::from_stream(frames))
 }
 
 /// Streams text until the stream ends or the caller loses access.
 pub(crate) fn text(chunks: impl Stream<Item = Bytes> + Send + 'static, end: StreamEnd) -> Response {
     let last = |error: ApiError| Bytes::from(format!("({error})\n"));
-    let chunks = until(chunks, end, last).map(Ok::<_, Infallible>);
+    let chunks = until(chunks, end.wait(), last).map(Ok::<_, Infallible>);
     typed(StatusCode::OK, "text/plain; charset=utf-8", Body::from_stream(chunks))
 }
 

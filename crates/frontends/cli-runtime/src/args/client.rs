@@ -526,6 +526,9 @@ pub struct ExecArgs {
     /// Allocate a terminal; `-it` also attaches standard input
     #[arg(short, long)]
     pub tty: bool,
+    /// Attach standard input without a terminal, as `docker compose exec -T` does
+    #[arg(short = 'T', long = "no-tty", conflicts_with = "tty")]
+    pub no_tty: bool,
     /// Run as this user
     #[arg(short, long, value_name = "USER", default_value = "", hide_default_value = true)]
     pub user: String,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use smr_cli_runtime::settings::Settings;
-use smr_client::{Client, Options};
+use smr_client::Client;
 use smr_dashboard::{ApiCluster, ClusterSession, Contexts, to_api_error};
 use smr_pki::ContextStore;
 use smr_wire::{ApiError, Code};
@@ -31,7 +31,8 @@ impl Contexts for UserContexts {
     fn open(&self, name: &str) -> Result<ClusterSession, ApiError> {
         let context = self.store.get(name).map_err(|err| context_error(&err))?;
         let credentials = context.credentials().map_err(|err| context_error(&err))?;
-        let client = Client::new(&context, Options::default()).map_err(to_api_error)?;
+        let client = Client::with_failover(&context, self.store.other_nodes(&context), |_, _| {})
+            .map_err(to_api_error)?;
         let user = credentials.identity();
         Ok(ClusterSession {
             cluster: Arc::new(ApiCluster(client)),

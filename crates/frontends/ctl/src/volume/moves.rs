@@ -137,7 +137,7 @@ pub(super) async fn discard(
     let what =
         format!("the {} copy of `{}` on {}", copy.state, copy.sources.join("`, `"), copy.node);
     if !yes {
-        confirm(settings, &format!("Delete {what}, which has {}?", moment(&copy)))?;
+        confirm(settings, &format!("Delete {what}, which has the data of {}?", moment(&copy)))?;
     }
     client.change_copy(&CopyRequest { dry_run: false, ..request }).await?;
     let is_pending = |it: &CopyView| {

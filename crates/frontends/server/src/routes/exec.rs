@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use super::replicas::ReplicaPath;
 use crate::{
     api::Api,
-    caller::{Caller, StreamEnd},
+    caller::{Caller, StreamEnd, stopping},
     extract::{Path, Query},
     respond::Failure,
 };
@@ -103,9 +103,7 @@ async fn run(socket: WebSocket, session: ExecSession, end: StreamEnd) {
     let (mut sink, source) = socket.split();
     let last = tokio::select! {
         biased;
-        reason = end.wait() => Some(ExecControl::Error(reason.unwrap_or_else(|| {
-            ApiError::new(Code::Unavailable, "the node is stopping").hint("connect again later")
-        }))),
+        reason = end.wait() => Some(ExecControl::Error(reason.unwrap_or_else(stopping))),
         last = relay(&mut sink, source, session) => last,
     };
     let Some(last) = last else { return };
