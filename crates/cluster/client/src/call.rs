@@ -165,6 +165,16 @@ fn escape(text: &str) -> String {
     }
 }
 
+/// Returns the request that opens the websocket of a route as a stream of HTTP/2.
+pub(crate) fn websocket_request(url: &reqwest::Url) -> http::Result<http::Request<reqwest::Body>> {
+    http::Request::builder()
+        .method(http::Method::CONNECT)
+        .uri(url.as_str())
+        .extension(hyper::ext::Protocol::from_static("websocket"))
+        .header(header::SEC_WEBSOCKET_VERSION, "13")
+        .body(reqwest::Body::default())
+}
+
 #[cfg(test)]
 mod tests {
     use smr_wire::endpoints::{CHANGE_ROLLOUT, GET_OBJECT, READ_LOGS};

@@ -7,7 +7,6 @@ use futures_util::{
     SinkExt as _, StreamExt as _,
     stream::{BoxStream, SplitSink, SplitStream},
 };
-use http::{Method, Request, header::SEC_WEBSOCKET_VERSION};
 use hyper_util::rt::TokioIo;
 use smr_wire::{Endpoint, ExecControl, ExecQuery, PortQuery, Resize, content::Binary, endpoints};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -18,6 +17,7 @@ use tokio_tungstenite::{
 
 use crate::{
     Client, Error, LogSource,
+    call::websocket_request,
     connection::{Transport, parse_error_body, rebased},
     dial::dial,
     error::{Cause, transport_error},
@@ -120,12 +120,7 @@ impl Client {
         let lost = |err: Cause| transport_error(self.url(), err, false);
         let turn = self.turn(shared).await?;
 
-        let request = Request::builder()
-            .method(Method::CONNECT)
-            .uri(rebased(url, turn.url()).as_str())
-            .extension(hyper::ext::Protocol::from_static("websocket"))
-            .header(SEC_WEBSOCKET_VERSION, "13")
-            .body(reqwest::Body::default());
+        let request = websocket_request(&rebased(url, turn.url()));
         let response = match turn.send(request.map_err(|err| lost(err.into()))?).await {
             Err(err) if is_malformed(&*err) => return Ok(None),
             response => response.map_err(lost)?,

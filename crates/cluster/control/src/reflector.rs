@@ -127,7 +127,7 @@ impl Reflector {
                 Some(Ok(mut batch)) => {
                     let withheld = self.withheld();
                     if !withheld.is_empty() {
-                        let visible = batch.events.iter().filter(|it| !withheld.hides(&it.kv.key));
+                        let visible = batch.events.iter().filter(|it| !withheld.hides(&it.kv));
                         batch.events = visible.cloned().collect();
                     }
                     return Change::One(batch);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use smr_keyspace::{ASSIGNMENTS, OBJECTS};
-use smr_model::{Kind, ObjectKey};
+use smr_model::ObjectKey;
 use smr_state::KeyValue;
 use tokio::sync::watch;
 
@@ -18,21 +18,14 @@ pub struct Withheld(Arc<[ObjectKey]>);
 
 impl Withheld {
     /// Returns whether a row is one of these objects, or assigns one of their replicas.
-    pub(crate) fn hides(&self, row: &str) -> bool {
-        self.0.iter().any(|object| {
-            let is_assignment = || {
-                ASSIGNMENTS
-                    .parse(row)
-                    .is_some_and(|it| it.group == object.group && it.name == object.name)
-            };
-            OBJECTS.key(object).range().contains(row)
-                || (object.kind == Kind::Containers && is_assignment())
-        })
+    pub(crate) fn hides(&self, row: &KeyValue) -> bool {
+        let object = || OBJECTS.key_of(row).or_else(|| Some(ASSIGNMENTS.key_of(row)?.object()));
+        !self.is_empty() && object().is_some_and(|object| self.0.contains(&object))
     }
 
     /// Removes the rows of these objects from a listing.
     pub fn remove_from(&self, rows: &mut Vec<KeyValue>) {
-        rows.retain(|row| !self.hides(&row.key));
+        rows.retain(|row| !self.hides(row));
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -101,7 +101,7 @@ impl Gitops {
                     let message = format!(
                         "`{file}` is a Compose file, and only definitions can be patched; edit it with Git"
                     );
-                    return Err(Failure::definitions(ReasonCode::Edit, message, Vec::new()).into());
+                    return Err(Failure::definitions(ReasonCode::Edit, message, Vec::new()));
                 }
                 edited_file.bytes = edit(&text, &request.object, &request.patch)
                     .map_err(|why| {
