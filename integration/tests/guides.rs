@@ -1,6 +1,6 @@
 //! The output that guides show is what their commands print.
 
-use std::{fs, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
 use smr_integration::{Cluster, Rig, wait};
@@ -85,7 +85,7 @@ fn no_other_guide_shows_output() -> Result<()> {
     for entry in fs::read_dir("../docs")? {
         let name = entry?.file_name().into_string().unwrap();
         // The list of commands is generated from their help.
-        if name.ends_with(".md") && name != "cli.md" {
+        if Path::new(&name).extension().is_some_and(|it| it == "md") && name != "cli.md" {
             let known =
                 WITH_OUTPUT.iter().find(|(guide, _)| *guide == name).map_or(0, |(_, count)| *count);
             let blocks = fs::read_to_string(format!("../docs/{name}"))?.matches("```text").count();
