@@ -362,14 +362,14 @@ async fn serve(
         owner: owner.clone(),
     };
     let is_clear = cleanup.clear_early().await;
-    let retreats =
-        smr_runtime::Retreats::load(&control, &config.data.dir).map_err(anyhow::Error::msg)?;
+    let local_undos =
+        smr_runtime::LocalUndos::load(&control, &config.data.dir).map_err(anyhow::Error::msg)?;
     let (workloads, listeners) = Workloads::start(config, &control, &peer_network, owner).await?;
     let controllers = Controllers::new(config, &control)?;
     let (engine_info, info) = watch::channel(EngineInfo::default());
     let (runtime, take_overs) = runtime::assemble(
         config,
-        (&control, retreats),
+        (&control, local_undos),
         &identity,
         &peer_network,
         program,

@@ -152,10 +152,13 @@ pub fn take_over(
 
     while stored.phase.is_active() {
         let record = stored.clone();
-        let is_retreating = !has_quorum && record.can_retreat(may_be_applied);
+        let is_local_undo = !has_quorum && record.can_undo_locally(may_be_applied);
         may_be_applied |= has_quorum && record.phase == TakeOverPhase::Starting;
-        let batches =
-            if is_retreating { record.retreat_batches(may_be_applied) } else { record.batches() };
+        let batches = if is_local_undo {
+            record.local_undo_batches(may_be_applied)
+        } else {
+            record.batches()
+        };
         let mut errors = Vec::new();
         let (mut has_crashed, mut is_abandoned) = (false, false);
 
@@ -168,7 +171,7 @@ pub fn take_over(
             match mishap {
                 Some(Mishap::PowerCut) => host.lose_power(),
                 Some(Mishap::CutOff) => has_quorum = false,
-                Some(Mishap::Error) if !record.waits_for_engines() && !is_retreating => {
+                Some(Mishap::Error) if !record.waits_for_engines() && !is_local_undo => {
                     errors.push("injected".to_owned())
                 }
                 _ => {}
@@ -176,7 +179,7 @@ pub fn take_over(
             host.check_not_both()?;
 
             has_crashed = matches!(mishap, Some(Mishap::Kill | Mishap::PowerCut));
-            is_abandoned = !has_quorum && !is_retreating && record.waits_for_cluster();
+            is_abandoned = !has_quorum && !is_local_undo && record.waits_for_cluster();
             if has_crashed
                 || is_abandoned
                 || (!errors.is_empty() && !record.continues_after_errors())
@@ -187,11 +190,11 @@ pub fn take_over(
 
         if has_crashed {
             may_be_applied = true;
-            if host.is_withheld { stored.retreat() } else { stored.interrupt() }
-        } else if is_retreating {
+            if host.is_withheld { stored.begin_local_undo() } else { stored.interrupt() }
+        } else if is_local_undo {
             host.check(host.old == [Some(UNTOUCHED); 2], "nothing runs without a quorum")?;
             has_quorum = true;
-            stored.retreat();
+            stored.begin_local_undo();
         } else if !is_abandoned {
             stored.advance(errors);
         }

@@ -34,5 +34,5 @@ pub use registries::EngineRegistries;
 pub use replicas::AllReplicas;
 pub use repositories::NodeRepositories;
 pub use state::RunningNode;
-pub use take_overs::{NodeTakeOvers, Retreats};
+pub use take_overs::{LocalUndos, NodeTakeOvers};
 pub use usage::UsageSampler;

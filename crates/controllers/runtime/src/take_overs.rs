@@ -4,8 +4,8 @@
 
 mod commands;
 mod engine;
+mod local_undos;
 mod planning;
-mod retreats;
 mod runner;
 
 use std::{
@@ -22,7 +22,7 @@ use smr_takeover::{Plan, Refusal, TakeOver};
 use smr_wire::{ApiError, ApplyQuery, TakeOverPhase, TakeOverRequest, TakeOverView};
 use tokio::sync::Notify;
 
-pub use self::retreats::Retreats;
+pub use self::local_undos::LocalUndos;
 use self::runner::{Release, Runner};
 use crate::other_nodes::{OtherNodes, forwarded_error};
 
@@ -32,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct NodeTakeOvers {
     others: OtherNodes,
-    retreats: Retreats,
+    local_undos: LocalUndos,
     /// Tells that a task has ended.
     ended: Arc<Notify>,
     /// The names of those that a task of this process works on.
@@ -67,8 +67,8 @@ fn in_progress(name: &str) -> ApiError {
 
 impl NodeTakeOvers {
     /// Creates it. Run [`resume`](Self::resume) beside it.
-    pub fn new(others: OtherNodes, retreats: Retreats) -> Self {
-        Self { others, retreats, ended: Arc::default(), running: Arc::default() }
+    pub fn new(others: OtherNodes, local_undos: LocalUndos) -> Self {
+        Self { others, local_undos, ended: Arc::default(), running: Arc::default() }
     }
 
     fn control(&self) -> &Control {
@@ -114,19 +114,19 @@ impl NodeTakeOvers {
             self.runner(record, Actor::node(control.node_name()), None).resume(claim);
         }
 
-        for name in self.retreats.names() {
+        for name in self.local_undos.names() {
             let stored = control.take_over(&name).map_err(|error| error.to_string())?;
             if stored
                 .is_none_or(|(record, _)| is_undone(&record) || record.runner != control.node_id())
             {
-                self.retreats.remove(&name)?;
+                self.local_undos.remove(&name)?;
             }
         }
         Ok(())
     }
 
     fn runner(&self, record: TakeOver, actor: Actor, release: Option<Release>) -> Runner {
-        let (control, retreats) = (self.control().clone(), self.retreats.clone());
+        let (control, local_undos) = (self.control().clone(), self.local_undos.clone());
         Runner {
             control,
             record,
@@ -134,7 +134,7 @@ impl NodeTakeOvers {
             actor,
             may_be_applied: release.is_none(),
             release,
-            retreats,
+            local_undos,
         }
     }
 
@@ -142,8 +142,8 @@ impl NodeTakeOvers {
     fn abandoned(&self, name: &str) -> Result<Option<TakeOver>, Error> {
         let control = self.control();
         let Some((record, _)) = control.take_over(name).ok().flatten() else { return Ok(None) };
-        // After a power cut, the node may have retreated from a take-over that the cluster knows as complete.
-        let is_unfinished = if self.retreats.contains(name) {
+        // After a power cut, the node may have undone a take-over that the cluster knows as complete.
+        let is_unfinished = if self.local_undos.contains(name) {
             !is_undone(&record)
         } else {
             record.phase.is_active()

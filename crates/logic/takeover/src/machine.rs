@@ -11,7 +11,8 @@
 //! The runner stores a phase before its first command. After a crash it resumes with [`TakeOver::interrupt`].
 //!
 //! Storing needs a quorum, and a site must not stay down for the lack of one. A runner that is cut off therefore
-//! [retreats](TakeOver::retreat_batches): it brings the old containers back alone, and goes on at `Removing` later.
+//! makes a [local undo](TakeOver::local_undo_batches): it starts the old containers again without the cluster. Once the
+//! quorum is back, it continues with the phase `Removing`.
 
 use smr_wire::TakeOverPhase as Phase;
 
@@ -130,19 +131,19 @@ impl TakeOver {
 
     /// Returns whether the old containers can return without a quorum. Once the definitions `may_be_applied`, a
     /// replica on another node may have the data open, and only the cluster can stop that one.
-    pub fn can_retreat(&self, may_be_applied: bool) -> bool {
+    pub fn can_undo_locally(&self, may_be_applied: bool) -> bool {
         let is_undecided = self.phase.is_active() && self.phase != Phase::Finishing;
         is_undecided && (!may_be_applied || self.nodes() == [self.runner].into())
     }
 
     /// Returns the commands that bring the old containers back without a quorum. None may follow an error.
-    pub fn retreat_batches(&self, may_be_applied: bool) -> Vec<Vec<Command<'_>>> {
+    pub fn local_undo_batches(&self, may_be_applied: bool) -> Vec<Vec<Command<'_>>> {
         let withholding = may_be_applied.then(|| vec![Command::WithholdObjects]);
         withholding.into_iter().chain(self.batches_of(Phase::Restoring)).collect()
     }
 
-    /// Enters the way back from any phase, because the runner retreats or has done so.
-    pub fn retreat(&mut self) {
+    /// Enters the way back from any phase, before or after a local undo.
+    pub fn begin_local_undo(&mut self) {
         let error = "the node that carried it out lost the quorum".to_owned();
         if !self.errors.contains(&error) {
             self.errors.push(error);

@@ -10,8 +10,8 @@ use smr_control::{Control, Runtime};
 use smr_engine::EngineInfo;
 use smr_pki::ensure_private_dir;
 use smr_runtime::{
-    AllReplicas, LeadersReceivers, NodeHistory, NodeImages, NodePrograms, NodeRepositories,
-    NodeTakeOvers, OtherNodes, PeerImages, Retreats, RunningNode, UsageSampler,
+    AllReplicas, LeadersReceivers, LocalUndos, NodeHistory, NodeImages, NodePrograms,
+    NodeRepositories, NodeTakeOvers, OtherNodes, PeerImages, RunningNode, UsageSampler,
 };
 use smr_upgrade::Program;
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ use crate::{cluster::PeerNetwork, identity::Identity, online_backup::OnlineBacku
 
 pub(super) fn assemble(
     config: &Config,
-    (control, retreats): (&Control, Retreats),
+    (control, local_undos): (&Control, LocalUndos),
     identity: &Arc<Identity>,
     peer_network: &PeerNetwork,
     program: &Arc<Program>,
@@ -51,7 +51,7 @@ pub(super) fn assemble(
     let applied = peer_network.dns_revisions.get().cloned();
     let take_responses =
         move || applied.iter().flat_map(smr_network::AppliedRevisions::take_responses).collect();
-    let take_overs = NodeTakeOvers::new(others.clone(), retreats);
+    let take_overs = NodeTakeOvers::new(others.clone(), local_undos);
     let runtime = Runtime {
         take_overs: Arc::new(take_overs.clone()),
         history: Arc::new(NodeHistory::start(

@@ -358,7 +358,7 @@ impl Runner {
     }
 
     async fn withhold_objects(&self) -> Result {
-        self.retreats.add(&self.record).map_err(Failure::Refused)?;
+        self.local_undos.add(&self.record).map_err(Failure::Refused)?;
 
         while self.has_replica_container().await? {
             sleep(POLL_INTERVAL).await;

@@ -9,7 +9,7 @@ use smr_takeover::{Command, TakeOver};
 use smr_wire::TakeOverPhase;
 use tokio::time::{Instant, sleep};
 
-use super::{Claim, Retreats, engine::Failure};
+use super::{Claim, LocalUndos, engine::Failure};
 
 /// For how long a command is repeated. An engine frees names, ports and networks a moment after it has answered.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -35,7 +35,7 @@ pub(super) struct Runner {
     pub(super) release: Option<Release>,
     /// False only while this process knows that it has not sent the definitions.
     pub(super) may_be_applied: bool,
-    pub(super) retreats: Retreats,
+    pub(super) local_undos: LocalUndos,
 }
 
 /// The quorum has been lost for too long, and the old containers can return without it.
@@ -69,7 +69,7 @@ impl Runner {
             outcome = match outcome {
                 Ok(true) if self.record.phase.is_active() => self.step().await,
                 Ok(_) => return,
-                Err(CutOff) => Ok(self.retreat().await),
+                Err(CutOff) => Ok(self.undo_locally().await),
             };
         }
     }
@@ -77,8 +77,8 @@ impl Runner {
     /// Makes an abandoned record this node's. Returns `false` if the cluster has a later one than the local copy had.
     async fn adopt(&mut self, abandoned: &TakeOver) -> Result<bool, CutOff> {
         self.record.runner = self.control.node_id();
-        if self.retreats.contains(&self.record.name) {
-            self.record.retreat();
+        if self.local_undos.contains(&self.record.name) {
+            self.record.begin_local_undo();
         } else {
             self.record.interrupt();
         }
@@ -123,9 +123,9 @@ impl Runner {
     }
 
     /// Brings the old containers back, and tells the cluster once it can be reached.
-    async fn retreat(&mut self) -> bool {
-        self.record.retreat();
-        let errors = self.run_batches(self.record.retreat_batches(self.may_be_applied)).await;
+    async fn undo_locally(&mut self) -> bool {
+        self.record.begin_local_undo();
+        let errors = self.run_batches(self.record.local_undo_batches(self.may_be_applied)).await;
         tracing::warn!(
             self.record.name,
             ?errors,
@@ -137,7 +137,7 @@ impl Runner {
     }
 
     async fn unless_cut_off<T>(&self, work: impl Future<Output = T>) -> Result<T, CutOff> {
-        if !self.record.can_retreat(self.may_be_applied) {
+        if !self.record.can_undo_locally(self.may_be_applied) {
             return Ok(work.await);
         }
 

@@ -18,13 +18,13 @@ type Objects = BTreeMap<String, Vec<ObjectKey>>;
 
 /// By the name of a take-over, the objects that this node withholds.
 #[derive(Clone)]
-pub struct Retreats {
+pub struct LocalUndos {
     control: Control,
     file: PathBuf,
     objects: Arc<Mutex<Objects>>,
 }
 
-impl Retreats {
+impl LocalUndos {
     /// Reads them from the data directory. That must precede the start of the agent.
     ///
     /// # Errors
