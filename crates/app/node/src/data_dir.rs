@@ -31,6 +31,7 @@
 //! | `logs/`, `audit/`, `backup/` | output of removed containers; the audit log; backups being sent to clients, emptied at startup |
 //! | `seeds/` | digests of the files seeded into each replica's volumes; if lost, files are updated again from their next change on |
 //! | `fences/` | the replicas whose data another node may take over; after a start, they wait for a quorum |
+//! | `take-over-leases.json`, `undone-take-overs.json` | the take-overs that the node undoes if it is cut off, and those that it has undone |
 //! | `volumes.json` | a manager's records of its own volumes and copies, which it adds to a restored state |
 //! | `images.json` | the images that the node pulled or copied; if lost, its cleanup never removes them |
 //! | `gitops/` | caches of Git repositories |

@@ -450,6 +450,7 @@ async fn serve(
         tasks.push(tokio::spawn(async move { task.await.unwrap_or_default() }));
     };
     spawn(troubles::report(&control, &peer_network.peers, &workloads));
+    spawn(Box::pin(take_overs.clone().watch_leases()));
 
     let (own, peers) = (Arc::clone(&identity), peer_network.peers.clone());
     if let Some(local) = &apis.local {

@@ -56,7 +56,7 @@ pub use jobs::scheduled_job;
 pub use ledger::DataCounts;
 pub use releases::{interrupted_releases, random_releases};
 pub use scenarios::{Operation, interrupted, lost_link, lost_links, power_cut, stale_read};
-pub use take_overs::{Mishap, take_over};
+pub use take_overs::{Mishap, TakeOverRunner, take_over};
 pub use workers::{lost_manager, restricted_workers};
 
 pub use options::{Interruption, Options};

@@ -15,7 +15,17 @@ pub enum Mishap {
     /// A command of the way forward fails, after it has had its effect.
     Error,
     /// The quorum is lost there, and returns only once the old containers run or the replicas are ready.
+    /// A runner on another node is away there until its lease has expired.
     CutOff,
+}
+
+/// Which node carries a take-over out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TakeOverRunner {
+    /// That of the old containers.
+    Local,
+    /// Another one, as for a restricted worker.
+    Remote,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +49,8 @@ struct Host {
     is_applied: bool,
     /// Whether the node ignores the objects.
     is_withheld: bool,
+    /// Whether a remote runner holds a lease.
+    is_leased: bool,
     becomes_ready: bool,
 }
 
@@ -47,11 +59,17 @@ impl Host {
         self.old[old.level].as_mut().ok_or_else(|| format!("{} is gone", old.name))
     }
 
-    fn execute(&mut self, command: Command<'_>) -> Result<(), String> {
+    fn execute(&mut self, record: &TakeOver, command: Command<'_>) -> Result<(), String> {
         let require =
             |is_true: bool| if is_true { Ok(()) } else { Err(format!("{command:?} fails")) };
 
         match command {
+            Command::RenewLease | Command::EndLease if self.is_withheld => {
+                require(record.is_on_way_back())?
+            }
+            Command::RenewLease => self.is_leased = record.can_undo_locally(true),
+            Command::EndLease => self.is_leased = false,
+
             Command::DisableRestart(old) => self.container(old)?.restarts = false,
             Command::Stop(old) => self.container(old)?.runs = false,
             Command::Rename(old) => self.container(old)?.is_renamed = true,
@@ -94,6 +112,19 @@ impl Host {
         Ok(())
     }
 
+    fn expire_lease(&mut self, record: &TakeOver) -> Result<(), Failure> {
+        if self.is_leased {
+            for command in record.local_undo_batches().into_iter().flatten() {
+                let has_succeeded = self.execute(record, command).is_ok();
+                self.check(has_succeeded, "a local undo fails")?;
+                self.check_not_both()?;
+            }
+        }
+
+        let new_runs = self.is_applied && !self.is_withheld && self.becomes_ready;
+        self.check(new_runs || self.old == [Some(UNTOUCHED); 2], "nothing runs without the runner")
+    }
+
     fn lose_power(&mut self) {
         for container in self.old.iter_mut().flatten() {
             container.runs = container.restarts && container.is_connected;
@@ -115,7 +146,7 @@ impl Host {
     }
 }
 
-fn record() -> TakeOver {
+fn record(runner: TakeOverRunner) -> TakeOver {
     let container = |(level, name): (usize, &str)| OldContainer {
         name: name.to_owned(),
         level,
@@ -124,6 +155,7 @@ fn record() -> TakeOver {
         ..OldContainer::default()
     };
     TakeOver {
+        runner: u64::from(runner == TakeOverRunner::Remote),
         containers: ["db", "app"].into_iter().enumerate().map(container).collect(),
         networks: vec![OldNetwork::default()],
         new_images: ["new".to_owned()].into(),
@@ -137,6 +169,7 @@ fn record() -> TakeOver {
 /// # Errors
 /// Fails if old and new ever run together, or if in the end neither does.
 pub fn take_over(
+    runner: TakeOverRunner,
     becomes_ready: bool,
     mishaps: &[(usize, Mishap)],
 ) -> Result<(TakeOverPhase, usize), Failure> {
@@ -145,33 +178,32 @@ pub fn take_over(
         has_old_network: true,
         is_applied: false,
         is_withheld: false,
+        is_leased: false,
         becomes_ready,
     };
-    let (mut stored, mut steps) = (record(), 0);
+    let (mut stored, mut steps) = (record(runner), 0);
+    let is_remote = runner == TakeOverRunner::Remote;
     let (mut has_quorum, mut may_be_applied) = (true, false);
 
     while stored.phase.is_active() {
         let record = stored.clone();
         let is_local_undo = !has_quorum && record.can_undo_locally(may_be_applied);
         may_be_applied |= has_quorum && record.phase == TakeOverPhase::Starting;
-        let batches = if is_local_undo {
-            record.local_undo_batches(may_be_applied)
-        } else {
-            record.batches()
-        };
+        let batches = if is_local_undo { record.local_undo_batches() } else { record.batches() };
         let mut errors = Vec::new();
         let (mut has_crashed, mut is_abandoned) = (false, false);
 
         // The first step of a phase is that it has been stored.
         for command in [None].into_iter().chain(batches.into_iter().flatten().map(Some)) {
-            errors.extend(command.and_then(|command| host.execute(command).err()));
+            errors.extend(command.and_then(|command| host.execute(&record, command).err()));
             let mishap = mishaps.iter().find(|(step, _)| *step == steps).map(|(_, mishap)| *mishap);
             steps += 1;
 
             match mishap {
                 Some(Mishap::PowerCut) => host.lose_power(),
+                Some(Mishap::CutOff) if is_remote => host.expire_lease(&record)?,
                 Some(Mishap::CutOff) => has_quorum = false,
-                Some(Mishap::Error) if !record.waits_for_engines() && !is_local_undo => {
+                Some(Mishap::Error) if !record.is_on_way_back() && !is_local_undo => {
                     errors.push("injected".to_owned())
                 }
                 _ => {}
@@ -190,7 +222,11 @@ pub fn take_over(
 
         if has_crashed {
             may_be_applied = true;
-            if host.is_withheld { stored.begin_local_undo() } else { stored.interrupt() }
+            if host.is_withheld && !is_remote {
+                stored.begin_local_undo()
+            } else {
+                stored.interrupt()
+            }
         } else if is_local_undo {
             host.check(host.old == [Some(UNTOUCHED); 2], "nothing runs without a quorum")?;
             has_quorum = true;

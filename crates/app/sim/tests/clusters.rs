@@ -341,13 +341,18 @@ fn a_release_survives_a_crash_of_the_leader_after_every_commit() {
 
 #[test]
 fn a_take_over_survives_two_mishaps_after_any_commands() {
-    use smr_sim::Mishap::{CutOff, Error, Kill, PowerCut};
+    use smr_sim::{
+        Mishap::{CutOff, Error, Kill, PowerCut},
+        TakeOverRunner::{Local, Remote},
+    };
     use smr_wire::TakeOverPhase::{Done, Undone};
 
-    for (becomes_ready, calm_end) in [(true, Done), (false, Undone)] {
+    for (runner, becomes_ready, calm_end) in
+        [(Local, true, Done), (Local, false, Undone), (Remote, true, Done), (Remote, false, Undone)]
+    {
         let run = |mishaps: &[_]| {
-            smr_sim::take_over(becomes_ready, mishaps)
-                .unwrap_or_else(|failure| panic!("{mishaps:?}: {failure}"))
+            smr_sim::take_over(runner, becomes_ready, mishaps)
+                .unwrap_or_else(|failure| panic!("{runner:?}, {mishaps:?}: {failure}"))
         };
         let (end, steps) = run(&[]);
         assert_eq!(end, calm_end);

@@ -1,7 +1,8 @@
 //! Requests that move containers of Compose and Swarm into the cluster.
 
 use smr_wire::{
-    ApplyQuery, HandBackQuery, NeighbourList, TakeOverRequest, TakeOverView, endpoints,
+    ApplyQuery, HandBackQuery, NeighbourList, TakeOverLease, TakeOverLeaseState, TakeOverRequest,
+    TakeOverView, endpoints,
 };
 
 use crate::{Client, Error};
@@ -24,6 +25,14 @@ impl Client {
     /// Returns how far a take-over has got.
     pub async fn take_over_progress(&self, name: &str) -> Result<TakeOverView, Error> {
         self.call(&endpoints::GET_TAKE_OVER, [name], &(), ()).await
+    }
+
+    /// Renews or ends the lease of a take-over on this client's node.
+    pub async fn renew_take_over_lease(
+        &self,
+        lease: &TakeOverLease,
+    ) -> Result<TakeOverLeaseState, Error> {
+        self.call(&endpoints::RENEW_TAKE_OVER_LEASE, [], &(), lease).await
     }
 
     /// Begins to return the services of a take-over to their Swarm.

@@ -64,6 +64,12 @@ pub trait TakeOvers: Send + Sync {
         dry_run: bool,
         actor: Actor,
     ) -> Result<smr_wire::TakeOverView, ApiError>;
+
+    /// Renews or ends the lease of another node that takes over containers of this one.
+    async fn renew_lease(
+        &self,
+        lease: smr_wire::TakeOverLease,
+    ) -> Result<smr_wire::TakeOverLeaseState, ApiError>;
 }
 
 /// What a replica used at one moment.

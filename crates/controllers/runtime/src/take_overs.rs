@@ -4,12 +4,15 @@
 
 mod commands;
 mod engine;
+mod leases;
 mod local_undos;
 mod planning;
 mod runner;
+mod saved;
 
 use std::{
     collections::BTreeSet,
+    path::Path,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -19,11 +22,17 @@ use smr_control::{Actor, ApplyRequest, Control, Error, TakeOvers, TakingOver};
 use smr_keyspace::{MEMBERS, TAKE_OVERS};
 use smr_model::Feature;
 use smr_takeover::{Plan, Refusal, TakeOver};
-use smr_wire::{ApiError, ApplyQuery, TakeOverPhase, TakeOverRequest, TakeOverView};
+use smr_wire::{
+    ApiError, ApplyQuery, TakeOverLease, TakeOverLeaseState, TakeOverPhase, TakeOverRequest,
+    TakeOverView,
+};
 use tokio::sync::Notify;
 
 pub use self::local_undos::LocalUndos;
-use self::runner::{Release, Runner};
+use self::{
+    leases::Leases,
+    runner::{Release, Runner},
+};
 use crate::other_nodes::{OtherNodes, forwarded_error};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -33,6 +42,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub struct NodeTakeOvers {
     others: OtherNodes,
     local_undos: LocalUndos,
+    leases: Arc<Mutex<Leases>>,
+    /// Tells that a lease has a new expiry.
+    renewed: Arc<Notify>,
     /// Tells that a task has ended.
     ended: Arc<Notify>,
     /// The names of those that a task of this process works on.
@@ -66,9 +78,23 @@ fn in_progress(name: &str) -> ApiError {
 }
 
 impl NodeTakeOvers {
-    /// Creates it. Run [`resume`](Self::resume) beside it.
-    pub fn new(others: OtherNodes, local_undos: LocalUndos) -> Self {
-        Self { others, local_undos, ended: Arc::default(), running: Arc::default() }
+    /// Creates it. Run [`watch_leases`](Self::watch_leases) beside it, and on a manager [`resume`](Self::resume).
+    ///
+    /// # Errors
+    /// Why the leases in the data directory cannot be read.
+    pub fn new(
+        others: OtherNodes,
+        local_undos: LocalUndos,
+        data_dir: &Path,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            others,
+            local_undos,
+            leases: Arc::new(Mutex::new(Leases::load(data_dir)?)),
+            renewed: Arc::default(),
+            ended: Arc::default(),
+            running: Arc::default(),
+        })
     }
 
     fn control(&self) -> &Control {
@@ -114,7 +140,10 @@ impl NodeTakeOvers {
             self.runner(record, Actor::node(control.node_name()), None).resume(claim);
         }
 
-        for name in self.local_undos.names() {
+        // The undo of a lease lasts until its runner ends that.
+        for name in
+            self.local_undos.names().into_iter().filter(|name| !self.leases().contains(name))
+        {
             let stored = control.take_over(&name).map_err(|error| error.to_string())?;
             if stored
                 .is_none_or(|(record, _)| is_undone(&record) || record.runner != control.node_id())
@@ -126,15 +155,16 @@ impl NodeTakeOvers {
     }
 
     fn runner(&self, record: TakeOver, actor: Actor, release: Option<Release>) -> Runner {
-        let (control, local_undos) = (self.control().clone(), self.local_undos.clone());
+        let is_undone = self.local_undos.contains(&record.name);
         Runner {
-            control,
+            control: self.control().clone(),
+            node: self.clone(),
+            may_be_applied: release.is_none(),
+            may_be_stopping: record.phase == TakeOverPhase::Parking && !is_undone,
             record,
             revision: 0,
             actor,
-            may_be_applied: release.is_none(),
             release,
-            local_undos,
         }
     }
 
@@ -263,5 +293,9 @@ impl TakeOvers for NodeTakeOvers {
             self.start(record, actor, None).await?;
         }
         Ok(view)
+    }
+
+    async fn renew_lease(&self, lease: TakeOverLease) -> Result<TakeOverLeaseState, ApiError> {
+        self.answer_renewal(lease).await
     }
 }

@@ -50,7 +50,7 @@ struct Rules {
 }
 
 /// The routes that a restricted worker serves: those about itself and its own containers.
-const WORKER_ROUTES: [&Route; 22] = [
+const WORKER_ROUTES: [&Route; 23] = [
     &endpoints::CONNECT.route,
     &endpoints::END_TRIAL.route,
     &endpoints::EXEC.route,
@@ -71,6 +71,7 @@ const WORKER_ROUTES: [&Route; 22] = [
     &endpoints::READ_DEBUG_LOG.route,
     &endpoints::READ_LINES.route,
     &endpoints::READ_LOGS.route,
+    &endpoints::RENEW_TAKE_OVER_LEASE.route,
     &endpoints::RUN.route,
     &endpoints::TRACE_NETWORK.route,
 ];

@@ -41,6 +41,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::TAKE_OVER, take_overs::begin),
         bind(&endpoints::GET_TAKE_OVER, take_overs::find),
         bind(&endpoints::HAND_BACK, take_overs::hand_back),
+        bind(&endpoints::RENEW_TAKE_OVER_LEASE, take_overs::renew_lease),
         bind(&endpoints::LIST_REPLICAS, replicas::list),
         bind(&endpoints::GET_REPLICA, replicas::find),
         bind(&endpoints::RESTART_REPLICA, replicas::restart),

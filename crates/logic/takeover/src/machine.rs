@@ -13,6 +13,9 @@
 //! Storing needs a quorum, and a site must not stay down for the lack of one. A runner that is cut off therefore
 //! makes a [local undo](TakeOver::local_undo_batches): it starts the old containers again without the cluster. Once the
 //! quorum is back, it continues with the phase `Removing`.
+//!
+//! A restricted worker can be no runner. Wherever the runner is another node than that of the old containers, it holds
+//! a *lease* there, which it renews while it has a quorum. That node makes the local undo when the lease expires.
 
 use smr_wire::TakeOverPhase as Phase;
 
@@ -21,6 +24,11 @@ use crate::{OldContainer, OldNetwork, OldService, TakeOver, VolumeHolder};
 /// One step of a take-over. It succeeds if what it does is done already.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Command<'a> {
+    /// Gives the node of the old containers the record. On the way forward, it fails if that node has made a local undo.
+    RenewLease,
+    /// Forbids that node a local undo from now on, and fails if it has made one.
+    EndLease,
+
     /// Gets an image onto the node.
     Pull(&'a str),
     /// Creates a holder.
@@ -55,7 +63,7 @@ pub enum Command<'a> {
     CheckWayBack,
     /// Removes the objects except volumes, and waits until no node has a container of them.
     RemoveObjects,
-    /// Hides the objects from this node, also after a restart, and waits until it has no container of them.
+    /// Notes a local undo, which hides the objects from this node, and waits until it has no container of them.
     WithholdObjects,
 
     /// Creates a network again.
@@ -71,7 +79,41 @@ pub enum Command<'a> {
 impl TakeOver {
     /// Returns the commands of the present phase. Those of one batch run side by side, and the batches in order.
     pub fn batches(&self) -> Vec<Vec<Command<'_>>> {
-        self.batches_of(self.phase)
+        let batches = self.batches_of(self.phase);
+        if !self.needs_lease() {
+            return batches;
+        }
+
+        // Once the node has started the old containers again, no further batch may stop them.
+        let mut leased = Vec::new();
+        for batch in batches {
+            if leased.is_empty() || self.phase == Phase::Parking {
+                leased.push(vec![Command::RenewLease]);
+            }
+            leased.push(batch);
+        }
+        leased.extend((self.phase == Phase::Starting).then(|| vec![Command::EndLease]));
+        leased
+    }
+
+    /// Returns whether the runner holds a lease in the present phase.
+    pub fn needs_lease(&self) -> bool {
+        self.runner != self.node && self.may_be_down()
+    }
+
+    /// Returns whether the old containers may be stopped, while the replicas have not proven themselves.
+    fn may_be_down(&self) -> bool {
+        matches!(self.phase, Phase::Parking | Phase::Starting) || self.is_on_way_back()
+    }
+
+    /// Returns the commands that stop the old containers, dependents first.
+    ///
+    /// An engine completes a stop whose client is gone. Whoever undoes an interrupted parking must therefore repeat
+    /// these first. Otherwise it could find a container running that exits a moment later.
+    pub fn stop_batches(&self) -> Vec<Vec<Command<'_>>> {
+        let top = self.containers.iter().map(|container| container.level).max().unwrap_or_default();
+        let at_level = |level| self.containers.iter().filter(move |it| it.level == level);
+        (0..=top).rev().map(|level| at_level(level).map(Command::Stop).collect()).collect()
     }
 
     fn batches_of(&self, phase: Phase) -> Vec<Vec<Command<'_>>> {
@@ -87,9 +129,7 @@ impl TakeOver {
             }
             Phase::Parking => {
                 batches.push(containers().map(Command::DisableRestart).collect());
-                batches.extend(
-                    (0..=top).rev().map(|level| at_level(level).map(Command::Stop).collect()),
-                );
+                batches.extend(self.stop_batches());
 
                 batches.push(self.services.iter().map(Command::RemoveService).collect());
                 batches.push(
@@ -132,14 +172,17 @@ impl TakeOver {
     /// Returns whether the old containers can return without a quorum. Once the definitions `may_be_applied`, a
     /// replica on another node may have the data open, and only the cluster can stop that one.
     pub fn can_undo_locally(&self, may_be_applied: bool) -> bool {
-        let is_undecided = self.phase.is_active() && self.phase != Phase::Finishing;
-        is_undecided && (!may_be_applied || self.nodes() == [self.runner].into())
+        self.may_be_down() && (!may_be_applied || self.nodes() == [self.node].into())
     }
 
     /// Returns the commands that bring the old containers back without a quorum. None may follow an error.
-    pub fn local_undo_batches(&self, may_be_applied: bool) -> Vec<Vec<Command<'_>>> {
-        let withholding = may_be_applied.then(|| vec![Command::WithholdObjects]);
-        withholding.into_iter().chain(self.batches_of(Phase::Restoring)).collect()
+    pub fn local_undo_batches(&self) -> Vec<Vec<Command<'_>>> {
+        let mut batches = vec![vec![Command::WithholdObjects]];
+        batches.extend(self.batches_of(Phase::Restoring));
+
+        // Holders may be on other nodes. They do no harm until the cluster removes them.
+        batches.retain(|batch| !matches!(batch[0], Command::ReleaseVolumes(_)));
+        batches
     }
 
     /// Enters the way back from any phase, before or after a local undo.
@@ -161,8 +204,9 @@ impl TakeOver {
         matches!(self.phase, Phase::Finishing | Phase::Restoring)
     }
 
-    /// Returns whether a command waits for an engine that is away. The way back has no alternative.
-    pub fn waits_for_engines(&self) -> bool {
+    /// Returns whether the old containers are being brought back. That has no alternative, so its commands wait for a
+    /// node that is away.
+    pub fn is_on_way_back(&self) -> bool {
         matches!(self.phase, Phase::Removing | Phase::Restoring)
     }
 

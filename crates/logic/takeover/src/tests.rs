@@ -110,7 +110,7 @@ fn every_kind_of_data_is_kept_and_dependents_stop_first() {
     );
     assert!(!lines.concat().contains("secret"));
 
-    record.phase = TakeOverPhase::Parking;
+    (record.phase, record.runner) = (TakeOverPhase::Parking, record.node);
     let [db, web] = &record.containers[..] else { panic!("{record:?}") };
     assert_eq!(record.batches()[1..3], [vec![Command::Stop(web)], vec![Command::Stop(db)]]);
     assert!(db.is_awaited && !web.is_awaited);

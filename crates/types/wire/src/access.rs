@@ -15,7 +15,7 @@ pub enum Access {
     AdminOrNode,
     /// Administrators and holders of a join token, for joining the cluster.
     Join,
-    /// Cluster members, for requests about themselves.
+    /// Cluster members, for requests about themselves and their own work.
     Node,
 }
 

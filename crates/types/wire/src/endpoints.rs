@@ -74,6 +74,11 @@ endpoints! {
         access: Admin, since: TakeOver, stale: false, timeout: true,
         query: HandBackQuery, body: (), response: Json<TakeOverView>;
 
+    /// Renew or end the lease of a take-over on the node of its old containers, which undoes it when the lease expires.
+    RENEW_TAKE_OVER_LEASE: Post "/api/v1/take-over-leases",
+        access: Node, since: TakeOver, stale: false, timeout: true,
+        query: (), body: Json<TakeOverLease>, response: Json<TakeOverLeaseState>;
+
     // Replicas, events and watches
 
     /// List the statuses of replicas.

@@ -109,8 +109,8 @@ pub use rollout::{
 pub use secret::Secret;
 pub use stream::{EventList, EventQuery, StreamItem, WatchEvent, WatchKind, WatchQuery, Watched};
 pub use take_overs::{
-    HandBackQuery, NeighbourList, NodeNeighbours, SwarmServices, TakeOverPhase, TakeOverRequest,
-    TakeOverView,
+    HandBackQuery, NeighbourList, NodeNeighbours, SwarmServices, TakeOverLease, TakeOverLeaseState,
+    TakeOverPhase, TakeOverRequest, TakeOverView,
 };
 pub use upgrade::{
     ProgramInfo, ProgramQuery, TrialEnd, program_commit, program_version, set_program_version,

@@ -61,6 +61,26 @@ pub struct SwarmServices {
     pub jobs: Vec<String>,
 }
 
+/// What the node that carries out a take-over tells the node of the old containers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TakeOverLease {
+    /// The record of the take-over. Its phase decides whether the lease goes on.
+    pub record: Value,
+    /// The revision at which the record was last stored.
+    pub revision: u64,
+    /// Whether the cluster may have the definitions.
+    pub may_be_applied: bool,
+}
+
+/// The answer to a [`TakeOverLease`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct TakeOverLeaseState {
+    /// Whether the lease has expired, so that the node has brought the old containers back.
+    pub undone: bool,
+}
+
 /// Options of a hand-back.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

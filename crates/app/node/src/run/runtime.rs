@@ -51,7 +51,8 @@ pub(super) fn assemble(
     let applied = peer_network.dns_revisions.get().cloned();
     let take_responses =
         move || applied.iter().flat_map(smr_network::AppliedRevisions::take_responses).collect();
-    let take_overs = NodeTakeOvers::new(others.clone(), local_undos);
+    let take_overs = NodeTakeOvers::new(others.clone(), local_undos, &config.data.dir)
+        .map_err(anyhow::Error::msg)?;
     let runtime = Runtime {
         take_overs: Arc::new(take_overs.clone()),
         history: Arc::new(NodeHistory::start(

@@ -7,18 +7,23 @@ use http::{Method, Request};
 use serde_json::{Value, json};
 use smr_control::{ApplyRequest, TakingOver};
 use smr_model::{Kind, Neighbour, ObjectKey, ReleaseState};
-use smr_takeover::{Command, OldContainer, OldNetwork, OldService, VolumeHolder};
-use smr_wire::{AwaitedService, ServiceVerdict, VerdictRequest, VolumePlace};
-use tokio::time::{Instant, sleep};
+use smr_takeover::{Command, OldContainer, OldNetwork, OldService, TakeOver, VolumeHolder};
+use smr_wire::{
+    AwaitedService, ServiceVerdict, TakeOverLease, TakeOverPhase, VerdictRequest, VolumePlace,
+};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     engine::{Engine, Failure, Result, encoded, is_managed},
     runner::Runner,
 };
+use crate::other_nodes::forwarded_error;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the replicas must stay up. One without a health check is ready even if it exits a moment later.
 const STABLE_TIME: Duration = Duration::from_secs(5);
+/// Short enough for several attempts before a lease expires.
+const LEASE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const PULL_TIMEOUT: Duration = Duration::from_mins(30);
 /// How long the start of dependents waits for an old container to become healthy.
 const HEALTH_TIMEOUT: Duration = Duration::from_mins(1);
@@ -38,6 +43,9 @@ impl Runner {
         let engine = self.engine();
 
         match command {
+            Command::RenewLease => self.require_lease(self.record.phase).await,
+            Command::EndLease => self.require_lease(TakeOverPhase::Finishing).await,
+
             Command::Pull(image) => self.pull(image).await,
             Command::HoldVolumes(holder) => self.hold_volumes(holder).await,
 
@@ -94,7 +102,9 @@ impl Runner {
             Command::CreateNetwork(network) => ("create network", &*network.name),
             Command::Restore(old) | Command::Start(old) => ("start", &*old.name),
             Command::CreateService(service) => ("create service", &*service.name),
-            Command::AwaitTasksGone
+            Command::RenewLease
+            | Command::EndLease
+            | Command::AwaitTasksGone
             | Command::Apply
             | Command::AwaitReady
             | Command::RelaxPlacement
@@ -103,6 +113,34 @@ impl Runner {
             | Command::RemoveObjects => return failure.to_string(),
         };
         format!("cannot {action} `{name}`: {failure}")
+    }
+
+    /// Sends the record in this phase to the node of the old containers. Returns whether that has made a local undo.
+    pub(super) async fn send_lease(&self, phase: TakeOverPhase) -> Result<bool> {
+        let lease = TakeOverLease {
+            record: json!(TakeOver { phase, ..self.record.clone() }),
+            revision: self.revision,
+            may_be_applied: self.may_be_applied,
+        };
+        let renewal = async {
+            let (client, _) = self.node.others.client(self.record.node).await?;
+            client.renew_take_over_lease(&lease).await.map_err(forwarded_error)
+        };
+
+        let cause = match timeout(LEASE_REQUEST_TIMEOUT, renewal).await {
+            Ok(Ok(state)) => return Ok(state.undone),
+            Ok(Err(error)) => error.message,
+            Err(_) => "no answer".to_owned(),
+        };
+        Err(Failure::NoAnswer(format!("cannot reach the node of the old containers: {cause}")))
+    }
+
+    async fn require_lease(&self, phase: TakeOverPhase) -> Result {
+        if self.send_lease(phase).await? && !self.record.is_on_way_back() {
+            let message = "the node of the old containers was cut off, and has started them again";
+            return Err(Failure::Final(message.to_owned()));
+        }
+        Ok(())
     }
 
     async fn pull(&self, image: &str) -> Result {
@@ -358,9 +396,9 @@ impl Runner {
     }
 
     async fn withhold_objects(&self) -> Result {
-        self.local_undos.add(&self.record).map_err(Failure::Refused)?;
+        self.node.local_undos.add(&self.record).map_err(Failure::Refused)?;
 
-        while self.has_replica_container().await? {
+        while self.may_be_applied && self.has_replica_container().await? {
             sleep(POLL_INTERVAL).await;
         }
         Ok(())

@@ -3,8 +3,7 @@
 //! They are kept in a file, because after a restart no replica may start beside the old containers either.
 
 use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -12,16 +11,15 @@ use smr_control::Control;
 use smr_model::{Kind, ObjectKey};
 use smr_takeover::TakeOver;
 
-const FILE: &str = "undone-take-overs.json";
+use super::saved::Saved;
 
-type Objects = BTreeMap<String, Vec<ObjectKey>>;
+const FILE: &str = "undone-take-overs.json";
 
 /// By the name of a take-over, the objects that this node withholds.
 #[derive(Clone)]
 pub struct LocalUndos {
     control: Control,
-    file: PathBuf,
-    objects: Arc<Mutex<Objects>>,
+    objects: Arc<Mutex<Saved<Vec<ObjectKey>>>>,
 }
 
 impl LocalUndos {
@@ -30,32 +28,22 @@ impl LocalUndos {
     /// # Errors
     /// Why the file cannot be read.
     pub fn load(control: &Control, data_dir: &Path) -> Result<Self, String> {
-        let file = data_dir.join(FILE);
-        let objects: Objects =
-            match smr_pki::read_private(&file).map_err(|error| error.to_string())? {
-                Some(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
-                    format!(
-                        "`{}` is damaged: {error}; delete it once the cluster has a quorum",
-                        file.display()
-                    )
-                })?,
-                None => Objects::new(),
-            };
+        let objects = Saved::<Vec<ObjectKey>>::load(data_dir.join(FILE))?;
 
-        control.withhold(objects.values().flatten().cloned());
-        Ok(Self { control: control.clone(), file, objects: Arc::new(Mutex::new(objects)) })
+        control.withhold(objects.entries().values().flatten().cloned());
+        Ok(Self { control: control.clone(), objects: Arc::new(Mutex::new(objects)) })
     }
 
-    fn objects(&self) -> MutexGuard<'_, Objects> {
+    fn objects(&self) -> MutexGuard<'_, Saved<Vec<ObjectKey>>> {
         self.objects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn names(&self) -> Vec<String> {
-        self.objects().keys().cloned().collect()
+        self.objects().entries().keys().cloned().collect()
     }
 
     pub(super) fn contains(&self, name: &str) -> bool {
-        self.objects().contains_key(name)
+        self.objects().entries().contains_key(name)
     }
 
     pub(super) fn add(&self, record: &TakeOver) -> Result<(), String> {
@@ -63,28 +51,18 @@ impl LocalUndos {
             .objects
             .iter()
             .filter(|key| matches!(key.kind, Kind::Containers | Kind::Network));
-        self.change(|objects| {
-            drop(objects.insert(record.name.clone(), on_engine.cloned().collect()))
-        })
+        self.set(&record.name, Some(on_engine.cloned().collect()))
     }
 
     pub(super) fn remove(&self, name: &str) -> Result<(), String> {
-        self.change(|objects| drop(objects.remove(name)))
+        self.set(name, None)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Objects)) -> Result<(), String> {
+    fn set(&self, name: &str, withheld: Option<Vec<ObjectKey>>) -> Result<(), String> {
         let mut objects = self.objects();
-        let mut changed = objects.clone();
-        change(&mut changed);
-        if changed == *objects {
-            return Ok(());
-        }
+        objects.set(name, withheld)?;
 
-        let text = serde_json::to_vec(&changed).expect("the keys of the map are text");
-        smr_pki::write_private(&self.file, &text).map_err(|error| error.to_string())?;
-
-        self.control.withhold(changed.values().flatten().cloned());
-        *objects = changed;
+        self.control.withhold(objects.entries().values().flatten().cloned());
         Ok(())
     }
 }

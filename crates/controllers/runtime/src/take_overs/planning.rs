@@ -63,7 +63,11 @@ pub(super) fn find_project<'n>(
 
     let name = &node.node;
     if is_client_on_this_node && node.node_id != control.node_id() {
-        let hint = "run this command there, or on a computer that is no node";
+        let hint = if control.member(node.node_id)?.is_some_and(|it| it.restricted) {
+            "run this command on a computer that is no node, because a restricted worker accepts no applies"
+        } else {
+            "run this command there, or on a computer that is no node"
+        };
         return Err(refuse(
             format!("`{project}` runs on `{name}`, which has other files than this node"),
             hint,

@@ -1,6 +1,6 @@
 //! Steps through the phases of one take-over, and stores each before its first command.
 
-use std::time::Duration;
+use std::{future::pending, mem, time::Duration};
 
 use futures_util::future::join_all;
 use smr_control::{Actor, ApplyRequest, Control};
@@ -9,12 +9,12 @@ use smr_takeover::{Command, TakeOver};
 use smr_wire::TakeOverPhase;
 use tokio::time::{Instant, sleep};
 
-use super::{Claim, LocalUndos, engine::Failure};
+use super::{Claim, NodeTakeOvers, engine::Failure};
 
 /// For how long a command is repeated. An engine frees names, ports and networks a moment after it has answered.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// For how long the quorum may be lost before the old containers return without it. An election is shorter.
-const MAX_TIME_WITHOUT_QUORUM: Duration = Duration::from_secs(15);
+/// For how long the quorum may be lost, or a lease not be renewed, before the old containers return. An election is shorter.
+pub(super) const MAX_TIME_WITHOUT_QUORUM: Duration = Duration::from_secs(15);
 const QUORUM_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -27,6 +27,7 @@ pub(super) struct Release {
 
 pub(super) struct Runner {
     pub(super) control: Control,
+    pub(super) node: NodeTakeOvers,
     pub(super) record: TakeOver,
     /// The revision at which the present phase was stored.
     pub(super) revision: u64,
@@ -35,7 +36,8 @@ pub(super) struct Runner {
     pub(super) release: Option<Release>,
     /// False only while this process knows that it has not sent the definitions.
     pub(super) may_be_applied: bool,
-    pub(super) local_undos: LocalUndos,
+    /// Whether a parking was interrupted, so that the engine may still be stopping an old container.
+    pub(super) may_be_stopping: bool,
 }
 
 /// The quorum has been lost for too long, and the old containers can return without it.
@@ -69,7 +71,7 @@ impl Runner {
             outcome = match outcome {
                 Ok(true) if self.record.phase.is_active() => self.step().await,
                 Ok(_) => return,
-                Err(CutOff) => Ok(self.undo_locally().await),
+                Err(CutOff) => Ok(self.undo_and_report().await),
             };
         }
     }
@@ -77,7 +79,7 @@ impl Runner {
     /// Makes an abandoned record this node's. Returns `false` if the cluster has a later one than the local copy had.
     async fn adopt(&mut self, abandoned: &TakeOver) -> Result<bool, CutOff> {
         self.record.runner = self.control.node_id();
-        if self.local_undos.contains(&self.record.name) {
+        if self.node.local_undos.contains(&self.record.name) {
             self.record.begin_local_undo();
         } else {
             self.record.interrupt();
@@ -92,7 +94,24 @@ impl Runner {
         } else {
             storing.await
         };
-        Ok(revision.map(|revision| self.revision = revision).is_some())
+        let Some(revision) = revision else { return Ok(false) };
+        self.revision = revision;
+
+        if self.record.needs_lease() {
+            // A node that has made its local undo has completed the stops too.
+            self.may_be_stopping &= matches!(self.send_lease(self.record.phase).await, Ok(false));
+        } else if let Err(error) = self.node.leases().end(&self.record.name, revision) {
+            tracing::warn!(self.record.name, %error, "cannot end the lease of a removed node");
+        }
+        self.complete_stops().await;
+        Ok(true)
+    }
+
+    async fn complete_stops(&mut self) {
+        if mem::take(&mut self.may_be_stopping) {
+            // The commands that follow report a container that is gone.
+            self.with_lease(self.run_batches(self.record.stop_batches())).await;
+        }
     }
 
     /// Runs the present phase and stores the next. Returns `false` if another node has taken the record, as after `node rm`.
@@ -100,7 +119,7 @@ impl Runner {
         let before = self.record.phase;
         self.may_be_applied |= before == TakeOverPhase::Starting;
 
-        let commands = self.run_batches(self.record.batches());
+        let commands = self.with_lease(self.run_batches(self.record.batches()));
         let errors = if self.record.waits_for_cluster() {
             self.unless_cut_off(commands).await?
         } else {
@@ -110,6 +129,9 @@ impl Runner {
         self.record.advance(errors);
         if self.record.phase == TakeOverPhase::Finishing {
             self.record_generations().await;
+        }
+        if super::is_undone(&self.record) {
+            self.report_end().await;
         }
         let TakeOver { name, phase, errors, runner, .. } = &self.record;
         tracing::info!(name, ?phase, ?errors, "take-over");
@@ -123,21 +145,66 @@ impl Runner {
     }
 
     /// Brings the old containers back, and tells the cluster once it can be reached.
-    async fn undo_locally(&mut self) -> bool {
-        self.record.begin_local_undo();
-        let errors = self.run_batches(self.record.local_undo_batches(self.may_be_applied)).await;
-        tracing::warn!(
-            self.record.name,
-            ?errors,
-            "a take-over was undone, because this node has no quorum"
-        );
+    async fn undo_and_report(&mut self) -> bool {
+        self.undo_locally().await;
 
         let revision = self.store(&|stored| stored.runner == self.record.runner).await;
         revision.map(|revision| self.revision = revision).is_some()
     }
 
+    /// Brings the old containers back without the cluster. Returns whether that has succeeded.
+    pub(super) async fn undo_locally(&mut self) -> bool {
+        self.record.begin_local_undo();
+        self.complete_stops().await;
+
+        let errors = self.run_batches(self.record.local_undo_batches()).await;
+        tracing::warn!(
+            self.record.name,
+            ?errors,
+            "this node has undone a take-over, because it is cut off"
+        );
+        errors.is_empty()
+    }
+
+    /// Whether the old containers are on this node.
+    fn is_local(&self) -> bool {
+        self.record.node == self.control.node_id()
+    }
+
+    /// Renews the lease during commands. A wait for the replicas ends once their node has made a local undo.
+    async fn with_lease(&self, commands: impl Future<Output = Vec<String>>) -> Vec<String> {
+        let renewing = async {
+            if self.is_local() || !self.record.needs_lease() {
+                pending::<()>().await;
+            }
+            loop {
+                sleep(QUORUM_INTERVAL).await;
+                if self.control.strict_barrier().await.is_ok()
+                    && let Err(Failure::Final(undone)) = self.execute(Command::RenewLease).await
+                    && self.record.waits_for_cluster()
+                {
+                    return vec![undone];
+                }
+            }
+        };
+        tokio::select! {
+            errors = commands => errors,
+            errors = renewing => errors,
+        }
+    }
+
+    /// Tells the node of the old containers that the way back has ended. Until then, it may withhold the objects.
+    async fn report_end(&self) {
+        let is_removed = || matches!(self.control.member(self.record.node), Ok(None));
+
+        while !self.is_local() && !is_removed() && self.send_lease(self.record.phase).await.is_err()
+        {
+            sleep(QUORUM_INTERVAL).await;
+        }
+    }
+
     async fn unless_cut_off<T>(&self, work: impl Future<Output = T>) -> Result<T, CutOff> {
-        if !self.record.can_undo_locally(self.may_be_applied) {
+        if !self.is_local() || !self.record.can_undo_locally(self.may_be_applied) {
             return Ok(work.await);
         }
 
@@ -181,7 +248,7 @@ impl Runner {
         loop {
             let failure = self.execute(command).await.err()?;
             match failure {
-                Failure::NoAnswer(_) if self.record.waits_for_engines() => {
+                Failure::NoAnswer(_) if self.record.is_on_way_back() => {
                     deadline = Instant::now() + PATIENCE
                 }
                 Failure::NoAnswer(_) | Failure::Refused(_) if Instant::now() < deadline => {}

@@ -2,7 +2,10 @@
 
 use axum::extract::State;
 use smr_pki::Role;
-use smr_wire::{ApplyQuery, Code, HandBackQuery, NeighbourList, TakeOverRequest, TakeOverView};
+use smr_wire::{
+    ApplyQuery, Code, HandBackQuery, NeighbourList, TakeOverLease, TakeOverLeaseState,
+    TakeOverRequest, TakeOverView,
+};
 
 use crate::{
     api::Api,
@@ -49,4 +52,11 @@ pub(super) async fn hand_back(
     Query(query): Query<HandBackQuery>,
 ) -> Result<Json<TakeOverView>, Failure> {
     Ok(Json(api.runtime.take_overs.hand_back(&name, query.dry_run, caller.actor()).await?))
+}
+
+pub(super) async fn renew_lease(
+    State(api): State<Api>,
+    LargeJson(lease): LargeJson<TakeOverLease>,
+) -> Result<Json<TakeOverLeaseState>, Failure> {
+    Ok(Json(api.runtime.take_overs.renew_lease(lease).await?))
 }

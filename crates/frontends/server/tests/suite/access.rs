@@ -26,6 +26,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/take-overs", "admin node"),
     ("GET", "/api/v1/take-overs/shop", "admin"),
     ("POST", "/api/v1/take-overs/shop/hand-back", "admin"),
+    ("POST", "/api/v1/take-over-leases", "node"),
     ("GET", "/api/v1/replicas", READ),
     ("GET", "/api/v1/replicas/g/g-web-1", READ),
     ("POST", "/api/v1/replicas/g/g-web-1/restart", CHANGE),

@@ -209,6 +209,13 @@ impl smr_control::TakeOvers for Pretend {
     ) -> Result<smr_wire::TakeOverView, ApiError> {
         Ok(smr_wire::TakeOverView::default())
     }
+
+    async fn renew_lease(
+        &self,
+        _: smr_wire::TakeOverLease,
+    ) -> Result<smr_wire::TakeOverLeaseState, ApiError> {
+        Ok(smr_wire::TakeOverLeaseState::default())
+    }
 }
 
 #[async_trait]
