@@ -1380,6 +1380,14 @@ declare namespace Api {
     manager?: number;
     specs?: Array<any>;
   }
+  interface TakeOverLease {
+    mayBeApplied?: boolean;
+    record?: any;
+    revision?: number;
+  }
+  interface TakeOverLeaseState {
+    undone?: boolean;
+  }
   type TakeOverPhase = "preparing" | "parking" | "starting" | "finishing" | "done" | "removing" | "restoring" | "undone" | "failed";
   interface TakeOverRequest {
     documents?: string;
