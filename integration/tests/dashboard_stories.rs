@@ -173,7 +173,7 @@ fn a_commit_that_changes_a_tag_is_seen_compared_and_synced() {
     let repository = server.repository("app").unwrap();
     let text = busybox("web", 1, "exec sleep 3600", "");
     repository.commit("First", &[("web.yaml", &text)]).unwrap();
-    let node = Node::start(&lab, "").unwrap();
+    let node = Node::start(&lab, "[alerts]\nwaiting = \"1s\"\n").unwrap();
     let address = format!("file://{}", repository.bare().display());
     apply(
         &node,

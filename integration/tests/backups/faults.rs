@@ -186,7 +186,7 @@ fn the_switch_of_a_restore_does_not_need_the_target() -> Result<()> {
 fn a_full_target_fails_the_backup_and_keeps_the_last_one() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
     let (node, _server) = start(&lab)?;
-    // The engine mounts this small disk, and keeps it mounted for the other container.
+    // A tmpfs loses its files when nothing mounts it, as between the restore and the replica's start.
     let docker = |arguments: &str| lab.docker_cli().args(arguments.split(' ')).output();
     docker("volume create -o type=tmpfs -o device=tmpfs -o o=size=8m small")?;
     docker("run -d -v small:/small busybox sleep 3600")?;
@@ -258,7 +258,11 @@ fn a_restore_onto_a_full_disk_starts_nothing_until_it_is_repeated() -> Result<()
     // The engine mounts this small disk, and keeps it mounted for the other container.
     let docker = |arguments: &str| lab.docker_cli().args(arguments.split(' ')).output();
     docker("volume create -o type=tmpfs -o device=tmpfs -o o=size=8m data")?;
-    let filler = docker("run -d --name filler -v data:/data busybox sleep 3600")?;
+    docker("run -d --name holder -v data:/data:ro busybox sleep 3600")?;
+    // By its path, because nothing starts or is restored beside another writer of the volume.
+    let path = crate::moves::directory(&lab, "data")?;
+    let filler =
+        docker(&format!("run -d --name filler -v {}:/data busybox sleep 3600", path.display()))?;
     assert!(filler.status.success(), "{filler:?}");
     node.apply(&files(""))?;
     let sum = sh(&node, REPLICA, "head -c 5000000 /dev/urandom > /data/file; md5sum /data/file")?;
@@ -289,8 +293,6 @@ fn a_restore_onto_a_full_disk_starts_nothing_until_it_is_repeated() -> Result<()
     wait_output(&node, &["ps", "-o", "json"], "is not complete", true)?;
     assert!(lab.container_pid("shop-files-1").is_err());
 
-    // A tmpfs loses its files when nothing mounts it, as between the restore and the replica's start.
-    docker("run -d --name holder -v data:/data busybox sleep 3600")?;
     docker("rm -f filler")?;
     operate(&node, "restore", "shop/files", &["--yes"])?;
     assert_eq!(sh(&node, REPLICA, "md5sum /data/file")?, sum);

@@ -44,7 +44,7 @@ fn a_new_database_expires_no_backup_of_the_old_one() -> Result<()> {
         wait_output(
             &node,
             &[command, "-o", "json"],
-            "`smrctl volume restore shop/shop-files-1`",
+            "`smrctl volume restore shop/shop-files-1 --snapshot ",
             true,
         )?;
     }
@@ -117,10 +117,10 @@ fn a_restore_neither_hides_the_loss_of_an_excluded_volume_nor_is_advised_for_it(
     operate(&node, "backup", "shop/files", &[])?;
     while_stopped(&node, || Ok(fs::remove_dir_all(&disk)?))?;
     wait_output(&node, &["ps", "-o", "json"], "No copy or backup of it is known", true)?;
-    assert!(node.smrctl(&["ps"])?.stderr.contains("is missing"), "also without a terminal");
+    assert!(node.smrctl(&["ps"])?.stderr.contains("was deleted"), "also without a terminal");
 
     let operation = node.ok(&["volume", "restore", "shop/files", "--yes"])?;
     node.ok(&["operation", "wait", operation.trim()])?;
-    assert!(!disk.exists() && node.ok(&["volume", "ls", "-o", "json"])?.contains("VolumeMissing"));
-    Ok(())
+    assert!(!disk.join("file").exists());
+    wait_output(&node, &["volume", "ls", "-o", "json"], "DirectoryDeleted", true)
 }
