@@ -108,8 +108,8 @@ impl TakeOver {
 
     /// Returns the commands that stop the old containers, dependents first.
     ///
-    /// An engine completes a stop whose client is gone. Whoever undoes an interrupted parking must therefore repeat
-    /// these first. Otherwise it could find a container running that exits a moment later.
+    /// Docker completes a stop even if its client disconnects. The undo of an interrupted `Parking` phase must
+    /// therefore repeat these first. Otherwise it could skip the start of a container that exits a moment later.
     pub fn stop_batches(&self) -> Vec<Vec<Command<'_>>> {
         let top = self.containers.iter().map(|container| container.level).max().unwrap_or_default();
         let at_level = |level| self.containers.iter().filter(move |it| it.level == level);

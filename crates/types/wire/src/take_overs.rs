@@ -65,7 +65,7 @@ pub struct SwarmServices {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TakeOverLease {
-    /// The record of the take-over. Its phase decides whether the lease goes on.
+    /// The record of the take-over. Its phase decides whether the lease is renewed or ended.
     pub record: Value,
     /// The revision at which the record was last stored.
     pub revision: u64,

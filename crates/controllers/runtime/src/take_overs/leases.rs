@@ -93,7 +93,7 @@ impl NodeTakeOvers {
             return Err(ApiError::new(Code::BadRequest, "the old containers are on another node"));
         }
 
-        // The objects are withheld no longer after this, so the local copy must know that they are deleted.
+        // An outdated local copy still has the objects, and would start a replica once they are not withheld.
         let (name, has_ended) = (record.name.clone(), !record.phase.is_active());
         if has_ended {
             self.control().strict_barrier().await?;
