@@ -65,6 +65,7 @@ impl ClusterAdmin<'_> {
             | Feature::Shipping
             | Feature::RouteGuards
             | Feature::PasswordHashes
+            | Feature::SafeDefaults
             | Feature::VolumeCopies
             | Feature::Ingress
             | Feature::DockerApi

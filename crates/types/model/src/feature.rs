@@ -57,6 +57,7 @@ features! {
     Monitoring: Level(22), "alert receivers in the cluster";
     TakeOver: Level(23), "taking over from Compose and Swarm";
     PasswordHashes: Level(24), "`htpasswd`, and the `addSlash` of routes";
+    SafeDefaults: Level(25), "the fields and defaults of 0.7";
 }
 
 /// The feature level of this binary.
