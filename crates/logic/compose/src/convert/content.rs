@@ -291,22 +291,16 @@ impl Converter<'_> {
                 self.report.error(location, "", &message, hint);
                 None
             }
-            // Charged twice, because the definitions hold a copy.
-            Ok(Some(bytes)) => {
-                if bytes.starts_with(b"version https://git-lfs.") {
-                    let message = format!(
-                        "`{}` is a pointer of Git LFS, not the file",
-                        self.files.name(path)
-                    );
-                    self.report.warning(
-                        location,
-                        "",
-                        &message,
-                        "commit it without LFS, or put it in the image",
-                    );
-                }
-                self.report.charge(location, 2 * bytes.len()).then_some(bytes)
+            Ok(Some(bytes)) if bytes.starts_with(b"version https://git-lfs.") => {
+                let message =
+                    format!("`{}` is a pointer of Git LFS, not the file", self.files.name(path));
+                let hint =
+                    "run `git lfs pull`; for GitOps, commit it without LFS or put it in the image";
+                self.report.error(location, "", &message, hint);
+                None
             }
+            // Charged twice, because the definitions hold a copy.
+            Ok(Some(bytes)) => self.report.charge(location, 2 * bytes.len()).then_some(bytes),
             other => {
                 let why = other.err().unwrap_or_else(|| "does not exist".to_owned());
                 let message = format!("`{}` {why}", self.files.name(path));

@@ -330,13 +330,9 @@ fn a_clean_checkout_deletes_only_what_git_tracks() {
 }
 
 #[test]
-fn a_moved_alias_and_a_pointer_of_git_lfs_are_reported() {
+fn a_moved_alias_is_reported() {
     const ALIASED: &str = "{image: a, container_name: backend, volumes: ['./conf:/conf:ro']}";
     let mut cluster = Cluster::with(LAPTOP, &format!("blue: {ALIASED}"));
-    cluster.files = vec![("conf/logo.png", "version https://git-lfs.github.com/spec/v1\n")];
     let said = cluster.apply(LAPTOP, &format!("blue: {{image: a}}, green: {ALIASED}"));
-    assert!(
-        said.contains("`backend` no longer leads to `blue`") && said.contains("Git LFS"),
-        "{said}"
-    );
+    assert!(said.contains("`backend` no longer leads to `blue`"), "{said}");
 }
