@@ -50,20 +50,34 @@ fn an_anonymous_volume_is_found_by_its_id_and_a_second_writer_is_awaited_or_repo
 }
 
 #[test]
-fn a_neighbour_that_takes_the_name_of_a_service_is_reported() -> Result<()> {
+fn a_projects_own_name_wins_over_a_neighbours() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
     let node = Node::start(&lab, "")?;
     let shell = Shell::new(&lab, &node)?;
 
     shell.run(".", "docker network create proxy")?;
-    shell.write("shop", &format!("services: {{db: {{{WEB}, tmpfs: /data}}, web: {{{WEB}, tmpfs: /data, networks: [default, proxy]}}}}\nnetworks: {{proxy: {{external: true}}}}\n"))?;
-    shell.run("shop", "smrctl apply . --wait")?;
+    let web = format!("web: {{{WEB}, tmpfs: /data, networks: [default, proxy]}}");
+    let apply = |services: &str| {
+        let networks = "networks: {proxy: {external: true}}";
+        shell.write("shop", &format!("services: {{{services}}}\n{networks}\n"))?;
+        shell.run("shop", "smrctl apply . --wait")
+    };
+    apply(&web)?;
+    let client = lab.container_pid("shop-web-1")?;
+
+    let server = "sh -c 'mkdir /www; echo $0 >/www/index.html; exec httpd -f -h /www'";
+    let options = "--name other --network proxy --network-alias db --stop-signal KILL";
+    shell.run(".", &format!("docker run -d {options} busybox:latest {server} other"))?;
+    let ask = |name| format!("docker exec shop-web-1 wget -qO- {name}");
+    shell.until(&ask("db"), "other")?;
+
+    let own = server.replace('$', "$$");
+    apply(&format!("{web}, db: {{image: 'busybox:latest', init: true, command: \"{own} own\"}}"))?;
+    shell.until(&ask("db"), "own")?;
+    assert_eq!(shell.run(".", &ask("other"))?, "other");
+    assert_eq!(lab.container_pid("shop-web-1")?, client);
 
     let problems = "smrctl status | grep -c 'the name `db` leads to container `other`'";
-    shell.run(
-        ".",
-        "docker run -d --name other --network proxy --network-alias db busybox:latest sleep 900",
-    )?;
     shell.until(problems, "1")?;
     shell.run(".", "docker kill other")?;
     shell.until(problems, "0")

@@ -1,6 +1,7 @@
 //! The node's network settings for containers: the `cluster` network and the DNS resolver.
 
 mod overlays;
+mod own_names;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -75,6 +76,8 @@ impl NodeNetwork {
         let has_ndots = options.iter().any(|option| option.starts_with("ndots:"));
         if has_own_dns && !spec.dns_search.is_empty() && !has_ndots {
             options.push("ndots:1".to_owned());
+        } else if !has_ndots {
+            spec.files.extend(self.resolv_conf(replica, spec));
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! The engine answers a container's query before the cluster does, and knows the names on an external network.
 //! A project's `db` is therefore shadowed by any other `db` on a network that one of its services shares.
+//! A replica's `resolv.conf` leads around that, but not every program reads its search domains.
 
 use std::collections::BTreeSet;
 
@@ -80,8 +81,9 @@ pub fn shadowed_names(
 
             found.extend(rival.map(|(rival, _)| {
                 let message = format!(
-                    "for the services of `{group}` on the network `{network}`, the name `{name}` leads to {} instead of \
-                     `{group}/{name}`; take that container off the network, or rename one of the services",
+                    "on the network `{network}`, the name `{name}` leads to {} instead of `{group}/{name}` for programs \
+                     that use no search domains, such as nginx with `resolver`, and in containers from before 0.7; take \
+                     that container off the network, or rename one of the services",
                     rival.container
                 );
                 (TroubleSubject::ShadowedName { service: format!("{group}/{name}") }, message)
