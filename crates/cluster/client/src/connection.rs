@@ -281,13 +281,7 @@ impl Client {
         &'a self,
         shared: &'a SharedConnection,
     ) -> Result<Turn<'a>, Error> {
-        let url = self.url();
-        match shared.turn(url).await {
-            Err(Error::Unreachable { .. }) if self.endpoints.replace(url).await => {
-                shared.turn(self.url()).await
-            }
-            result => result,
-        }
+        self.endpoints.connect(|url| shared.turn(url)).await
     }
 
     /// Limits the time of an exchange to that of a response.

@@ -1,13 +1,15 @@
 //! The addresses at which a client may reach its cluster, and the one that it uses.
 
 use std::{
-    fmt,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    fmt, mem,
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{net::TcpStream, time::timeout};
+
+use crate::Error;
 
 /// How long a node has to accept a connection when another one could take its place.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -15,10 +17,13 @@ pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Is told the URL that has failed, and the one that replaces it.
 pub(crate) type OnSwitch = Box<dyn Fn(&str, &str) + Send + Sync>;
 
-/// The URLs of a cluster's control API. A client stays with one until that accepts no connection.
+/// The URLs of a cluster's control API. A client stays with one until that accepts no connection,
+/// or is no longer a manager.
 pub(crate) struct Endpoints {
     urls: Vec<String>,
     current: AtomicUsize,
+    /// For each URL, whether it has shown a certificate that is not a manager's.
+    is_untrusted: Vec<AtomicBool>,
     on_switch: OnSwitch,
 }
 
@@ -36,8 +41,9 @@ async fn accepts(url: &str) -> bool {
 impl Endpoints {
     pub(crate) fn new(url: &str, others: Vec<String>, on_switch: OnSwitch) -> Self {
         let urls = [url.to_owned()].into_iter().chain(others);
-        let urls = urls.map(|url| url.trim_end_matches('/').to_owned()).collect();
-        Self { urls, current: AtomicUsize::new(0), on_switch }
+        let urls = urls.map(|url| url.trim_end_matches('/').to_owned()).collect::<Vec<_>>();
+        let is_untrusted = urls.iter().map(|_| AtomicBool::new(false)).collect();
+        Self { urls, current: AtomicUsize::new(0), is_untrusted, on_switch }
     }
 
     pub(crate) fn single(url: &str) -> Self {
@@ -52,14 +58,45 @@ impl Endpoints {
         self.urls.len() > 1
     }
 
-    /// Replaces a URL that has accepted no connection. Returns whether the current one is another now.
-    pub(crate) async fn replace(&self, failed: &str) -> bool {
+    /// Runs `connect` with the current URL, and with others if that is down or leads to no manager.
+    pub(crate) async fn connect<'a, T, F: Future<Output = Result<T, Error>>>(
+        &'a self,
+        connect: impl Fn(&'a str) -> F,
+    ) -> Result<T, Error> {
+        let mut has_been_down = false;
+        loop {
+            let index = self.current.load(Relaxed);
+            let url = &self.urls[index];
+            let error = match connect(url).await {
+                Ok(connected) => return Ok(connected),
+                Err(error) => error,
+            };
+
+            let may_move = if error.is_untrusted_server() {
+                self.is_untrusted[index].store(true, Relaxed);
+                true
+            } else {
+                matches!(error, Error::Unreachable { .. })
+                    && !mem::replace(&mut has_been_down, true)
+            };
+            if !may_move || !self.replace(url).await {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Replaces a URL that has failed. Returns whether the current one is another now.
+    async fn replace(&self, failed: &str) -> bool {
         let before = self.current.load(Relaxed);
         if self.urls[before] != failed {
             return true;
         }
 
-        let others = self.urls.iter().enumerate().filter(|(_, url)| *url != failed);
+        let others = self
+            .urls
+            .iter()
+            .enumerate()
+            .filter(|(index, url)| *url != failed && !self.is_untrusted[*index].load(Relaxed));
         let mut probes: FuturesUnordered<_> =
             others.map(|(index, url)| async move { accepts(url).await.then_some(index) }).collect();
 

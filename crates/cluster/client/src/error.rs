@@ -170,10 +170,12 @@ impl From<ApiError> for Error {
 /// Classifies a transport failure by its cause chain.
 pub(crate) fn transport_error(url: &str, err: Cause, connecting: bool) -> Error {
     let url = url.to_owned();
-    if chain(&*err).into_iter().any(is_tls) {
-        let source = match smr_pki::explain_handshake(&*err) {
-            Some(explanation) => Box::new(RootCause(explanation)),
-            None => root_cause(&*err),
+    if let Some(tls_error) = chain(&*err).into_iter().find_map(as_tls) {
+        let cause = smr_pki::explain_handshake(&*err)
+            .map_or_else(|| RootCause::from_error(&*err), RootCause);
+        let source: Cause = match tls_error {
+            rustls::Error::InvalidCertificate(_) => Box::new(UntrustedServer(cause)),
+            _ => Box::new(cause),
         };
         return Error::Tls { url, source };
     }
@@ -191,14 +193,21 @@ fn chain<'a>(err: &'a (dyn StdError + 'static)) -> Vec<&'a (dyn StdError + 'stat
     causes
 }
 
-/// Returns whether this is a TLS error, even one wrapped in I/O errors, whose `source` skips the
-/// wrapped error.
-fn is_tls(err: &(dyn StdError + 'static)) -> bool {
-    err.downcast_ref::<rustls::Error>().is_some()
-        || err
-            .downcast_ref::<std::io::Error>()
-            .and_then(|err| err.get_ref())
-            .is_some_and(|inner| is_tls(inner))
+/// Returns the TLS error, even one wrapped in I/O errors, whose `source` skips the wrapped error.
+fn as_tls<'a>(err: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
+    err.downcast_ref().or_else(|| as_tls(err.downcast_ref::<std::io::Error>()?.get_ref()?))
+}
+
+/// The server's certificate is not that of a manager of the cluster.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct UntrustedServer(RootCause);
+
+impl Error {
+    /// Returns whether the address leads to a worker or a stranger, to whom nothing was sent.
+    pub(crate) fn is_untrusted_server(&self) -> bool {
+        matches!(self, Self::Tls { source, .. } if source.is::<UntrustedServer>())
+    }
 }
 
 /// Returns the innermost cause of `err`.

@@ -99,13 +99,7 @@ impl Client {
                 return Ok(session);
             }
 
-            let first = self.url();
-            match self.connect_session(route, rebased(&url, first)).await {
-                Err(Error::Unreachable { .. }) if self.endpoints().replace(first).await => {
-                    self.connect_session(route, rebased(&url, self.url())).await
-                }
-                result => result,
-            }
+            self.endpoints().connect(|base| self.connect_session(route, rebased(&url, base))).await
         })
         .await
     }
